@@ -14,8 +14,10 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 
+import access  # noqa: E402
 import kit  # noqa: E402
 import raw  # noqa: E402
+import transactions  # noqa: E402
 from kit import check, tried  # noqa: E402
 
 # Nothing is to expire while we look; a later build's own defaults would let it, too.
@@ -100,8 +102,8 @@ def compare(bootstrap, expected, nodes, allowed):
         return check("topics", wrong)
     cluster_id = admin.list_topics(timeout=30).cluster_id
     check("cluster id", "" if cluster_id == expected["cluster_id"] else f"is {cluster_id}, was {expected['cluster_id']}", cluster_id)
-    gone = expected["gone"]
-    check("deleted topics stay away", ", ".join(set(topics) - expected["topics"].keys()), ", ".join(gone["topics"]))
+    gone, known = expected["gone"], {*expected["topics"], *expected.get("transactions", {}).get("open", ())}
+    check("deleted topics stay away", ", ".join(set(topics) - known), ", ".join(gone["topics"]))
     for name, was in expected["topics"].items():
         if name not in topics:
             check(f"topic {name}", "is not there")
@@ -119,6 +121,9 @@ def compare(bootstrap, expected, nodes, allowed):
     for where, was in expected["settings"].items():
         differs = [wrong] if wrong else differences(was, settings.get(where, {}))
         compared(f"settings of {'all brokers' if where == 'cluster' else f'broker {where}'}", differs, ", ".join(was), allowed)
+    for part in (access, transactions):  # from 7423c59 on
+        if part.__name__ in expected:
+            part.compare(bootstrap, expected[part.__name__])
     goes_on(admin, bootstrap, expected)
     for line in allowed.unmet():
         check("exceptions", line)
@@ -136,7 +141,8 @@ def open_and_compare(logd, archive):
             if time.monotonic() > deadline:
                 return check("the ports that the data names", f"{taken} are in use")
             time.sleep(1)
-        brokers = [kit.Broker(logd, Path(folder) / b["folder"], b["rpc"], manifest["seeds"], CALM) for b in manifest["brokers"]]
+        env = CALM | manifest.get("env", {})
+        brokers = [kit.Broker(logd, Path(folder) / b["folder"], b["rpc"], manifest["seeds"], env) for b in manifest["brokers"]]
         try:
             for broker in brokers:
                 broker.start()

@@ -16,11 +16,13 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 sys.dont_write_bytecode = True
 
 import kit  # noqa: E402
 import raw  # noqa: E402
+import transactions  # noqa: E402
 
 ROUTES = ["/livez", "/readyz", "/startupz", "/metrics", "/v1/status", "/there/is/no/such"]
 # Labels whose values dashboards and alerts name; those of the others are the users' own.
@@ -258,6 +260,53 @@ def a_broker_less(cluster):
     cluster.say("cluster health --wait healthy --timeout 1m")
 
 
+def of_7423c59(cluster):
+    """Behind all that earlier releases recorded, so that it changes none of that."""
+    say = cluster.say
+    say("topic create later -p 1 -r 3")
+    say("produce later -K,", stdin="a,1\nb,2\nc,3\n")
+    say("consume later -g again -e --offset start --committed")
+    hand = transactions.ByHand(cluster.kafka[0], "later", 1)
+    hand.start(600_000)
+    hand.add(0)
+    for line in ("txn list", "txn describe later", "txn abort later -y", "topic list --sizes", "topic describe later --configs",
+                 "topic alter later -c retention.ms=1d", "topic offsets later --at -1h", "group seek again --to start",
+                 "group seek again --to start --execute", "group lag again", "group seek copy --to-group again --execute",
+                 "group delete-offsets copy --topic later -y", "topic trim later --before 1 -p 0 -y"):
+        say(line)
+    say("group lag again --fail-above 0", 6)
+    say("group delete again -y")
+    say("topic add-partitions later --to 2")
+    say("txn describe nothing", 3)
+    say("security check", 6)
+    measure_more(cluster, cluster.admin)
+
+
+def closed(cluster):
+    """One broker with certificates."""
+    pki, password = cluster.folder / "pki", cluster.folder / "password"
+    password.write_text("a password\n")
+    fill = {"PKI": pki, "FILE": password, "CA": pki / "ca.crt"}
+    for line in ("init PKI", "issue PKI --broker 127.0.0.1", "issue PKI --user admin", "renew PKI", "show PKI"):
+        cluster.say(f"ca {line}", fill=fill)
+    env = {f"LOGD_TLS__{key}_FILE": str(pki / "127.0.0.1" / name) for key, name in (("CERT", "tls.crt"), ("KEY", "tls.key"), ("CA", "ca.crt"))}
+    env |= {"LOGD_AUTH__MECHANISMS": "SCRAM-SHA-512", "LOGD_AUTH__SUPER_USERS": "User:CN=admin"}
+    broker = kit.Broker(cluster.logd, cluster.folder / "closed", env=env)
+    where = {"LOGCTL_BROKERS": broker.kafka, "LOGCTL_RPC": broker.rpc, "LOGCTL_TLS": str(pki / "admin")}
+    try:
+        broker.start().wait_ready()
+        within(30, lambda: cluster.say("user set ann --new-password-file FILE", None, env=where, fill=fill).returncode == 0)
+        for line in ("topic create secret --tls CA --user ann --password-file FILE", "topic list --tls CA --user bob --password-file FILE"):
+            cluster.say(line, None, env=where, fill=fill)
+        for line in ("user list", "acl allow User:ann --consume orders* --group ann", "acl deny User:ann --operation all --topic secret",
+                     "acl list", "quota set --of-user ann --produce 1MiB --consume 2MiB", "quota list", "security denied",
+                     "security check --timeout 1m", "quota delete --of-user ann", "acl delete --principal User:ann -y", "user delete ann"):
+            cluster.say(line, env=where)
+        measure_more(cluster, [broker.admin])
+    finally:
+        broker.stop()
+
+
 def offline(cluster):
     data, exits = cluster.dir / "node-1" / "data", cluster.exits
     fill = {"DATA": data}
@@ -303,6 +352,13 @@ def measure(cluster):
                     values.append(value)
                     values.sort()
     return metrics
+
+
+def measure_more(cluster, admins):
+    """Adds the metrics of transactions and security, which appear with their use."""
+    for name, metric in measure(SimpleNamespace(admin=admins)).items():
+        if re.search("transaction|tls|login|denied", name):
+            cluster.metrics.setdefault(name, metric)
 
 
 def configs_of(address, kind, name):
@@ -355,8 +411,10 @@ def surface(logd, logctl):
             told["topic_configs"] = configs_of(cluster.kafka[0], 2, "load")
             told["broker_configs"] = configs_of(cluster.kafka[0], 4, str(cluster.ids[0]))
             cluster.exits("logd healthcheck", [logd, "healthcheck", "--admin-addr", cluster.admin[0]])
+            of_7423c59(cluster)
             cluster.say("dev down")
             offline(cluster)
+            closed(cluster)
         finally:
             cluster.say("dev down --volumes", None)
         return told | {"metrics": cluster.metrics, "runs": cluster.answers}

@@ -215,14 +215,14 @@ def digest_of(records):
     return digest.hexdigest()
 
 
-def read(bootstrap, topic, partitions, seconds=40):
+def read(bootstrap, topic, partitions, seconds=40, **more):
     """Per partition its start, end and records, until its end."""
     from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
     options = client_options(bootstrap, **{
         "group.id": "compat-reader", "enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True,
         "auto.offset.reset": "error", "fetch.wait.max.ms": 100,
-    })
+    } | more)
     consumer, found = Consumer(options), {}
     try:
         for partition in partitions:
@@ -351,8 +351,10 @@ def main():
     """kit.py LOGD PROGRAM: runs a program with the address of a new broker, which ends with it."""
     import tempfile
 
+    import access
+
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
-        broker = Broker(sys.argv[1], Path(folder) / "data", env={"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"})
+        broker = Broker(sys.argv[1], Path(folder) / "data", env={"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"} | access.ENV)
         try:
             broker.start().wait_ready()
             sys.exit(subprocess.run([sys.argv[2], broker.kafka], timeout=180).returncode)

@@ -6,6 +6,7 @@ make-data.py LOGD LOGCTL RELEASE [one|three]
 
 import json
 import random
+import re
 import subprocess
 import sys
 import tempfile
@@ -14,8 +15,10 @@ from pathlib import Path
 
 sys.dont_write_bytecode = True
 
+import access  # noqa: E402
 import kit  # noqa: E402
 import raw  # noqa: E402
+import transactions  # noqa: E402
 
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition  # noqa: E402
 from confluent_kafka.admin import (  # noqa: E402
@@ -29,11 +32,14 @@ BUSY = {  # so that compaction and retention happen while we look
     "LOGD_STORAGE__COMPACTION_CHECK_INTERVAL_MS": "300",
     "LOGD_STORAGE__RETENTION_CHECK_INTERVAL_MS": "300",
     "LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0",
+    "LOGD_STORAGE__CHECKPOINT_INTERVAL_MS": "600000",  # and so that the write-ahead log is needed
 }
 SETTINGS = {  # kept by the cluster; the data must not expire before it is read
     "log.retention.ms": "-1",
     "offsets.retention.minutes": "52560000",
     "producer.id.expiration.ms": str(kit.FOREVER),
+    "transaction.max.timeout.ms": str(transactions.LONGEST),
+    "transactional.id.expiration.ms": str(transactions.LONGEST),
     "num.partitions": "2",
     "log.cleaner.threads": "3",
 }
@@ -252,6 +258,26 @@ def second_life_of_three(user):
     user.produce("compacted", user.words(50, "together", keys=30))
 
 
+def written_once(user):
+    """Large records until every broker has put some straight into their segments: format 2. What must be found of them."""
+
+    def placed():
+        pages = [kit.get(f"http://{broker.admin}/metrics")[2] for broker in user.brokers]
+        return [float(re.search(r"^logd_storage_placed_bytes_total (\S+)", page, re.M)[1]) for page in pages]
+
+    before, sent = placed(), {0: [], 1: []}
+    while not all(now > was + (1 << 20) for was, now in zip(before, placed())):
+        if len(sent[0]) > 1000:
+            raise RuntimeError("the disk does not get busy: nothing is written once")
+        records = []
+        for n in range(160):
+            value = b"<bulk %d/%d>" % (n % 2, len(sent[n % 2])) + user.random.randbytes(13) * 3001
+            sent[n % 2].append(Sent(len(sent[n % 2]), user.clock + 7 * (n + 1), None, value))
+            records.append({"partition": n % 2, "value": value})
+        user.produce("bulk", records, flush_every=160, **{"batch.size": 200_000})
+    return {str(p): kit.summary({"start": 0, "end": len(records), "records": records}, "") for p, records in sent.items()}
+
+
 def main():
     if len(sys.argv) not in (4, 5):
         sys.exit(__doc__)
@@ -265,7 +291,7 @@ def make(which, logd, logctl, release):
     seeds = [f"127.0.0.1:{port}" for port in ports]
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
         folder = Path(folder)
-        env = BUSY | ({"LOGD_TOPICS__OFFSETS_PARTITIONS": "6"} if ports else {})
+        env = BUSY | access.ENV | ({"LOGD_TOPICS__OFFSETS_PARTITIONS": "6", "LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "6"} if ports else {})
         brokers = [kit.Broker(logd, folder / str(n + 1), rpc, seeds, env) for n, rpc in enumerate(seeds or [None])]
         try:
             expected = live(which, brokers, logctl)
@@ -274,8 +300,9 @@ def make(which, logd, logctl, release):
                 broker.stop()
         logs = b"".join(path.read_bytes() for path in folder.rglob("logs/**/*.log"))
         if b"the last of all" in logs:
-            print(f"{which}: the last record is in its segment already: this archive does not need its write-ahead log")
+            print(f"{which}: the last record is in its segment already: this archive may not need its write-ahead log for it")
         manifest = {"release": release, "seeds": seeds, "brokers": [{"folder": b.data.name, "rpc": b.rpc if seeds else None} for b in brokers]}
+        manifest["env"] = access.ENV
         (folder / "manifest.json").write_text(json.dumps(manifest, indent=1) + "\n")
         archive = kit.HERE / f"data-{release}-{which}.tar.xz"
         kit.pack(archive, folder)
@@ -285,7 +312,7 @@ def make(which, logd, logctl, release):
 
 
 def live(which, brokers, logctl):
-    start = time.monotonic()
+    start, still_open = time.monotonic(), {}
     step = lambda what: print(f"{which} {time.monotonic() - start:4.0f} s  {what}", flush=True)  # noqa: E731
     for life, (first, second) in enumerate([(first_life_of_one, second_life_of_one), (first_life_of_three, second_life_of_three)]):
         if (which == "three") != bool(life):
@@ -299,6 +326,11 @@ def live(which, brokers, logctl):
             user = User(",".join(broker.kafka for broker in brokers), brokers, logctl)
             user.clock += 10**9 * (act is second)
             act(user)
+            number = 1 + (act is second)
+            access.grant(user, number)
+            transactions.ended(user, number)
+            for rules, then in ((1, "commit"), (2, "commit"), (number, "abort"), (3 - number, "fence")):
+                still_open |= transactions.leave_open(user, f"open-{number}-v{rules}-{then}", rules, then)
             if act is first:
                 for broker in brokers:
                     broker.tell_to_stop()
@@ -311,7 +343,14 @@ def live(which, brokers, logctl):
     last_batch = [2, [b"third"], THEN + 1]
     for batch, offset in ((first_batch, 0), (last_batch, 2)):
         assert raw.produce(address, "last", 0, producer, epoch, *batch) == (0, offset)
+    user.topic("bulk", 2, segment_bytes=2 << 20)
     expected = kit.everything(user.bootstrap, len(brokers))
+    for name in still_open:
+        del expected["topics"][name], expected["groups"][name]
+    expected["access"] = access.listed(user.bootstrap) | {"logins": access.LOGINS}
+    still_open |= transactions.leave_open(user, "overdue", 2, "nothing", timeout=15000)
+    expected["transactions"] = {"open": still_open, "uncommitted": transactions.uncommitted(user.bootstrap)}
+    expected["topics"]["bulk"]["partitions"] = written_once(user)
     expected["gone"] = {"topics": ["deleted"], "groups": ["deleted"]}
     expected["idempotent"] = {"topic": "last", "partition": 0, "producer": producer, "epoch": epoch, "sequence": 2, "value": "third",
                               "timestamp": THEN + 1, "offset": 2}
@@ -330,6 +369,7 @@ def live(which, brokers, logctl):
         broker.process.wait()
     assert stored == [(None, 3 + n) for n in range(40)], stored
     expected["topics"]["last"]["partitions"]["0"] = kit.summary({"start": 0, "end": len(sent), "records": sent}, "")
+    assert time.time() < still_open["overdue"]["until"], "too slow: a transaction was aborted before the kill"
     step("killed")
     return expected
 
