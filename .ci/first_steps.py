@@ -1,7 +1,7 @@
-"""The README's first commands, typed as they stand there, in the folder that they are meant for.
+"""Runs the shell blocks of the README's quick start verbatim, in the repository root.
 
-Promise: nothing of them stays. They run in namespaces of their own: ports are nobody else's, and what is written into the
-checkout goes to memory. Needs root, and what `cargo build --release --bins` makes, built before.
+Private network and mount namespaces keep the default ports free and discard all writes to the checkout.
+Needs root and a previous `cargo build --release --bins`.
 """
 
 import argparse
@@ -10,6 +10,7 @@ import pathlib
 import signal
 import subprocess
 import sys
+import urllib.request
 
 from harness.report import until
 
@@ -38,17 +39,29 @@ def terminal(commands: str, **more: object) -> subprocess.Popen[str]:
     return subprocess.Popen(["bash", "-ec", commands], cwd=ROOT, text=True, start_new_session=True, **more)
 
 
+def is_ready(broker: subprocess.Popen[str]) -> bool:
+    if broker.poll() is not None:
+        sys.exit(f"the README's first command exited with {broker.returncode}")
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    try:
+        with direct.open("http://127.0.0.1:9644/readyz", timeout=10):
+            return True
+    except OSError:
+        return False
+
+
 def type_all() -> None:
     first, second, third = blocks()
-    broker = terminal(first, stdout=subprocess.PIPE)
+    broker = terminal(first)
     try:
-        until(1800, "the broker is built and serves", lambda: "serves" in broker.stdout.readline(), pause=0)
-        said = subprocess.run(["bash", "-ec", second], cwd=ROOT, text=True, capture_output=True, timeout=120)
+        until(1800, "the broker is built and ready", lambda: is_ready(broker))
+        said = subprocess.run(["bash", "-ec", second], cwd=ROOT, text=True, capture_output=True, timeout=1800)
         print(second, said.stdout, said.stderr, flush=True)
         assert said.returncode == 0, f"a command of the second terminal ended with {said.returncode}"
         assert "world" in said.stdout, "the record did not come back"
     finally:
-        os.killpg(broker.pid, signal.SIGINT)  # Ctrl-C
+        if broker.poll() is None:
+            os.killpg(broker.pid, signal.SIGINT)  # Ctrl-C
     assert broker.wait(60) in (0, 130), f"the broker ended with {broker.returncode}"
     # The same terminal as before.
     path = next(line for line in second.splitlines() if line.startswith("export PATH"))
