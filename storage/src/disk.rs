@@ -362,6 +362,13 @@ impl Disk {
         self.0.engine.pump_once()
     }
 
+    /// As [`Disk::pump`], with the copier held back: entries become durable in the write-ahead log
+    /// and stay in memory.
+    pub fn pump_wal(&self) -> bool {
+        let engine = &self.0.engine;
+        engine.committer.lock().step(engine).moved()
+    }
+
     /// Is called once, when the disk has failed and takes nothing any more.
     pub fn on_fatal(&self, f: Box<dyn Fn(&str) + Send + Sync>) {
         self.0.engine.set_on_fatal(f);

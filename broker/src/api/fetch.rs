@@ -364,7 +364,7 @@ async fn read_one(
         log_start_offset: outcome.offsets.log_start,
         preferred_read_replica: nearer.unwrap_or(-1),
         aborted_transactions: reader.committed_only.then_some(outcome.aborted),
-        records: outcome.slices,
+        records: outcome.batches.into_wire_slices(),
         ..FetchPartitionResponse::failed(wanted.partition, ErrorCode::None)
     }
 }

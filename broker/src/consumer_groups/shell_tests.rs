@@ -13,7 +13,9 @@ use tokio::sync::watch;
 
 use super::tests::{TOPIC_ID, commit, old_client};
 use super::*;
-use crate::coordinators::{AppendError, ReadError, StateLog, StateTopic};
+use crate::coordinators::{
+    AppendError, LogChunk, ReadError, ReplicatedTopic, StateLog, StateTopic,
+};
 
 /// How the next append ends.
 #[derive(Clone, Copy, PartialEq)]
@@ -103,7 +105,11 @@ impl StateLog for Shelf {
         .boxed()
     }
 
-    fn read(&self, from: i64) -> BoxFuture<'static, Result<Vec<Bytes>, ReadError>> {
+    fn high_watermark(&self) -> i64 {
+        *self.0.end.lock()
+    }
+
+    fn read(&self, from: i64) -> BoxFuture<'static, Result<LogChunk, ReadError>> {
         let log = self.0.clone();
         async move {
             let delay = *log.read_delay.lock();
@@ -113,7 +119,15 @@ impl StateLog for Shelf {
             }
             let batches = log.batches.lock();
             let after = |batch: &&Bytes| BatchHeader::parse(batch).unwrap().next_offset() > from;
-            Ok(batches.iter().filter(after).take(2).cloned().collect())
+            let parse = |batch: &Bytes| (BatchHeader::parse(batch).unwrap(), batch.clone());
+            let batches: Vec<_> = batches.iter().filter(after).take(2).map(parse).collect();
+            let next_offset = batches
+                .last()
+                .map_or(from, |(header, _)| header.next_offset());
+            Ok(LogChunk {
+                batches,
+                next_offset,
+            })
         }
         .boxed()
     }
@@ -135,6 +149,7 @@ fn coordinator() -> (Coordinator, Arc<ListLog>) {
 /// One whose groups are not loaded before the test is over.
 pub fn loading() -> Coordinator {
     let (groups, log) = coordinator();
+    *log.end.lock() = 1;
     *log.read_delay.lock() = Duration::from_secs(3_600);
     groups
 }
@@ -482,4 +497,24 @@ async fn a_deleted_topic_takes_its_offsets_along() {
     groups.topics_deleted([TOPIC_ID].into()).await;
     pause(50).await;
     assert_eq!(committed(&groups, "g").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_coordinator_loads_batches_that_are_still_in_memory() {
+    let partition = crate::partition::tests::open_without_copier().await;
+    let (id, registry) = (
+        partition.topic_id(),
+        Arc::new(crate::partition::Registry::default()),
+    );
+    registry.insert(partition);
+    let topic = Arc::new(ReplicatedTopic::new(
+        registry,
+        Box::new(move || Some((id, 1))),
+    ));
+    let new_coordinator = || Coordinator::new(Settings::default(), topic.clone());
+    for length in 1..40 {
+        let group = "g".repeat(length);
+        commit_offset(&new_coordinator(), &group, 7).await.unwrap();
+        assert_eq!(committed(&new_coordinator(), &group).await, Ok(Some(7)));
+    }
 }

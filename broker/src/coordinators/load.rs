@@ -4,7 +4,7 @@
 
 use super::{ReadError, State, StateLog};
 use bytes::Bytes;
-use logd_proto::record_batch::{Marker, Records, batches};
+use logd_proto::record_batch::{BatchHeader, Marker, Records};
 use std::sync::Arc;
 
 /// How far one compressed batch may expand. Ours are not compressed; a batch that another tool
@@ -21,26 +21,22 @@ pub(super) async fn load<S: State>(log: Arc<dyn StateLog>, mut state: S) -> Resu
         let why = "earlier appends are not committed yet";
         return Err(ReadError::Storage(why.into()));
     }
-    let mut next = log.start();
-    loop {
-        let slices = log.read(next).await?;
-        let before = next;
-        for slice in slices {
-            next = replay(&mut state, slice, next)?;
+    let (mut next, end) = (log.start(), log.high_watermark());
+    while next < end {
+        let chunk = log.read(next).await?;
+        if chunk.next_offset <= next {
+            let why = format!("replay stopped at offset {next}, below the high watermark {end}");
+            return Err(ReadError::Storage(why));
         }
-        if next == before {
-            return Ok(state);
-        }
+        replay(&mut state, chunk.batches)?;
+        next = chunk.next_offset;
     }
+    Ok(state)
 }
 
-/// Returns the offset after the last batch of the slice.
-fn replay(state: &mut impl State, slice: Bytes, from: i64) -> Result<i64, ReadError> {
+fn replay(state: &mut impl State, batches: Vec<(BatchHeader, Bytes)>) -> Result<(), ReadError> {
     let broken = |why: String| ReadError::Storage(why);
-    let mut next = from;
-    for batch in batches(slice) {
-        let (header, bytes) = batch.map_err(|why| broken(why.to_string()))?;
-        next = next.max(header.next_offset());
+    for (header, bytes) in batches {
         if header.attributes.is_control() {
             if let Some(marker) = Marker::read(&bytes) {
                 state.restore_end(header.producer_id, marker.commits);
@@ -61,5 +57,5 @@ fn replay(state: &mut impl State, slice: Bytes, from: i64) -> Result<i64, ReadEr
             }
         }
     }
-    Ok(next)
+    Ok(())
 }

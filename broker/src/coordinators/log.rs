@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use logd_proto::record_batch::BatchHeader;
 use tokio::sync::watch;
 
 /// Kafka's default of `max.message.bytes`.
@@ -42,6 +43,15 @@ pub enum ReadError {
     Storage(String),
 }
 
+/// The result of one read.
+#[derive(Debug)]
+pub struct LogChunk {
+    /// Whole batches, in order.
+    pub batches: Vec<(BatchHeader, Bytes)>,
+    /// The offset to read next.
+    pub next_offset: i64,
+}
+
 /// One partition, on this broker.
 pub trait StateLog: Send + Sync + 'static {
     /// The epoch in which this broker leads the partition and has applied everything committed
@@ -66,9 +76,11 @@ pub trait StateLog: Send + Sync + 'static {
     /// Appends one record batch.
     fn append(&self, batch: Bytes) -> BoxFuture<'static, Result<(), AppendError>>;
 
-    /// Committed batches from the one that holds `from` on, as slices of whole batches; empty at
-    /// the end.
-    fn read(&self, from: i64) -> BoxFuture<'static, Result<Vec<Bytes>, ReadError>>;
+    /// The first offset that is not committed.
+    fn high_watermark(&self) -> i64;
+
+    /// Committed batches, beginning with the one that holds `from`.
+    fn read(&self, from: i64) -> BoxFuture<'static, Result<LogChunk, ReadError>>;
 }
 
 /// The topic, as this broker sees it.

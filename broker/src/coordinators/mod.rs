@@ -14,7 +14,7 @@ mod replicated;
 mod timers;
 mod worker;
 
-pub use log::{AppendError, ReadError, StateLog, StateTopic};
+pub use log::{AppendError, LogChunk, ReadError, StateLog, StateTopic};
 pub use mailboxes::{Full, Mailboxes};
 pub use replicated::{FindTopic, ReplicatedTopic};
 pub use timers::Timers;

@@ -11,7 +11,7 @@ use logd_proto::Uuid;
 use logd_proto::record_batch::BatchHeader;
 use tokio::sync::watch;
 
-use super::log::{AppendError, BATCH_BYTES_MAX, ReadError, StateLog, StateTopic};
+use super::log::{AppendError, BATCH_BYTES_MAX, LogChunk, ReadError, StateLog, StateTopic};
 use crate::partition::{self, Partition, ReadFrom, ReadRequest, Registry, ValidBatch};
 
 /// One read while loading: large enough that a log of some megabytes takes a few of them.
@@ -130,7 +130,11 @@ impl StateLog for ReplicatedLog {
         .boxed()
     }
 
-    fn read(&self, from: i64) -> BoxFuture<'static, Result<Vec<Bytes>, ReadError>> {
+    fn high_watermark(&self) -> i64 {
+        self.partition.offsets().high_watermark
+    }
+
+    fn read(&self, from: i64) -> BoxFuture<'static, Result<LogChunk, ReadError>> {
         let partition = self.partition.clone();
         async move {
             let request = ReadRequest {
@@ -141,11 +145,23 @@ impl StateLog for ReplicatedLog {
                 from: ReadFrom::Leader,
                 committed_only: false,
             };
-            match partition.read(request).await {
-                Ok(outcome) => Ok(outcome.slices),
-                Err(partition::ReadError::NotLeader { .. }) => Err(ReadError::NotLeader),
-                Err(why) => Err(ReadError::Storage(why.to_string())),
-            }
+            let read = partition.read(request).await.map_err(|error| match error {
+                partition::ReadError::NotLeader { .. } => ReadError::NotLeader,
+                other => ReadError::Storage(other.to_string()),
+            })?;
+            let batches: Result<Vec<_>, _> = read.batches.collect();
+            let batches = batches.map_err(|error| ReadError::Storage(error.to_string()))?;
+            let end = read.offsets.high_watermark;
+            let next_offset = match batches.last() {
+                Some((header, _)) => header.next_offset(),
+                None if partition.has_batch_in(from..end) => from,
+                // Compaction has removed the rest.
+                None => end,
+            };
+            Ok(LogChunk {
+                batches,
+                next_offset,
+            })
         }
         .boxed()
     }

@@ -6,6 +6,7 @@
 
 mod admission;
 mod append;
+mod batches;
 mod committed;
 mod compaction;
 mod delete_records;
@@ -35,6 +36,7 @@ mod trio_tests;
 mod unnumbered;
 
 pub use append::{AppendError, Appended, Appending, Client, ValidBatch};
+pub use batches::RecordBatches;
 pub use compaction::{Settings as CompactionSettings, keep as keep_compacted};
 pub use delete_records::DeleteRecordsError;
 pub use ending::{Decision, Ending, decide as decide_ending};

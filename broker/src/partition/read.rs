@@ -1,5 +1,6 @@
 //! Reading: whole batches below the high watermark, as slices of mapped files. Never enters `raft`.
 
+use super::batches::RecordBatches;
 use super::fates::Decided;
 use super::{EpochEnd, Offsets, Partition};
 use crate::raft::off_the_loop;
@@ -38,7 +39,7 @@ pub struct ReadRequest {
 /// Whole batches in order of offset; the first one contains the offset asked for.
 #[derive(Debug, Clone)]
 pub struct ReadOutcome {
-    pub slices: Vec<Bytes>,
+    pub batches: RecordBatches,
     pub bytes: usize,
     /// There are more committed batches after these, which found no room.
     pub more: bool,
@@ -108,6 +109,12 @@ impl Partition {
         Some(row.end_offset())
     }
 
+    /// Whether any batch is stored in a range of offsets. Compaction leaves ranges without one.
+    pub fn has_batch_in(&self, offsets: std::ops::Range<i64>) -> bool {
+        let next = self.log.row_at_offset(offsets.start);
+        next.is_some_and(|row| row.base_offset < offsets.end)
+    }
+
     /// Reads committed batches. An offset between the high watermark and the log's end reads nothing.
     ///
     /// # Errors
@@ -152,7 +159,7 @@ impl Partition {
         };
         let bytes = slices.iter().map(Bytes::len).sum();
         Ok(ReadOutcome {
-            slices,
+            batches: RecordBatches::from_slices(slices),
             bytes,
             more: more || next_offset < limit,
             offsets,

@@ -20,6 +20,23 @@ pub(crate) async fn open() -> (tempfile::TempDir, Arc<Partition>) {
     open_at(Arc::new(|| 0)).await
 }
 
+/// A leading partition whose committed batches stay in memory, as the copier never runs.
+pub(crate) async fn open_without_copier() -> Arc<Partition> {
+    let options = DiskOptions {
+        pump: Pump::Manual,
+        ..disk_options()
+    };
+    let disk = Disk::open(Arc::new(SimFs::new(1)), "/data".as_ref(), options, &|_| {}).unwrap();
+    let pumped = disk.clone();
+    tokio::spawn(async move {
+        loop {
+            pumped.pump_wal();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+    open_on(disk, Arc::new(|| 0)).await
+}
+
 async fn open_at(clock: Clock) -> (tempfile::TempDir, Arc<Partition>) {
     let dir = tempfile::tempdir().unwrap();
     let options = disk_options();
@@ -27,7 +44,7 @@ async fn open_at(clock: Clock) -> (tempfile::TempDir, Arc<Partition>) {
     (dir, open_on(disk, clock).await)
 }
 
-pub(super) async fn open_on(disk: Disk, clock: Clock) -> Arc<Partition> {
+pub(crate) async fn open_on(disk: Disk, clock: Clock) -> Arc<Partition> {
     let partition = opened_on(disk, clock).await;
     partition.serving(PATIENCE).await.unwrap();
     partition

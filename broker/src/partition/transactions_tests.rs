@@ -70,10 +70,9 @@ async fn read(partition: &Partition, offset: i64, max_bytes: usize) -> ReadOutco
 /// What a client makes of an answer, by the rules of Kafka's: the numbers from an offset on, and where it reads next.
 fn received(outcome: &ReadOutcome, from: i64) -> (Vec<u32>, i64) {
     let mut bytes = BytesMut::new();
-    outcome
-        .slices
-        .iter()
-        .for_each(|s| bytes.extend_from_slice(s));
+    for batch in outcome.batches.clone() {
+        bytes.extend_from_slice(&batch.unwrap().1);
+    }
     let (mut bytes, mut next, mut numbers) = (bytes.freeze(), from, Vec::new());
     let mut named = outcome.aborted.clone();
     named.sort_by_key(|a| a.first_offset);

@@ -125,7 +125,7 @@ impl Reader {
     }
 
     fn read(&mut self, read: &ReadOutcome, invariants: &mut Invariants) -> Result<(), String> {
-        let bytes = one_piece(read.slices.clone());
+        let bytes = one_piece(read.batches.clone().into_wire_slices());
         let batches = parse(self.partition, &bytes)?;
         let end = batches.last().map_or(self.offset, |b| b.end());
         if end > read.offsets.high_watermark {

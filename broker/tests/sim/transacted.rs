@@ -13,7 +13,7 @@ use crate::{BAD_DAYS_MS, PARTITIONS, each_seed, number};
 use logd::partition::{
     AppendError, Ending, ReadError, ReadFrom, ReadOutcome, ReadRequest, ServedBy, ValidBatch,
 };
-use logd_proto::record_batch::{BatchBuilder, BatchHeader, Records, batches};
+use logd_proto::record_batch::{BatchBuilder, BatchHeader, Records};
 use std::collections::{BTreeMap, HashSet};
 
 const TELLERS: usize = 3;
@@ -345,7 +345,7 @@ impl Auditor {
         let mut aborted = read.aborted.clone();
         aborted.sort_by_key(|one| one.first_offset);
         let (mut aborted, mut skipped) = (aborted.into_iter().peekable(), HashSet::new());
-        for batch in batches(crate::invariants::one_piece(read.slices.clone())) {
+        for batch in read.batches.clone() {
             let (header, bytes) = batch.map_err(|e| e.to_string())?;
             while let Some(one) = aborted.next_if(|a| a.first_offset <= header.last_offset()) {
                 skipped.insert(one.producer_id);
