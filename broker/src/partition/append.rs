@@ -36,7 +36,7 @@ pub struct ValidBatch {
 }
 
 impl ValidBatch {
-    fn records(&self) -> u32 {
+    pub(super) fn records(&self) -> u32 {
         // Validation has checked that the last delta is the count less one, and not negative.
         self.header.last_offset_delta as u32 + 1
     }
@@ -309,11 +309,16 @@ impl Partition {
         self: &Arc<Self>,
         offered: Offered,
     ) -> Result<Appending, AppendError> {
+        self.check_capacity().await?;
+        self.queue_batch(offered).await
+    }
+
+    /// Refuses user data on a full disk, and holds it back while the disk is saturated.
+    pub(super) async fn check_capacity(&self) -> Result<(), AppendError> {
         if !self.disk.space().accepting || self.group.lacks_room() {
             return Err(AppendError::DiskFull);
         }
-        self.relieved().await?;
-        self.queue_batch(offered).await
+        self.relieved().await
     }
 
     /// Notes a refused batch that its client will send again: what the client sent after it must

@@ -172,7 +172,7 @@ impl Partition {
             let batch = marker.batch((id, ending.epoch), ending.timestamp);
             let batch = batch.map_err(|e| AppendError::Stopped(e.to_string()))?;
             let proposal = Proposal::data(batch, 1, ending.timestamp);
-            let proposed = self.group.propose(proposal).await;
+            let proposed = self.group.propose_in_term(proposal, leadership.term).await;
             return proposed.map(Some).map_err(|e| self.append_failed(e));
         }
     }

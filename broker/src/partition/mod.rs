@@ -12,6 +12,7 @@ mod compaction;
 mod delete_records;
 mod ending;
 mod fates;
+mod fenced;
 mod in_sync;
 mod joining;
 #[cfg(test)]
@@ -40,6 +41,7 @@ pub use batches::RecordBatches;
 pub use compaction::{Settings as CompactionSettings, keep as keep_compacted};
 pub use delete_records::DeleteRecordsError;
 pub use ending::{Decision, Ending, decide as decide_ending};
+pub use fenced::WriteClass;
 pub use joining::{Ask, InTransaction, NotPart};
 pub use lookup::{TimeOffset, TimeQuery};
 pub use producers::ActiveProducer;

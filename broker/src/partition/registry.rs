@@ -6,6 +6,7 @@ use parking_lot::RwLock;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 
 /// Looking at one partition takes two to four microseconds, most of it waiting for memory. With
 /// this pause for each, a loop over all of them takes a 500th of a core.
@@ -17,6 +18,7 @@ pub struct Registry {
     by_key: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
     /// Partitions that should be here and cannot be opened, and why.
     failed: RwLock<HashMap<(Uuid, i32), String>>,
+    changed: watch::Sender<()>,
 }
 
 impl Registry {
@@ -74,11 +76,19 @@ impl Registry {
         let key = (partition.topic_id(), partition.index());
         self.failed.write().remove(&key);
         self.by_key.write().insert(key, partition);
+        self.changed.send_replace(());
     }
 
     pub fn remove(&self, topic: &Uuid, index: i32) -> Option<Arc<Partition>> {
         self.failed.write().remove(&(*topic, index));
-        self.by_key.write().remove(&(*topic, index))
+        let removed = self.by_key.write().remove(&(*topic, index));
+        self.changed.send_replace(());
+        removed
+    }
+
+    /// Notifies when a replica is added or removed.
+    pub fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
     }
 }
 

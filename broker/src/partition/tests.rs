@@ -327,6 +327,24 @@ async fn a_producer_that_fell_silent_is_forgotten_while_others_go_on() {
 }
 
 #[tokio::test]
+async fn the_raft_core_refuses_a_proposal_for_another_term() {
+    let (_dir, partition) = open().await;
+    let term = partition.leadership().term;
+    let propose = async |term| {
+        let proposal = crate::raft::Proposal::data(numbered(9, 0).bytes, 1, 5);
+        let pending = partition.group.propose_in_term(proposal, term).await?;
+        pending.await.map(|outcome| outcome.base_offset)
+    };
+    for other in [term - 1, term + 1] {
+        assert!(matches!(
+            propose(other).await,
+            Err(ProposeError::NotLeader { .. })
+        ));
+    }
+    assert_eq!(propose(term).await.unwrap(), 0);
+}
+
+#[tokio::test]
 async fn a_disk_that_is_nearly_full_refuses_clients_and_takes_what_is_internal() {
     let dir = tempfile::tempdir().unwrap();
     let options = DiskOptions {

@@ -582,7 +582,7 @@ pub struct Reply<T> {
 }
 
 impl Reply<ClientWriteResult<TypeConfig>> {
-    fn pair() -> (Self, Pending) {
+    pub(super) fn pair() -> (Self, Pending) {
         let (to, answer) = oneshot::channel();
         let refusal = Refusal::default();
         let reply = Self {

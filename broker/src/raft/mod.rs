@@ -10,6 +10,7 @@
 mod candidacy;
 mod codec;
 mod exchange;
+mod fencing;
 mod files;
 mod force;
 mod group;

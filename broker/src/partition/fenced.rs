@@ -1,0 +1,64 @@
+//! Appends and lease checks that are bound to one leader epoch, for coordinators.
+//!
+//! A coordinator validates a write against the state that it loaded in one epoch. In any later
+//! epoch another leader may have written in between, so the write must not land there.
+
+use super::Partition;
+use super::append::{AppendError, ValidBatch, not_leader};
+use crate::raft::Proposal;
+
+/// The admission rules that apply to a coordinator's write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteClass {
+    /// Must succeed on a full disk (offsets, transaction state, deletions): uses the disk reserve
+    /// and needs only a majority.
+    Essential,
+    /// Treated like a produce request with `acks=all`: refused on a full disk or below
+    /// `min.insync.replicas`.
+    UserData,
+}
+
+impl Partition {
+    /// Appends a batch in leader epoch `epoch`, and returns its base offset once it is committed.
+    /// The future holds the append queue, so the caller must keep polling it or drop it.
+    ///
+    /// # Errors
+    /// [`AppendError::NotLeader`] in any other epoch; otherwise as [`Partition::append_from`].
+    pub async fn append_in_epoch(
+        &self,
+        epoch: i32,
+        batch: ValidBatch,
+        class: WriteClass,
+    ) -> Result<i64, AppendError> {
+        let is_user_data = class == WriteClass::UserData;
+        if is_user_data {
+            self.check_capacity().await?;
+        }
+        let mut queue = self.queue.lock().await;
+        let leadership = self.lead().await?;
+        if leadership.epoch != epoch {
+            return Err(not_leader(leadership));
+        }
+        if is_user_data {
+            self.check_in_sync()?;
+        }
+        self.keep_lease(&mut queue, leadership).await?;
+        let records = batch.records();
+        let proposal = Proposal::data(batch.bytes, records, batch.header.max_timestamp);
+        let pending = self.group.propose_in_term(proposal, leadership.term).await;
+        drop(queue);
+        let failed = |error| self.append_failed(error);
+        let base_offset = pending.map_err(failed)?.await.map_err(failed)?.base_offset;
+        if is_user_data {
+            self.synced(base_offset).await?;
+        }
+        Ok(base_offset)
+    }
+
+    /// Whether this replica leads in `epoch` and no other leader can have been elected. Waits
+    /// briefly for a late heartbeat, as appends do.
+    pub async fn holds_lease(&self, epoch: i32) -> bool {
+        let in_epoch = || self.leadership().epoch == epoch;
+        in_epoch() && self.lead().await.is_ok() && self.is_current().await && in_epoch()
+    }
+}
