@@ -9,6 +9,7 @@ mod disk;
 mod doorkeeper;
 mod duties;
 mod gauges;
+mod high_watermarks;
 mod kafka_ports;
 mod log_lines;
 mod log_targets;

@@ -35,7 +35,7 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub use coordinator::{Answer, Coordinator, Settings};
 pub use event::*;
 pub use groups::{Listed, Staged};
-pub use lag::{EndOf, keep as keep_lags};
+pub use lag::{HighWatermarkSource, HighWatermarks, keep as keep_lags};
 pub use record::{CommittedOffset, GroupRecord, MemberRecord, Record, TopicId};
 pub use state::{Group, Limits, Remembered};
 

@@ -22,7 +22,7 @@ pub struct GroupLag {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HiddenLags {
     pub over_limit: usize,
-    /// No replica of the partition is on this broker.
+    /// The partition's leader is unreachable, and no earlier high watermark is known.
     pub elsewhere: usize,
 }
 

@@ -4,8 +4,9 @@
 //! change (`dials`).
 
 use super::dials::Dials;
+use super::high_watermarks::HighWatermarkCollector;
 use super::member::Member;
-use super::{now_ms, wiring};
+use super::now_ms;
 use crate::cluster::{self, Claims, Cluster, FeatureLevel, Moves};
 use crate::consumer_groups::{self, Coordinator};
 use crate::partition::{Clock, keep_compacted, keep_retention, keep_scrubbed};
@@ -59,7 +60,7 @@ pub(super) fn of_groups(member: &Member, groups: &Arc<Coordinator>, tasks: &mut 
     let shown = member.settings.clone();
     tasks.spawn(consumer_groups::keep_lags(
         groups.clone(),
-        wiring::ends_here(member),
+        HighWatermarkCollector::new(member.cluster.clone(), member.registry.clone()),
         move || shown.now().config.limits.group_lag_series,
     ));
     tasks.spawn(forget_deleted_topics(

@@ -116,23 +116,6 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<Claims>) -> SpecOf {
     })
 }
 
-/// Where partitions end, as far as their replicas here know. A follower gives the end of its log:
-/// it may not have heard yet that the last entries are committed, but nearly always they are. What follows the beginning of an
-/// open transaction does not count: most groups for which that matters cannot read it yet.
-pub(super) fn ends_here(member: &Member) -> consumer_groups::EndOf {
-    let (cluster, registry) = (member.cluster.clone(), member.registry.clone());
-    Arc::new(move |topic, index| {
-        let id = cluster.view().topic(topic)?.id;
-        let partition = registry.get(&id, index)?;
-        let offsets = partition.offsets();
-        let is_open = offsets.last_stable < offsets.high_watermark;
-        Some(match is_open || partition.leadership().serving {
-            true => offsets.last_stable,
-            false => offsets.log_end,
-        })
-    })
-}
-
 fn group_limits(config: &GroupConfig) -> consumer_groups::Limits {
     consumer_groups::Limits {
         session_timeout_ms_min: config.min_session_timeout_ms,
