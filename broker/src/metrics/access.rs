@@ -6,6 +6,16 @@ use super::table::{
 };
 use super::{CORE, counter, gauge};
 use logd_proto::api::ApiKey;
+use metrics_exporter_prometheus::PrometheusRecorder;
+
+/// Exports these counters at zero, because `increase()` misses the event that creates a series.
+pub(super) fn register(recorder: &PrometheusRecorder) {
+    counter(recorder, &AUDIT_LINES_LOST, &[]).increment(0);
+    counter(recorder, &TLS_HANDSHAKES_FAILED, &[]).increment(0);
+    for outcome in ["taken", "refused"] {
+        counter(recorder, &TLS_RELOADS, &[outcome]).increment(0);
+    }
+}
 
 /// A client asked for what it is not allowed. `refused`: false while refusals are only logged.
 pub fn denied(api: ApiKey, refused: bool) {

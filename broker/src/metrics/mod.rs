@@ -141,6 +141,7 @@ impl Core {
         };
         let recorder = builder.build_recorder();
         describe(&recorder);
+        access::register(&recorder);
         fold_for_ever(recorder.handle());
         Self {
             exporter: recorder.handle(),
@@ -448,6 +449,7 @@ pub fn group_rebalanced() {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Partitions {
     pub topics: usize,
+    pub in_cluster: usize,
     pub held: usize,
     pub leading: usize,
     pub leaderless: usize,
@@ -459,6 +461,7 @@ pub struct Partitions {
 
 pub fn set_partitions(now: Partitions) {
     set(&TOPICS, &[], now.topics as f64);
+    set(&CLUSTER_PARTITIONS, &[], now.in_cluster as f64);
     set(&PARTITIONS, &[], now.held as f64);
     set(&PARTITIONS_LEADING, &[], now.leading as f64);
     set(&PARTITIONS_LEADERLESS, &[], now.leaderless as f64);
@@ -520,6 +523,15 @@ pub fn set_recovery(took: Duration) {
 /// `clean`: the broker was stopped before this start.
 pub fn set_start(clean: bool) {
     set(&UNCLEAN_START, &[], f64::from(u8::from(!clean)));
+}
+
+/// `failed`: the previous run exited because its disk failed.
+pub fn set_previous_disk_failure(failed: bool) {
+    set(&PREVIOUS_DISK_FAILURE, &[], f64::from(u8::from(failed)));
+}
+
+pub fn set_controller_available(available: bool) {
+    set(&CONTROLLER_AVAILABLE, &[], f64::from(u8::from(available)));
 }
 
 fn set(metric: &Metric, labels: &[&str], value: f64) {

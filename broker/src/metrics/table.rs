@@ -59,52 +59,52 @@ const fn histogram(
 pub const REQUESTS: Metric = counter(
     "logd_kafka_requests_total",
     &["api"],
-    "Kafka requests answered",
+    "Kafka requests completed",
 );
 pub const REQUEST_SECONDS: Metric = histogram(
     "logd_kafka_request_duration_seconds",
     &["api"],
-    "from a whole request to its answer; a Fetch without the time it was parked",
+    "request latency, from the complete request to its response; excludes the time a Fetch waits for records",
 );
 pub const FETCH_WAIT_SECONDS: Metric = histogram(
     "logd_kafka_fetch_wait_seconds",
     &[],
-    "time fetches were parked, waiting for records",
+    "time that delayed Fetch requests waited for records",
 );
 pub const FETCH_SESSIONS: Metric = gauge(
     "logd_kafka_fetch_sessions",
     &[],
-    "fetch sessions that are kept",
+    "cached incremental fetch sessions",
 );
 pub const FETCH_SESSION_PARTITIONS: Metric = gauge(
     "logd_kafka_fetch_session_partitions",
     &[],
-    "partitions of all fetch sessions",
+    "partitions in all cached fetch sessions",
 );
 pub const FETCH_SESSION_EVICTIONS: Metric = counter(
     "logd_kafka_fetch_session_evictions_total",
     &[],
-    "fetch sessions that made room for others",
+    "fetch sessions evicted from the cache",
 );
 pub const FOLLOWER_BYTES: Metric = counter(
     "logd_kafka_follower_bytes_total",
     &[],
-    "record bytes that consumers read from followers here",
+    "record bytes that consumers fetched from follower replicas on this broker",
 );
 pub const SENT_NEARER: Metric = counter(
     "logd_kafka_fetches_sent_nearer_total",
     &[],
-    "answers that sent a consumer to a follower in its own rack, one per partition",
+    "redirects to a preferred read replica in the consumer's rack, one per partition",
 );
 pub const ERRORS: Metric = counter(
     "logd_kafka_errors_total",
     &["code"],
-    "error codes in answers, one per partition, topic or request",
+    "error codes in responses, one per partition, topic or request",
 );
 pub const BYTES: Metric = counter(
     "logd_kafka_bytes_total",
     &["direction"],
-    "bytes of whole frames on Kafka listeners",
+    "bytes in and out on Kafka listeners, including protocol overhead",
 );
 pub const CONNECTIONS: Metric = gauge("logd_kafka_connections", &[], "open client connections");
 pub const CONNECTIONS_OPENED: Metric = counter(
@@ -115,114 +115,124 @@ pub const CONNECTIONS_OPENED: Metric = counter(
 pub const CONNECTIONS_REFUSED: Metric = counter(
     "logd_kafka_connections_refused_total",
     &["reason"],
-    "client connections turned away at a limit",
+    "client connections rejected by a connection limit",
 );
 pub const CONNECTIONS_CLOSED: Metric = counter(
     "logd_kafka_connections_closed_total",
     &["reason"],
-    "client connections that the broker ended: too late, too slow, or not understood",
+    "client connections closed by the broker: timeout, slow client or invalid request",
 );
 pub const ACCESS_DENIED: Metric = counter(
     "logd_access_denied_total",
     &["api", "outcome"],
-    "requests for what their client is not allowed: refused, or only logged (auth.acls = log)",
+    "authorization failures: denied (refused), or allowed because auth.acls = log (logged)",
 );
 pub const AUDIT_LINES_LOST: Metric = counter(
     "logd_audit_lines_lost_total",
     &[],
-    "lines that the audit log lacks, because its file could not be written or not fast enough",
+    "audit log lines dropped because writes to the file failed or were too slow",
 );
 pub const LOGINS: Metric = counter(
     "logd_logins_total",
     &["mechanism", "outcome"],
-    "logins of clients: good or failed",
+    "client authentications: successful (good) or failed",
 );
 pub const TLS_HANDSHAKES_FAILED: Metric = counter(
     "logd_tls_handshakes_failed_total",
     &[],
-    "connections that ended before encryption was agreed on",
+    "connections that did not complete the TLS handshake",
 );
 pub const TLS_RELOADS: Metric = counter(
     "logd_tls_reloads_total",
     &["outcome"],
-    "new contents of the certificate files: taken, or refused and the old ones kept",
+    "reloads of changed certificate files: applied (taken), or rejected with the old certificates kept (refused)",
 );
 pub const TLS_CERTIFICATE_SECONDS: Metric = gauge(
     "logd_tls_certificate_remaining_seconds",
     &[],
-    "until this broker's certificate expires; absent without one",
+    "time until this broker's certificate expires; absent without a certificate",
 );
 pub const REQUEST_BYTES_HELD: Metric = gauge(
     "logd_kafka_request_bytes_held",
     &[],
-    "bytes of large requests that are arriving or being worked on",
+    "memory used by large requests that are being received or processed",
 );
 pub const REQUEST_BYTES_MAX: Metric = gauge(
     "logd_kafka_request_bytes_max",
     &[],
-    "bytes of large requests there may be; more wait",
+    "memory limit for large requests; further requests wait",
 );
 pub const PRODUCE_STAGE_SECONDS: Metric = histogram(
     "logd_produce_stage_seconds",
     &["stage"],
-    "where a produce spends its time: validate, queue, commit, respond",
+    "Produce latency by stage: validate, queue, commit, respond",
 );
 pub const REPACK_SECONDS: Metric = histogram(
     "logd_produce_repack_seconds",
     &["step"],
-    "packing batches anew as their topics' compression.type says: turn (waiting for one), work",
+    "time to recompress a batch to its topic's compression.type: queued (turn) and running (work)",
 );
 
 // Topics.
 pub const TOPIC_BYTES: Metric = counter(
     "logd_topic_bytes_total",
     &["topic", "direction"],
-    "record bytes of the busiest topics; the others together are _other",
+    "record bytes in and out of the busiest topics; all other topics are summed as _other",
 );
 pub const TOPIC_RECORDS: Metric = counter(
     "logd_topic_records_total",
     &["topic"],
-    "records produced to the busiest topics; the others together are _other",
+    "records produced to the busiest topics; all other topics are summed as _other",
 );
 pub const TOPICS: Metric = gauge("logd_topics", &[], "topics in the cluster");
-pub const PARTITIONS: Metric = gauge(
-    "logd_partitions",
+pub const CLUSTER_PARTITIONS: Metric = gauge(
+    "logd_cluster_partitions",
     &[],
-    "partitions with a replica on this broker",
+    "partitions in the cluster, including those of internal topics",
 );
+pub const PARTITIONS: Metric = gauge("logd_partitions", &[], "partition replicas on this broker");
 pub const PARTITIONS_LEADING: Metric = gauge(
     "logd_partitions_leading",
     &[],
-    "partitions this broker leads and serves",
+    "partitions that this broker leads and serves, with a majority of their replicas reachable",
 );
 pub const PARTITIONS_LEADERLESS: Metric = gauge(
     "logd_partitions_leaderless",
     &[],
-    "partitions here whose leader is unknown",
+    "offline partitions (no leader with a majority) with a replica on this broker; the live broker with the lowest id adds those whose replicas are all down",
 );
 pub const PARTITIONS_UNDER_REPLICATED: Metric = gauge(
     "logd_partitions_under_replicated",
     &[],
-    "partitions led here of which a replica is missing or does not keep up",
+    "partitions led by this broker with an assigned replica outside the ISR; excludes offline partitions",
 );
 pub const PARTITIONS_FAILED: Metric = gauge(
     "logd_partitions_failed",
     &[],
-    "partitions here that stopped for good; the log and `logctl cluster health` say why",
+    "replicas on this broker that stopped after an unrecoverable error; the broker log and `logctl cluster health` give the cause",
 );
 pub const PARTITION_FORCED_RECOVERIES: Metric = counter(
     "logd_partition_forced_recoveries_total",
     &[],
-    "partitions that an operator had go on with what the replica here has, without a majority",
+    "forced recoveries (unclean leader elections by an operator, without a majority) from a replica on this broker",
 );
 pub const PARTITION_SEQUENCES_REFUSED: Metric = counter(
     "logd_partition_sequences_refused_total",
     &["place"],
-    "batches of idempotent producers out of sequence: ahead of what is missing (gap), or older than what is remembered (late)",
+    "batches of idempotent producers rejected as out of order: after a missing sequence number (gap), or older than the retained producer state (late)",
 );
-pub const PRODUCERS: Metric = gauge("logd_producers", &[], "idempotent producers remembered");
+pub const PRODUCERS: Metric = gauge(
+    "logd_producers",
+    &[],
+    "idempotent producers with state on this broker",
+);
 
 // Raft.
+pub const CONTROLLER_AVAILABLE: Metric = gauge(
+    "logd_controller_available",
+    &[],
+    "1 if this broker reaches the active controller and a majority of the metadata quorum",
+);
 pub const RAFT_PROPOSALS: Metric = counter(
     "logd_raft_proposals_total",
     &[],
@@ -231,66 +241,63 @@ pub const RAFT_PROPOSALS: Metric = counter(
 pub const RAFT_COMMIT_SECONDS: Metric = histogram(
     "logd_raft_commit_seconds",
     &[],
-    "from a proposal to its application",
+    "time from proposing a Raft entry to applying it",
 );
 pub const RAFT_ELECTIONS: Metric = counter(
     "logd_raft_elections_total",
     &[],
-    "times a replica here became leader",
+    "leader elections won by replicas on this broker",
 );
 pub const RAFT_FILES_BYTES: Metric = counter(
     "logd_raft_snapshot_files_bytes_total",
     &["way"],
-    "bytes of segment files sent with snapshots, and received",
+    "bytes of segment files sent and received with Raft snapshots",
 );
 
 // Compaction.
-pub const COMPACTION_RUNS: Metric = counter(
-    "logd_compaction_runs_total",
-    &[],
-    "times the compaction of a log was begun",
-);
+pub const COMPACTION_RUNS: Metric =
+    counter("logd_compaction_runs_total", &[], "log compactions started");
 pub const COMPACTION_FAILURES: Metric = counter(
     "logd_compaction_failures_total",
     &[],
-    "times a log could not be compacted and was set aside",
+    "log compactions that failed, after which the log was skipped",
 );
 pub const COMPACTION_READ_BYTES: Metric = counter(
     "logd_compaction_read_bytes_total",
     &[],
-    "bytes of batches that compaction read",
+    "batch bytes read by log compaction",
 );
 pub const COMPACTION_WRITTEN_BYTES: Metric = counter(
     "logd_compaction_written_bytes_total",
     &[],
-    "bytes of batches that compaction wrote",
+    "batch bytes written by log compaction",
 );
 pub const COMPACTION_RECORDS: Metric = counter(
     "logd_compaction_records_total",
     &["fate"],
-    "records that compaction kept and removed",
+    "records kept and removed by log compaction",
 );
 pub const COMPACTION_DIRTY_RATIO: Metric = gauge(
     "logd_compaction_dirty_ratio_max",
     &[],
-    "of all compacted logs here, the largest part that is new since its last compaction",
+    "highest dirty ratio (fraction written since the last compaction) of the compacted logs on this broker",
 );
 
 // Storage.
 pub const STORAGE_COMMIT_SECONDS: Metric = histogram(
     "logd_storage_commit_seconds",
     &[],
-    "from an append's arrival at the write-ahead log to its durability",
+    "time until an append to the write-ahead log is durable, including queueing",
 );
 pub const STORAGE_SYNC_SECONDS: Metric = histogram(
     "logd_storage_sync_seconds",
     &[],
-    "one synchronous write of the write-ahead log",
+    "fsync latency: duration of one synchronous write to the write-ahead log",
 );
 pub const STORAGE_COMMITS: Metric = counter(
     "logd_storage_commits_total",
     &[],
-    "groups written to the write-ahead log",
+    "group commits to the write-ahead log",
 );
 pub const STORAGE_COMMIT_BYTES: Metric = counter(
     "logd_storage_commit_bytes_total",
@@ -300,12 +307,12 @@ pub const STORAGE_COMMIT_BYTES: Metric = counter(
 pub const STORAGE_PLACED_BYTES: Metric = counter(
     "logd_storage_placed_bytes_total",
     &[],
-    "bytes of records that went straight to their segments, and not through the write-ahead log (storage.write_once)",
+    "record bytes written directly to segments, bypassing the write-ahead log (storage.write_once)",
 );
 pub const STORAGE_LOG_BYTES: Metric = gauge(
     "logd_storage_log_bytes",
     &[],
-    "bytes of all partitions' logs",
+    "size of all partition logs on this broker",
 );
 pub const DISK_FREE_BYTES: Metric = gauge(
     "logd_storage_disk_free_bytes",
@@ -320,83 +327,96 @@ pub const DISK_TOTAL_BYTES: Metric = gauge(
 pub const DISK_ALERT: Metric = gauge(
     "logd_storage_disk_alert",
     &[],
-    "0: fine, 1: produce is refused until there is room, 2: a write failed for good",
+    "0: healthy, 1: disk full, Produce is rejected until space is freed, 2: unrecoverable write error",
 );
 pub const RECOVERY_SECONDS: Metric = gauge(
     "logd_recovery_seconds",
     &[],
-    "how long the last recovery took",
+    "duration of log recovery at the last start",
 );
 pub const UNCLEAN_START: Metric = gauge(
     "logd_unclean_start",
     &[],
-    "1 if the broker was not stopped before this start: its disk failed, it crashed, or it was killed",
+    "1 if this start followed an unclean shutdown: a crash, kill, power loss or disk failure",
+);
+pub const PREVIOUS_DISK_FAILURE: Metric = gauge(
+    "logd_storage_previous_run_failed",
+    &[],
+    "1 if the previous run exited because its disk failed, and could still record that",
 );
 
 // Groups.
 pub const GROUPS: Metric = gauge(
     "logd_groups",
     &["state"],
-    "consumer groups coordinated here",
+    "consumer groups coordinated by this broker",
 );
 pub const GROUP_LAG: Metric = gauge(
     "logd_group_lag_records",
     &["group", "topic", "partition"],
-    "what a group has still to read by what it has committed, of those furthest behind",
+    "consumer lag: high watermark minus committed offset; the largest values, up to limits.group_lag_series",
 );
 pub const GROUP_LAG_HIDDEN: Metric = gauge(
     "logd_group_lag_hidden",
     &["reason"],
-    "committed offsets whose lag is not shown: beyond the limit, or of partitions without a replica here",
+    "committed offsets without a lag series: over the series limit (limit), or leader unreachable and high watermark unknown (elsewhere)",
 );
 pub const GROUP_MEMBERS: Metric = gauge(
     "logd_group_members",
     &[],
-    "members of the groups coordinated here",
+    "members of the consumer groups coordinated by this broker",
 );
-pub const GROUP_REBALANCES: Metric =
-    counter("logd_group_rebalances_total", &[], "generations begun");
+pub const GROUP_REBALANCES: Metric = counter(
+    "logd_group_rebalances_total",
+    &[],
+    "consumer group rebalances (new generations)",
+);
 
 // Transactions.
 pub const TRANSACTIONAL_IDS: Metric = gauge(
     "logd_transactional_ids",
     &["state"],
-    "transactional ids coordinated here",
+    "transactional ids coordinated by this broker",
 );
 pub const TRANSACTIONS_ENDED: Metric = counter(
     "logd_transactions_ended_total",
     &["outcome"],
-    "transactions whose end every partition knows",
+    "transactions completed, with markers written to all their partitions",
 );
 pub const TRANSACTIONS_TIMED_OUT: Metric = counter(
     "logd_transactions_timed_out_total",
     &[],
-    "transactions that were aborted because nobody had ended them in time",
+    "transactions aborted by the transaction timeout",
 );
 pub const TRANSACTION_OPEN_SECONDS: Metric = gauge(
     "logd_transaction_open_seconds",
     &[],
-    "how long readers of committed data have stood still at an open transaction, in the partition led here where it is longest",
+    "longest time that an open transaction has blocked read_committed consumers, among the partitions led by this broker",
 );
 
 // The process.
-pub const READY: Metric = gauge("logd_ready", &[], "1 when the broker serves");
+pub const READY: Metric = gauge(
+    "logd_ready",
+    &[],
+    "1 if the broker is ready to serve clients",
+);
 pub const BUILD_INFO: Metric = gauge("logd_build_info", &["version"], "always 1");
-pub const UPTIME_SECONDS: Metric = gauge("logd_uptime_seconds", &[], "since the process started");
+pub const UPTIME_SECONDS: Metric =
+    gauge("logd_uptime_seconds", &[], "time since the process started");
 pub const ANON_BYTES: Metric = gauge(
     "logd_process_anonymous_memory_bytes",
     &[],
-    "resident memory that is not a mapped file",
+    "resident memory, excluding memory-mapped files",
 );
 pub const CPU_SECONDS: Metric =
     counter("process_cpu_seconds_total", &[], "CPU time of the process");
 pub const RESIDENT_BYTES: Metric = gauge(
     "process_resident_memory_bytes",
     &[],
-    "resident memory, mapped segments included",
+    "resident memory, including memory-mapped segments",
 );
 pub const OPEN_FDS: Metric = gauge("process_open_fds", &[], "open file descriptors");
-pub const MAX_FDS: Metric = gauge("process_max_fds", &[], "descriptors the process may open");
+pub const MAX_FDS: Metric = gauge("process_max_fds", &[], "limit on open file descriptors");
 
 /// All of the above.
 pub const TABLE: &[Metric] = &[
@@ -427,6 +447,7 @@ pub const TABLE: &[Metric] = &[
     TOPIC_BYTES,
     TOPIC_RECORDS,
     TOPICS,
+    CLUSTER_PARTITIONS,
     PARTITIONS,
     PARTITIONS_LEADING,
     PARTITIONS_LEADERLESS,
@@ -435,6 +456,7 @@ pub const TABLE: &[Metric] = &[
     PARTITION_FORCED_RECOVERIES,
     PARTITION_SEQUENCES_REFUSED,
     PRODUCERS,
+    CONTROLLER_AVAILABLE,
     RAFT_PROPOSALS,
     RAFT_COMMIT_SECONDS,
     RAFT_ELECTIONS,
@@ -456,6 +478,7 @@ pub const TABLE: &[Metric] = &[
     DISK_ALERT,
     RECOVERY_SECONDS,
     UNCLEAN_START,
+    PREVIOUS_DISK_FAILURE,
     GROUPS,
     GROUP_LAG,
     GROUP_LAG_HIDDEN,

@@ -46,6 +46,8 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     set_ready(true);
     set_recovery(Duration::from_millis(3));
     set_start(true);
+    set_previous_disk_failure(false);
+    set_controller_available(true);
     let traffic = topic_traffic("orders");
     traffic.produced(1, 100);
     denied(ApiKey::Fetch, true);

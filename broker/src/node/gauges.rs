@@ -3,9 +3,10 @@
 use crate::api::Services;
 use crate::cluster::{Cluster, ClusterState};
 use crate::metrics;
-use crate::partition::Partition;
+use crate::partition::{Partition, Registry};
 use crate::server::Limits;
 use logd_storage::Disk;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tracing::warn;
 
@@ -20,6 +21,34 @@ fn lacks_replicas(cluster: &Cluster, view: &ClusterState, partition: &Partition)
         .is_some_and(|(wanted, claim)| !claim.is_kept_by(view, wanted))
 }
 
+/// Whether another broker leads the partition with a live majority. The replica's Raft state cannot
+/// tell: it names the last leader until a new one is elected.
+fn has_remote_leader(cluster: &Cluster, partition: &Partition) -> bool {
+    let leader = cluster.led(&partition.topic_id(), partition.index());
+    leader.is_some_and(|leader| leader.node != cluster.node_id())
+}
+
+/// Counts the offline partitions that have no live replica to report them. Only the live broker
+/// with the lowest id does so: each counts once, and no metadata quorum is needed.
+fn without_live_replica(cluster: &Cluster, view: &ClusterState, registry: &Registry) -> usize {
+    let brokers = view.brokers.keys().copied();
+    let live: BTreeSet<i32> = brokers.filter(|node| cluster.is_alive(*node)).collect();
+    if live.first() != Some(&cluster.node_id()) {
+        return 0;
+    }
+    let mut count = 0;
+    for topic in view.topics.values() {
+        for (assigned, index) in topic.partitions.iter().zip(0..) {
+            // During a reassignment, the previous replicas still hold the partition.
+            let previous = topic.moves.get(&index).into_iter().flatten();
+            let reported = assigned.iter().chain(previous).any(|n| live.contains(n))
+                || registry.get(&topic.id, index).is_some();
+            count += usize::from(!reported && cluster.led(&topic.id, index).is_none());
+        }
+    }
+    count
+}
+
 pub(super) fn sample(services: &Arc<Services>, limits: &Limits, disk: &Disk) -> metrics::Sampling {
     let (services, limits, disk) = (services.clone(), limits.clone(), disk.clone());
     metrics::on_scrape(move || {
@@ -27,22 +56,27 @@ pub(super) fn sample(services: &Arc<Services>, limits: &Limits, disk: &Disk) -> 
         let view = cluster.view();
         let mut now = metrics::Partitions {
             topics: view.topics.len(),
+            in_cluster: view.partitions(),
+            leaderless: without_live_replica(cluster, &view, registry),
             ..metrics::Partitions::default()
         };
         for partition in registry.all() {
-            let leadership = partition.leadership();
+            let failed = partition.trouble().is_some();
+            // A leader that has lost its majority keeps its Raft role, but commits nothing.
+            let leading = partition.is_heard() && !failed;
             now.held += 1;
-            now.leading += usize::from(leadership.serving);
-            now.leaderless += usize::from(leadership.leader.is_none());
-            if leadership.serving && lacks_replicas(cluster, &view, &partition) {
+            now.leading += usize::from(leading);
+            now.leaderless += usize::from(!leading && !has_remote_leader(cluster, &partition));
+            if leading && lacks_replicas(cluster, &view, &partition) {
                 now.under_replicated += 1;
             }
-            now.failed += usize::from(partition.trouble().is_some());
+            now.failed += usize::from(failed);
             now.producers += partition.producers();
             now.log_bytes += partition.size_bytes();
         }
         now.failed += registry.failures();
         metrics::set_partitions(now);
+        metrics::set_controller_available(cluster.may_decide().is_ok());
         let sessions = services.fetch_sessions.counts();
         metrics::set_fetch_sessions(sessions.sessions, sessions.partitions, sessions.evictions);
         metrics::set_request_bytes(limits.bytes_held(), limits.bytes_max());
