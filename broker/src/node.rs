@@ -8,6 +8,7 @@ mod dials;
 mod disk;
 mod doorkeeper;
 mod duties;
+mod failure_marker;
 mod gauges;
 mod high_watermarks;
 mod kafka_ports;

@@ -2,7 +2,7 @@
 //!
 //! Not here: what a disk without room means while the broker serves (`storage` says it, `cluster` hands over).
 
-use super::StartError;
+use super::{StartError, failure_marker};
 use crate::admin::{Health, Phase};
 use crate::cluster::Syncs;
 use crate::config::start::{Config, StorageConfig};
@@ -57,6 +57,9 @@ pub(super) async fn open_disk(
     let (took, identity) = (begun.elapsed(), disk.identity());
     metrics::set_recovery(took);
     metrics::set_start(identity.clean_shutdown);
+    let data_dir = config.node.data_dir.clone();
+    // An older build leaves the marker in place, so it counts only after an unclean shutdown.
+    metrics::set_previous_disk_failure(failure_marker::take(&data_dir) && !identity.clean_shutdown);
     info!(
         seconds = took.as_secs_f64(),
         logs = disk.logs().len(),
@@ -73,6 +76,7 @@ pub(super) async fn open_disk(
     }));
     disk.on_fatal(Box::new(move |why| {
         health.set(Phase::Failed);
+        failure_marker::write(&data_dir);
         tell.send_replace(Some(why.to_owned()));
     }));
     Ok((disk, failed))
