@@ -1,5 +1,5 @@
 # Prometheus alert rules. The scrape job is called logd, as in docker/prometheus.yml.
-# alerts_test.yaml says when each fires and when not: promtool test rules grafana/alerts_test.yaml
+# alerts_test.yaml tests them: promtool test rules grafana/alerts_test.yaml
 groups:
   - name: logd
     rules:
@@ -8,8 +8,8 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: "Its process is gone, hangs, or cannot be reached. Partitions keep serving while a majority of their replicas is up."
+          summary: "Broker {{ $labels.instance }} is down"
+          description: "Prometheus cannot scrape the broker: it has exited, hangs or is unreachable. Partitions stay online while a majority of their replicas is up."
           runbook: "docs/alerts.md#logdnodedown"
 
       - alert: LogdNodeNotReady
@@ -17,17 +17,30 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} runs but does not serve"
-          description: "It starts, recovers or stops: /readyz says which and how far it is."
+          summary: "Broker {{ $labels.instance }} is running but not ready"
+          description: "The broker is starting, recovering its logs or shutting down. /readyz shows the phase and its progress."
           runbook: "docs/alerts.md#logdnodenotready"
 
-      - alert: LogdLeaderlessPartition
-        expr: logd_partitions_leaderless{job="logd"} > 0
+      - alert: LogdNoController
+        expr: max by (job) (logd_controller_available{job="logd"}) == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions on {{ $labels.instance }} know of no leader"
-          description: "They cannot be written or read. A majority of each one's replicas must be up and reach each other."
+          summary: "The cluster has no active controller"
+          description: "Topics, configuration, ACLs and replica assignments cannot change until a majority of the metadata quorum is up and connected. Partitions with a majority stay online."
+          runbook: "docs/alerts.md#logdnocontroller"
+
+      # The second term covers partitions that no broker reports, such as those of a broker that is stuck in start-up.
+      - alert: LogdLeaderlessPartition
+        expr: >-
+          logd_partitions_leaderless{job="logd"} > 0
+          or on (job)
+          max by (job) (logd_cluster_partitions{job="logd"}) - sum by (job) (logd_partitions_leading{job="logd"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions are offline, as seen by {{ or $labels.instance `Prometheus` }}"
+          description: "Produce and Fetch fail without a leader. A majority of each partition's replicas must be up and connected. `logctl cluster health` lists the partitions."
           runbook: "docs/alerts.md#logdleaderlesspartition"
 
       - alert: LogdUnderReplicated
@@ -35,16 +48,16 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} partitions led by {{ $labels.instance }} lack a replica"
-          description: "A broker is down, behind, or being filled: one more loss may stop them. `logctl cluster health` names them."
+          summary: "{{ $value }} partitions led by {{ $labels.instance }} are under-replicated"
+          description: "A replica is outside the ISR: its broker is down, lagging or still catching up. One more failure may take the partitions offline. `logctl cluster health` lists them."
           runbook: "docs/alerts.md#logdunderreplicated"
 
       - alert: LogdPartitionFailed
         expr: logd_partitions_failed{job="logd"} > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions on {{ $labels.instance }} stopped for good"
-          description: "`logctl cluster health` and the broker's log say which, why, and what to do; `logctl debug verify` checks the data directory."
+          summary: "{{ $value }} replicas on {{ $labels.instance }} have failed"
+          description: "`logctl cluster health` and the broker log give the partitions, the cause and the remedy. `logctl debug verify` checks the data directory for corruption."
           runbook: "docs/alerts.md#logdpartitionfailed"
 
       - alert: LogdDiskLow
@@ -57,26 +70,36 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left"
-          description: "Less than a tenth, or none within a day if it goes on like this. When it is nearly full, produce is refused. Shorter retention or a deleted topic gives room back."
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} free disk space"
+          description: "Less than 10% is free, or the disk will fill within 24 hours at the current rate. A nearly full disk rejects Produce requests. Reduce retention or delete a topic."
           runbook: "docs/alerts.md#logddisklow"
 
       - alert: LogdDiskFull
         expr: logd_storage_disk_alert{job="logd"} == 1
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses produce: its disk is nearly full"
-          description: "Reading, deleting and retention go on, and so does produce as soon as there is room."
+          summary: "{{ $labels.instance }} rejects Produce requests: its disk is nearly full"
+          description: "Fetch, deletion and retention continue. Produce resumes as soon as space is freed."
           runbook: "docs/alerts.md#logddiskfull"
 
-      # A broker ends at once when its disk fails, before anybody can ask it. Its next start knows that it was not stopped.
+      # A broker whose disk fails exits before it can be scraped, so its next run reports the failure.
       - alert: LogdDiskFailed
-        expr: logd_unclean_start{job="logd"} == 1 and logd_uptime_seconds{job="logd"} < 1800
+        expr: logd_storage_previous_run_failed{job="logd"} == 1 and logd_uptime_seconds{job="logd"} < 1800
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} was not stopped before it started again"
-          description: "Its disk failed, or it crashed or was killed: the end of the log before this start says which. What was acknowledged is on disk."
+          summary: "{{ $labels.instance }} restarted after a disk failure"
+          description: "The broker exited after a storage error; its log before this start names the operation. Acknowledged records had been fsynced. Check or replace the disk."
           runbook: "docs/alerts.md#logddiskfailed"
+
+      - alert: LogdUncleanShutdown
+        expr: >-
+          logd_unclean_start{job="logd"} == 1 and logd_uptime_seconds{job="logd"} < 1800
+          unless logd_storage_previous_run_failed{job="logd"} == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} restarted after an unclean shutdown"
+          description: "The broker crashed, was killed, lost power, or had a disk failure that it could not record. See its log before this start. Acknowledged records had been fsynced."
+          runbook: "docs/alerts.md#logduncleanshutdown"
 
       - alert: LogdProduceP99High
         expr: >-
@@ -85,8 +108,8 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} takes {{ $value | humanizeDuration }} for one produce in a hundred"
-          description: "The dashboard's latency row shows where the time goes; the storage row shows how long one sync of the disk takes."
+          summary: "p99 Produce latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          description: "See the dashboard panels for Produce latency by stage and WAL fsync latency."
           runbook: "docs/alerts.md#logdproducep99high"
 
       - alert: LogdElectionStorm
@@ -95,8 +118,8 @@ groups:
           > 5 * sum by (job) (logd_partitions_leading{job="logd"}) + 10
         labels: { severity: warning }
         annotations:
-          summary: "leaders change again and again: {{ $value | humanize }} elections in ten minutes"
-          description: "A start of a broker costs one per partition. More means that brokers lose each other: slow disks, slow networks, or brokers that restart."
+          summary: "{{ $value | humanize }} leader elections in 10 minutes"
+          description: "A broker start causes one election per partition. More indicate missed heartbeats: slow disks, a slow network or restarting brokers."
           runbook: "docs/alerts.md#logdelectionstorm"
 
       - alert: LogdOpenFilesLow
@@ -104,8 +127,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of the files open that it may"
-          description: "New connections will be refused. Raise the limit of open files (LimitNOFILE, ulimit -n), or look for clients that never close."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptor limit"
+          description: "At the limit, new connections are rejected. Raise it (LimitNOFILE, ulimit -n), or look for clients that leak connections."
           runbook: "docs/alerts.md#logdopenfileslow"
 
       - alert: LogdCertificateExpires
@@ -113,20 +136,20 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }}'s certificate is good for {{ $value | humanizeDuration }} only"
-          description: "After that nobody can connect to this broker anew, neither clients nor other brokers. A new certificate in the same files is taken without a restart."
+          summary: "The TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "After that, new connections from clients and other brokers fail. Replace the certificate files; the broker reloads them without a restart."
           runbook: "docs/alerts.md#logdcertificateexpires"
 
       - alert: LogdTransactionOpen
         expr: logd_transaction_open_seconds{job="logd"} > 600
         labels: { severity: warning }
         annotations:
-          summary: "readers of committed data have waited on {{ $labels.instance }} for {{ $value | humanizeDuration }}"
-          description: "A transaction is open there, and they get nothing that was written after its first record. `logctl txn list` says whose it is."
+          summary: "An open transaction on {{ $labels.instance }} has blocked read_committed consumers for {{ $value | humanizeDuration }}"
+          description: "The last stable offset cannot advance past the transaction's first record. `logctl txn list` shows its transactional id."
           runbook: "docs/alerts.md#logdtransactionopen"
 
-      # By partition: has not come nearer to its end for half an hour. At least ten times as far behind as at some time of
-      # the last day: a group that nobody uses any more is so for a day at most.
+      # Per partition: the lag has not fallen for 30 minutes, and is over ten times its minimum of the last 24 hours.
+      # The second condition resolves the alert for an abandoned group within a day.
       - alert: LogdGroupFallsBehind
         expr: >-
           sum by (job, group) (
@@ -138,6 +161,6 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "group {{ $labels.group }} is at least {{ $value | humanize }} records behind and does not catch up"
-          description: "Its consumers are down, stuck or too slow. Records that retention deletes before they are read are lost to it. `logctl group describe` shows its members and partitions."
+          summary: "Consumer group {{ $labels.group }} lags by at least {{ $value | humanize }} records and is not catching up"
+          description: "Its consumers are down, stuck or too slow, and will miss records that retention deletes first. `logctl group describe` shows its members and partitions."
           runbook: "docs/alerts.md#logdgroupfallsbehind"

@@ -3,7 +3,7 @@ rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: a broker that goes
+  - name: a broker goes down
     interval: 1m
     input_series:
       - { series: 'up{job="logd",instance="a"}', values: "1 1 0x9" }
@@ -18,8 +18,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, instance: a, severity: critical }
             exp_annotations:
-              summary: a does not answer
-              description: Its process is gone, hangs, or cannot be reached. Partitions keep serving while a majority of their replicas is up.
+              summary: "Broker a is down"
+              description: "Prometheus cannot scrape the broker: it has exited, hangs or is unreachable. Partitions stay online while a majority of their replicas is up."
               runbook: docs/alerts.md#logdnodedown
       - { alertname: LogdLeaderlessPartition, eval_time: 3m }
       - alertname: LogdLeaderlessPartition
@@ -27,8 +27,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, instance: b, severity: critical }
             exp_annotations:
-              summary: 3 partitions on b know of no leader
-              description: They cannot be written or read. A majority of each one's replicas must be up and reach each other.
+              summary: "3 partitions are offline, as seen by b"
+              description: "Produce and Fetch fail without a leader. A majority of each partition's replicas must be up and connected. `logctl cluster health` lists the partitions."
               runbook: docs/alerts.md#logdleaderlesspartition
       - { alertname: LogdUnderReplicated, eval_time: 5m }
       - alertname: LogdUnderReplicated
@@ -36,10 +36,39 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, instance: b, severity: warning }
             exp_annotations:
-              summary: 5 partitions led by b lack a replica
-              description: "A broker is down, behind, or being filled: one more loss may stop them. `logctl cluster health` names them."
+              summary: "5 partitions led by b are under-replicated"
+              description: "A replica is outside the ISR: its broker is down, lagging or still catching up. One more failure may take the partitions offline. `logctl cluster health` lists them."
               runbook: docs/alerts.md#logdunderreplicated
       - { alertname: LogdNodeNotReady, eval_time: 10m }
+
+  - name: offline partitions that no broker reports, then loss of the metadata quorum
+    interval: 1m
+    input_series:
+      - { series: 'logd_cluster_partitions{job="logd",instance="a"}', values: "9x10" }
+      - { series: 'logd_partitions_leaderless{job="logd",instance="a"}', values: "0x10" }
+      - { series: 'logd_partitions_leading{job="logd",instance="a"}', values: "5x10" }
+      - { series: 'logd_partitions_leading{job="logd",instance="b"}', values: "4 3 4 4 0x6" }
+      - { series: 'logd_controller_available{job="logd",instance="a"}', values: "1x6 0x3" }
+      - { series: 'logd_controller_available{job="logd",instance="b"}', values: "0x10" }
+    alert_rule_test:
+      - { alertname: LogdLeaderlessPartition, eval_time: 1m }
+      - alertname: LogdLeaderlessPartition
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: critical }
+            exp_annotations:
+              summary: "4 partitions are offline, as seen by Prometheus"
+              description: "Produce and Fetch fail without a leader. A majority of each partition's replicas must be up and connected. `logctl cluster health` lists the partitions."
+              runbook: docs/alerts.md#logdleaderlesspartition
+      - { alertname: LogdNoController, eval_time: 6m }
+      - alertname: LogdNoController
+        eval_time: 9m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: critical }
+            exp_annotations:
+              summary: "The cluster has no active controller"
+              description: "Topics, configuration, ACLs and replica assignments cannot change until a majority of the metadata quorum is up and connected. Partitions with a majority stay online."
+              runbook: docs/alerts.md#logdnocontroller
 
   - name: a disk that fills up
     interval: 2m
@@ -58,8 +87,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, instance: a, severity: warning }
             exp_annotations:
-              summary: a has 24% of its disk left
-              description: Less than a tenth, or none within a day if it goes on like this. When it is nearly full, produce is refused. Shorter retention or a deleted topic gives room back.
+              summary: "a has 24% free disk space"
+              description: "Less than 10% is free, or the disk will fill within 24 hours at the current rate. A nearly full disk rejects Produce requests. Reduce retention or delete a topic."
               runbook: docs/alerts.md#logddisklow
       - { alertname: LogdDiskFull, eval_time: 9h }
       - alertname: LogdDiskFull
@@ -67,16 +96,21 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, instance: a, severity: critical }
             exp_annotations:
-              summary: "a refuses produce: its disk is nearly full"
-              description: Reading, deleting and retention go on, and so does produce as soon as there is room.
+              summary: "a rejects Produce requests: its disk is nearly full"
+              description: "Fetch, deletion and retention continue. Produce resumes as soon as space is freed."
               runbook: docs/alerts.md#logddiskfull
 
-  - name: a broker whose disk fails and that starts again
+  - name: restarts after a disk failure, a kill and a clean shutdown
     interval: 1m
     input_series:
       - { series: 'logd_unclean_start{job="logd",instance="a"}', values: "0x9 1x50" }
       - { series: 'logd_uptime_seconds{job="logd",instance="a"}', values: "6000+60x9 0+60x50" }
-      # It was stopped.
+      - { series: 'logd_storage_previous_run_failed{job="logd",instance="a"}', values: "0x9 1x50" }
+      # Killed.
+      - { series: 'logd_unclean_start{job="logd",instance="c"}', values: "1x60" }
+      - { series: 'logd_storage_previous_run_failed{job="logd",instance="c"}', values: "0x60" }
+      - { series: 'logd_uptime_seconds{job="logd",instance="c"}', values: "0+60x60" }
+      # Clean shutdown.
       - { series: 'logd_unclean_start{job="logd",instance="b"}', values: "0x60" }
       - { series: 'logd_uptime_seconds{job="logd",instance="b"}', values: "0+60x60" }
     alert_rule_test:
@@ -86,10 +120,19 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, instance: a, severity: critical }
             exp_annotations:
-              summary: a was not stopped before it started again
-              description: "Its disk failed, or it crashed or was killed: the end of the log before this start says which. What was acknowledged is on disk."
+              summary: "a restarted after a disk failure"
+              description: "The broker exited after a storage error; its log before this start names the operation. Acknowledged records had been fsynced. Check or replace the disk."
               runbook: docs/alerts.md#logddiskfailed
       - { alertname: LogdDiskFailed, eval_time: 45m }
+      - alertname: LogdUncleanShutdown
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: logd, instance: c, severity: warning }
+            exp_annotations:
+              summary: "c restarted after an unclean shutdown"
+              description: "The broker crashed, was killed, lost power, or had a disk failure that it could not record. See its log before this start. Acknowledged records had been fsynced."
+              runbook: docs/alerts.md#logduncleanshutdown
+      - { alertname: LogdUncleanShutdown, eval_time: 45m }
 
   - name: slow produce
     interval: 1m
@@ -113,8 +156,8 @@ tests:
         exp_alerts:
           - exp_labels: { instance: a, severity: warning }
             exp_annotations:
-              summary: a takes 990ms for one produce in a hundred
-              description: The dashboard's latency row shows where the time goes; the storage row shows how long one sync of the disk takes.
+              summary: "p99 Produce latency on a is 990ms"
+              description: "See the dashboard panels for Produce latency by stage and WAL fsync latency."
               runbook: docs/alerts.md#logdproducep99high
 
   - name: leaders that change
@@ -133,8 +176,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, severity: warning }
             exp_annotations:
-              summary: "leaders change again and again: 100 elections in ten minutes"
-              description: "A start of a broker costs one per partition. More means that brokers lose each other: slow disks, slow networks, or brokers that restart."
+              summary: "100 leader elections in 10 minutes"
+              description: "A broker start causes one election per partition. More indicate missed heartbeats: slow disks, a slow network or restarting brokers."
               runbook: docs/alerts.md#logdelectionstorm
       - { alertname: LogdPartitionFailed, eval_time: 30m }
       - alertname: LogdPartitionFailed
@@ -142,12 +185,12 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, instance: a, severity: critical }
             exp_annotations:
-              summary: 1 partitions on a stopped for good
-              description: "`logctl cluster health` and the broker's log say which, why, and what to do; `logctl debug verify` checks the data directory."
+              summary: "1 replicas on a have failed"
+              description: "`logctl cluster health` and the broker log give the partitions, the cause and the remedy. `logctl debug verify` checks the data directory for corruption."
               runbook: docs/alerts.md#logdpartitionfailed
       - { alertname: LogdOpenFilesLow, eval_time: 30m }
 
-  - name: a transaction that nobody ends, and usual ones
+  - name: a hanging transaction, and normal ones
     interval: 1m
     input_series:
       - { series: 'logd_transaction_open_seconds{job="logd",instance="a"}', values: "0x9 0+60x20" }
@@ -159,8 +202,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, instance: a, severity: warning }
             exp_annotations:
-              summary: readers of committed data have waited on a for 15m 0s
-              description: "A transaction is open there, and they get nothing that was written after its first record. `logctl txn list` says whose it is."
+              summary: "An open transaction on a has blocked read_committed consumers for 15m 0s"
+              description: "The last stable offset cannot advance past the transaction's first record. `logctl txn list` shows its transactional id."
               runbook: docs/alerts.md#logdtransactionopen
 
   - name: groups that fall behind, and others that do not
@@ -185,13 +228,13 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, group: dead, severity: warning }
             exp_annotations:
-              summary: group dead is at least 21k records behind and does not catch up
-              description: "Its consumers are down, stuck or too slow. Records that retention deletes before they are read are lost to it. `logctl group describe` shows its members and partitions."
+              summary: "Consumer group dead lags by at least 21k records and is not catching up"
+              description: "Its consumers are down, stuck or too slow, and will miss records that retention deletes first. `logctl group describe` shows its members and partitions."
               runbook: docs/alerts.md#logdgroupfallsbehind
           - exp_labels: { job: logd, group: stuck, severity: warning }
             exp_annotations: &stuck
-              summary: group stuck is at least 5k records behind and does not catch up
-              description: "Its consumers are down, stuck or too slow. Records that retention deletes before they are read are lost to it. `logctl group describe` shows its members and partitions."
+              summary: "Consumer group stuck lags by at least 5k records and is not catching up"
+              description: "Its consumers are down, stuck or too slow, and will miss records that retention deletes first. `logctl group describe` shows its members and partitions."
               runbook: docs/alerts.md#logdgroupfallsbehind
       # Another coordinator does not end it.
       - alertname: LogdGroupFallsBehind
@@ -199,8 +242,8 @@ tests:
         exp_alerts:
           - exp_labels: { job: logd, group: dead, severity: warning }
             exp_annotations:
-              summary: group dead is at least 30k records behind and does not catch up
-              description: "Its consumers are down, stuck or too slow. Records that retention deletes before they are read are lost to it. `logctl group describe` shows its members and partitions."
+              summary: "Consumer group dead lags by at least 30k records and is not catching up"
+              description: "Its consumers are down, stuck or too slow, and will miss records that retention deletes first. `logctl group describe` shows its members and partitions."
               runbook: docs/alerts.md#logdgroupfallsbehind
           - exp_labels: { job: logd, group: stuck, severity: warning }
             exp_annotations: *stuck
