@@ -1,27 +1,24 @@
 """Dashboards and alerts against a live broker: every metric and label they name is exposed, every panel's query has an
 answer in a real Prometheus, and no alert fires on a healthy broker. promtool runs the alerts' own tests.
+dashboard_values.py then checks the panels' values on a failing cluster.
 """
 
-import json
 import pathlib
 import re
 import socket
 import subprocess
 import time
-import urllib.parse
-import urllib.request
 
 from confluent_kafka import Producer
 
+import dashboard_values
 from closed.cluster import Authority
 from harness import broker as brokers, promql
 from harness.background import Background
+from harness.prometheus import ALERTS, GRAFANA, ROOT, Prometheus, dashboards, get, with_values
 from harness.report import Report, until
 from harness.wire import Connection, batch
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
-GRAFANA = ROOT / "grafana"
-ALERTS = GRAFANA / "alerts.yaml"
 # What Prometheus itself adds.
 OF_PROMETHEUS = {"up": set()}
 TARGET_LABELS = {"job", "instance"}
@@ -30,18 +27,6 @@ CONNECTIONS_MAX = 10
 
 
 # --- what the files ask for ----------------------------------------------------------------------------------------
-
-def dashboards():
-    return {path.name: json.loads(path.read_text()) for path in sorted((GRAFANA / "dashboards").glob("*.json"))}
-
-
-def with_values(expression):
-    """As Grafana sends it when everything is selected."""
-    values = {"$__rate_interval": "1m", "$__range": "1h", "$__interval": "15s"}
-    for name, value in values.items():
-        expression = expression.replace(name, value)
-    return re.sub(r"\$\{?\w+\}?", ".*", expression)
-
 
 def queries():
     """`(where, expression)` of every panel and variable."""
@@ -68,14 +53,30 @@ def check_layout(dashboard):
         assert panel.get("datasource", {}).get("uid", "${datasource}") == "${datasource}", f"{panel['title']!r} has a source of its own"
 
 
-def check_shown(exposed):
-    """Every metric is read by a panel or an alert: otherwise nobody would see it."""
-    asked = [expression for _, expression in queries()] + [rule for rule in re.findall(r"expr: *(.*)", ALERTS.read_text())]
-    shown = {name for expression in asked for name in re.findall(r"\w+", expression)}
-    hidden = {name for name in exposed if name.startswith("logd_")} - shown
-    # Of a histogram one of its series is enough.
-    hidden = {name for name in hidden if not any(re.sub("_(bucket|sum|count)$", "", name) + end in shown for end in ("_bucket", "_sum", "_count"))}
-    assert not hidden, f"neither a panel nor an alert reads {sorted(hidden)}"
+def unit_of(expression):
+    """What a query measures, judged by its first metric's name, and whether it is a rate."""
+    name = promql.reads(expression)[0][0][0]
+    quantity = re.search(r"_(bytes|seconds(?!_count)|ratio|records)", name)
+    is_rate = "rate(" in expression and "histogram_quantile" not in expression and " / " not in expression
+    return quantity[1] if quantity else "count", is_rate
+
+
+def check_units(dashboard):
+    for panel in dashboard["panels"]:
+        overrides = panel.get("fieldConfig", {}).get("overrides", [])
+        right = {o["matcher"]["options"] for o in overrides if {"id": "custom.axisPlacement", "value": "right"} in o["properties"]}
+        for on_right in (False, True):
+            units = {unit_of(t["expr"]) for t in panel.get("targets", []) if bool(right & {t["refId"], t["legendFormat"]}) == on_right}
+            assert len(units) <= 1, f"{panel['title']!r} has {sorted(units)} on one axis"
+
+
+def check_shown(prometheus):
+    """Every metric is read by a panel or an alert. The generated manual also lists those that this broker has not exported yet."""
+    metrics = set(re.findall(r"^\| `(\w+)` \| (?:counter|gauge|histogram) ", (ROOT / "docs/metrics.md").read_text(), re.M))
+    assert metrics, "docs/metrics.md has no table of metrics"
+    expressions = [expression for _, expression in queries()] + [rule["query"] for rule in prometheus.rules()]
+    shown = {re.sub("_(bucket|sum|count)$", "", name) for expression in expressions for name, _ in promql.reads(expression)[0]}
+    assert metrics <= shown, f"neither a panel nor an alert reads {sorted(metrics - shown)}"
 
 
 def check_names(where, expression, exposed):
@@ -106,6 +107,7 @@ class Traffic(Background):
             until(30, "an offset is committed", lambda: c.commit_offset("watched", "seen", 0) == 0)
             assert c.create_topic("packed", configs=[("compression.type", "gzip")]) == 0
         self.committed()
+        self.fail_authentication()
         self.refused()
         self.start()
         return self
@@ -134,6 +136,12 @@ class Traffic(Background):
         producer.begin_transaction()
         producer.produce("seen", b"value")
         producer.commit_transaction(30)
+
+    def fail_authentication(self):
+        errors = []
+        producer = Producer({"bootstrap.servers": self.broker.bootstrap, "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256",
+                             "sasl.username": "unknown", "sasl.password": "wrong", "error_cb": errors.append, "log_level": 0})
+        until(30, "authentication fails", lambda: producer.poll(0.1) and any(error.name() == "_AUTHENTICATION" for error in errors))
 
     def refused(self):
         sockets = [socket.create_connection((brokers.HOST, self.broker.port)) for _ in range(CONNECTIONS_MAX + 2)]
@@ -164,61 +172,6 @@ def settled_names(admin, within=20):
         if wanted <= exposed.keys() or time.monotonic() > deadline:
             return exposed
         time.sleep(0.2)
-
-
-def get(url):
-    # Not by a proxy that the environment may name.
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=10) as answer:
-        return answer.read().decode()
-
-
-# --- a Prometheus that watches it ----------------------------------------------------------------------------------
-
-class Prometheus:
-    def __init__(self, binaries, home, target):
-        self.home, self.binaries = home, binaries
-        self.url = f"http://{brokers.HOST}:{brokers.free_port()}"
-        self.config = home / "prometheus.yml"
-        self.config.write_text(json.dumps({
-            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-            "rule_files": [str(ALERTS)],
-            "scrape_configs": [{"job_name": "logd", "static_configs": [{"targets": [target]}]}],
-        }))
-
-    def __enter__(self):
-        self.log = open(self.home / "prometheus.log", "wb")
-        self.process = subprocess.Popen(
-            [self.binaries / "prometheus", f"--config.file={self.config}", f"--storage.tsdb.path={self.home / 'tsdb'}",
-             f"--web.listen-address={self.url.removeprefix('http://')}"],
-            stdin=subprocess.DEVNULL, stdout=self.log, stderr=self.log)
-        until(30, "Prometheus is ready", self.ready)
-        return self
-
-    def __exit__(self, *_):
-        self.process.terminate()
-        self.process.wait(30)
-        self.log.close()
-
-    def ready(self):
-        assert self.process.poll() is None, f"Prometheus ended: see {self.home / 'prometheus.log'}"
-        try:
-            return "Ready" in get(f"{self.url}/-/ready")
-        except OSError:
-            return False
-
-    def ask(self, path, **parameters):
-        answer = json.loads(get(f"{self.url}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"))
-        assert answer["status"] == "success", answer
-        return answer["data"]
-
-    def query(self, expression):
-        try:
-            return self.ask("query", query=expression)["result"]
-        except urllib.error.HTTPError as error:
-            raise AssertionError(f"{expression}: {error.read().decode()}") from None
-
-    def rules(self):
-        return [rule for group in self.ask("rules")["groups"] for rule in group["rules"]]
 
 
 def promtool(binaries, *arguments):
@@ -257,20 +210,24 @@ def main():
     for file, dashboard in dashboards().items():
         with report.test(f"dashboards/layout/{file}"):
             check_layout(dashboard)
+        with report.test(f"dashboards/units/{file}"):
+            check_units(dashboard)
     # It has a certificate, which an alert is about; its clients speak without TLS all the same.
     authority = Authority(pathlib.Path(options.logd).parent / "logctl", pathlib.Path(options.scratch) / "dashboards-pki")
     authority.run("issue", "--broker", "localhost")
     certificate = {"LOGD_TLS__CERT_FILE": "tls.crt", "LOGD_TLS__KEY_FILE": "tls.key"}
     certificate = {name: str(authority.folder / "localhost" / file) for name, file in certificate.items()}
     settings = {"LOGD_LIMITS__MAX_CONNECTIONS_PER_ADDRESS": str(CONNECTIONS_MAX), "LOGD_TLS__MODE": "off", **certificate}
+    # Anonymous clients may do everything, but count as authorization failures.
+    settings |= {"LOGD_AUTH__MECHANISMS": "SCRAM-SHA-256", "LOGD_AUTH__REQUIRED": "false", "LOGD_AUTH__ACLS": "log"}
     broker = brokers.make(options, settings=settings).start()
     try:
         admin = admin_address(broker)
-        with Traffic(broker), Prometheus(binaries, broker.home, admin) as prometheus:
+        with Traffic(broker), Prometheus(binaries, broker.home, [admin]) as prometheus:
             until(10, "the traffic is counted", lambda: "refused_total{" in get(f"http://{admin}/metrics"))
             exposed = settled_names(admin)
             with report.test("dashboards/shown"):
-                check_shown(exposed)
+                check_shown(prometheus)
             for where, expression in queries():
                 with report.test(f"dashboards/names/{where}"):
                     check_names(where, expression, exposed)
@@ -278,6 +235,7 @@ def main():
             check_alerts(report, prometheus, exposed)
     finally:
         broker.stop()
+    dashboard_values.check(report, pathlib.Path(options.logd), binaries, pathlib.Path(options.scratch))
     report.finish(broker)
 
 

@@ -1,0 +1,290 @@
+"""Checks panel values and alerts on five brokers with inter-broker mTLS, while brokers fail. Run by dashboards.py.
+
+Expected values follow from the replica assignment, the acknowledged writes and the brokers that the test stopped.
+Actual values come from the panels' own queries on a real Prometheus. Every step polls until the two agree.
+"""
+
+import contextlib
+import json
+import re
+import signal
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from closed.cluster import Authority
+from harness.broker import HOST, Member, free_port
+from harness.prometheus import ALERTS, ROOT, Prometheus, dashboards, with_values
+from harness.report import Report, until
+from harness.wire import Connection, batch
+
+BROKERS = 5
+PARTITIONS = 5
+REPLICATION_FACTORS = {"r1": 1, "r3": 3}
+# The offset that each group commits for every partition. The names hash to different coordinators.
+COMMITTED = {f"group-{n}": 10 * n for n in range(5)}
+TIMEOUT = 60
+HEALTHY, WARNING, CRITICAL = range(3)
+
+Partition = tuple[str, int]
+
+
+class ScrapedBroker(Member):
+    """A broker whose admin port stays the same across restarts."""
+
+    def __init__(self, logd: Path, home: Path, settings: dict[str, str], rpc: int, seeds: list[int]) -> None:
+        super().__init__(str(logd), home, settings=dict(settings))
+        self.rpc: Any = rpc
+        self.seeds: Any = seeds
+        self.admin = f"{HOST}:{free_port()}"
+
+    def command(self) -> list[str]:
+        command: list[str] = super().command()
+        command[command.index("--admin-addr") + 1] = self.admin
+        return command
+
+
+def eventually(expected: Mapping[str, object], read: Callable[[str], object]) -> None:
+    """Polls until `read` returns the expected value for every key in the same round."""
+    deadline = time.monotonic() + TIMEOUT
+    while wrong := [f"{key} is {got}, not {value}" for key, value in expected.items() if (got := read(key)) != value]:
+        assert time.monotonic() < deadline, "; ".join(wrong)
+        time.sleep(0.5)
+
+
+class Scenario:
+    def __init__(self, brokers: list[ScrapedBroker], prometheus: Prometheus, logctl: Path, home: Path) -> None:
+        self.brokers, self.prometheus, self.logctl, self.home = brokers, prometheus, logctl, home
+        self.live = set(brokers)
+        self.replicas: dict[Partition, list[ScrapedBroker]] = {}
+        self.high_watermarks = {(topic, n): 0 for topic in REPLICATION_FACTORS for n in range(PARTITIONS)}
+        panels = dashboards()["overview.json"]["panels"]
+        self.queries = {p["title"]: with_values(p["targets"][0]["expr"]) for p in panels if "targets" in p}
+
+    def on_any_broker(self, what: str, request: Callable[[Connection], bool]) -> None:
+        """Sends a request to the live brokers in turn until one accepts it."""
+
+        def accepted(broker: ScrapedBroker) -> bool:
+            with contextlib.suppress(OSError), Connection(broker.port) as connection:
+                return request(connection)
+            return False
+
+        until(TIMEOUT, what, lambda: any(accepted(b) for b in self.brokers if b in self.live))
+
+    def produce(self, partition: Partition) -> None:
+        topic, index = partition
+        records = 100 + index
+
+        def request(connection: Connection) -> bool:
+            error, base_offset = connection.produce(topic, batch([b"value"] * records), partition=index)
+            self.high_watermarks[partition] = base_offset + records
+            return not error
+
+        self.on_any_broker(f"{partition} accepts records", request)
+
+    def commit(self, group: str) -> None:
+        def request(connection: Connection) -> bool:
+            return not any(connection.commit_offset(group, t, COMMITTED[group], n) for t, n in self.high_watermarks)
+
+        self.on_any_broker(f"{group} commits its offsets", request)
+
+    def run_logctl(self, *arguments: str) -> str:
+        command = [str(self.logctl), "--brokers", self.brokers[0].bootstrap, "--timeout", f"{TIMEOUT}s", *arguments]
+        return subprocess.check_output([*command, "-o", "json"], text=True, timeout=2 * TIMEOUT)
+
+    def metadata(self) -> dict[str, Any]:
+        with Connection(self.brokers[0].port, timeout=TIMEOUT) as connection:
+            return dict(connection.metadata(None))
+
+    def kill(self, broker: ScrapedBroker) -> None:
+        broker.kill()
+        self.live.discard(broker)
+
+    def is_online(self, partition: Partition) -> bool:
+        replicas = self.replicas[partition]
+        return 2 * len(self.live.intersection(replicas)) > len(replicas)
+
+    def lag(self, group: str, *, online_only: bool = False) -> int:
+        ends = [end for p, end in self.high_watermarks.items() if self.is_online(p) or not online_only]
+        return sum(end - COMMITTED[group] for end in ends)
+
+    def value(self, title_or_query: str) -> float | None:
+        """The sum of the series of a panel or query; None without data."""
+        series = self.prometheus.query(self.queries.get(title_or_query, title_or_query))
+        return sum(float(s["value"][1]) for s in series) if series else None
+
+    def lag_panel(self) -> dict[str, float]:
+        series = self.prometheus.query(self.queries["Consumer lag by group"])
+        return {s["metric"]["group"]: float(s["value"][1]) for s in series}
+
+    def firing(self, alert: str) -> set[str]:
+        series = self.prometheus.query(f'ALERTS{{alertname="{alert}",alertstate="firing"}}')
+        return {s["metric"].get("instance", "") for s in series}
+
+    def expect_availability(self) -> None:
+        online = [p for p in self.replicas if self.is_online(p)]
+        offline = len(self.replicas) - len(online)
+        under_replicated = sum(not self.live.issuperset(self.replicas[p]) for p in online)
+        quorum = 2 * len(self.live) > BROKERS
+        panels = {
+            "Brokers up": len(self.live),
+            "Brokers ready": len(self.live),
+            "Controller": int(quorum),
+            "Health": CRITICAL if offline or not quorum else WARNING if under_replicated else HEALTHY,
+            "Online partitions": len(online),
+            "Offline partitions": offline,
+            "Under-replicated partitions": under_replicated,
+            "Failed replicas": 0,
+            "logd_partitions_leaderless": offline,
+        }
+        eventually(panels, self.value)
+        alerts = {
+            "LogdNodeDown": len(self.live) < BROKERS,
+            "LogdNoController": not quorum,
+            "LogdLeaderlessPartition": offline > 0,
+            "LogdUnderReplicated": under_replicated > 0,
+        }
+        eventually(alerts, lambda alert: bool(self.firing(alert)))
+
+    def expect_exact_lag(self) -> None:
+        eventually({group: self.lag(group) for group in COMMITTED}, lambda group: self.lag_panel().get(group))
+        eventually({"Offsets without a lag series": 0}, self.value)
+
+    def healthy(self) -> None:
+        registered = until(TIMEOUT, "all brokers join", lambda: len(b := self.metadata()["brokers"]) == BROKERS and b)
+        by_id = {node: b for node, _, port, _ in registered for b in self.brokers if b.port == port}
+        # The cluster is healthy only once all five brokers vote in the metadata quorum.
+        health = [str(self.logctl), "cluster", "health", "--brokers", self.brokers[0].bootstrap]
+        health += ["--rpc", f"{HOST}:{self.brokers[0].rpc}", "--tls", str(self.home / "pki/localhost")]
+
+        def is_healthy() -> bool:
+            return subprocess.run(health, capture_output=True, check=False, timeout=TIMEOUT).returncode == 0
+
+        until(TIMEOUT, "the cluster is healthy", is_healthy, pause=0.5)
+        for topic, factor in REPLICATION_FACTORS.items():
+            self.run_logctl("topic", "create", topic, "-p", str(PARTITIONS), "-r", str(factor))
+        for partition in self.high_watermarks:
+            self.produce(partition)
+        for group in COMMITTED:
+            self.commit(group)
+        until(TIMEOUT, "the metadata is current", lambda: "__consumer_offsets" in self.metadata()["topics"])
+        for name, described in self.metadata()["topics"].items():
+            self.replicas |= {(name, p["index"]): [by_id[n] for n in p["replicas"]] for p in described["partitions"]}
+        self.expect_exact_lag()
+        self.expect_availability()
+        reported = json.loads(self.run_logctl("group", "lag", *COMMITTED))
+        assert {row["group"]: row["lag"] for row in reported} == {g: self.lag(g) for g in COMMITTED}, reported
+
+    def one_broker_killed(self) -> None:
+        self.kill(self.replicas["r1", 0][0])
+        self.expect_availability()
+        offline = [p for p in self.high_watermarks if not self.is_online(p)]
+        for partition in filter(self.is_online, self.high_watermarks):
+            self.produce(partition)
+
+        def lag_is_accounted_for() -> bool:
+            """A coordinator keeps the last high watermark; one that never had it must report the offset as missing."""
+            shown = self.lag_panel()
+            partial = [group for group in COMMITTED if shown.get(group) != self.lag(group)]
+            return (
+                len(partial) < len(COMMITTED)
+                and all(shown.get(group) == self.lag(group, online_only=True) for group in partial)
+                and self.value("Offsets without a lag series") == len(partial) * len(offline)
+            )
+
+        expected = {group: self.lag(group) for group in COMMITTED}
+        until(TIMEOUT, lambda: f"lag {self.lag_panel()} is {expected}", lag_is_accounted_for, pause=0.5)
+
+    def all_replicas_and_quorum_lost(self) -> None:
+        degraded = next(r for r in self.replicas.values() if len(r) > 1 and not self.live.issuperset(r))
+        hanging, last = (broker for broker in degraded if broker in self.live)
+        assert hanging.process
+        hanging.process.send_signal(signal.SIGSTOP)
+        self.live.remove(hanging)
+        self.expect_availability()
+        self.kill(last)
+        self.expect_availability()
+        self.kill(hanging)
+
+    def restarted(self) -> None:
+        killed = [broker for broker in self.brokers if broker not in self.live]
+        for broker in killed:
+            broker.start(wait=False)
+        self.live.update(killed)
+        self.expect_availability()
+        eventually({"LogdUncleanShutdown": {b.admin for b in killed}, "LogdDiskFailed": set()}, self.firing)
+        self.produce(("r1", 0))
+        self.expect_exact_lag()
+
+    def disk_failure(self) -> None:
+        [broker] = self.replicas["r1", 0]
+        library = self.home / "syncs.so"
+        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, ROOT / ".ci/cluster/syncs.c", "-ldl"], check=True)
+        broker.settings |= {"LD_PRELOAD": str(library), "SYNCS_SWITCH": str(broker.home)}
+        broker.restart_after_kill()
+
+        def exits_on_fsync_error() -> bool:
+            (broker.home / "fail").touch()
+            with contextlib.suppress(OSError), Connection(broker.port) as connection:
+                connection.produce("r1", batch([b"value"]))
+            return not broker.alive()
+
+        until(TIMEOUT, "the broker exits", exits_on_fsync_error)
+        del broker.settings["LD_PRELOAD"]
+        broker.start()
+        eventually({"LogdDiskFailed": {broker.admin}}, self.firing)
+        broker.restart_after_kill()
+        alerts = {"LogdDiskFailed": False, "LogdUncleanShutdown": True}
+        eventually(alerts, lambda alert: broker.admin in self.firing(alert))
+
+    def all_brokers_killed(self) -> None:
+        for broker in self.brokers:
+            self.kill(broker)
+        zero = dict.fromkeys(["Brokers up", "Brokers ready", "Controller", "Online partitions"], 0)
+        eventually(zero | {"Offline partitions": len(self.replicas), "Health": CRITICAL}, self.value)
+
+
+def check(report: Report, logd: Path, binaries: Path, scratch: Path) -> None:
+    home, logctl = Path(tempfile.mkdtemp(prefix="dashboard-values-", dir=scratch)), logd.with_name("logctl")
+    Authority(logctl, home / "pki").run("issue", "--broker", "localhost", "--name", HOST)
+    settings = {
+        "LOGD_TLS__CERT_FILE": str(home / "pki/localhost/tls.crt"),
+        "LOGD_TLS__KEY_FILE": str(home / "pki/localhost/tls.key"),
+        "LOGD_TLS__CA_FILE": str(home / "pki/ca.crt"),
+        "LOGD_RPC__TLS": "on",
+        # The test's clients connect in plaintext; the brokers' own principal has no ACLs.
+        "LOGD_TLS__MODE": "optional",
+        "LOGD_AUTH__REQUIRED": "false",
+        "LOGD_AUTH__ACLS": "on",
+        "LOGD_AUTH__SUPER_USERS": "User:ANONYMOUS",
+        "LOGD_TOPICS__OFFSETS_PARTITIONS": str(PARTITIONS),
+    }
+    seeds = [free_port() for _ in range(BROKERS)]
+    brokers = [ScrapedBroker(logd, home, settings, rpc, seeds) for rpc in seeds]
+    # The shipped rules without their delays, which alerts_test.yaml covers.
+    rules = home / "alerts.yaml"
+    rules.write_text(re.sub(r"(?m)^ +for: \w+\n", "", ALERTS.read_text()))
+    with contextlib.ExitStack() as cleanup:
+        for broker in brokers:
+            cleanup.callback(broker.start(wait=False).kill)
+        prometheus = cleanup.enter_context(Prometheus(binaries, home, [b.admin for b in brokers], rules))
+        for broker in brokers:
+            broker.wait_ready()
+        scenario = Scenario(brokers, prometheus, logctl, home)
+        failures = len(report.failed())
+        for step in (
+            scenario.healthy,
+            scenario.one_broker_killed,
+            scenario.all_replicas_and_quorum_lost,
+            scenario.restarted,
+            scenario.disk_failure,
+            scenario.all_brokers_killed,
+        ):
+            with report.test(f"dashboards/values/{step.__name__}"):
+                step()
+            if len(report.failed()) > failures:
+                print(f"skipping the remaining steps; the broker logs are in {home}")
+                break
