@@ -1,13 +1,18 @@
 //! How a certificate's subject becomes a user's name: `RULE:^CN=(.*?),.*$/$1/L,DEFAULT`.
 //!
 //! Promise: rules mean what they mean in Kafka. The first one whose pattern fits the whole subject counts.
+//! logd up to 7423c59 read rules in the dialect of the `regex` crate. The name that this gave remains an alias.
 
+use super::java_regex;
+use super::principal::Principal;
 use regex::Regex;
 
 #[derive(Debug, Clone)]
 pub struct CertificateRules {
     text: String,
     rules: Vec<Rule>,
+    /// The same rules as logd up to 7423c59 read them; empty if they are invalid in that dialect.
+    legacy_rules: Vec<Rule>,
 }
 
 impl PartialEq for CertificateRules {
@@ -21,7 +26,10 @@ enum Rule {
     /// The whole subject is the name.
     Default,
     Replace {
+        /// Anchored at both ends: decides whether the rule applies.
         pattern: Regex,
+        /// Kafka then replaces each match of the unanchored pattern. `None`: the subject is replaced as a whole.
+        unanchored: Option<Regex>,
         by: String,
         case: Case,
     },
@@ -50,8 +58,24 @@ impl CertificateRules {
     /// # Errors
     /// The first rule that is none.
     pub fn parse(text: &str) -> Result<Self, RuleMistake> {
+        Ok(Self {
+            text: text.to_owned(),
+            rules: Self::parse_with(text, kafka_rule)?,
+            legacy_rules: Self::parse_with(text, legacy_rule).unwrap_or_default(),
+        })
+    }
+
+    fn parse_with(
+        text: &str,
+        compile_rule: impl Fn(&str, &str, Case) -> Result<Rule, RuleMistake>,
+    ) -> Result<Vec<Rule>, RuleMistake> {
         let (mut rules, mut rest) = (Vec::new(), text.trim());
         while !rest.is_empty() {
+            // Kafka ignores empty rules.
+            if let Some(more) = rest.strip_prefix(',') {
+                rest = more.trim_start();
+                continue;
+            }
             let wrong = || RuleMistake::Shape(rest.to_owned());
             let (rule, behind) = match rest.strip_prefix("RULE:") {
                 Some(body) => {
@@ -64,7 +88,7 @@ impl CertificateRules {
                             None => (Case::AsIs, body),
                         },
                     };
-                    (replace(pattern, by, case)?, body)
+                    (compile_rule(pattern, by, case)?, body)
                 }
                 None => (
                     Rule::Default,
@@ -79,42 +103,83 @@ impl CertificateRules {
                 None => return Err(wrong()),
             };
         }
-        let text = text.to_owned();
-        Ok(Self { text, rules })
+        Ok(rules)
     }
 
-    /// The user's name; `None` if no rule fits, and nobody is let in by this certificate.
-    pub fn name(&self, subject: &str) -> Option<String> {
-        self.rules.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_owned()),
-            Rule::Replace { pattern, by, case } => {
-                let found = pattern.captures(subject)?;
-                let mut name = String::new();
-                found.expand(by, &mut name);
-                Some(match case {
-                    Case::AsIs => name,
-                    Case::Lower => name.to_lowercase(),
-                    Case::Upper => name.to_uppercase(),
-                })
-            }
-        })
+    /// The principal of a certificate, from both spellings of its subject. `None`: no rule matches, and the certificate is
+    /// refused.
+    pub fn principal(&self, subject: &str, legacy_subject: &str) -> Option<Principal> {
+        match (
+            apply(&self.rules, subject),
+            apply(&self.legacy_rules, legacy_subject),
+        ) {
+            (Some(name), Some(legacy)) => Some(Principal::user(&name).with_alias(&legacy)),
+            (name, legacy) => name.or(legacy).map(|name| Principal::user(&name)),
+        }
     }
 }
 
-fn replace(pattern: &str, by: &str, case: Case) -> Result<Rule, RuleMistake> {
-    let whole = Regex::new(&format!("^(?:{pattern})$"));
-    let whole = whole.map_err(|why| {
+/// The name that the first matching rule gives.
+fn apply(rules: &[Rule], subject: &str) -> Option<String> {
+    rules.iter().find_map(|rule| match rule {
+        Rule::Default => Some(subject.to_owned()),
+        Rule::Replace {
+            pattern,
+            unanchored,
+            by,
+            case,
+        } => {
+            let found = pattern.captures(subject)?;
+            let mut name = String::new();
+            match unanchored {
+                Some(pattern) => name = java_regex::replace_all(pattern, subject, by),
+                None => found.expand(by, &mut name),
+            }
+            Some(match case {
+                Case::AsIs => name,
+                Case::Lower => name.to_lowercase(),
+                Case::Upper => name.to_uppercase(),
+            })
+        }
+    })
+}
+
+/// `written`: the pattern as the operator wrote it, for the error.
+fn compile(pattern: &str, written: &str) -> Result<Regex, RuleMistake> {
+    Regex::new(pattern).map_err(|why| {
         let why = why.to_string();
         let last = why.lines().last().unwrap_or_default();
         RuleMistake::Pattern(
-            pattern.to_owned(),
+            written.to_owned(),
             last.trim_start_matches("error: ").to_owned(),
         )
-    })?;
+    })
+}
+
+/// A rule that is invalid in Kafka, such as one with `${1}`, keeps its legacy meaning.
+fn kafka_rule(pattern: &str, by: &str, case: Case) -> Result<Rule, RuleMistake> {
+    let translated = java_regex::translate(pattern);
+    let unanchored = match compile(&translated, pattern) {
+        Ok(unanchored) => unanchored,
+        Err(error) => return legacy_rule(pattern, by, case).or(Err(error)),
+    };
+    let Some(by) = java_regex::translate_replacement(by, &unanchored) else {
+        return legacy_rule(pattern, by, case);
+    };
+    Ok(Rule::Replace {
+        pattern: compile(&format!("^(?:{translated})$"), pattern)?,
+        unanchored: Some(unanchored),
+        by,
+        case,
+    })
+}
+
+fn legacy_rule(pattern: &str, by: &str, case: Case) -> Result<Rule, RuleMistake> {
     // `$1a` would be a group called `1a`.
     let group = Regex::new(r"\$(\d)").map_err(|_| RuleMistake::Shape(by.to_owned()))?;
     Ok(Rule::Replace {
-        pattern: whole,
+        pattern: compile(&format!("^(?:{pattern})$"), pattern)?,
+        unanchored: None,
         by: group.replace_all(by, "$${$1}").into_owned(),
         case,
     })
@@ -136,7 +201,7 @@ mod tests {
     use super::*;
 
     fn named(rules: &str, subject: &str) -> Option<String> {
-        CertificateRules::parse(rules).unwrap().name(subject)
+        apply(&CertificateRules::parse(rules).unwrap().rules, subject)
     }
 
     #[test]
@@ -159,5 +224,40 @@ mod tests {
         assert!(wrong("RULE:a/b").contains("RULE:pattern/replacement/"));
         assert!(wrong("DEFAULTS").contains("DEFAULTS"));
         assert!(wrong("RULE:(?!a)b/c/").contains("look ahead"));
+    }
+
+    #[test]
+    fn rules_give_the_names_that_kafka_gives() {
+        let rows = include_str!("../../tests/broker/data/principals.tsv").lines();
+        let rows: Vec<_> = rows.filter_map(|row| row.strip_prefix("rule\t")).collect();
+        assert!(!rows.is_empty());
+        let differences = rows.iter().filter_map(|row| {
+            let json = format!("[{}]", row.replace('\t', ","));
+            let (rules, subject, kafka): (String, String, Option<String>) =
+                serde_json::from_str(&json).unwrap();
+            let name = named(&rules, &subject);
+            (name != kafka).then_some((row, name))
+        });
+        assert_eq!(differences.collect::<Vec<_>>(), []);
+    }
+
+    #[test]
+    fn the_legacy_name_remains_an_alias() {
+        for (rules, expected) in [
+            ("DEFAULT", &["CN=a", "CN=#140161"][..]),
+            ("RULE:CN=#140161/ann/", &["ann"]),
+            ("RULE:CN=#140161/ann/,DEFAULT", &["CN=a", "ann"]),
+            ("RULE:CN=a/ann/", &["ann"]),
+            ("RULE:CN=.*/ann/", &["ann"]),
+            ("RULE:.*/guest/", &["guestguest", "guest"]),
+            (r"RULE:CN=.*/a\/b/", &["a/b", r"a\/b"]),
+            ("RULE:CN=(.*)/${1}/", &["a", "#140161"]),
+        ] {
+            let principal = CertificateRules::parse(rules)
+                .unwrap()
+                .principal("CN=a", "CN=#140161")
+                .unwrap();
+            assert_eq!(principal.names().collect::<Vec<_>>(), expected, "{rules}");
+        }
     }
 }

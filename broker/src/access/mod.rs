@@ -6,6 +6,7 @@
 
 mod acl;
 mod certificate_rules;
+mod java_regex;
 mod principal;
 mod quotas;
 mod rules;

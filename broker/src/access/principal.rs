@@ -13,35 +13,62 @@ const USER: &str = "User:";
 
 /// Case counts, in the type as in the name. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Principal(Arc<str>);
+pub struct Principal {
+    text: Arc<str>,
+    /// The principal that logd up to 7423c59 derived from the same certificate, if that differs. ACLs, super users and quotas
+    /// match either spelling.
+    alias: Option<Arc<str>>,
+}
 
 impl Principal {
     pub fn anonymous() -> Self {
-        Self(ANONYMOUS.into())
+        Self {
+            text: ANONYMOUS.into(),
+            alias: None,
+        }
     }
 
     /// The principal of a user, or of a certificate's subject.
     pub fn user(name: &str) -> Self {
-        Self(format!("{USER}{name}").into())
+        Self {
+            text: format!("{USER}{name}").into(),
+            alias: None,
+        }
+    }
+
+    pub(super) fn with_alias(self, name: &str) -> Self {
+        let alias = (name != self.name()).then(|| Self::user(name).text);
+        Self { alias, ..self }
+    }
+
+    /// [`Principal::as_str`], then the alias.
+    pub(super) fn spellings(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&*self.text).chain(self.alias.as_deref())
+    }
+
+    /// [`Principal::name`], then the alias's name.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.spellings()
+            .map(|text| text.strip_prefix(USER).unwrap_or(text))
     }
 
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// The user's name alone.
     pub fn name(&self) -> &str {
-        self.0.strip_prefix(USER).unwrap_or(&self.0)
+        self.text.strip_prefix(USER).unwrap_or(&self.text)
     }
 
     pub fn is_anonymous(&self) -> bool {
-        *self.0 == *ANONYMOUS
+        *self.text == *ANONYMOUS
     }
 }
 
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.text)
     }
 }
 

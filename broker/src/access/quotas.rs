@@ -3,6 +3,7 @@
 //! Promise: limits are chosen, and throttles computed, as Kafka does. Each broker counts for itself, as there.
 //! Invariant: [`Quotas`] is a format, as [`super::Acl`] is one.
 
+use super::principal::Principal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -108,10 +109,19 @@ impl Quotas {
     }
 
     /// The most specific quota that somebody has, and whom they share it with.
-    pub fn limit(&self, user: &str, client: &str, key: &str) -> Option<(u64, Sharers)> {
+    pub fn limit(&self, user: &Principal, client: &str, key: &str) -> Option<(u64, Sharers)> {
         if self.0.is_empty() {
             return None;
         }
+        let found = user
+            .names()
+            .filter_map(|name| self.ranked_limit(name, client, key));
+        let (_, limit, sharers) = found.min_by_key(|(rank, ..)| *rank)?;
+        Some((limit, sharers))
+    }
+
+    /// The quota for one spelling of a user's name, preceded by its rank; 0 is the most specific.
+    fn ranked_limit(&self, user: &str, client: &str, key: &str) -> Option<(usize, u64, Sharers)> {
         let (user, client) = (Who::named(user), Who::named(client));
         let levels = [
             (Some(&user), Some(&client)),
@@ -123,7 +133,7 @@ impl Quotas {
             (None, Some(&client)),
             (None, Some(&Who::Any)),
         ];
-        levels.into_iter().find_map(|level| {
+        levels.into_iter().enumerate().find_map(|(rank, level)| {
             let entity = Entity {
                 user: level.0.cloned(),
                 client: level.1.cloned(),
@@ -138,7 +148,7 @@ impl Quotas {
                 user: own(level.0, &user),
                 client: own(level.1, &client),
             };
-            Some((limit, sharers))
+            Some((rank, limit, sharers))
         })
     }
 }
@@ -225,13 +235,23 @@ mod tests {
             quota(None, Some("*"), 8),
         ];
         let quotas = Quotas::from(all.to_vec());
-        let limit = |user, client| quotas.limit(user, client, PRODUCED).unwrap().0;
+        let limit = |user, client| {
+            quotas
+                .limit(&Principal::user(user), client, PRODUCED)
+                .unwrap()
+                .0
+        };
         assert_eq!([limit("ann", "shop"), limit("ann", "x")], [1, 2]);
         assert_eq!(
             [limit("bob", "x"), limit("eve", "shop"), limit("eve", "x")],
             [3, 4, 6]
         );
-        let sharers = |user, client| quotas.limit(user, client, PRODUCED).unwrap().1;
+        let sharers = |user, client| {
+            quotas
+                .limit(&Principal::user(user), client, PRODUCED)
+                .unwrap()
+                .1
+        };
         assert_eq!(
             sharers("bob", "x"),
             sharers("bob", "y"),
@@ -242,7 +262,10 @@ mod tests {
             sharers("joe", "x"),
             "one each for any user"
         );
-        assert_eq!(quotas.limit("ann", "shop", CONSUMED), None);
+        assert_eq!(
+            quotas.limit(&Principal::user("ann"), "shop", CONSUMED),
+            None
+        );
         let text = serde_json::to_string(&quotas).unwrap();
         assert_eq!(serde_json::from_str::<Quotas>(&text).unwrap(), quotas);
     }
@@ -314,6 +337,21 @@ mod tests {
                 (590_000_000..=610_000_000).contains(&sent),
                 "{sent} by {bytes}"
             );
+        }
+    }
+
+    #[test]
+    fn the_most_specific_quota_under_either_spelling_applies() {
+        let (mut quotas, user) = (Quotas::default(), Principal::user("new").with_alias("old"));
+        let ascending = [
+            ("*", None),
+            ("old", None),
+            ("new", None),
+            ("old", Some("shop")),
+        ];
+        for ((name, client), value) in ascending.into_iter().zip(1..) {
+            quotas.change(quota(Some(name), client, value));
+            assert_eq!(quotas.limit(&user, "shop", PRODUCED).unwrap().0, value);
         }
     }
 }

@@ -55,6 +55,14 @@ pub struct Policy {
     pub allow_if_no_acl: bool,
 }
 
+impl Policy {
+    pub fn is_super_user(&self, principal: &Principal) -> bool {
+        principal
+            .spellings()
+            .any(|text| self.super_users.contains(text))
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Decision {
     pub allowed: bool,
@@ -91,7 +99,7 @@ struct Rule {
 impl Rule {
     fn is_about(&self, asker: Asker<'_>) -> bool {
         let principal = &self.acl.principal;
-        (principal == EVERYBODY || principal == asker.principal.as_str())
+        (principal == EVERYBODY || asker.principal.spellings().any(|own| own == principal))
             && self.host.holds(asker.host.to_canonical())
     }
 
@@ -233,7 +241,7 @@ impl Rules {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Decision {
-        if policy.super_users.contains(asker.principal.as_str()) {
+        if policy.is_super_user(asker.principal) {
             return Decision {
                 allowed: true,
                 why: Why::SuperUser,

@@ -160,8 +160,7 @@ impl Services {
     /// Whether the client may change what decides who may do what.
     pub(super) fn is_super_user(&self, context: &Context) -> bool {
         let now = self.settings.now();
-        let super_users = &now.config.auth.policy.super_users;
-        self.are_open() || super_users.contains(context.principal.as_str())
+        self.are_open() || now.config.auth.policy.is_super_user(&context.principal)
     }
 
     /// Whether nothing is refused.

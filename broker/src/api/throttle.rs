@@ -5,7 +5,7 @@
 //! Invariant: the number of meters is bounded. Each broker counts for itself, as in Kafka.
 
 use super::{Context, Services};
-use crate::access::{CONSUMED, Meter, PRODUCED, Sharers};
+use crate::access::{CONSUMED, Meter, PRODUCED, Principal, Sharers};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -47,9 +47,9 @@ impl Meters {
     }
 }
 
-fn names(context: &Context) -> (&str, &str) {
+fn names(context: &Context) -> (&Principal, &str) {
     let client = context.client_id.as_deref().unwrap_or_default();
-    (context.principal.name(), client)
+    (&context.principal, client)
 }
 
 impl Services {
@@ -149,7 +149,9 @@ mod tests {
         let quotas = Quotas::from(vec![each_client]);
         let (mut meters, begun) = (Meters::default(), Instant::now());
         let mut count = |name: usize, now| {
-            let (_, sharers) = quotas.limit("ann", &name.to_string(), PRODUCED).unwrap();
+            let (_, sharers) = quotas
+                .limit(&Principal::user("ann"), &name.to_string(), PRODUCED)
+                .unwrap();
             meters.of((PRODUCED, sharers), now).add(1, 100, now);
             meters.all.len()
         };

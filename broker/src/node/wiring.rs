@@ -2,7 +2,7 @@
 
 use super::member::Member;
 use super::{Bound, now_ms};
-use crate::access::{Asker, Operation, Principal, Resource};
+use crate::access::{Asker, Operation, Resource};
 use crate::cluster::{BrokerSpec, Claims, Cluster, SpecOf, Topic};
 use crate::config::live::Live;
 use crate::config::start::{Acls, Config, GroupConfig};
@@ -45,21 +45,20 @@ pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
 /// Whether an operator may do something, by the same rules that count for clients.
 pub(super) fn permit(cluster: &Arc<Cluster>, settings: &Live) -> Permit {
     let (cluster, settings) = (Arc::downgrade(cluster), settings.clone());
-    Permit(Arc::new(move |subject, host, needed| {
+    Permit(Arc::new(move |caller, host, needed| {
         let (Some(cluster), now) = (cluster.upgrade(), settings.now()) else {
             return false;
         };
         let auth = &now.config.auth;
-        let Some(name) = auth.certificate_rules.name(subject) else {
+        let (rules, subject) = (&auth.certificate_rules, &caller.subject);
+        let Some(principal) = rules.principal(&subject.name, &subject.legacy_name) else {
             return false;
         };
-        let principal = Principal::user(&name);
         let operation = match needed {
             Needed::Describe => Operation::Describe,
             Needed::Alter => Operation::Alter,
             Needed::SuperUser => {
-                return auth.acls != Acls::On
-                    || auth.policy.super_users.contains(principal.as_str());
+                return auth.acls != Acls::On || auth.policy.is_super_user(&principal);
             }
         };
         let asker = Asker {

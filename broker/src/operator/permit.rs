@@ -4,7 +4,7 @@
 //! them. Brokers may ask each other everything. On a port without TLS everybody may, as it was opened for that.
 
 use crate::access::AUDIT;
-use crate::peers::Caller;
+use crate::peers::{Caller, Certified};
 use std::fmt;
 use std::sync::Arc;
 use tonic::{Request, Status};
@@ -19,8 +19,8 @@ pub enum Needed {
     SuperUser,
 }
 
-/// Decides about who is no broker. The arguments: a certificate's subject, its client's address, and what is needed.
-type Decide = dyn Fn(&str, std::net::IpAddr, Needed) -> bool + Send + Sync;
+/// Decides about who is no broker. The arguments: a certificate, its client's address, and what is needed.
+type Decide = dyn Fn(&Certified, std::net::IpAddr, Needed) -> bool + Send + Sync;
 
 #[derive(Clone)]
 pub struct Permit(pub Arc<Decide>);
@@ -45,7 +45,7 @@ impl Permit {
             let certified = caller.and_then(|c| c.certified.as_ref());
             info!(
                 target: AUDIT,
-                certificate = certified.map(|c| c.subject.as_str()),
+                certificate = certified.map(|c| c.subject.name.as_str()),
                 peer = caller.map(|c| tracing::field::display(c.peer)),
                 order = ?order,
                 allowed = allowed.is_ok(),
@@ -59,7 +59,7 @@ impl Permit {
         let Some((caller, who)) = caller.and_then(|c| Some((c, c.certified.as_ref()?))) else {
             return Ok(());
         };
-        if who.is_a_broker() || (self.0)(&who.subject, caller.peer.ip(), needed) {
+        if who.is_a_broker() || (self.0)(who, caller.peer.ip(), needed) {
             return Ok(());
         }
         let what = match needed {
@@ -67,7 +67,7 @@ impl Permit {
             Needed::Alter => "Alter on the cluster is needed",
             Needed::SuperUser => "only a super user may do this (auth.super_users)",
         };
-        let who = &who.subject;
+        let who = &who.subject.name;
         Err(Status::permission_denied(format!(
             "{what}, and {who:?} is not allowed it"
         )))

@@ -6,7 +6,7 @@
 
 use super::connector::Security;
 use crate::config::start::TlsMode;
-use crate::tls::{self, Stream, broker_names, subject};
+use crate::tls::{self, Stream, Subject, broker_names, subject};
 use futures_util::FutureExt;
 use futures_util::stream::{Stream as Values, poll_fn};
 use std::future::{Future, pending};
@@ -33,7 +33,7 @@ pub struct Caller {
 #[derive(Debug, Clone)]
 pub struct Certified {
     /// Whom the certificate belongs to.
-    pub subject: String,
+    pub subject: Subject,
     /// What makes it a broker; none for anybody else.
     pub names: Arc<[String]>,
     /// While it is on, nobody is let in without a certificate: so this one says which broker it is.

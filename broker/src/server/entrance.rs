@@ -102,9 +102,13 @@ impl Entrance {
             return Ok(None);
         };
         let subject = subject(certificate).ok_or(Turned::NoSubject)?;
-        match self.admission.borrow().certified(&subject) {
+        let admission = self.admission.borrow().clone();
+        match admission
+            .certificate_rules
+            .principal(&subject.name, &subject.legacy_name)
+        {
             Some(owner) => Ok(Some(owner)),
-            None => Err(Turned::NoRule(subject)),
+            None => Err(Turned::NoRule(subject.name)),
         }
     }
 }

@@ -19,4 +19,4 @@ pub use identity::broker_names;
 pub use live::{Certificates, Keeper};
 pub use material::{Material, TlsError};
 pub use stream::Stream;
-pub use subject::subject;
+pub use subject::{Subject, subject};

@@ -22,13 +22,13 @@ use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Status};
 
-fn seeds(places: &[Place]) -> String {
+pub fn seeds(places: &[Place]) -> String {
     let all: Vec<String> = places.iter().map(|p| p[2].to_string()).collect();
     all.join(",")
 }
 
 /// A client of these brokers, with a certificate or without TLS.
-fn client(brokers: &[SocketAddr], folder: Option<&Path>) -> Client {
+pub fn client(brokers: &[SocketAddr], folder: Option<&Path>) -> Client {
     let brokers = brokers.iter().map(ToString::to_string);
     let client = Client::builder(brokers).retry(RetryPolicy::until(PATIENCE));
     match folder {
@@ -38,7 +38,7 @@ fn client(brokers: &[SocketAddr], folder: Option<&Path>) -> Client {
 }
 
 /// An operator's tool, with a certificate.
-async fn operator(folder: &Path, to: SocketAddr) -> AdminClient<Channel> {
+pub async fn operator(folder: &Path, to: SocketAddr) -> AdminClient<Channel> {
     let tls: Tls = tls(folder);
     let connect = move |_: Uri| {
         let tls = tls.clone();
@@ -52,12 +52,12 @@ async fn operator(folder: &Path, to: SocketAddr) -> AdminClient<Channel> {
     AdminClient::new(channel.await.expect("it accepts"))
 }
 
-fn code<T>(answer: Result<T, Status>) -> Code {
+pub fn code<T>(answer: Result<T, Status>) -> Code {
     answer.map_or_else(|status| status.code(), |_| Code::Ok)
 }
 
 /// Three brokers that found a closed cluster.
-async fn closed(pki: &Pki, places: &[Place]) -> Vec<Member> {
+pub async fn closed(pki: &Pki, places: &[Place]) -> Vec<Member> {
     let mut members = Vec::new();
     for (place, number) in places.iter().zip(1..) {
         let settings = pki.closed(&pki.broker(&format!("kafka-{number}")));
@@ -209,7 +209,7 @@ impl Writing {
 }
 
 /// Changes a setting of all brokers; the reason if it is refused.
-async fn set(admin: &Path, to: SocketAddr, name: &str, value: &str) -> Result<(), String> {
+pub async fn set(admin: &Path, to: SocketAddr, name: &str, value: &str) -> Result<(), String> {
     let mut socket = connect(admin, to).await;
     let changes = [(name, SET, Some(value))];
     match alter_or_try(&mut socket, (4, ""), &changes, false).await {

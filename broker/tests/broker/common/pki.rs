@@ -54,7 +54,11 @@ impl Pki {
 
     /// A folder with a certificate, its key and the authority.
     pub fn issue(&self, folder: &str, common_name: &str, names: &[SanType]) -> PathBuf {
-        let params = about(common_name, names);
+        self.sign(folder, &about(common_name, names))
+    }
+
+    /// As [`Pki::issue`], for any certificate.
+    pub fn sign(&self, folder: &str, params: &CertificateParams) -> PathBuf {
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.authority);
         let folder = self.path(folder);
