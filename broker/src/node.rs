@@ -21,6 +21,7 @@ mod rescue;
 mod seeds;
 pub mod service;
 mod start;
+mod stored_config;
 mod vitals;
 mod wiring;
 

@@ -36,7 +36,6 @@ pub(super) struct Dials {
     /// One per listener, in the order of the settings.
     connections: Vec<watch::Sender<ConnectionLimits>>,
     admissions: Vec<watch::Sender<Arc<Admission>>>,
-    log_level: watch::Sender<String>,
 }
 
 impl Dials {
@@ -53,7 +52,7 @@ impl Dials {
             .map(|l| watch::channel(connection_limits(config, l)).0);
         let users = services.cluster.view().users.clone();
         let admissions = listeners.map(|l| watch::channel(admission(config, l, &users)).0);
-        Self {
+        let dials = Self {
             throttle,
             limits,
             services,
@@ -64,8 +63,10 @@ impl Dials {
             scrub_bytes_per_second: watch::channel(config.storage.scrub_bytes_per_second).0,
             connections: connections.collect(),
             admissions: admissions.collect(),
-            log_level: watch::channel(config.log_level.clone()).0,
-        }
+        };
+        // `follow` reports later changes only.
+        dials.turn(config);
+        dials
     }
 
     pub fn compaction(&self) -> watch::Receiver<CompactionSettings> {
@@ -112,14 +113,13 @@ impl Dials {
 
     fn turn(&self, config: &Config) {
         let (l, s) = (&config.limits, &config.storage);
-        self.throttle.set(config.rpc_learner_bytes_per_second);
+        apply_early(config, &self.throttle, &self.rpc_mode);
         self.limits
             .set_places(l.max_connections, l.max_connections_per_address);
         self.limits.set_unread_bytes(l.unread_bytes);
         self.services
             .fetch_sessions
             .set_limits(fetch_session_limits(config));
-        set(&self.rpc_mode, config.rpc.tls);
         set(&self.in_flight_bytes, l.in_flight_bytes);
         set(&self.retention_every, s.retention_check_interval);
         let hash_seeds = self.compaction.borrow().hash_seeds;
@@ -127,9 +127,6 @@ impl Dials {
         set(&self.scrub_bytes_per_second, s.scrub_bytes_per_second);
         for (dial, listener) in self.connections.iter().zip(&config.kafka.listeners) {
             set(dial, connection_limits(config, listener));
-        }
-        if set(&self.log_level, config.log_level.clone()) {
-            logging::change(&config.log_level);
         }
     }
 
@@ -148,6 +145,13 @@ impl Dials {
             }
         }
     }
+}
+
+/// Applies dynamic configuration to the components that start before the metadata is loaded.
+pub(super) fn apply_early(config: &Config, throttle: &Throttle, rpc_mode: &watch::Sender<TlsMode>) {
+    set(rpc_mode, config.rpc.tls);
+    throttle.set(config.rpc_learner_bytes_per_second);
+    logging::change(&config.log_level);
 }
 
 /// Tells the receivers only if the value has changed; returns whether it has.

@@ -3,8 +3,9 @@
 //! Not here: whether it may be done, and what is done (`cluster`).
 
 use super::disk_options;
+use super::stored_config::initial_rpc_tls;
 use crate::cluster::{Card, Lineage, Rescue, RescueError};
-use crate::config::start::Config;
+use crate::config::start::{Config, TlsMode};
 use crate::peers::{Connector, Security};
 use crate::tls::Keeper;
 use futures_util::future::LocalBoxFuture;
@@ -47,14 +48,14 @@ pub fn recover_metadata<'a>(
 }
 
 /// As the broker itself reaches others.
-fn connector(config: &Config) -> Result<Connector, RecoverError> {
+fn connector(config: &Config, mode: TlsMode) -> Result<Connector, RecoverError> {
     let Some(files) = &config.tls else {
         return Ok(Connector::default());
     };
     let (_, certificates) = Keeper::open(files.clone())?;
     Ok(Connector::new(Some(Security {
         certificates,
-        mode: watch::channel(config.rpc.tls).1,
+        mode: watch::channel(mode).1,
         peers: config.rpc.peers.clone().into(),
     })))
 }
@@ -84,7 +85,8 @@ async fn recover(
             },
         }
     })?;
-    let rescue = Rescue::plan(&data_dir, &disk, &config.node.seeds, &connector(config)?).await?;
+    let connector = connector(config, initial_rpc_tls(config, &disk).await?)?;
+    let rescue = Rescue::plan(&data_dir, &disk, &config.node.seeds, &connector).await?;
     tell(&rescue.show().to_string());
     let done = match (accepted, rescue.show().refusal()) {
         (false, Some(refusal)) => Err(RescueError::Refused(refusal.clone())),

@@ -5,6 +5,7 @@
 use super::dials::{self, Dials};
 use super::disk::{Failed, open_disk, room_on, spare_on, watch_room};
 use super::member::Member;
+use super::stored_config::initial_rpc_tls;
 use super::vitals::vitals;
 use super::{Bound, Node, StartError, doorkeeper, duties, gauges, kafka_ports, seeds, wiring};
 use crate::admin::{AdminListener, Guard, Health, Phase, read_token};
@@ -70,7 +71,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let storage = open_storage(&config, &ports.health).await?;
     let failed = storage.failed.clone();
     let Ports {
-        bound,
+        mut bound,
         health,
         rpc,
         kafka,
@@ -79,7 +80,9 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         rpc_mode,
         stop,
     } = ports;
-    let rpc = (rpc, Connector::new(security));
+    // The rpc port is bound, but serves nobody before `join_cluster`.
+    rpc_mode.send_replace(initial_rpc_tls(&config, &storage.disk).await?);
+    let rpc = (rpc, Connector::new(security), &rpc_mode);
     let (member, owned) = join_cluster(config, &bound, rpc, storage, &stop, &mut tasks).await?;
     open_partitions(&member, owned.rounds, &mut tasks).await;
     let groups = Arc::new(wiring::coordinator(&member));
@@ -99,6 +102,9 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     };
     let services = kafka_ports::services(&member.config, services, stopping.subscribe());
     let as_now = &member.settings.now().config;
+    for (bound, listener) in bound.kafka.iter_mut().zip(&as_now.kafka.listeners) {
+        bound.terms = listener.terms.clone();
+    }
     let limits = dials::limits(as_now);
     let sampling = gauges::sample(&services, &limits, &member.disk);
     let doorkeeper = doorkeeper::doorkeeper(&services, &limits, &bound);
@@ -202,7 +208,7 @@ async fn open_storage(config: &Config, health: &Health) -> Result<Storage, Start
 async fn join_cluster(
     config: Config,
     bound: &Bound,
-    (rpc, connector): (RpcListener, Connector),
+    (rpc, connector, rpc_mode): (RpcListener, Connector, &watch::Sender<TlsMode>),
     storage: Storage,
     stop: &watch::Sender<bool>,
     tasks: &mut JoinSet<()>,
@@ -259,10 +265,11 @@ async fn join_cluster(
         started = cluster::start(broker, around, &requests, control.search()) => started?,
         never = watch_room(&disk) => match never {},
     };
-    let permit = wiring::permit(&cluster, &settings);
-    control.open(cluster.clone(), registry.clone(), vitals(&disk), permit);
     // Before any part uses a setting: the metadata is up to date now.
     keeper.hear(cluster.node_id(), &cluster.view().settings, |_| {});
+    dials::apply_early(&settings.now().config, &links.throttle, rpc_mode);
+    let permit = wiring::permit(&cluster, &settings);
+    control.open(cluster.clone(), registry.clone(), vitals(&disk), permit);
     let member = Member {
         config,
         cluster,

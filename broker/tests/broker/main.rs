@@ -48,6 +48,7 @@ mod secure_traps;
 mod service;
 mod settings;
 mod settings_as_written;
+mod settings_restart;
 mod squeezed_batches;
 mod starts;
 mod topic_deletion;

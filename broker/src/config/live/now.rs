@@ -30,11 +30,7 @@ pub struct Now {
 impl Now {
     /// The settings that a broker started with `config` uses after all that was set, and the names
     /// that it leaves out.
-    pub(super) fn resolve(
-        config: &Config,
-        node: Option<i32>,
-        said: Arc<Said>,
-    ) -> (Self, Vec<String>) {
+    pub fn resolve(config: &Config, node: Option<i32>, said: Arc<Said>) -> (Self, Vec<String>) {
         let (mut one, mut all) = (
             node.map(|id| said.of(Some(id))).unwrap_or_default(),
             said.of(None),

@@ -149,7 +149,7 @@ impl Member {
         self.process = spawn(ports, &self.seeds, &self.rack, data, &self.environment);
     }
 
-    /// Settings from the next start on.
+    /// Settings from the next start on: variables, or flags such as `--rpc-tls`.
     pub fn set<V: AsRef<str>>(&mut self, environment: &[(&str, V)]) {
         self.environment.extend(owned(environment));
     }
@@ -418,7 +418,11 @@ fn spawn(
     environment: &[(String, String)],
 ) -> Child {
     let mut command = command(place, seeds, rack, data);
+    let flags = environment
+        .iter()
+        .filter(|(name, _)| name.starts_with("--"));
     command
+        .args(flags.flat_map(|(name, value)| [name, value]))
         .envs(environment.iter().cloned())
         .stderr(log(environment));
     command.spawn().expect("the broker's binary runs")
