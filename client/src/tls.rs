@@ -134,6 +134,18 @@ impl Tls {
         })
     }
 
+    /// Trusts the same authorities, but presents no client certificate and resumes none of this client's sessions.
+    ///
+    /// # Errors
+    /// If the TLS library rejects the configuration.
+    pub fn without_certificate(&self) -> Result<Tls, TlsFileError> {
+        Ok(Tls {
+            config: Arc::new(config(&self.authorities, None)?),
+            authorities: Arc::clone(&self.authorities),
+            shows_certificate: false,
+        })
+    }
+
     /// A connection for another protocol than Kafka's, such as `h2` for gRPC.
     ///
     /// # Errors

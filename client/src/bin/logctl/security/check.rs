@@ -1,7 +1,8 @@
 //! `logctl security check`.
 //!
 //! Promise: what a broker says of a port is tried from here, where it has TLS: its certificate must name the address that
-//! clients are told, and come from an authority that this command knows.
+//! clients are told, and come from an authority that this command knows. A port that is reported as secured must
+//! refuse connections without TLS and without credentials.
 
 use std::net::SocketAddr;
 
@@ -9,6 +10,7 @@ use logd_client::Tls;
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
+use super::probe;
 use crate::ca::{Said, days_left};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -97,13 +99,8 @@ fn is_local(address: &str) -> bool {
 
 /// The days that the certificate there is still good for.
 async fn shown(context: &Context, tls: &Tls, port: &api::Port) -> Result<i64, String> {
-    let protocol = match port.kind.as_str() {
-        "rpc" => "h2",
-        "admin" => "http/1.1",
-        _ => "kafka",
-    };
     let stream = tls
-        .connect(&port.address, protocol, context.timeout())
+        .connect(&port.address, probe::protocol(port), context.timeout())
         .await;
     let stream = stream.map_err(|error| error.to_string())?;
     let certificates = stream.get_ref().1.peer_certificates();
@@ -117,6 +114,8 @@ pub(super) async fn run(
     told: api::DescribeSecurityResponse,
 ) -> Result<Exit, Failure> {
     let tls = context.access.tls.as_ref();
+    let anonymous = tls.map(Tls::without_certificate).transpose();
+    let anonymous = anonymous.map_err(|error| Failure::usage(format!("no TLS: {error}")))?;
     let mut ports = Vec::new();
     for broker in told.brokers {
         for port in broker.ports {
@@ -131,6 +130,18 @@ pub(super) async fn run(
                     }
                     Ok(days) => left = Some(days),
                     Err(why) => wrong.push(why),
+                }
+            }
+            if reached {
+                match probe::violations(&port, anonymous.as_ref(), context.timeout()).await {
+                    Ok(violations) => wrong.extend(violations),
+                    // Firewalls often admit only monitoring to the admin port.
+                    Err(error) if port.kind == "admin" => {
+                        context
+                            .out
+                            .note(&format!("{} was not probed: {error}", port.address));
+                    }
+                    Err(error) => wrong.push(format!("it could not be probed: {error}")),
                 }
             }
             ports.push(Port {

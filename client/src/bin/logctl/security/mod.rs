@@ -7,6 +7,7 @@
 mod check;
 mod clients;
 mod denied;
+mod probe;
 
 use clap::Subcommand;
 use logd_proto::rpc::admin as api;
