@@ -241,7 +241,9 @@ pub fn print_with_docs(loaded: &Loaded) -> anyhow::Result<String> {
 /// # Errors
 /// Everything that is wrong.
 pub fn check(flags: &Flags) -> anyhow::Result<String> {
-    let config = flags.resolve()?;
+    let mut config = flags.resolve()?;
+    let tls_warnings = crate::node::check_certificates(&config).context(UNUSABLE)?;
+    config.warnings.extend(tls_warnings);
     let origins = flags.load()?.origins;
     let changed = origins.values().filter(|o| **o != Origin::Default).count();
     let warnings = config.warnings.iter().map(|w| format!("warning: {w}\n"));

@@ -4,6 +4,7 @@
 
 mod again;
 mod audit;
+mod certificate_check;
 mod dials;
 mod disk;
 mod doorkeeper;
@@ -25,6 +26,7 @@ mod stored_config;
 mod vitals;
 mod wiring;
 
+pub use certificate_check::check_certificates;
 pub use rescue::{RecoverError, recover_metadata};
 
 use crate::admin::{Health, Phase};

@@ -2,6 +2,7 @@
 //!
 //! What can fail because of its surroundings fails before anything is served.
 
+use super::certificate_check::CertificateCheck;
 use super::dials::{self, Dials};
 use super::disk::{Failed, open_disk, room_on, spare_on, watch_room};
 use super::member::Member;
@@ -81,7 +82,13 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         stop,
     } = ports;
     // The rpc port is bound, but serves nobody before `join_cluster`.
-    rpc_mode.send_replace(initial_rpc_tls(&config, &storage.disk).await?);
+    let mode = initial_rpc_tls(&config, &storage.disk).await?;
+    rpc_mode.send_replace(mode);
+    if let Some(certificates) = &certificates {
+        for warning in certificate_check(&config, &bound).at_start(&certificates.now(), mode)? {
+            warn!("{warning}");
+        }
+    }
     let rpc = (rpc, Connector::new(security), &rpc_mode);
     let (member, owned) = join_cluster(config, &bound, rpc, storage, &stop, &mut tasks).await?;
     open_partitions(&member, owned.rounds, &mut tasks).await;
@@ -137,7 +144,8 @@ async fn bind_ports(
     tasks: &mut JoinSet<()>,
 ) -> Result<Ports, StartError> {
     let stop = watch::channel(false).0;
-    let certificates = open_certificates(config, tasks)?;
+    let opened = config.tls.clone().map(CertificateKeeper::open);
+    let (reloader, certificates) = opened.transpose()?.unzip();
     let admin = open_admin(config, certificates.as_ref(), &health, &stop, tasks).await?;
     let rpc = RpcListener::bind(config.rpc_addr)
         .await
@@ -169,6 +177,13 @@ async fn bind_ports(
         rpc: rpc.address(),
         rpc_host,
     };
+    if let Some(reloader) = reloader {
+        let (check, mode) = (certificate_check(config, &bound), rpc_mode.subscribe());
+        tasks.spawn(reloader.follow(move |current, new| {
+            let mode = *mode.borrow();
+            check.on_reload(current, new, mode)
+        }));
+    }
     Ok(Ports {
         bound,
         health,
@@ -181,16 +196,9 @@ async fn bind_ports(
     })
 }
 
-fn open_certificates(
-    config: &Config,
-    tasks: &mut JoinSet<()>,
-) -> Result<Option<Certificates>, StartError> {
-    let Some(files) = &config.tls else {
-        return Ok(None);
-    };
-    let (keeper, certificates) = CertificateKeeper::open(files.clone())?;
-    tasks.spawn(keeper.follow());
-    Ok(Some(certificates))
+fn certificate_check(config: &Config, bound: &Bound) -> CertificateCheck {
+    let address = wiring::advertised_rpc(config, bound);
+    CertificateCheck::new(config, address.rsplit_once(':').map(|(host, _)| host))
 }
 
 async fn open_storage(config: &Config, health: &Health) -> Result<Storage, StartError> {

@@ -1,42 +1,84 @@
 //! What makes a certificate a broker's: a name in it that `rpc.peers` lists.
 //!
 //! `logctl ca` writes `logd://broker/NAME` into brokers' certificates. Other authorities have other ways, so a pattern
-//! may name hosts too: `dns:*.kafka.internal`, `uri:spiffe://prod/logd/*`.
+//! may name hosts too: `dns:*.kafka.internal`, `uri:spiffe://prod/logd/*`. In a DNS name a star stays within one label
+//! (RFC 6125, 6.4.3).
 
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 const URI: &str = "uri:";
 const DNS: &str = "dns:";
 
-/// The names of a certificate that fit a pattern.
-pub fn broker_names(certificate: &[u8], patterns: &[String]) -> Vec<String> {
+/// The URI and DNS names of a certificate, each with the prefix of its patterns.
+fn alternative_names(certificate: &[u8]) -> Vec<(&'static str, String)> {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
         return Vec::new();
     };
     let Ok(Some(names)) = certificate.subject_alternative_name() else {
         return Vec::new();
     };
-    let fitting = names.value.general_names.iter().filter_map(|name| {
-        let (kind, name) = match name {
-            GeneralName::URI(name) => (URI, *name),
-            GeneralName::DNSName(name) => (DNS, *name),
-            _ => return None,
-        };
-        let mut patterns = patterns.iter().filter_map(|p| p.strip_prefix(kind));
-        patterns
-            .any(|pattern| fits(pattern, name))
-            .then(|| name.to_owned())
-    });
-    fitting.collect()
+    let names = names
+        .value
+        .general_names
+        .iter()
+        .filter_map(|name| match name {
+            GeneralName::URI(name) => Some((URI, (*name).to_owned())),
+            GeneralName::DNSName(name) => Some((DNS, (*name).to_owned())),
+            _ => None,
+        });
+    names.collect()
 }
 
-/// A star stands for anything, also for nothing.
-fn fits(pattern: &str, name: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == name,
-        Some((begin, end)) => {
-            name.len() >= begin.len() + end.len() && name.starts_with(begin) && name.ends_with(end)
+/// The identities of a broker's certificate; empty if no name matches a pattern.
+///
+/// logd up to 7423c59 let a star span DNS labels, and the metadata may bind a broker to such a name. So these names follow
+/// the matching ones, but never make a certificate a broker's.
+pub fn broker_names(certificate: &[u8], patterns: &[String]) -> Vec<String> {
+    let (mut matching, mut legacy) = (Vec::new(), Vec::new());
+    for (kind, name) in alternative_names(certificate) {
+        let patterns = patterns.iter().filter_map(|p| p.strip_prefix(kind));
+        let expansions: Vec<&str> = patterns.filter_map(|p| star_expansion(p, &name)).collect();
+        if expansions
+            .iter()
+            .any(|text| kind == URI || !text.contains('.'))
+        {
+            matching.push(name);
+        } else if !expansions.is_empty() {
+            legacy.push(name);
         }
+    }
+    if !matching.is_empty() {
+        matching.append(&mut legacy);
+    }
+    matching
+}
+
+/// A replacement for the first pattern that would match the certificate if its star spanned several DNS labels.
+pub(super) fn single_label_pattern(certificate: &[u8], patterns: &[String]) -> Option<String> {
+    let names = alternative_names(certificate);
+    names
+        .iter()
+        .filter(|(kind, _)| *kind == DNS)
+        .find_map(|(_, name)| {
+            patterns.iter().find_map(|pattern| {
+                let (_, labels) =
+                    star_expansion(pattern.strip_prefix(DNS)?, name)?.split_once('.')?;
+                Some(pattern.replace('*', &format!("*.{labels}")))
+            })
+        })
+}
+
+/// A pattern without a star for each name of the certificate.
+pub(super) fn exact_patterns(certificate: &[u8]) -> Vec<String> {
+    let names = alternative_names(certificate).into_iter();
+    names.map(|(kind, name)| format!("{kind}{name}")).collect()
+}
+
+/// The part of `name` that the pattern's star stands for, possibly empty; `None` if the rest of the pattern does not match.
+fn star_expansion<'a>(pattern: &str, name: &'a str) -> Option<&'a str> {
+    match pattern.split_once('*') {
+        None => (pattern == name).then_some(""),
+        Some((prefix, suffix)) => name.strip_prefix(prefix)?.strip_suffix(suffix),
     }
 }
 
@@ -65,6 +107,48 @@ mod tests {
         let hosts = patterns(&["dns:*.internal"]);
         assert_eq!(broker_names(&client, &hosts), ["kafka-1.internal"]);
         assert!(broker_names(&client, &patterns(&["uri:*"])).is_empty());
-        assert!(!fits("ab*ba", "aba") && fits("ab*", "ab"));
+        assert_eq!(star_expansion("ab*ba", "aba"), None);
+        assert_eq!(star_expansion("ab*", "ab"), Some(""));
+    }
+
+    fn for_hosts(hosts: &[&str]) -> Vec<u8> {
+        certificate(
+            hosts
+                .iter()
+                .map(|host| SanType::DnsName((*host).try_into().unwrap()))
+                .collect(),
+        )
+    }
+
+    #[test]
+    fn a_star_matches_one_dns_label_and_the_suggested_pattern_matches() {
+        let nested = for_hosts(&["b-1.eu.kafka.x"]);
+        for (pattern, suggested) in [
+            ("dns:*.kafka.x", "dns:*.eu.kafka.x"),
+            ("dns:*", "dns:*.eu.kafka.x"),
+            ("dns:b-*", "dns:b-*.eu.kafka.x"),
+            ("dns:b-1.*.x", "dns:b-1.*.kafka.x"),
+        ] {
+            assert!(
+                broker_names(&nested, &[pattern.into()]).is_empty(),
+                "{pattern}"
+            );
+            assert_eq!(
+                single_label_pattern(&nested, &[pattern.into()]).unwrap(),
+                suggested
+            );
+            assert_eq!(broker_names(&nested, &[suggested.into()]).len(), 1);
+        }
+        let uri = certificate(vec![SanType::URI("logd://broker/a.b".try_into().unwrap())]);
+        assert_eq!(broker_names(&uri, &["uri:logd://broker/*".into()]).len(), 1);
+    }
+
+    #[test]
+    fn a_broker_keeps_an_identity_that_spans_labels() {
+        let broker = for_hosts(&["b.eu.x", "b.x", "b.y"]);
+        assert_eq!(
+            broker_names(&broker, &["dns:*.x".into()]),
+            ["b.x", "b.eu.x"]
+        );
     }
 }

@@ -49,8 +49,8 @@ impl Keeper {
         Ok((Self { files, live }, Certificates(reader)))
     }
 
-    /// Looks until the broker stops.
-    pub async fn follow(self) {
+    /// Looks until the broker stops. `validate` gets the material in use and its replacement, and may refuse the latter.
+    pub async fn follow(self, validate: impl Fn(&Material, &Material) -> Result<(), TlsError>) {
         let mut refused: Option<TlsError> = None;
         for look in 0_u64.. {
             let now = self.live.borrow().clone();
@@ -61,10 +61,17 @@ impl Keeper {
                 warn!(names = ?now.names, days, "this broker's certificate is about to expire, or has");
             }
             tokio::time::sleep(LOOK_EVERY).await;
-            match self.look(&now).await {
+            let loaded = match self.look(&now).await {
+                Ok(Some(new)) => validate(&now, &new).map(|()| Some(new)),
+                other => other,
+            };
+            match loaded {
                 Ok(None) => refused = None,
                 Ok(Some(new)) => {
                     info!(names = ?new.names, days_left = seconds_left(&new) / 86_400, "a new certificate is in use");
+                    for warning in &new.warnings {
+                        warn!("{warning}");
+                    }
                     metrics::tls_reloaded(true);
                     self.live.send_replace(Arc::new(new));
                     refused = None;

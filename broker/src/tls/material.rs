@@ -16,7 +16,7 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
     deprecated,
     reason = "the other provider has an exchange of keys that quantum computers could not break, and takes a minute more to build"
 )]
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let mut provider = rustls::crypto::ring::default_provider();
     // Nobody breaks 128 bits either, and they cost less.
     let has_long_keys = |suite: &SupportedCipherSuite| {
@@ -56,6 +56,9 @@ pub(super) struct Contents {
 /// resumes one whose authority has been taken away.
 pub struct Material {
     pub(super) contents: Contents,
+    /// This broker's certificate, then the intermediate ones.
+    pub chain: Vec<CertificateDer<'static>>,
+    pub(super) roots: Arc<RootCertStore>,
     without_certificates: Arc<ServerConfig>,
     requested: Option<Arc<ServerConfig>>,
     required: Option<Arc<ServerConfig>>,
@@ -146,10 +149,11 @@ impl Material {
         };
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
+        let roots = Arc::new(roots);
         let mut client = ClientConfig::builder_with_provider(PROVIDER.clone())
             .with_safe_default_protocol_versions()
             .map_err(|why| wrong(&files.cert, why))?
-            .with_root_certificates(roots)
+            .with_root_certificates(roots.clone())
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(|why| wrong(&files.cert, why))?;
         client.alpn_protocols = vec![HTTP_2.to_vec()];
@@ -175,6 +179,8 @@ impl Material {
             required,
             warnings: chain_warning(&chain, &authorities).into_iter().collect(),
             contents,
+            chain,
+            roots,
             expires,
             names,
         })

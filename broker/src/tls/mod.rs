@@ -10,6 +10,7 @@ mod gathering;
 mod identity;
 mod live;
 mod material;
+mod peer_check;
 mod stream;
 mod subject;
 
@@ -18,5 +19,6 @@ pub use ahead::Ahead;
 pub use identity::broker_names;
 pub use live::{Certificates, Keeper};
 pub use material::{Material, TlsError};
+pub use peer_check::{CertificateDefect, peer_defects};
 pub use stream::Stream;
 pub use subject::{Subject, subject};

@@ -43,6 +43,7 @@ mod real_client;
 mod retention;
 mod secure_cluster;
 mod secure_files;
+mod secure_peer_certificates;
 mod secure_principals;
 mod secure_traps;
 mod service;

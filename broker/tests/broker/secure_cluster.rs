@@ -11,6 +11,7 @@ use logd_client::{
 };
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::admin::*;
+use rcgen::SanType;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -81,8 +82,13 @@ async fn only_brokers_join_and_only_who_may_operates() {
     let _members = closed(&pki, &places).await;
     let (admin, rpc) = (pki.user(ADMIN), places[0][2]);
 
-    // The same authority gave it a certificate, and it is a client's.
-    let settings = pki.closed(&pki.user("eve"));
+    // The same authority gave it a certificate, and it is a client's. Only its own `rpc.peers` lists it.
+    let names = [
+        SanType::IpAddress([127, 0, 0, 1].into()),
+        SanType::DnsName("eve".try_into().expect("a name")),
+    ];
+    let mut settings = pki.closed(&pki.issue("eve", "eve", &names));
+    settings.push(("LOGD_RPC__PEERS", "uri:logd://broker/*,dns:eve".into()));
     let _eve = Member::begin_set(place(), &seeds(&places), "", &settings);
     pki.until_said("your certificate is not a broker's");
     let asked = client(&[places[0][0]], Some(&admin)).admin();
