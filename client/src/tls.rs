@@ -105,11 +105,18 @@ impl Tls {
         let found = pem::certificates(authorities).map_err(TlsFileError::Certificate)?;
         let mut trusted = RootCertStore::empty();
         // Bundles of an operating system may have a few that nobody can read any more.
-        let (usable, _) = trusted.add_parsable_certificates(found);
+        let (usable, skipped) = trusted.add_parsable_certificates(found);
         if usable == 0 {
             return Err(TlsFileError::Unusable(
                 "no certificate in it can be read".to_owned(),
             ));
+        }
+        if skipped > 0 {
+            tracing::warn!(
+                skipped,
+                usable,
+                "some CA certificates cannot be parsed and are not trusted"
+            );
         }
         let authorities = Arc::new(trusted);
         Ok(Tls {

@@ -49,6 +49,14 @@ pub enum PemError {
     /// It begins well.
     #[error("its PEM is damaged: {0}")]
     Damaged(&'static str),
+    /// Some of the file's certificates can be read, but not all.
+    #[error("line {line}: a certificate would be skipped: {why}")]
+    Skipped {
+        /// Counted from 1.
+        line: usize,
+        /// The cause and its remedy.
+        why: &'static str,
+    },
 }
 
 fn but(found: &[String]) -> String {
@@ -61,14 +69,50 @@ fn but(found: &[String]) -> String {
 /// All certificates of a file, in its order.
 ///
 /// # Errors
-/// If there is none, or one that is damaged.
+/// If there is none, or one that is damaged or would be skipped.
 pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
     let pem = without_mark(pem);
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match found {
         Ok(found) if found.is_empty() => Err(instead(pem, "certificate")),
-        Ok(found) => Ok(found),
+        Ok(found) => check_none_skipped(pem).map(|()| found),
         Err(error) => Err(damaged(&error)),
+    }
+}
+
+/// The parser takes misplaced markers for comments, and ignores unknown labels. Such a file is refused rather than
+/// repaired, because a repair would trust a CA that was not trusted before.
+fn check_none_skipped(pem: &[u8]) -> Result<(), PemError> {
+    let text = String::from_utf8_lossy(pem).replace("\r\n", "\n");
+    let mut in_section = false;
+    for (text, line) in text.split(['\n', '\r']).zip(1..) {
+        if let Some(why) = skip_reason(text, in_section) {
+            return Err(PemError::Skipped { line, why });
+        }
+        in_section =
+            text.starts_with("-----BEGIN ") || in_section && !text.starts_with("-----END ");
+    }
+    Ok(())
+}
+
+fn skip_reason(line: &str, in_section: bool) -> Option<&'static str> {
+    let has = |markers: &[&str]| markers.iter().any(|marker| line.contains(marker));
+    if line.trim_start().starts_with('#') {
+        None
+    } else if has(&["-BEGIN TRUSTED CERTIFICATE-", "-BEGIN X509 CERTIFICATE-"]) {
+        Some("its label is not CERTIFICATE; `openssl x509` converts that section")
+    } else if has(&["-BEGIN PKCS7-", "-BEGIN CMS-"]) {
+        Some("it is inside PKCS#7; `openssl pkcs7 -print_certs` converts that section")
+    } else if has(&["-BEGIN CERTIFICATE-"]) && line.trim_end() != "-----BEGIN CERTIFICATE-----" {
+        Some(
+            "put -----BEGIN CERTIFICATE----- on a line of its own, without indentation or byte order mark",
+        )
+    } else if in_section && line.starts_with("-----BEGIN ") {
+        Some("the section above has no -----END line")
+    } else if !in_section && has(&["-END CERTIFICATE-"]) {
+        Some("the section that ends here has no -----BEGIN CERTIFICATE----- line")
+    } else {
+        None
     }
 }
 
@@ -221,5 +265,35 @@ mod tests {
         let file = "-----BEGIN PRIVATE KEY-----\nsecret!\n-----END PRIVATE KEY-----\n";
         let error = private_key(file.as_bytes()).unwrap_err();
         assert_eq!(error, PemError::Damaged("a section is not base64"));
+    }
+
+    #[test]
+    fn no_certificate_is_skipped_silently() {
+        let good = CERTIFICATE;
+        for (file, expected) in [
+            (format!("{}{good}", good.trim_end()), 3),
+            (format!("{good}{}{good}", key("PRIVATE KEY").trim_end()), 6),
+            (format!("{good}  {good}"), 4),
+            (format!("{good}\u{feff}{good}").replace('\n', "\r\n"), 4),
+            (format!("{good}{}", &good[1..]), 4),
+            (format!("{good}{}", &good[10..]), 6),
+            (format!("-----BEGIN CERTIFICATE-----\nMAEA\n{good}"), 3),
+            (format!("{good}{}", key("TRUSTED CERTIFICATE")), 4),
+            (format!("{good}{}", key("X509 CERTIFICATE")), 4),
+            (format!("{good}{}", key("PKCS7")), 4),
+        ] {
+            let result = certificates(file.as_bytes());
+            assert!(
+                matches!(result, Err(PemError::Skipped { line, .. }) if line == expected),
+                "{file}: {result:?}"
+            );
+        }
+        let commented_out = good.replace('\n', "\n# ");
+        let file = format!(
+            "# {commented_out}\n{}{}",
+            key("CERTIFICATE REQUEST"),
+            good.trim_end()
+        );
+        assert_eq!(certificates(file.as_bytes()).unwrap().len(), 1);
     }
 }

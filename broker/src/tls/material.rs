@@ -177,7 +177,10 @@ impl Material {
             client: Arc::new(client),
             requested,
             required,
-            warnings: chain_warning(&chain, &authorities).into_iter().collect(),
+            warnings: chain_warning(&chain, &authorities)
+                .into_iter()
+                .chain(crl_warning(&contents.ca))
+                .collect(),
             contents,
             chain,
             roots,
@@ -256,6 +259,14 @@ fn address(bytes: &[u8]) -> Option<String> {
     }
     let sixteen = <[u8; 16]>::try_from(bytes).ok()?;
     Some(std::net::Ipv6Addr::from(sixteen).to_string())
+}
+
+fn crl_warning(ca_file: &[u8]) -> Option<String> {
+    let has_crl = String::from_utf8_lossy(ca_file).contains("-----BEGIN X509 CRL-----");
+    has_crl.then(|| {
+        "the revocation list in tls.ca_file is ignored, so revoked certificates are accepted: deny their principals by ACL, \
+         or replace the CA".to_owned()
+    })
 }
 
 /// Clients that know only the root need all certificates between it and the broker's own.

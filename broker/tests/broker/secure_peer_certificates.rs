@@ -161,3 +161,25 @@ async fn a_reload_keeps_the_certificate_that_peers_accept() {
     // The warning, not the refusal: the removed CA is no longer trusted.
     pki.until_said("in tls.cert_file: no CA in tls.ca_file");
 }
+
+#[test]
+fn broker_and_client_report_pem_sections_that_they_cannot_use() {
+    let pki = Pki::new();
+    let (settings, ca) = (settings(&pki, |_| {}), pki.authority.pem());
+    let file = pki.path("b/ca.crt");
+    fs::write(&file, format!("{}{ca}", ca.trim_end())).expect("written");
+    let (passed, output) = config_check(&settings, &[]);
+    assert!(!passed && output.contains("ca.crt: line "), "{output}");
+    let error = logd_client::Tls::read(&file)
+        .expect_err("joined lines")
+        .to_string();
+    assert!(error.contains("ca.crt: line "), "{error}");
+
+    fs::write(
+        &file,
+        format!("{ca}-----BEGIN X509 CRL-----\nMAA=\n-----END X509 CRL-----\n"),
+    )
+    .expect("written");
+    let (passed, output) = config_check(&settings, &[]);
+    assert!(passed && output.contains("revocation list"), "{output}");
+}
