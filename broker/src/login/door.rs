@@ -6,6 +6,7 @@
 
 use super::Admission;
 use crate::access::Principal;
+use crate::config::start::{ClientCertificates, TlsMode};
 use bytes::{BufMut, Bytes, BytesMut};
 use logd_proto::api::{ApiKey, Request, Response};
 use logd_proto::frame::{RequestHeader, split_request};
@@ -196,20 +197,31 @@ impl Door {
     pub fn hear(&mut self, admission: Arc<Admission>) -> bool {
         self.admission = admission;
         let terms = &self.admission.terms;
-        if !self.encrypted && terms.tls == crate::config::start::TlsMode::On {
+        if !self.encrypted && terms.tls == TlsMode::On {
+            return false;
+        }
+        if terms.client_certificates == ClientCertificates::Required && self.certified.is_none() {
             return false;
         }
         let session = match &self.state {
-            State::Open(session) => session,
+            State::Start => None,
+            State::Open(session) => Some(session),
             State::Login {
-                again: Some(session),
+                mechanism,
+                again: None,
                 ..
-            } => session,
-            _ => return true,
+            } => return terms.mechanisms.contains(mechanism),
+            State::Login { again, .. } => again.as_ref(),
         };
-        match &session.login {
-            Some((user, mechanism)) => self.admission.users.keys(user, *mechanism).is_some(),
-            None => !self.wants_a_login(),
+        match session.and_then(|session| session.login.as_ref()) {
+            Some((user, mechanism)) => {
+                terms.mechanisms.contains(mechanism)
+                    && self.admission.users.keys(user, *mechanism).is_some()
+            }
+            None if self.certified.is_some() => {
+                terms.client_certificates != ClientCertificates::None
+            }
+            None => session.is_none() || !self.wants_a_login(),
         }
     }
 

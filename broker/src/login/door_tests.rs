@@ -278,3 +278,53 @@ fn a_login_has_a_deadline_from_the_first_byte_on() {
     talk.login("ann", "a");
     assert_eq!(talk.door.deadline(), None);
 }
+
+#[test]
+fn disabling_a_mechanism_ends_its_sessions_and_pending_logins() {
+    let (mut done, mut pending) = (
+        Talk::new(admission(true, None)),
+        Talk::new(admission(true, None)),
+    );
+    done.login("ann", "a");
+    pending.handshake(SHA_256.name(), 1);
+    for (mechanisms, stays) in [
+        (Mechanism::ALL.to_vec(), true),
+        (vec![Mechanism::Sha512], false),
+    ] {
+        let mut changed = admission(true, None);
+        changed.terms.mechanisms = mechanisms;
+        assert_eq!(done.door.hear(Arc::new(changed.clone())), stays);
+        assert_eq!(pending.door.hear(Arc::new(changed)), stays);
+    }
+}
+
+#[test]
+fn changing_client_auth_ends_the_connections_that_no_longer_qualify() {
+    let with = |client_certificates| {
+        let mut changed = admission(true, None);
+        (changed.terms.tls, changed.terms.client_certificates) = (TlsMode::On, client_certificates);
+        Arc::new(changed)
+    };
+    for (certificate, password, setting, stays) in [
+        (false, false, ClientCertificates::Required, false),
+        (false, true, ClientCertificates::Required, false),
+        (true, false, ClientCertificates::Required, true),
+        (true, true, ClientCertificates::Required, true),
+        (true, false, ClientCertificates::None, false),
+        (true, true, ClientCertificates::None, true),
+    ] {
+        let principal = certificate.then(|| Principal::user("CN=ann"));
+        let mut talk = Talk {
+            door: Door::new(with(ClientCertificates::Requested), true, principal),
+            now: Instant::now(),
+        };
+        if password {
+            talk.login("ann", "a");
+        }
+        assert_eq!(
+            talk.door.hear(with(setting)),
+            stays,
+            "{certificate}, {password}, {setting:?}"
+        );
+    }
+}

@@ -226,7 +226,9 @@ fn serve<H: Handler>(
             }
         };
         let mut admission = entrance.admission;
-        let now = admission.borrow_and_update().clone();
+        let now = admission.borrow().clone();
+        // The settings may have changed since the socket was accepted: the connection checks them before its first request.
+        admission.mark_changed();
         let connection = Connection {
             socket: entered.stream,
             peer,

@@ -5,6 +5,7 @@ use crate::common::PATIENCE;
 use crate::common::members::{Member, Place, place, until_seen};
 use crate::common::pki::{ADMIN, Pki, connect, tls};
 use crate::common::requests::{SET, alter_or_try};
+use crate::secure_files::is_served;
 use hyper_util::rt::TokioIo;
 use logd_client::{
     Acl, Client, NewTopic, Operation, Record, ResourceKind, RetryPolicy, StartAt, Tls,
@@ -335,4 +336,30 @@ async fn an_open_cluster_is_closed_while_a_producer_works() {
         seen.into_iter().eq(0..count),
         "every record, once, in order"
     );
+}
+
+#[tokio::test]
+async fn stricter_settings_end_open_connections_and_those_that_have_sent_nothing_yet() {
+    let pki = Pki::new();
+    let mut settings = pki.closed(&pki.broker("kafka-1"));
+    settings.push(("LOGD_TLS__MODE", "optional".into()));
+    settings.push(("LOGD_AUTH__REQUIRED", "false".into()));
+    let broker = Member::begin_set(place(), "", "", &settings);
+    broker.wait();
+    let admin = pki.user(ADMIN);
+    let mut silent = broker.connect().await;
+    let mut anonymous = connect(&admin.join("ca.crt"), broker.kafka).await;
+    let mut certified = connect(&admin, broker.kafka).await;
+    assert!(is_served(&mut anonymous).await);
+    for (name, value) in [("logd.tls.mode", "on"), ("ssl.client.auth", "required")] {
+        set(&admin, broker.kafka, name, value).await.expect(name);
+    }
+    until_seen(
+        "the connection ends",
+        async || is_served(&mut anonymous).await,
+        |served| !served,
+    )
+    .await;
+    assert!(!is_served(&mut silent).await);
+    assert!(is_served(&mut certified).await);
 }

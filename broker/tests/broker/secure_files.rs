@@ -26,7 +26,7 @@ async fn until_looked_at(broker: &Broker, outcome: &str, times: f64) {
 }
 
 /// Whether a question is answered that is only for those who were let in.
-async fn is_served(socket: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> bool {
+pub async fn is_served(socket: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> bool {
     let frame = encode_request(&MetadataRequest::default(), 1, 1, None);
     let frame = frame.expect("it encodes").to_bytes();
     exchange(socket, &frame).await.is_ok()
