@@ -89,19 +89,21 @@ impl Mapped {
         }
     }
 
-    /// Whether the range is in memory, as far as the kernel says. "Yes" when it will not say.
+    /// Whether the range is known to be in memory. False if `mincore(2)` fails, as it does under a seccomp filter that
+    /// forbids it: the caller then loads the range.
     pub fn resident(&self, range: Range<usize>) -> bool {
         let View::Map(file) = &self.0 else {
             return true;
         };
-        let Some((start, len)) = pages(&file.map, &range) else {
+        if range.is_empty() || range.end > file.map.len() {
             return true;
-        };
-        let mut states = vec![0u8; len.div_ceil(ALIGNMENT)];
-        // SAFETY: `start..start + len` lies within the live map (see `pages`), `start` is a multiple of the page
-        // size, and `states` has one byte for each page.
-        let answer = unsafe { mincore(start.cast(), len, states.as_mut_ptr()) };
-        answer != 0 || states.iter().all(|s| s & 1 == 1)
+        }
+        all_pages_resident(&range, rustix::param::page_size(), |pages, states| {
+            let start = file.map.as_ptr().wrapping_add(pages.start).cast_mut();
+            // SAFETY: `pages` ends where `range` does, within the live map, and `states` has one byte for each of its
+            // pages at the kernel's page size.
+            unsafe { mincore(start.cast(), pages.len(), states.as_mut_ptr()) }
+        })
     }
 
     /// Asks the kernel to read the range ahead.
@@ -183,17 +185,15 @@ unsafe extern "C" {
     fn sync_file_range(fd: i32, offset: i64, length: i64, flags: u32) -> i32;
 }
 
-/// The whole pages around a range of a map.
-fn pages(map: &Mmap, range: &Range<usize>) -> Option<(*mut u8, usize)> {
-    if range.is_empty() || range.end > map.len() {
-        return None;
-    }
-    let first = range.start / ALIGNMENT * ALIGNMENT;
-    // A map begins at a page, and its last page is whole in memory even where the file ends inside it.
-    Some((
-        map.as_ptr().wrapping_add(first).cast_mut(),
-        range.end - first,
-    ))
+/// Calls `query` as `mincore(2)` expects: with the range extended down to a page boundary, and one state byte per page.
+fn all_pages_resident(
+    range: &Range<usize>,
+    page_bytes: usize,
+    query: impl FnOnce(Range<usize>, &mut [u8]) -> i32,
+) -> bool {
+    let pages = range.start / page_bytes * page_bytes..range.end;
+    let mut states = vec![0u8; pages.len().div_ceil(page_bytes)];
+    query(pages, &mut states) == 0 && states.iter().all(|state| state & 1 == 1)
 }
 
 impl Deref for Mapped {
@@ -292,6 +292,34 @@ mod tests {
         assert!(map.resident(0..10_000));
         assert!(map.resident(9_000..9_001));
         map.prefetch(0..10_000);
+    }
+
+    #[test]
+    fn a_failed_residency_query_means_not_resident() {
+        assert!(!all_pages_resident(&(0..10), 4_096, |_, states| {
+            states.fill(1);
+            -1
+        }));
+    }
+
+    #[test]
+    fn residency_queries_follow_the_page_size() {
+        for (page_bytes, start, count) in [
+            (4_096, 86_016, 14),
+            (16_384, 81_920, 4),
+            (65_536, 65_536, 2),
+        ] {
+            for last_page in [0, 1] {
+                let resident =
+                    all_pages_resident(&(90_000..140_000), page_bytes, |pages, states| {
+                        assert_eq!((pages, states.len()), (start..140_000, count));
+                        states.fill(1);
+                        states[count - 1] = last_page;
+                        0
+                    });
+                assert_eq!(resident, last_page == 1);
+            }
+        }
     }
 
     #[test]

@@ -84,3 +84,30 @@ fn a_start_that_takes_long_asks_for_more_time() {
     terminate(&broker);
     broker.wait().expect("it ends");
 }
+
+#[test]
+fn the_unit_allows_the_system_calls_that_storage_declares_itself() {
+    // From `systemd-analyze syscall-filter @system-service`.
+    const IN_SYSTEM_SERVICE: [&str; 1] = ["sync_file_range"];
+    let unit = include_str!("../../../docker/systemd/logd.service");
+    let filters = unit
+        .lines()
+        .filter_map(|line| line.strip_prefix("SystemCallFilter="));
+    let allowed = filters
+        .filter(|filter| !filter.starts_with('~'))
+        .flat_map(str::split_whitespace);
+    let allowed: Vec<&str> = allowed.chain(IN_SYSTEM_SERVICE).collect();
+    let source = include_str!("../../../storage/src/mmap.rs");
+    let blocks = source
+        .split("extern \"C\" {")
+        .skip(1)
+        .filter_map(|rest| rest.split('}').next());
+    let functions = blocks.flat_map(|block| block.split("fn ").skip(1));
+    let calls: Vec<&str> = functions
+        .filter_map(|rest| rest.split('(').next())
+        .collect();
+    assert!(calls.contains(&"mincore"), "{calls:?}");
+    for call in calls {
+        assert!(allowed.contains(&call), "the unit forbids {call}");
+    }
+}
