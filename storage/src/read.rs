@@ -23,6 +23,8 @@ const READ_TRIES: usize = 8;
 /// Bytes to send, in order of offset; the first entry contains the offset asked for.
 #[derive(Debug, Clone)]
 pub struct ReadPlan {
+    /// Concatenated, the slices are whole entries. A single slice need not be: an entry that is still in memory comes as
+    /// two, its head and its body.
     pub slices: Vec<Bytes>,
     pub bytes: usize,
     pub next_offset: i64,
@@ -518,6 +520,29 @@ impl Log {
         best.ok().flatten()
     }
 
+    /// The index rows of the first `most` data entries that end after `from_offset` and begin before `limit_offset`.
+    /// Reads no payloads.
+    ///
+    /// # Errors
+    /// If a segment's index is damaged or cannot be read.
+    pub fn rows(
+        &self,
+        from_offset: i64,
+        limit_offset: i64,
+        most: usize,
+    ) -> Result<Vec<Row>, ReadError> {
+        self.0.read_steadily(|| {
+            let mut found = Vec::new();
+            let collect = |row: &Row, _| {
+                found.push(*row);
+                found.len() >= most
+            };
+            self.0.scan(from_offset, limit_offset, |_| true, collect)?;
+            found.truncate(most);
+            Ok(found)
+        })
+    }
+
     /// Of the entries that end behind `from_offset` and begin before `limit_offset`, the first ones
     /// that take so many bytes: `most` at most.
     ///
@@ -573,6 +598,9 @@ impl LogInner {
                 let (rows, ledger) = segment.whole()?;
                 for ordinal in ledger.partition_point(0, before)?..rows {
                     let row = ledger.row(ordinal)?;
+                    if row.base_offset >= limit_offset {
+                        return Ok(None);
+                    }
                     if hit(&row) {
                         return Ok(Some(row));
                     }
@@ -592,6 +620,9 @@ impl LogInner {
                 let end = rows.min(tail_first - segment.file.base_index);
                 for ordinal in ledger.partition_point(0, before)?..end {
                     let row = ledger.row(ordinal)?;
+                    if row.base_offset >= limit_offset {
+                        return Ok(None);
+                    }
                     if hit(&row) {
                         return Ok(Some(row));
                     }

@@ -1,55 +1,67 @@
 //! Reading what was committed in transactions, and nothing that was aborted or is open.
 //!
-//! The log itself is asked: a transaction ends with a marker, and markers are found by their size, without reading other
-//! batches. So there is no list that would have to be kept, sent to new replicas and cut together with the log. What was found
-//! is remembered, as a reader comes by there again a moment later.
+//! The outcome of a transaction is read from its marker in the log, so no list of aborted transactions has to be stored,
+//! replicated or truncated. Markers beyond the fetched batches are found by their size in the segment index, in one pass for
+//! all producers of a fetch, and are cached for all readers (`marker_index`).
 //!
 //! Promise: a reader of committed data gets no record of a transaction whose end is not committed, whatever the last stable
 //! offset says: a replica that begins with a snapshot knows less than its log will.
 
-use super::fates::{Aborted, Decided, End, Ends, Fates, Part, Search, Stretch, cut, parts};
+use super::fates::{Aborted, Decided, End, Ends, Part, cut, parts};
+use super::marker_index::{LOOKUP_PRODUCERS_MAX, Lookup};
 use super::{Partition, ReadError};
 use crate::raft::off_the_loop;
 use bytes::Bytes;
 use logd_proto::fetch::AbortedTransaction;
 use logd_proto::record_batch::{BatchError, Marker};
-use parking_lot::Mutex;
+use logd_storage::Row;
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 
-/// Markers that are looked for at once.
-const AT_ONCE: usize = 256;
+/// Batches in the first scan of a lookup, since most markers are near. Each further scan doubles, up to the maximum.
+const SCAN_BATCHES_MIN: usize = 128;
+const SCAN_BATCHES_MAX: usize = 4_096;
 
-/// Batches as long as a marker that one read looks at for the end of a transaction.
-const SEEN_MAX: usize = 50_000;
+/// Markers at most this far apart are fetched with one read.
+const READ_GAP_BYTES_MAX: usize = 4_096;
+
+/// The work that one fetch may spend on scanning, in index rows. The next fetch continues from there.
+const SCAN_BUDGET: usize = 2_000_000;
+
+/// What one read of the log counts against that budget.
+const READ_COST: usize = 40;
+
+/// How often a scan repeats reads that a concurrent purge left empty.
+const READ_RETRIES_MAX: usize = 8;
 
 fn damaged(error: BatchError) -> ReadError {
     ReadError::Storage(format!("a stored batch: {error}"))
 }
 
-/// The end of a transaction is being looked for. What was found is remembered however that ends: a client may hang up, and
-/// ask again.
-struct Looking<'p> {
-    fates: &'p Mutex<Fates>,
-    producer_id: i64,
-    search: Search,
-    stretch: Stretch,
-}
-
-impl Drop for Looking<'_> {
-    fn drop(&mut self) {
-        let stretch = std::mem::take(&mut self.stretch);
-        let mut fates = self.fates.lock();
-        fates.end(self.producer_id, self.search, stretch);
-    }
-}
-
-/// The next markers of a part of the log.
-struct Found {
+/// The result of scanning a range of the log for markers.
+struct MarkerScan {
     markers: Vec<End>,
-    /// How many batches were looked at.
-    seen: usize,
-    /// How far that is.
+    /// The offset at which the scan stopped.
     to: i64,
+    batches: usize,
+    reads: usize,
+}
+
+/// The offset ranges to read in order to see every batch that has the size of a marker.
+fn candidate_ranges(rows: &[Row]) -> Vec<Range<i64>> {
+    let (mut ranges, mut gap_bytes) = (Vec::<Range<i64>>::new(), 0);
+    for row in rows {
+        if row.length as usize != Marker::BYTES {
+            gap_bytes += row.length as usize;
+            continue;
+        }
+        match ranges.last_mut() {
+            Some(last) if gap_bytes <= READ_GAP_BYTES_MAX => last.end = row.end_offset(),
+            _ => ranges.push(row.base_offset..row.end_offset()),
+        }
+        gap_bytes = 0;
+    }
+    ranges
 }
 
 impl Partition {
@@ -73,11 +85,26 @@ impl Partition {
             }
             ends.of(part.producer_id)
         };
-        let fates: Vec<Option<bool>> = parts.iter().rev().map(fate).collect();
+        let mut outcomes: Vec<Option<bool>> = parts.iter().rev().map(fate).collect();
+        outcomes.reverse();
 
+        // A transaction that begins in the second half is left to the next fetch, which most likely contains its marker.
         let bytes: usize = slices.iter().map(Bytes::len).sum();
-        let (mut aborted, mut named, mut later) = (Vec::new(), HashSet::new(), HashMap::new());
-        for (part, known) in parts.iter().zip(fates.into_iter().rev()) {
+        let mut undecided = HashSet::new();
+        for (part, known) in parts.iter().zip(&outcomes) {
+            if part.position > bytes / 2 || undecided.len() == LOOKUP_PRODUCERS_MAX {
+                break;
+            }
+            if known.is_none() {
+                undecided.insert(part.producer_id);
+            }
+        }
+        let later = self
+            .find_markers(&undecided, next_offset..high_watermark, SCAN_BUDGET)
+            .await?;
+
+        let (mut aborted, mut named) = (Vec::new(), HashSet::new());
+        for (part, known) in parts.iter().zip(outcomes) {
             let id = part.producer_id;
             if part.ends.is_some() {
                 if !named.is_empty() {
@@ -85,26 +112,14 @@ impl Partition {
                 }
                 continue;
             }
-            let commits = match (known, later.get(&id)) {
-                (Some(_), _) => known,
-                (None, Some(found)) => *found,
-                // The next read begins with it, and has its end most likely. To look for that costs more.
-                (None, None) if part.position > bytes / 2 => {
+            match known.or_else(|| later.commits(id)) {
+                None => {
                     return Ok(Decided {
                         slices: cut(slices, part.position),
                         aborted,
-                        more: true,
+                        more: !undecided.contains(&id),
                     });
                 }
-                (None, None) => {
-                    let found = self.end_after(next_offset, id, high_watermark, SEEN_MAX);
-                    let found = found.await?;
-                    later.insert(id, found);
-                    found
-                }
-            };
-            match commits {
-                None => return Ok(Decided::all(cut(slices, part.position), aborted)),
                 Some(false) if named.insert(id) => aborted.push(AbortedTransaction {
                     producer_id: id,
                     first_offset: part.base_offset,
@@ -115,32 +130,39 @@ impl Partition {
         Ok(Decided::all(slices, aborted))
     }
 
-    /// Whether the transaction commits that a producer has open at an offset; `None` if its end is not below `limit`, or so
-    /// far away that the next read has to go on looking: about `most` batches are looked at.
-    pub(super) async fn end_after(
+    /// Looks for each producer's first marker in a committed range of offsets, until the `budget` is spent.
+    pub(super) async fn find_markers(
         &self,
-        offset: i64,
-        producer_id: i64,
-        limit: i64,
-        most: usize,
-    ) -> Result<Option<bool>, ReadError> {
-        let (search, stretch) = self.fates.lock().begin(producer_id, offset);
-        let mut looking = Looking {
-            fates: &self.fates,
-            producer_id,
-            search,
-            stretch,
-        };
-        let mut seen = 0;
-        while !looking.search.go_on(producer_id, &looking.stretch)
-            && looking.stretch.to < limit
-            && seen < most
-        {
-            let found = self.markers(looking.stretch.to, limit).await?;
-            seen += found.seen;
-            looking.stretch.extend(found.markers, found.to);
+        producers: &HashSet<i64>,
+        offsets: Range<i64>,
+        budget: usize,
+    ) -> Result<Lookup, ReadError> {
+        let index = &self.marker_index;
+        let mut lookup = index.lock().start(offsets.start, producers.iter().copied());
+        let (mut spent, mut batches) = (0, SCAN_BATCHES_MIN);
+        while spent < budget {
+            let Some(gap) = index.lock().advance(&mut lookup, offsets.end) else {
+                break;
+            };
+            let scan = self.scan_markers(gap.clone(), batches).await;
+            // Retention overtook the reader. The scan may have missed a marker, and a later one would be taken for it.
+            if self.log.bounds().start_offset > gap.start {
+                break;
+            }
+            let scan = scan?;
+            index.lock().record(&mut lookup, &scan.markers, scan.to);
+            #[cfg(test)]
+            {
+                index.lock().scanned_batches += scan.batches;
+            }
+            spent += scan.batches + scan.reads * READ_COST;
+            batches = (batches * 2).min(SCAN_BATCHES_MAX);
         }
-        Ok(looking.search.commits)
+        // Short lookups are cheap to repeat, and would displace the checkpoints of long ones.
+        if batches == SCAN_BATCHES_MAX {
+            index.lock().save(&lookup);
+        }
+        Ok(lookup)
     }
 
     /// The aborted transactions that may have batches between two offsets, if there are not too many. Nothing below the
@@ -163,7 +185,7 @@ impl Partition {
         let mut over = HashSet::new();
         let mut looked = from;
         while looked < limit {
-            let found = self.markers(looked, limit).await?;
+            let found = self.scan_markers(looked..limit, SCAN_BATCHES_MAX).await?;
             for end in found.markers {
                 let id = end.producer_id;
                 let before = match end.offset < to {
@@ -184,45 +206,51 @@ impl Partition {
         Ok(Some(aborted))
     }
 
-    /// The next markers between two offsets.
-    async fn markers(&self, from: i64, limit: i64) -> Result<Found, ReadError> {
+    /// Finds the markers among the first `most` batches of a range of offsets.
+    async fn scan_markers(
+        &self,
+        offsets: Range<i64>,
+        most: usize,
+    ) -> Result<MarkerScan, ReadError> {
         let log = self.log.clone();
-        let rows = off_the_loop(move || log.rows_of_length(Marker::BYTES, from, limit, AT_ONCE));
+        let rows = off_the_loop(move || log.rows(offsets.start, offsets.end, most));
         let rows = rows.await.map_err(|e| ReadError::Storage(e.to_string()))?;
         let rows = rows.map_err(|e| ReadError::Storage(e.to_string()))?;
         let to = match rows.last() {
-            Some(last) if rows.len() == AT_ONCE => last.end_offset(),
-            _ => limit,
+            Some(last) if rows.len() == most => last.end_offset(),
+            _ => offsets.end,
         };
-        let (mut markers, seen) = (Vec::new(), rows.len());
-        for row in rows {
-            let (slices, _) = self
-                .slices(row.base_offset, row.end_offset(), Marker::BYTES, true)
-                .await?;
-            let parts = parts(&slices).map_err(damaged)?;
-            markers.extend(parts.iter().filter_map(Part::end));
+        let (mut markers, mut reads) = (Vec::new(), 0);
+        for mut range in candidate_ranges(&rows) {
+            // A read ends early if its next segment leaves the Raft log meanwhile.
+            while !range.is_empty() {
+                let (slices, next) = self
+                    .slices(range.start, range.end, usize::MAX, true)
+                    .await?;
+                reads += 1;
+                let parts = parts(&slices).map_err(damaged)?;
+                markers.extend(parts.iter().filter_map(Part::end));
+                if next > range.start {
+                    range.start = next;
+                } else if self
+                    .log
+                    .row_at_offset(range.start)
+                    .is_none_or(|row| row.base_offset >= range.end)
+                {
+                    // Compaction has removed the rest.
+                    break;
+                } else if reads > rows.len() + READ_RETRIES_MAX {
+                    return Err(ReadError::Storage(format!(
+                        "the batch at offset {next} is indexed but cannot be read"
+                    )));
+                }
+            }
         }
-        Ok(Found { markers, seen, to })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn whoever_hangs_up_and_asks_again_goes_on_where_it_was() {
-        let fates = Mutex::<Fates>::default();
-        let (search, stretch) = fates.lock().begin(7, 10);
-        let mut looking = Looking {
-            fates: &fates,
-            producer_id: 7,
-            search,
-            stretch,
-        };
-        looking.stretch.extend(Vec::new(), 5_000);
-        assert!(!looking.search.go_on(7, &looking.stretch));
-        drop(looking);
-        assert_eq!(fates.lock().begin(7, 10).1.to, 5_000);
+        Ok(MarkerScan {
+            markers,
+            to,
+            batches: rows.len(),
+            reads,
+        })
     }
 }

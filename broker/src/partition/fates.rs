@@ -1,20 +1,9 @@
-//! What became of transactions: what is known of their markers, and what of the batches that were read belongs to one. Pure.
-//!
-//! Bounds: how many markers are remembered.
+//! Transaction outcomes: finds the transactional batches and markers in the result of a read. Pure.
 
 use bytes::{Bytes, BytesMut};
 use logd_proto::fetch::AbortedTransaction;
 use logd_proto::record_batch::{BatchError, BatchHeader, HEADER_BYTES, Marker};
-use std::collections::{HashMap, VecDeque};
-
-/// Stretches of the log whose markers are remembered: one for each of a few readers.
-const STRETCHES_MAX: usize = 4;
-
-/// Markers in one of them.
-const MARKERS_MAX: usize = 4_096;
-
-/// Producers for which is remembered how far the end of a transaction was looked for.
-const SEARCHES_MAX: usize = 4_096;
+use std::collections::HashMap;
 
 /// A marker in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,106 +11,6 @@ pub struct End {
     pub offset: i64,
     pub producer_id: i64,
     pub commits: bool,
-}
-
-/// A part of the log, with all its markers.
-#[derive(Debug, Default)]
-pub struct Stretch {
-    from: i64,
-    pub to: i64,
-    ends: VecDeque<End>,
-}
-
-/// How far the end of a producer's transaction was looked for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Search {
-    /// The producer has no marker from here on ...
-    from: i64,
-    /// ... up to here,
-    to: i64,
-    /// where it has one, if this is known.
-    pub commits: Option<bool>,
-}
-
-/// What is known of the markers of a log.
-#[derive(Debug, Default)]
-pub struct Fates {
-    /// The one that was used last is the last one.
-    stretches: Vec<Stretch>,
-    /// By producer.
-    searches: HashMap<i64, Search>,
-}
-
-impl Fates {
-    /// Begins to look for the end of the transaction that a producer has open at an offset, or goes on where it was given up.
-    pub fn begin(&mut self, producer_id: i64, offset: i64) -> (Search, Stretch) {
-        let known = self.searches.get(&producer_id);
-        let known = known.filter(|s| (s.from..=s.to).contains(&offset));
-        let search = known.copied().unwrap_or(Search {
-            from: offset,
-            to: offset,
-            commits: None,
-        });
-        (search, self.take(search.to))
-    }
-
-    /// Remembers what was found.
-    pub fn end(&mut self, producer_id: i64, search: Search, stretch: Stretch) {
-        if self.searches.len() >= SEARCHES_MAX {
-            self.searches.clear();
-        }
-        self.searches.insert(producer_id, search);
-        if self.stretches.len() == STRETCHES_MAX {
-            self.stretches.remove(0);
-        }
-        self.stretches.push(stretch);
-    }
-
-    /// Takes the stretch that an offset lies in, or a new one that begins there.
-    fn take(&mut self, offset: i64) -> Stretch {
-        let holds = |s: &Stretch| (s.from..=s.to).contains(&offset);
-        match self.stretches.iter().position(holds) {
-            Some(at) => self.stretches.remove(at),
-            None => Stretch {
-                from: offset,
-                to: offset,
-                ends: VecDeque::new(),
-            },
-        }
-    }
-}
-
-impl Search {
-    /// Looks through a stretch that holds the place it got to. Returns whether the end is known.
-    pub fn go_on(&mut self, producer_id: i64, stretch: &Stretch) -> bool {
-        if self.commits.is_none() {
-            let next = stretch.next_end(self.to, producer_id);
-            self.commits = next.map(|end| end.commits);
-            self.to = next.map_or(stretch.to, |end| end.offset);
-        }
-        self.commits.is_some()
-    }
-}
-
-impl Stretch {
-    /// The producer's first marker from an offset of this stretch on.
-    fn next_end(&self, offset: i64, producer_id: i64) -> Option<End> {
-        let from = self.ends.partition_point(|end| end.offset < offset);
-        let mut later = self.ends.range(from..);
-        later.find(|end| end.producer_id == producer_id).copied()
-    }
-
-    /// Adds the markers that come next, up to an offset.
-    pub fn extend(&mut self, found: Vec<End>, to: i64) {
-        self.ends.extend(found);
-        self.to = to;
-        while self.ends.len() > MARKERS_MAX {
-            self.from = self
-                .ends
-                .pop_front()
-                .map_or(self.from, |end| end.offset + 1);
-        }
-    }
 }
 
 /// The aborted transactions of a part of the log.
@@ -221,14 +110,15 @@ impl Decided {
 
 /// Copies a range out of slices that follow each other, as far as they go: a damaged batch may say any length.
 fn copied(slices: &[Bytes], position: usize, length: usize) -> Bytes {
-    let bytes: usize = slices.iter().map(Bytes::len).sum();
-    let length = length.min(bytes.saturating_sub(position));
-    let (mut skip, mut out) = (position, BytesMut::with_capacity(length));
+    let (mut skip, mut out) = (position, BytesMut::new());
     for slice in slices {
         let from = skip.min(slice.len());
         skip -= from;
-        let to = slice.len().min(from + length - out.len());
-        out.extend_from_slice(&slice[from..to]);
+        let rest = &slice[from..];
+        out.extend_from_slice(&rest[..rest.len().min(length - out.len())]);
+        if out.len() == length {
+            break;
+        }
     }
     out.freeze()
 }
@@ -258,16 +148,17 @@ pub fn parts(slices: &[Bytes]) -> Result<Vec<Part>, BatchError> {
             slice += 1;
         }
         let rest = &slices[slice][position - before..];
+        let joined = |length| copied(&slices[slice..], position - before, length);
         let header = match rest.len() >= HEADER_BYTES {
             true => BatchHeader::parse(rest),
-            false => BatchHeader::parse(&copied(slices, position, HEADER_BYTES)),
+            false => BatchHeader::parse(&joined(HEADER_BYTES)),
         };
         let header = header?;
         let flags = header.attributes;
         let marker = flags.is_control().then(|| {
             let whole = rest.get(..header.size());
             let marker = whole.and_then(Marker::as_written);
-            marker.or_else(|| Marker::read(&copied(slices, position, header.size())))
+            marker.or_else(|| Marker::read(&joined(header.size())))
         });
         // Other control batches are about something else.
         if flags.is_transactional() && marker != Some(None) {
@@ -287,14 +178,6 @@ pub fn parts(slices: &[Bytes]) -> Result<Vec<Part>, BatchError> {
 mod tests {
     use super::*;
 
-    fn marker(offset: i64, producer_id: i64) -> End {
-        End {
-            offset,
-            producer_id,
-            commits: true,
-        }
-    }
-
     #[test]
     fn a_copy_is_no_longer_than_what_there_is() {
         let slices = [Bytes::from_static(b"abc"), Bytes::from_static(b"def")];
@@ -304,36 +187,23 @@ mod tests {
     }
 
     #[test]
-    fn a_search_goes_on_where_it_was_given_up() {
-        let mut fates = Fates::default();
-        let (mut search, mut stretch) = fates.begin(7, 10);
-        assert!(!search.go_on(7, &stretch));
-        // More than is remembered.
-        let others = (10..10_010).map(|offset| marker(offset, 1));
-        stretch.extend(others.collect(), 10_010);
-        assert!(!search.go_on(7, &stretch));
-        fates.end(7, search, stretch);
-
-        let (mut search, mut stretch) = fates.begin(7, 12);
-        assert_eq!(
-            stretch.to, 10_010,
-            "what was looked at is not looked at again"
-        );
-        stretch.extend(vec![marker(10_020, 7), marker(10_021, 7)], 10_030);
-        assert!(search.go_on(7, &stretch));
-        fates.end(7, search, stretch);
-
-        assert_eq!(fates.begin(7, 10_020).0.commits, Some(true));
-        assert_eq!(
-            fates.begin(7, 10_021).0.commits,
-            None,
-            "this is the next transaction"
-        );
-        assert_eq!(
-            fates.begin(7, 9).0.commits,
-            None,
-            "there may be a marker before"
-        );
-        assert_eq!(fates.begin(1, 10).0.commits, None);
+    fn markers_are_found_wherever_the_slices_are_split() {
+        let batch = |producer_id, commits| {
+            let marker = Marker {
+                commits,
+                coordinator_epoch: 0,
+            };
+            marker.batch((producer_id, 0), 0).unwrap()
+        };
+        let log = [batch(7, true), batch(8, false)].concat();
+        for length in 1..=log.len() {
+            let slices: Vec<Bytes> = log.chunks(length).map(Bytes::copy_from_slice).collect();
+            let found = parts(&slices).unwrap();
+            let found: Vec<_> = found
+                .iter()
+                .map(|p| (p.producer_id, p.position, p.ends))
+                .collect();
+            assert_eq!(found, [(7, 0, Some(true)), (8, Marker::BYTES, Some(false))]);
+        }
     }
 }

@@ -19,6 +19,7 @@ mod joining;
 mod joining_tests;
 mod line;
 mod lookup;
+mod marker_index;
 mod producers;
 mod read;
 mod registry;
@@ -61,11 +62,11 @@ use crate::raft::{
 };
 use append::Queue;
 use bytes::Bytes;
-use fates::Fates;
 use line::Lines;
 use logd_proto::Uuid;
 use logd_proto::record_batch::{HEADER_BYTES, patched_header};
 use logd_storage::{Disk, Log, LogKey};
+use marker_index::MarkerIndex;
 use parking_lot::RwLock;
 use replica::{Progress, Replica};
 use sent_back::SentBack;
@@ -183,7 +184,7 @@ pub struct Partition {
     lines: Arc<Lines>,
     sent_back: SentBack,
     unnumbered: Unnumbered,
-    fates: parking_lot::Mutex<Fates>,
+    marker_index: parking_lot::Mutex<MarkerIndex>,
     rounds: parking_lot::Mutex<Rounds>,
     traffic: Arc<TopicTraffic>,
 }
@@ -258,7 +259,7 @@ impl Partition {
             lines,
             sent_back: SentBack::default(),
             unnumbered: Unnumbered::default(),
-            fates: parking_lot::Mutex::default(),
+            marker_index: parking_lot::Mutex::default(),
             rounds: parking_lot::Mutex::default(),
         }))
     }

@@ -345,10 +345,85 @@ async fn a_far_end_of_a_transaction_is_looked_for_bit_by_bit() {
     end(&partition, 7, true).await;
     let limit = partition.offsets().high_watermark;
 
-    let looked = partition.end_after(next, 7, limit, 500).await.unwrap();
-    assert_eq!(looked, None, "it does not look at all of them at once");
-    let looked = partition.end_after(next, 7, limit, 5_000).await.unwrap();
-    assert_eq!(looked, Some(true));
+    let producers = HashSet::from([7]);
+    let find = |budget| partition.find_markers(&producers, next..limit, budget);
+    assert_eq!(
+        find(500).await.unwrap().commits(7),
+        None,
+        "the budget ends the scan"
+    );
+    assert_eq!(find(5_000).await.unwrap().commits(7), Some(true));
+    assert_eq!(
+        scanned_batches(&partition),
+        2_001,
+        "the second lookup resumes the first"
+    );
+}
+
+fn scanned_batches(partition: &Partition) -> usize {
+    partition.marker_index.lock().scanned_batches
+}
+
+/// Appends commit markers of 50 producers that have no records.
+async fn unrelated_markers(partition: &Arc<Partition>, count: i64) {
+    let marker = Marker {
+        commits: true,
+        coordinator_epoch: 3,
+    };
+    let mut appending = Vec::new();
+    for n in 0..count {
+        let batch = valid(marker.batch((1_000 + n % 50, 0), 0).unwrap());
+        appending.push(partition.append(batch).await.unwrap());
+    }
+    for appending in appending {
+        appending.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn distant_readers_of_many_long_transactions_scan_each_batch_at_most_once() {
+    const PRODUCERS: u32 = 30;
+    let (_dir, partition) = open().await;
+    let commits = |round: u32, id: u32| (round + id).is_multiple_of(2);
+    let mut starts = Vec::new();
+    for round in 0..2 {
+        starts.push(partition.offsets().high_watermark);
+        for id in 0..PRODUCERS {
+            records(&partition, id.into(), round as i32, &[id]).await;
+        }
+        unrelated_markers(&partition, 4_500).await;
+        partition.log.roll();
+        for id in 0..PRODUCERS {
+            end(&partition, id.into(), commits(round, id)).await;
+        }
+    }
+    // Two readers take turns, one batch per fetch.
+    for id in 0..PRODUCERS {
+        for (round, start) in (0..).zip(&starts) {
+            let at = start + i64::from(id);
+            let expected = Vec::from_iter(commits(round, id).then_some(id));
+            assert_eq!(
+                received(&read(&partition, at, 1).await, at),
+                (expected, at + 1)
+            );
+        }
+    }
+    let (numbers, batches) = read_all(&partition, 0, 16 << 10).await;
+    assert_eq!(numbers.len(), PRODUCERS as usize);
+    let scanned = scanned_batches(&partition);
+    assert!(scanned <= batches as usize, "{scanned} of {batches}");
+}
+
+#[tokio::test]
+async fn a_near_marker_is_found_without_scanning_the_rest_of_the_log() {
+    let (_dir, partition) = open().await;
+    records(&partition, 7, 0, &[1]).await;
+    end(&partition, 8, false).await;
+    records(&partition, 7, 1, &[2; 1_000]).await;
+    end(&partition, 7, true).await;
+    unrelated_markers(&partition, 1_000).await;
+    assert_eq!(received(&read(&partition, 0, 1).await, 0).0, [1]);
+    assert!(scanned_batches(&partition) < 200);
 }
 
 #[tokio::test]
