@@ -8,6 +8,8 @@
 //! Invariant: a log whose compaction fails is reported and set aside for a while; the others go on.
 //! Not here: what of a batch stays (`filter`), one run over a log (`run`), files (storage).
 
+#[cfg(test)]
+mod deletion_tests;
 mod filter;
 mod keys;
 mod plan;
@@ -25,6 +27,7 @@ use crate::raft::off_the_loop_in_steps;
 use futures_util::future::BoxFuture;
 use keys::KeyHasher;
 use logd_proto::Uuid;
+use logd_storage::{ReadError, RewriteError};
 use plan::Dirt;
 use run::{Done, RunError, Task};
 use std::collections::{HashMap, HashSet};
@@ -213,7 +216,9 @@ impl Partition {
         self.progress.clean_up_to(upto);
         let settled = || {
             let base = self.log.base_segments();
+            // Segments below the log start offset are deleted when they leave the Raft log, and never reach the base.
             base.last().is_some_and(|s| s.info().next_offset >= upto)
+                || self.log.bounds().start_offset >= upto
         };
         let moves = async {
             while !settled() {
@@ -251,7 +256,35 @@ impl Partition {
     }
 
     /// Compacts the log once, for as long as it is `wanted`. Blocks on the disk, and waits in between.
+    ///
+    /// A run whose segments are deleted under it counts as stopped, not as failed: the next round plans it again.
     async fn compact(
+        &self,
+        dirt: Dirt,
+        settings: Settings,
+        now_ms: i64,
+        wanted: Wanted<'_>,
+    ) -> Result<Done, RunError> {
+        let start = self.log.bounds().start_offset;
+        if start >= dirt.to {
+            return Ok(Done::default());
+        }
+        let dirt = Dirt {
+            from: dirt.from.max(start),
+            ..dirt
+        };
+        match self.compact_range(dirt, settings, now_ms, wanted).await {
+            Err(RunError::Rewrite(RewriteError::Changed)) => Err(RunError::Stopped),
+            Err(RunError::Read(ReadError::Moved { .. }) | RunError::Markers(_))
+                if self.log.bounds().start_offset > start =>
+            {
+                Err(RunError::Stopped)
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn compact_range(
         &self,
         dirt: Dirt,
         settings: Settings,

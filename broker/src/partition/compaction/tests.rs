@@ -144,7 +144,7 @@ impl Written {
             let plan = log.read(next, end, 700, true).unwrap();
             plan.warm().unwrap();
             assert!(plan.bytes > 0, "{when}: nothing from {next} on");
-            for batch in plan.slices.into_iter().flat_map(batches) {
+            for batch in batches(plan.slices.concat().into()) {
                 let (header, bytes) = batch.unwrap();
                 logd_proto::record_batch::verify_checksum(&bytes, &header).unwrap();
                 assert!(header.next_offset() > next, "{when}: batches go forward");
