@@ -5,6 +5,7 @@
 //! before it is written. If replicas fall behind later, the answer says that the batch is written,
 //! but by too few. The topic's setting is read each time, so a change applies at once, even to
 //! clients that already wait.
+//! As in Kafka, the setting is capped at the assigned replication factor. Replicas that are down still count towards the cap.
 //! A majority is behind every answer anyway: if the topic wants no more than that, nothing is
 //! checked here.
 //! Not here: the majority itself, which commits (`raft`).
@@ -12,6 +13,7 @@
 use super::append::not_leader;
 use super::{AppendError, Partition};
 use crate::raft::Members;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// A follower keeps up if it is at most this many entries behind. Leaders claim by the same limit
@@ -24,17 +26,26 @@ const FIRST_LOOK: Duration = Duration::from_millis(1);
 const LAST_LOOK: Duration = Duration::from_millis(50);
 
 impl Partition {
-    /// How many replicas the topic wants, if that is more than the majority behind every answer.
+    /// Sets the assigned replication factor, which caps `min.insync.replicas`. Returns whether it changed.
+    pub fn set_replication_factor(&self, replicas: usize) -> bool {
+        self.replication_factor.swap(replicas, Ordering::AcqRel) != replicas
+    }
+
+    /// The effective `min.insync.replicas`, if that is more than the majority that commits every batch.
     fn wanted_in_sync(&self) -> Option<i64> {
-        let wanted = self.config.read().min_insync_replicas();
-        let majorities = || {
-            self.group
-                .electorates()
-                .into_iter()
-                .map(|v| v.len() / 2 + 1)
-        };
-        let is_more = wanted > 1 && majorities().max().is_none_or(|least| wanted > least as i64);
-        is_more.then_some(wanted)
+        let configured = usize::try_from(self.config.read().min_insync_replicas()).ok();
+        let configured = configured.filter(|replicas| *replicas > 1)?;
+        let voters = self
+            .group
+            .electorates()
+            .iter()
+            .map(|voters| voters.len())
+            .max()
+            .unwrap_or(0);
+        // During a reassignment, or while this broker's metadata lags, there can be more voters than assigned replicas.
+        let cap = self.replication_factor.load(Ordering::Acquire).max(voters);
+        let wanted = configured.min(cap);
+        (wanted > voters / 2 + 1).then_some(wanted as i64)
     }
 
     fn keep_up(&self, members: &Members) -> usize {

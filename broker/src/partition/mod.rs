@@ -72,7 +72,7 @@ use replica::{Progress, Replica};
 use sent_back::SentBack;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::{Mutex, watch};
 use unnumbered::Unnumbered;
 
@@ -176,6 +176,8 @@ pub struct Partition {
     /// The term and the count of lapses at which a majority last confirmed this leader.
     confirmed: parking_lot::Mutex<Option<(i32, u64)>>,
     config: RwLock<Arc<TopicConfig>>,
+    /// Caps `min.insync.replicas`; `usize::MAX` until the metadata has supplied it.
+    replication_factor: AtomicUsize,
     disk: Disk,
     log: Log,
     group: Group<Replica>,
@@ -251,6 +253,7 @@ impl Partition {
             lapses: spec.lapses,
             confirmed: parking_lot::Mutex::new(None),
             config: RwLock::new(spec.config),
+            replication_factor: AtomicUsize::new(usize::MAX),
             disk,
             log,
             group,

@@ -240,13 +240,32 @@ async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
     let too_few = AppendError::TooFewReplicas { wanted, there };
     assert_eq!(trio.append_for(true, b"four").await, Err(too_few));
     assert_eq!(trio.append(b"four").await, Ok(3), "it waits for a majority");
-    trio.wires.silent.write().clear();
-    trio.wants_in_sync("4");
-    let refused = trio.append_for(true, b"five").await;
-    assert!(
-        matches!(refused, Err(AppendError::TooFewReplicas { there: 3, .. })),
-        "{refused:?}"
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn min_insync_replicas_is_capped_at_the_assigned_replicas_and_not_at_the_live_ones() {
+    let trio = Trio::open().await;
+    let too_few = |wanted, there| Err(AppendError::TooFewReplicas { wanted, there });
+    trio.wants_in_sync("5");
+    trio.leader.set_replication_factor(3);
+    assert_eq!(trio.append_for(true, b"one").await, Ok(0));
+    assert_eq!(timeout(PATIENCE, trio.leader.synced(0)).await, Ok(Ok(())));
+
+    trio.leader.set_replication_factor(4);
+    assert_eq!(
+        trio.leader.check_in_sync(),
+        too_few(4, 3),
+        "an assigned replica does not vote"
     );
+    trio.wires.silent.write().insert(3);
+    for assigned in [3, 1] {
+        trio.leader.set_replication_factor(assigned);
+        assert_eq!(
+            trio.leader.check_in_sync(),
+            too_few(3, 2),
+            "a voter is down"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,22 +26,49 @@ async fn want(socket: &mut TcpStream, replicas: &str) {
 }
 
 #[tokio::test]
-async fn what_is_written_for_production_runs_on_one_broker_at_home() {
-    let broker = Broker::start();
+async fn min_insync_replicas_is_capped_at_the_replication_factor() {
+    let mut broker = Broker::start();
     let mut socket = broker.connect().await;
     create(&mut socket, "orders", 1, &[("min.insync.replicas", "2")]).await;
-    let too_few = ErrorCode::NotEnoughReplicas.code();
-    assert_eq!(produce_with(&mut socket, ONE).await, 0);
-    assert_eq!(produce_with(&mut socket, ALL).await, too_few);
-    want(&mut socket, "1").await;
     assert_eq!(produce_with(&mut socket, ALL).await, 0);
     want(&mut socket, "3").await;
-    assert_eq!(produce_with(&mut socket, ALL).await, too_few);
-    assert_eq!(
-        listed(&mut socket, "orders", -1, 5).await.offset,
-        2,
-        "what is refused is not written"
-    );
+    assert_eq!(produce_with(&mut socket, ALL).await, 0);
+    broker.kill_and_restart();
+    let answered = async || produce_with(&mut broker.connect().await, ALL).await;
+    until_seen("the cap holds after a restart", answered, |code| *code == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cap_rises_when_added_replicas_have_caught_up() {
+    let mut members = Member::found(3).await;
+    let wanted = [("min.insync.replicas", "5")];
+    members[0].create_with("orders", &[&[1]], &wanted).await;
+    let mut socket = members[0].connect().await;
+
+    // The reassignment cannot finish while broker 3 is down.
+    members[2].kill();
+    let reassign = || members[0].reassign("orders", 0, Some(&[1, 2, 3]));
+    until_seen("the reassignment is accepted", reassign, |code| *code == 0).await;
+    until_seen(
+        "it is in progress",
+        || members[0].moving(),
+        |all| all.len() == 1,
+    )
+    .await;
+    assert_eq!(produce_with(&mut socket, ALL).await, 0);
+
+    members[2].restart();
+    until_seen("it has finished", || members[0].moving(), Vec::is_empty).await;
+    let answered = async || produce_with(&mut members[0].connect().await, ALL).await;
+    until_seen("three replicas suffice", answered, |code| *code == 0).await;
+
+    members[2].kill();
+    let too_few = ErrorCode::NotEnoughReplicas.code();
+    let answered = async || produce_with(&mut members[0].connect().await, ALL).await;
+    let code = until_seen("the write is decided", answered, |code| {
+        [0, too_few].contains(code)
+    });
+    assert_eq!(code.await, too_few);
 }
 
 #[tokio::test(flavor = "multi_thread")]

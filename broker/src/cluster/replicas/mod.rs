@@ -3,6 +3,7 @@
 //! Not here: who is a member of their groups (`moving`).
 
 pub(super) mod acknowledged;
+mod configure;
 pub(super) mod generations;
 pub(super) mod heal;
 pub(super) mod notes;

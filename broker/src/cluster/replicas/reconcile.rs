@@ -9,6 +9,7 @@
 //! replica that is no longer a target is opened all the same, because its group may still need its
 //! vote.
 
+use super::configure::Configurer;
 use super::generations::{self, Led, Ready};
 use super::heal;
 use crate::cluster::handle::Cluster;
@@ -18,7 +19,6 @@ use crate::cluster::leaders::takeover;
 use crate::cluster::metadata::command::{Command, TopicId};
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use crate::config::live::Live;
-use crate::config::topic::TopicDefaults;
 use crate::partition::{Partition, Registry, Spec};
 use crate::raft::{DiskId, Outlook};
 use logd_proto::Uuid;
@@ -278,7 +278,9 @@ impl Reconciler {
         self.close_outdated(state).await;
         self.heal().await;
         let all = self.registry.all();
-        reconfigure(state, &self.settings.now().topics, &all);
+        let settings = self.settings.now();
+        let mut configurer = Configurer::new(state, &settings.topics);
+        all.iter().for_each(|partition| configurer.apply(partition));
         let held = all.iter().map(|p| (p.topic_id(), p.index())).collect();
         let (node, released) = (self.cluster.node_id(), self.released(state, &all));
         let actions = diff(state, node, &held, &released, &self.disk.logs());
@@ -301,7 +303,7 @@ impl Reconciler {
                 }
                 Action::Open { topic, index } => {
                     if opening.len() >= OPENING_AT_ONCE {
-                        clean &= self.opened(opening.join_next().await);
+                        clean &= self.opened(opening.join_next().await, &mut configurer);
                     }
                     let replica = self.replica(state, &topic, index);
                     let (spec, disk) = ((self.spec)(&topic, index), self.disk.clone());
@@ -310,7 +312,7 @@ impl Reconciler {
             }
         }
         while let Some(result) = opening.join_next().await {
-            clean &= self.opened(Some(result));
+            clean &= self.opened(Some(result), &mut configurer);
         }
         self.give_up_unopened().await;
         for (topic, replicas) in deleted {
@@ -341,11 +343,16 @@ impl Reconciler {
         gone.map(|p| (p.topic_id(), p.index())).collect()
     }
 
-    fn opened(&self, result: Option<Result<Opened, tokio::task::JoinError>>) -> bool {
+    fn opened(
+        &self,
+        result: Option<Result<Opened, tokio::task::JoinError>>,
+        configurer: &mut Configurer<'_>,
+    ) -> bool {
         match result {
             Some(Ok(Ok(None))) => true,
             Some(Ok(Ok(Some(partition)))) => {
                 let (topic, index) = (partition.topic_id(), partition.index());
+                configurer.apply(&partition);
                 self.registry.insert(partition);
                 self.claims.due(topic, index);
                 true
@@ -442,18 +449,6 @@ impl Reconciler {
 /// Whether another replica leads and is there: it can write this one again.
 fn is_led_elsewhere(outlook: &Outlook, hears: impl Fn(DiskId) -> bool) -> bool {
     !outlook.leads && outlook.leader.is_some_and(hears)
-}
-
-/// Gives open partitions their topics' current configurations, and the current defaults of this
-/// broker.
-fn reconfigure(state: &ClusterState, defaults: &TopicDefaults, all: &[Arc<Partition>]) {
-    for partition in all {
-        let topic = state.topics.get(&partition.topic_id());
-        if topic.is_some_and(|t| partition.reconfigure(&t.config, defaults)) {
-            let (topic, index) = (partition.topic(), partition.index());
-            debug!(topic, partition = index, "configuration changed");
-        }
-    }
 }
 
 /// Why a replica goes.

@@ -280,7 +280,8 @@ pub const TABLE: &[Row] = &[
         "1",
         Rule::Int(1, i32::MAX as i64),
         "how many replicas must have synced a batch before acks=all is answered; a majority is \
-         always needed, also if this is less. acks=all is refused while fewer keep up",
+         always needed, also if this is less. acks=all is refused while fewer keep up. Capped at \
+         the replication factor",
     ),
     row(
         "preallocate",
