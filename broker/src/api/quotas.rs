@@ -1,6 +1,6 @@
 //! DescribeClientQuotas and AlterClientQuotas: who may produce and consume how much.
 //!
-//! Invariant: a quota that is not kept here is refused, never stored.
+//! Invariant: setting an unsupported quota is refused. Removing or listing one succeeds, since none is ever stored.
 //! Not here: keeping to them ([`super::throttle`]).
 
 use super::refusals::note_change;
@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 const USER: &str = "user";
 const CLIENT: &str = "client-id";
+const IP: &str = "ip";
 
 /// Kafka's other quotas.
 const NOT_KEPT: [&str; 3] = [
@@ -44,8 +45,7 @@ pub fn describe(
         let (code, why) = errors::denied_on_cluster(Operation::DescribeConfigs);
         return failed(code, why);
     }
-    let filters: Result<Vec<Filter>, String> = request.components.iter().map(filter).collect();
-    let filters = match filters {
+    let filters = match filters(&request.components) {
         Ok(filters) => filters,
         Err(why) => {
             let code = errors::told(ErrorCode::InvalidRequest);
@@ -93,19 +93,26 @@ fn parts(entity: &Entity) -> impl Iterator<Item = (StrBytes, Option<StrBytes>)> 
     })
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EntityType {
+    User,
+    Client,
+    Ip,
+}
+
 /// What one component of a question finds.
 struct Filter {
-    of_user: bool,
+    entity_type: EntityType,
     /// Absent: whoever has a quota of this kind.
     who: Option<Who>,
 }
 
 impl Filter {
     fn fits(&self, entity: &Entity) -> bool {
-        let own = if self.of_user {
-            &entity.user
-        } else {
-            &entity.client
+        let own = match self.entity_type {
+            EntityType::User => &entity.user,
+            EntityType::Client => &entity.client,
+            EntityType::Ip => return false,
         };
         match &self.who {
             Some(who) => own.as_ref() == Some(who),
@@ -114,13 +121,24 @@ impl Filter {
     }
 }
 
+fn filters(components: &[asked::ComponentData]) -> Result<Vec<Filter>, String> {
+    let filters: Vec<Filter> = components.iter().map(filter).collect::<Result<_, _>>()?;
+    if filters.len() > 1 && filters.iter().any(|f| f.entity_type == EntityType::Ip) {
+        return Err(format!(
+            "an {IP} filter cannot be combined with other filters"
+        ));
+    }
+    Ok(filters)
+}
+
 fn filter(component: &asked::ComponentData) -> Result<Filter, String> {
     const EXACT: i8 = 0;
     const DEFAULT: i8 = 1;
     const ANY: i8 = 2;
-    let of_user = match component.entity_type.as_str() {
-        USER => true,
-        CLIENT => false,
+    let entity_type = match component.entity_type.as_str() {
+        USER => EntityType::User,
+        CLIENT => EntityType::Client,
+        IP => EntityType::Ip,
         other => return Err(unknown_entity(other)),
     };
     let who = match (component.match_type, &component.match_) {
@@ -129,12 +147,12 @@ fn filter(component: &asked::ComponentData) -> Result<Filter, String> {
         (ANY, None) => None,
         _ => return Err("a filter names somebody, or the default, or any".to_owned()),
     };
-    Ok(Filter { of_user, who })
+    Ok(Filter { entity_type, who })
 }
 
 fn unknown_entity(kind: &str) -> String {
     match kind {
-        "ip" => "quotas of addresses are not kept here".to_owned(),
+        IP => "quotas of addresses are not kept here".to_owned(),
         kind => format!("{kind:?} has no quotas; {USER} and {CLIENT} have"),
     }
 }
@@ -206,8 +224,19 @@ fn told(change: &QuotaChange) -> String {
 }
 
 fn changes(entry: &EntryData) -> Result<Vec<QuotaChange>, String> {
+    let is_ip = matches!(&entry.entity[..], [only] if only.entity_type.as_str() == IP);
+    if is_ip && entry.ops.iter().all(|op| op.remove) {
+        return Ok(Vec::new());
+    }
     let entity = entity(&entry.entity)?;
-    entry.ops.iter().map(|op| change(&entity, op)).collect()
+    // Declarative tools such as Strimzi remove every quota that their resource does not set.
+    let has_effect = |op: &&OpData| !op.remove || [PRODUCED, CONSUMED].contains(&op.key.as_str());
+    entry
+        .ops
+        .iter()
+        .filter(has_effect)
+        .map(|op| change(&entity, op))
+        .collect()
 }
 
 fn entity(parts: &[EntityData]) -> Result<Entity, String> {

@@ -38,6 +38,7 @@ mod permission_traps;
 mod permissions;
 mod produce_rules;
 mod protocol_traps;
+mod quota_requests;
 mod racks;
 mod real_client;
 mod retention;
