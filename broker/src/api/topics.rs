@@ -22,6 +22,9 @@ const DEFAULT: i32 = -1;
 /// DeleteTopics names topics by id or name from here on.
 const BY_STATE: i16 = 6;
 
+/// The first version of DeleteTopics whose clients know TOPIC_DELETION_DISABLED.
+const KNOWS_DELETION_DISABLED: i16 = 3;
+
 pub async fn create(
     services: Arc<Services>,
     context: Context,
@@ -185,6 +188,14 @@ fn find_deletable(
     context: &Context,
     wanted: &DeleteTopicState,
 ) -> Result<Arc<Topic>, (ErrorCode, &'static str)> {
+    if !services.settings.now().config.topics.delete_enable {
+        let code = match context.version >= KNOWS_DELETION_DISABLED {
+            true => ErrorCode::TopicDeletionDisabled,
+            false => ErrorCode::InvalidRequest,
+        };
+        let why = "topic deletion is disabled: restart the brokers with delete.topic.enable=true to allow it";
+        return Err((code, why));
+    }
     let state = services.cluster.view();
     let found = match (&wanted.name, wanted.topic_id) {
         (Some(_), id) if id != Uuid::ZERO => {

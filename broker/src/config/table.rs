@@ -151,6 +151,13 @@ pub const TABLE: &[Row] = &[
         "Metadata for an unknown topic creates it.",
     ),
     row(
+        "topics.delete_enable",
+        "delete.topic.enable",
+        Kind::Boolean,
+        Applies::AtRestart,
+        "Whether this broker accepts requests to delete topics. Set it on every broker.",
+    ),
+    row(
         "topics.default_partitions",
         "num.partitions",
         Kind::Int,

@@ -456,3 +456,34 @@ async fn a_producer_that_knew_later_leaders_of_a_deleted_topic_finds_those_of_th
     members[0].create(TOPIC, &[&[1, 2, 3]]).await;
     send();
 }
+
+#[tokio::test]
+async fn no_topic_is_deleted_while_delete_topic_enable_is_false() {
+    let broker = Broker::start_with(&[("LOGD_TOPICS__DELETE_ENABLE", "false")]);
+    let mut socket = broker.connect().await;
+    create(&mut socket, TOPIC, 1, &[]).await;
+    let id = topic_id(&mut socket).await;
+    let enable = [("delete.topic.enable", SET, Some("true"))];
+    let (code, _) = alter_or_try(&mut socket, (4, ""), &enable, false).await;
+    assert_ne!(code, 0, "a client cannot lift the protection");
+
+    let by_name = message!(DeleteTopicsRequest {
+        topic_names: vec![TOPIC.into()]
+    });
+    let topic = message!(delete_topics_request::DeleteTopicState {
+        name: None,
+        topic_id: id
+    });
+    let by_id = message!(DeleteTopicsRequest {
+        topics: vec![topic]
+    });
+    for (request, version, expected) in [
+        (&by_name, 2, ErrorCode::InvalidRequest),
+        (&by_name, 3, ErrorCode::TopicDeletionDisabled),
+        (&by_id, 6, ErrorCode::TopicDeletionDisabled),
+    ] {
+        let response = ask(&mut socket, request, version).await;
+        assert_eq!(response.responses[0].error_code, expected.code());
+    }
+    assert_eq!(topic_id(&mut socket).await, id);
+}

@@ -14,10 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a broker reports that is not a setting: some is found out at the start, some follows from
 /// settings.
-const DERIVED: [&str; 7] = [
+const DERIVED: [&str; 6] = [
     "advertised.listeners",
     "broker.id",
-    "delete.topic.enable",
     "listeners",
     "logd.operators.address",
     "node.id",
@@ -145,7 +144,7 @@ impl Now {
         }
     }
 
-    fn derived(&self) -> [Described; 2] {
+    fn derived(&self) -> [Described; 1] {
         let replication = self.config.topics.default_replication_factor.to_string();
         let given = |name: &str, kind, value: &str, meaning: &str| Described {
             name: name.to_owned(),
@@ -154,20 +153,12 @@ impl Now {
             documentation: format!("{meaning} {FIXED}"),
             layers: vec![layer(name, value, Source::Default)],
         };
-        [
-            given(
-                "delete.topic.enable",
-                Kind::Boolean,
-                "true",
-                "Topics can always be deleted.",
-            ),
-            given(
-                "offsets.topic.replication.factor",
-                Kind::Short,
-                &replication,
-                "Replicas of __consumer_offsets, when it is created: default.replication.factor.",
-            ),
-        ]
+        [given(
+            "offsets.topic.replication.factor",
+            Kind::Short,
+            &replication,
+            "Replicas of __consumer_offsets, when it is created: default.replication.factor.",
+        )]
     }
 }
 

@@ -103,11 +103,6 @@ const INSTEAD: &[(&str, &str)] = &[
 /// Names with only one possible value, and why.
 const FIXED: &[(&str, &str, &str)] = &[
     (
-        "delete.topic.enable",
-        "true",
-        "topics can always be deleted",
-    ),
-    (
         "transaction.partition.verification.enable",
         "true",
         "records join no transaction that they were not sent for",
@@ -243,6 +238,8 @@ mod tests {
         assert_eq!(meaning("log.retention.ms", "604800000"), retention);
         let partitions = Meaning::Key("topics.default_partitions", "3".into());
         assert_eq!(meaning("num.partitions", "3"), partitions);
+        let protected = Meaning::Key("topics.delete_enable", "false".into());
+        assert_eq!(meaning("delete.topic.enable", "false"), protected);
         let for_ever = Meaning::Key("topics.retention_ms", "-1".into());
         assert_eq!(meaning("log.retention.hours", "-5"), for_ever);
         let roll = Meaning::ForTopics("log.roll.ms", "3600000".into());
@@ -257,7 +254,7 @@ mod tests {
             ("broker.id", "0"),
             ("transaction.state.log.min.isr", "1"),
             ("log.preallocate", "false"),
-            ("delete.topic.enable", "true"),
+            ("log.cleaner.enable", "true"),
         ] {
             assert!(
                 matches!(meaning(name, value), Meaning::Nothing(_)),
@@ -269,7 +266,7 @@ mod tests {
             ("controller.quorum.voters", "1@a:9093", "node.seeds"),
             ("ssl.keystore.password", "x", "PEM files"),
             ("log.dirs", "/a,/b", "one directory"),
-            ("delete.topic.enable", "false", "always be deleted"),
+            ("log.cleaner.enable", "false", "always compacted"),
             (
                 "min.insync.replicas",
                 "2",

@@ -191,6 +191,8 @@ impl Default for Auth {
 pub struct Topics {
     /// Metadata for an unknown topic creates it, as in Kafka.
     pub auto_create: bool,
+    /// Whether this broker accepts DeleteTopics.
+    pub delete_enable: bool,
     pub default_partitions: i32,
     /// 0: three where there are three brokers or more, else one.
     pub default_replication_factor: i16,
@@ -210,6 +212,7 @@ impl Default for Topics {
     fn default() -> Self {
         Self {
             auto_create: true,
+            delete_enable: true,
             default_partitions: 1,
             default_replication_factor: 0,
             offsets_partitions: 50,
