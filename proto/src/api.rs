@@ -533,6 +533,8 @@ apis! {
         DescribeConfigsRequest => DescribeConfigsResponse;
     AlterConfigs = 33, serves 0..=2, flexible from 2,
         AlterConfigsRequest => AlterConfigsResponse;
+    AlterReplicaLogDirs = 34, serves 1..=2, flexible from 2,
+        AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse;
     DescribeLogDirs = 35, serves 1..=5, flexible from 2,
         DescribeLogDirsRequest => DescribeLogDirsResponse;
     SaslAuthenticate = 36, serves 0..=2, flexible from 2,

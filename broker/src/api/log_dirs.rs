@@ -1,14 +1,21 @@
-//! DescribeLogDirs: this broker's one disk, and how much of it each of its partitions takes.
+//! DescribeLogDirs and AlterReplicaLogDirs, for a broker with one log directory.
 
 use super::{Context, Services, errors};
 use crate::access::{Operation, Resource};
 use crate::partition::Partition;
+use logd_proto::messages::alter_replica_log_dirs_response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+};
 use logd_proto::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use logd_proto::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use logd_proto::messages::{
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+};
 use logd_proto::{ErrorCode, message};
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, absolute};
 
 /// From here on an answer as a whole has a code.
 const SAYS_DENIED: i16 = 3;
@@ -86,4 +93,59 @@ fn topics(services: &Services, request: DescribeLogDirsRequest) -> Vec<DescribeL
         })
     });
     rows.collect()
+}
+
+/// Moves nothing: a replica is either in the requested directory already, or there is no such directory.
+pub fn alter(
+    services: &Services,
+    context: &Context,
+    request: &AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
+    let allowed = services.may(context, Operation::Alter, Resource::CLUSTER);
+    // DescribeLogDirs reports the path as configured, while Kafka's tools document absolute paths.
+    let own = Path::new(&services.identity.log_dir);
+    let own_absolute = absolute(own).ok();
+    // As in Kafka, the last mention of a partition counts.
+    let mut codes: BTreeMap<&str, BTreeMap<i32, ErrorCode>> = BTreeMap::new();
+    for dir in &request.dirs {
+        let path = Path::new(dir.path.as_str());
+        let exists = path == own || Some(path) == own_absolute.as_deref();
+        for topic in &dir.topics {
+            for &index in &topic.partitions {
+                let code = match (allowed, exists) {
+                    (false, _) => ErrorCode::ClusterAuthorizationFailed,
+                    (true, false) => ErrorCode::LogDirNotFound,
+                    (true, true) => replica_status(services, &topic.name, index),
+                };
+                codes
+                    .entry(topic.name.as_str())
+                    .or_default()
+                    .insert(index, code);
+            }
+        }
+    }
+    let results = codes.into_iter().map(|(name, codes)| {
+        let partitions = codes.into_iter().map(|(partition_index, code)| {
+            message!(AlterReplicaLogDirPartitionResult {
+                partition_index,
+                error_code: errors::told(code)
+            })
+        });
+        message!(AlterReplicaLogDirTopicResult {
+            topic_name: name.into(),
+            partitions: partitions.collect()
+        })
+    });
+    message!(AlterReplicaLogDirsResponse {
+        results: results.collect()
+    })
+}
+
+fn replica_status(services: &Services, topic: &str, index: i32) -> ErrorCode {
+    match services.partition_by_name(topic, index) {
+        Ok(_) => ErrorCode::None,
+        // kafka-reassign-partitions retries on this code until the new replica exists.
+        Err(ErrorCode::NotLeaderOrFollower) => ErrorCode::ReplicaNotAvailable,
+        Err(code) => code,
+    }
 }

@@ -167,6 +167,7 @@ impl Handler for Api {
             Request::DescribeTopicPartitions(r) => {
                 ready(topic_partitions::describe(&services, &context, &r))
             }
+            Request::AlterReplicaLogDirs(r) => ready(log_dirs::alter(&services, &context, &r)),
             Request::DescribeLogDirs(r) => ready(log_dirs::describe(&services, &context, r)),
             Request::DescribeProducers(r) => later(producers::describe(services, context, r)),
             Request::ListConfigResources(r) => ready(configs::list(&services, &context, &r)),

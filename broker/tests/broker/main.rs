@@ -31,6 +31,7 @@ mod group_configs;
 mod in_sync_replicas;
 mod kafkas_answers;
 mod large_records;
+mod log_dirs;
 mod many_groups;
 mod metadata_recovery;
 mod names_and_ids;

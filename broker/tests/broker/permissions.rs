@@ -169,6 +169,7 @@ fn rows(api: ApiKey) -> Vec<Row> {
         | ApiKey::DescribeUserScramCredentials => vec![cluster(Describe)],
         ApiKey::CreateAcls
         | ApiKey::DeleteAcls
+        | ApiKey::AlterReplicaLogDirs
         | ApiKey::ElectLeaders
         | ApiKey::AlterPartitionReassignments
         | ApiKey::UnregisterBroker

@@ -245,6 +245,12 @@ macro_rules! every_api {
             generated
         );
         $visit!(
+            AlterReplicaLogDirs,
+            AlterReplicaLogDirsRequest,
+            AlterReplicaLogDirsResponse,
+            generated
+        );
+        $visit!(
             DescribeLogDirs,
             DescribeLogDirsRequest,
             DescribeLogDirsResponse,

@@ -388,6 +388,9 @@ async fn said_about_the_cluster(api: ApiKey, socket: &mut TcpStream) -> i16 {
             });
             ask(socket, &request, ACLS_VERSION).await.filter_results[0].error_code
         }
+        ApiKey::AlterReplicaLogDirs => {
+            crate::log_dirs::alter(socket, "/elsewhere", NAME, 2).await[0]
+        }
         ApiKey::DescribeLogDirs => {
             let request = message!(DescribeLogDirsRequest { topics: None });
             ask(socket, &request, 4).await.error_code
