@@ -25,6 +25,9 @@ use crate::offsets::OffsetAt;
 use crate::record::ConsumedRecord;
 use crate::retry::bounded;
 
+/// Lower bound for the auto-commit timer, so that an interval of zero does not spin on an idle topic.
+const COMMIT_TIMER_MIN: Duration = Duration::from_millis(10);
+
 /// Builds a [`GroupConsumer`].
 #[derive(Clone, Debug)]
 #[must_use]
@@ -84,7 +87,7 @@ impl GroupConsumerBuilder {
     /// calls returned counts as processed. Unless said, only
     /// [`commit`](GroupConsumer::commit) commits.
     pub fn auto_commit(mut self, every: Duration) -> Self {
-        self.commit_interval = Some(every);
+        self.commit_interval = Some(bounded(every));
         self
     }
 
@@ -210,6 +213,8 @@ impl GroupConsumer {
             let Some(heartbeat) = &mut self.heartbeat else {
                 continue;
             };
+            let interval = self.commit_interval.unwrap_or_default();
+            let next_commit = self.last_commit + interval.max(COMMIT_TIMER_MIN);
             tokio::select! {
                 biased;
                 code = heartbeat.ended() => self.generation_over(code).await,
@@ -218,6 +223,8 @@ impl GroupConsumer {
                     self.rewinds &= batch.is_err();
                     return batch;
                 }
+                // The timer lives in this call only: between calls the caller is still processing records.
+                () = tokio::time::sleep_until(next_commit), if self.commit_interval.is_some() => {}
             }
         }
     }

@@ -255,3 +255,36 @@ async fn new_partitions_are_noticed() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn auto_commit_runs_while_next_batch_waits_on_an_idle_topic() {
+    let world = World::start(1, &[part(50)]).await;
+    let member = member(&world).await.start_at(OffsetAt::Start);
+    let member = member.auto_commit(Duration::from_secs(1)).build().await;
+    let mut member = member.expect("a member");
+    assert_eq!(read(member.next_batch()).await.len(), 50);
+    let committed = soon(async {
+        while world.now().committed.get(&("t".to_owned(), 0)) != Some(&50) {
+            world.hears(1, ApiKey::Fetch).await;
+        }
+    });
+    tokio::select! {
+        batch = member.next_batch() => panic!("the topic is idle: {batch:?}"),
+        () = committed => {}
+    }
+    world.set(0, part(60));
+    assert_eq!(read(member.next_batch()).await, Vec::from_iter(50..60));
+}
+
+#[tokio::test]
+async fn auto_commit_does_not_run_while_the_caller_processes_a_batch() {
+    let world = World::start(1, &[part(50)]).await;
+    let member = member(&world).await.start_at(OffsetAt::Start);
+    let member = member.session_timeout(SESSION).auto_commit(Duration::ZERO);
+    let mut member = member.build().await.expect("a member");
+    assert_eq!(read(member.next_batch()).await.len(), 50);
+    for _ in 0..2 {
+        world.hears(1, ApiKey::Heartbeat).await;
+    }
+    assert!(world.now().committed.values().all(|offset| *offset == 0));
+}
