@@ -130,3 +130,16 @@ fn an_authority_is_renewed_and_what_it_issued_before_stays_good() {
     let list = ["topic", "list", "--brokers", &address, "--tls", "pki/admin"];
     run(&list).code(0);
 }
+
+#[test]
+fn written_certificates_are_reported_as_json() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let ca = |line: &[&str]| run(folder.path(), &[&["ca", "-o", "json"], line].concat());
+    assert_eq!(ca(&["init", "pki"]).code(0).json()[0]["kind"], "authority");
+    let issued = ca(&["issue", "pki", "--user", "ann"]).code(0).json();
+    assert_eq!(issued[0]["file"], "pki/ann/tls.crt");
+    let partly = ca(&["issue", "pki", "--user", "ann", "bob"]).code(1).json();
+    assert_eq!(partly[0]["name"], "bob");
+    let renewed = ca(&["renew", "pki", "--authority"]).code(0).json();
+    assert_eq!(renewed, ca(&["show", "pki"]).json());
+}

@@ -198,14 +198,13 @@ fn a_transaction_that_nobody_ends_is_found_and_aborted() {
 
         let abort = broker.run(&["txn", "abort", "till"]);
         abort.code(2).says("aborting needs a yes");
-        broker
-            .run(&["txn", "abort", "till", "-y"])
-            .code(0)
-            .says("its transaction is over");
+        let abort = broker.run(&["txn", "abort", "till", "-y", "-o", "json"]);
+        assert_eq!(abort.code(0).json()["status"], "fenced");
         transaction.commit().await.expect_err("it is over");
         Ended::of(reader, &line).code(0).out("");
     });
-    let again = broker.run(&["txn", "abort", "till", "-y"]);
+    let again = broker.run(&["txn", "abort", "till", "-y", "-o", "json"]);
+    assert_eq!(again.json()["status"], "not_open");
     again.code(0).says("it has no open transaction");
     assert!(committed(&broker, "pay").is_empty());
 }

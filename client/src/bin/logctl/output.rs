@@ -66,6 +66,21 @@ impl Out {
         self.data(text.as_bytes())
     }
 
+    /// The result of a command that has no table: printed only with `-o json`.
+    pub fn show_json(self, result: &impl Serialize) -> Result<(), Failure> {
+        match self.format {
+            Format::Table => Ok(()),
+            Format::Json => self.data((json(result)? + "\n").as_bytes()),
+        }
+    }
+
+    /// A warning on stderr, unless `--quiet` was given.
+    pub fn warn(self, text: &str) {
+        if !self.quiet {
+            say("warning: ", text);
+        }
+    }
+
     /// Data that is bytes already.
     pub fn data(self, bytes: &[u8]) -> Result<(), Failure> {
         let mut stdout = io::stdout().lock();

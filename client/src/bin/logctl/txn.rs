@@ -104,6 +104,13 @@ struct Place {
     partition: i32,
 }
 
+#[derive(Debug, Serialize)]
+struct AbortResult<'a> {
+    transactional_id: &'a str,
+    /// `fenced` (the transaction has ended and its producer is fenced) or `not_open`.
+    status: &'static str,
+}
+
 impl From<TransactionDescription> for Described {
     fn from(found: TransactionDescription) -> Described {
         let places = found.partitions.into_iter();
@@ -223,10 +230,17 @@ async fn abort(context: &Context, options: Abort) -> Result<Exit, Failure> {
     confirm::must_be_able_to_ask(options.yes, "aborting")?;
     let admin = context.connect().await?.admin();
     let id = &options.id;
+    let report = |status| {
+        let result = AbortResult {
+            transactional_id: id,
+            status,
+        };
+        context.out.show_json(&result).map(|()| Exit::Done)
+    };
     let found = find(&admin, id).await?;
     if !is_open(&found)? {
         context.out.note("it has no open transaction");
-        return Ok(Exit::Done);
+        return report("not_open");
     }
     if !options.yes {
         let begun = found.open_since;
@@ -237,7 +251,7 @@ async fn abort(context: &Context, options: Abort) -> Result<Exit, Failure> {
         let now = find(&admin, id).await?;
         if !is_open(&now)? || now.open_since != begun {
             context.out.note("its program has ended it meanwhile");
-            return Ok(Exit::Done);
+            return report("not_open");
         }
     }
     let change = async {
@@ -250,5 +264,5 @@ async fn abort(context: &Context, options: Abort) -> Result<Exit, Failure> {
     // It was aborted, unless its program was a moment faster: then it is committed.
     let note = "its transaction is over; its program is refused until it starts again";
     context.out.note(note);
-    Ok(Exit::Done)
+    report("fenced")
 }

@@ -45,6 +45,13 @@ struct User {
 #[serde(transparent)]
 struct Users(Vec<User>);
 
+#[derive(Debug, Serialize)]
+struct UserChange<'a> {
+    user: &'a str,
+    /// `set` or `deleted`.
+    status: &'static str,
+}
+
 impl Shown for Users {
     fn table(&self) -> String {
         let mut table = Table::new(&["USER", "MECHANISMS"]);
@@ -67,6 +74,10 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
             };
             let admin = context.connect().await?.admin();
             admin.set_user(&user, &password).await?;
+            context.out.show_json(&UserChange {
+                user: &user,
+                status: "set",
+            })?;
             let user = user.escape_debug();
             context.out.note(&format!(
                 "{user} can log in; `logctl acl allow User:{user} ..` says what for"
@@ -82,12 +93,24 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         }
         Action::Delete { users } => {
             let admin = context.connect().await?.admin();
-            for user in users {
-                admin.delete_user(&user).await?;
+            let mut deleted = Vec::new();
+            let mut result = Ok(());
+            for user in &users {
+                result = admin.delete_user(user).await;
+                if result.is_err() {
+                    break;
+                }
                 context
                     .out
                     .note(&format!("deleted {}", user.escape_debug()));
+                deleted.push(UserChange {
+                    user,
+                    status: "deleted",
+                });
             }
+            let printed = context.out.show_json(&deleted);
+            result?;
+            printed?;
         }
     }
     Ok(Exit::Done)

@@ -10,6 +10,7 @@ use rcgen::KeyPair;
 
 use super::authority::{self, Authority};
 use super::holder::{self, Holder, Said};
+use super::show::report_written;
 use super::{
     AUTHORITY, AUTHORITY_DAYS, At, CERTIFICATE, KEY, create, days, read, write, write_key,
 };
@@ -65,12 +66,15 @@ pub fn run(context: &Context, options: &Options) -> Result<Exit, Failure> {
         false => options.broker.iter().cloned().map(Holder::Broker).collect(),
     };
     let mut tally = Tally::default();
+    let mut written = Vec::new();
     for holder in holders {
         let folder = options.at.folder.join(holder.name());
         let (names, days) = (&options.name, options.days);
         let issued = issue(&authority, &holder, &folder, names, days, options.force);
+        written.extend(issued.is_ok().then(|| folder.join(CERTIFICATE)));
         note(context, &mut tally, &folder, issued);
     }
+    report_written(context, written)?;
     Ok(tally.exit())
 }
 
@@ -100,10 +104,12 @@ pub fn issue(
 pub fn renew(context: &Context, options: &RenewOptions) -> Result<Exit, Failure> {
     let at = &options.at.folder;
     let mut authority = Authority::open(at)?;
+    let mut written = Vec::new();
     if options.authority {
         let file = at.join(AUTHORITY);
         write(&file, &authority.renewed(AUTHORITY_DAYS)?)?;
         context.out.note(&file.display().to_string());
+        written.push(file);
         authority = Authority::open(at)?;
     }
     let folders = match options.names.is_empty() {
@@ -116,8 +122,10 @@ pub fn renew(context: &Context, options: &RenewOptions) -> Result<Exit, Failure>
     let mut tally = Tally::default();
     for folder in folders {
         let renewed = again(&authority, &folder, options.days);
+        written.extend(renewed.is_ok().then(|| folder.join(CERTIFICATE)));
         note(context, &mut tally, &folder, renewed);
     }
+    report_written(context, written)?;
     Ok(tally.exit())
 }
 

@@ -84,6 +84,7 @@ pub fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
 fn init(context: &Context, options: &InitOptions) -> Result<Exit, Failure> {
     let folder = &options.at.folder;
     found(folder, options.days, options.force)?;
+    show::report_written(context, vec![folder.join(AUTHORITY)])?;
     let folder = folder.display();
     context.out.note(&format!(
         "{folder}/{AUTHORITY} is for everybody. Who has {folder}/{AUTHORITY_KEY} can be any broker and any user: keep it \

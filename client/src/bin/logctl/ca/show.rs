@@ -58,6 +58,12 @@ pub fn run(context: &Context, at: &Path) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
+/// With `-o json`, describes the certificates that a command wrote, in the format of `ca show`.
+pub fn report_written(context: &Context, files: Vec<PathBuf>) -> Result<(), Failure> {
+    let certificates: Result<Vec<Issued>, Failure> = files.into_iter().map(of).collect();
+    context.out.show_json(&certificates?)
+}
+
 /// For how many days a certificate is still valid.
 pub fn days_left(said: &Said) -> i64 {
     days(said.until - Timestamp::now().as_second())
