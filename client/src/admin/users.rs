@@ -212,6 +212,18 @@ impl Admin {
     /// # Errors
     /// With the broker's code and reason.
     pub async fn set_quota(&self, quota: &Quota) -> Result<(), AdminError> {
+        self.alter_quota(quota, true).await
+    }
+
+    /// Sets the limits that are `Some` in `quota` and leaves the others unchanged, like `kafka-configs --add-config`.
+    ///
+    /// # Errors
+    /// Returns the broker's error code and message.
+    pub async fn merge_quota(&self, quota: &Quota) -> Result<(), AdminError> {
+        self.alter_quota(quota, false).await
+    }
+
+    async fn alter_quota(&self, quota: &Quota, remove_absent: bool) -> Result<(), AdminError> {
         let named = [(USER, &quota.user), (CLIENT, &quota.client_id)];
         let entity = named.into_iter().filter_map(|(kind, name)| {
             let name = name.as_deref()?;
@@ -221,6 +233,9 @@ impl Admin {
             }))
         });
         let limits = [(PRODUCE, quota.produce), (CONSUME, quota.consume)];
+        let limits = limits
+            .into_iter()
+            .filter(|(_, limit)| remove_absent || limit.is_some());
         let ops = limits.map(|(key, limit)| {
             message!(OpData {
                 key: key.into(),
@@ -230,7 +245,7 @@ impl Admin {
         });
         let entry = message!(EntryData {
             entity: entity.collect(),
-            ops: ops.to_vec(),
+            ops: ops.collect(),
         });
         let request = message!(AlterClientQuotasRequest {
             entries: vec![entry],

@@ -1,7 +1,7 @@
 //! `logctl quota`: how many bytes per second somebody may produce and consume, on each broker.
 
 use clap::{Args, Subcommand};
-use logd_client::Quota;
+use logd_client::{Admin, Quota};
 use serde::Serialize;
 
 use crate::args;
@@ -21,6 +21,9 @@ pub enum Action {
         /// Bytes per second that may be consumed
         #[arg(long, value_name = "SIZE", value_parser = args::size)]
         consume: Option<usize>,
+        /// Keep the existing limit that this command does not set, instead of removing it
+        #[arg(long)]
+        merge: bool,
     },
     /// List limits
     #[command(visible_alias = "ls")]
@@ -53,6 +56,17 @@ struct Limits {
     consume_bytes_per_second: Option<u64>,
 }
 
+impl From<Quota> for Limits {
+    fn from(quota: Quota) -> Limits {
+        Limits {
+            user: quota.user,
+            client_id: quota.client_id,
+            produce_bytes_per_second: quota.produce,
+            consume_bytes_per_second: quota.consume,
+        }
+    }
+}
+
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
 struct AllLimits(Vec<Limits>);
@@ -79,24 +93,56 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
             whose,
             produce,
             consume,
+            merge,
         } => {
             let mut quota = Quota::of(whose.of_user.as_deref(), whose.of_client.as_deref());
             (quota.produce, quota.consume) = (produce.map(|b| b as u64), consume.map(|b| b as u64));
-            admin.set_quota(&quota).await?;
+            set(context, &admin, quota, merge).await?;
         }
         Action::Delete { whose } => {
             let none = Quota::of(whose.of_user.as_deref(), whose.of_client.as_deref());
             admin.set_quota(&none).await?;
+            context.out.show_json(&Limits::from(none))?;
         }
         Action::List => {
-            let all = admin.quotas().await?.into_iter().map(|quota| Limits {
-                user: quota.user,
-                client_id: quota.client_id,
-                produce_bytes_per_second: quota.produce,
-                consume_bytes_per_second: quota.consume,
-            });
+            let all = admin.quotas().await?.into_iter().map(Limits::from);
             context.out.show(&AllLimits(all.collect()))?;
         }
     }
     Ok(Exit::Done)
+}
+
+async fn set(
+    context: &Context,
+    admin: &Admin,
+    mut quota: Quota,
+    merge: bool,
+) -> Result<(), Failure> {
+    // The old limits are only reported, so an ACL that denies reading them must not prevent the change.
+    let existing = admin.quotas().await.unwrap_or_else(|error| {
+        context
+            .out
+            .warn(&format!("cannot read the existing limits: {error}"));
+        Vec::new()
+    });
+    let same_entity = |old: &Quota| old.user == quota.user && old.client_id == quota.client_id;
+    let old = existing.into_iter().find(same_entity).unwrap_or_default();
+    if merge {
+        admin.merge_quota(&quota).await?;
+        quota.produce = quota.produce.or(old.produce);
+        quota.consume = quota.consume.or(old.consume);
+    } else {
+        admin.set_quota(&quota).await?;
+    }
+    for (flag, old, new) in [
+        ("--produce", old.produce, quota.produce),
+        ("--consume", old.consume, quota.consume),
+    ] {
+        if let (Some(old), None) = (old, new) {
+            context.out.warn(&format!(
+                "removed the {flag} limit of {old} bytes/s; use --merge to keep a limit that the command does not set"
+            ));
+        }
+    }
+    context.out.show_json(&Limits::from(quota))
 }
