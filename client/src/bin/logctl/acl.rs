@@ -2,7 +2,7 @@
 //!
 //! Promise: what somebody needs to produce, or to consume, is one option. Nothing is taken back before it was shown.
 
-use clap::{Args, Subcommand, builder::PossibleValuesParser, builder::TypedValueParser};
+use clap::{Args, Subcommand, ValueEnum, builder::PossibleValuesParser, builder::TypedValueParser};
 use logd_client::{Acl, Operation, ResourceKind};
 use serde::Serialize;
 
@@ -45,6 +45,9 @@ pub struct What {
     /// Consumer groups to take part in
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
+    /// Transactional ids that the producer uses (Write, which implies Describe)
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
     /// Only these operations, on what the next options name
     #[arg(long, value_delimiter = ',', value_parser = operation())]
     operation: Vec<Operation>,
@@ -54,6 +57,9 @@ pub struct What {
     /// Groups for --operation
     #[arg(long, value_name = "GROUP", requires = "operation")]
     on_group: Vec<String>,
+    /// Apply --operation to this transactional id
+    #[arg(long, value_name = "ID", requires = "operation")]
+    on_transactional_id: Vec<String>,
     /// The cluster for --operation
     #[arg(long, requires = "operation")]
     on_cluster: bool,
@@ -62,7 +68,7 @@ pub struct What {
     host: String,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Filter {
     /// Of this principal
     #[arg(long, value_name = "PRINCIPAL")]
@@ -73,6 +79,30 @@ pub struct Filter {
     /// That count for this group
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
+    /// Only ACLs that apply to this transactional id, including prefixed and wildcard ACLs
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// Only ACLs on the cluster resource
+    #[arg(long)]
+    on_cluster: bool,
+    /// Match resource names exactly as `acl list` prints them: `orders.eu` then does not select `orders*` or `*`
+    #[arg(long)]
+    exact: bool,
+    /// Only ACLs with one of these operations
+    #[arg(long, value_delimiter = ',', value_parser = operation())]
+    operation: Vec<Operation>,
+    /// Only ACLs with this permission type
+    #[arg(long, value_enum)]
+    permission: Option<Permission>,
+    /// Only ACLs with exactly this host
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Permission {
+    Allow,
+    Deny,
 }
 
 fn operation() -> impl TypedValueParser<Value = Operation> {
@@ -84,11 +114,23 @@ fn operation() -> impl TypedValueParser<Value = Operation> {
 }
 
 impl What {
+    fn has_unused_operation(&self) -> bool {
+        let resources = [&self.topic, &self.on_group, &self.on_transactional_id];
+        !self.operation.is_empty()
+            && !self.on_cluster
+            && resources.iter().all(|names| names.is_empty())
+    }
+
     fn acls(&self) -> Vec<Acl> {
         let wanted = [
             (&self.produce, ResourceKind::Topic, Operation::Write),
             (&self.consume, ResourceKind::Topic, Operation::Read),
             (&self.group, ResourceKind::Group, Operation::Read),
+            (
+                &self.transactional_id,
+                ResourceKind::TransactionalId,
+                Operation::Write,
+            ),
         ];
         let usual = wanted.into_iter().flat_map(|(names, kind, operation)| {
             names
@@ -104,8 +146,11 @@ impl What {
             .on_group
             .iter()
             .map(|name| (ResourceKind::Group, name.as_str()));
+        let ids = self.on_transactional_id.iter();
+        let ids = ids.map(|id| (ResourceKind::TransactionalId, id.as_str()));
         let named: Vec<_> = topics
             .chain(groups)
+            .chain(ids)
             .chain(cluster.map(|name| (ResourceKind::Cluster, name)))
             .collect();
         let single = self.operation.iter().flat_map(|operation| {
@@ -121,20 +166,32 @@ impl What {
 
 impl Filter {
     fn finds(&self, acl: &Acl) -> bool {
-        let counts_for = |kind: ResourceKind, name: &Option<String>| {
-            name.as_ref().is_some_and(|name| {
-                let fits = match acl.is_prefix {
-                    true => name.starts_with(&acl.name),
-                    false => acl.name == *name || acl.name == "*",
-                };
-                acl.kind == kind && fits
-            })
+        self.matches_resource(acl, self.exact)
+            && self.principal.as_ref().is_none_or(|p| *p == acl.principal)
+            && self.host.as_ref().is_none_or(|host| *host == acl.host)
+            && self
+                .permission
+                .is_none_or(|p| (p == Permission::Allow) == acl.allowed)
+            && (self.operation.is_empty() || self.operation.contains(&acl.operation))
+    }
+
+    fn matches_resource(&self, acl: &Acl, exact: bool) -> bool {
+        let names = [&self.topic, &self.group, &self.transactional_id];
+        if !self.on_cluster && names.iter().all(|name| name.is_none()) {
+            return true;
+        }
+        let name = match acl.kind {
+            ResourceKind::Topic => &self.topic,
+            ResourceKind::Group => &self.group,
+            ResourceKind::TransactionalId => &self.transactional_id,
+            ResourceKind::Cluster => return self.on_cluster,
+            _ => return false,
         };
-        let by_name = self.topic.is_none() && self.group.is_none()
-            || counts_for(ResourceKind::Topic, &self.topic)
-            || counts_for(ResourceKind::Group, &self.group);
-        let by_principal = self.principal.as_ref().is_none_or(|p| *p == acl.principal);
-        by_name && by_principal
+        name.as_ref().is_some_and(|name| match acl.is_prefix {
+            _ if exact => acl.pattern() == *name,
+            true => name.starts_with(&acl.name),
+            false => acl.name == *name || acl.name == "*",
+        })
     }
 }
 
@@ -191,6 +248,11 @@ impl Shown for Rules {
 }
 
 pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
+    if let Action::Allow(what) | Action::Deny(what) = &action
+        && what.has_unused_operation()
+    {
+        context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id or --on-cluster");
+    }
     match action {
         Action::Allow(what) => add(context, what.acls()).await,
         Action::Deny(what) => {
@@ -229,6 +291,15 @@ async fn delete(context: &Context, filter: &Filter, yes: bool) -> Result<Exit, F
     let found = found(context, filter).await?;
     if found.is_empty() {
         return Err(Failure::not_found("there is no such ACL"));
+    }
+    let broader = found
+        .iter()
+        .filter(|acl| !filter.matches_resource(acl, true));
+    if let broader @ 1.. = broader.count() {
+        context.out.warn(&format!(
+            "the filter also selects {} covering other resources; use --exact to select only the name given",
+            count(broader as u64, "prefixed or wildcard ACL")
+        ));
     }
     let shown = Rules::of(&found);
     if !yes && !confirm::agreed(&shown.table(), confirm::DELETE)? {
@@ -284,9 +355,8 @@ mod tests {
     #[test]
     fn a_filter_finds_what_counts_for_a_name() {
         let filter = |topic: &str| Filter {
-            principal: None,
             topic: Some(topic.into()),
-            group: None,
+            ..Filter::default()
         };
         let acl = |kind, name| Acl::allow("User:a", Operation::Read, kind, name);
         assert!(filter("orders").finds(&acl(ResourceKind::Topic, "or*")));

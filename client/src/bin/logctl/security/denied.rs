@@ -76,6 +76,10 @@ fn command(
         (Operation::Write, ResourceKind::Topic) => "--produce=".to_owned(),
         (Operation::Read, ResourceKind::Topic) => "--consume=".to_owned(),
         (Operation::Read, ResourceKind::Group) => "--group=".to_owned(),
+        (Operation::Write, ResourceKind::TransactionalId) => "--transactional-id=".to_owned(),
+        (_, ResourceKind::TransactionalId) => {
+            format!("--operation {} --on-transactional-id=", operation.name())
+        }
         (_, ResourceKind::Topic) => format!("--operation {} --topic=", operation.name()),
         (_, ResourceKind::Group) => format!("--operation {} --on-group=", operation.name()),
         (_, ResourceKind::Cluster) => {
@@ -194,7 +198,7 @@ mod tests {
                 Some("logctl acl allow User:b --group='it'\\''s; rm'"),
                 Some("logctl acl allow 'User:c d' --operation describe --on-cluster"),
                 Some("logctl acl allow User:e --operation delete --topic='$x'"),
-                None,
+                Some("logctl acl allow User:f --transactional-id=t"),
                 None,
             ]
         );
