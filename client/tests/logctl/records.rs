@@ -323,3 +323,28 @@ fn three_brokers_take_and_give_records_like_one() {
     seen.sort_unstable();
     assert_eq!(seen, ["a=1", "b=", "b=2", "c=3"]);
 }
+
+#[test]
+fn csv_keys_are_unquoted_and_doubtful_rows_are_reported() {
+    let broker = Broker::start();
+    broker
+        .run(&["topic", "create", "lax", "strict", "-p", "1"])
+        .code(0);
+    let rows = "name,city\n\"Lee, Ann\",Berlin\n\"Bob\",Rome\n1;Ann;12,50\nalone\n";
+    let lax = broker.run_with(&["produce", "lax", "--csv", "-K,"], rows);
+    lax.code(0)
+        .says("--skip-header")
+        .says("warning: line 4 has an unquoted")
+        .says("warning: line 5 has no key");
+    let strict = [
+        "produce",
+        "strict",
+        "--csv",
+        "-K,",
+        "--skip-header",
+        "--require-key",
+    ];
+    broker.run_with(&strict, rows).code(1).says("line 4");
+    let read = broker.run(&["consume", "strict", "-e", "-f", "%k|%v\\n"]);
+    read.code(0).out("Lee, Ann|Berlin\nBob|Rome\n");
+}

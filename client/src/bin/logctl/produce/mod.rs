@@ -7,6 +7,7 @@
 //! Not here: how lines are cut ([`crate::lines`]) and text is read ([`crate::text`]); creating the
 //! topic, since a misspelt name should be an error.
 
+mod keys;
 mod limit;
 mod outcome;
 mod source;
@@ -29,6 +30,7 @@ use crate::lookup;
 use crate::output::Out;
 use crate::signals::Signals;
 use crate::text;
+use keys::KeyProblem;
 use limit::Limit;
 use outcome::{Origin, Refused, collect, conclude};
 use source::Input;
@@ -48,6 +50,9 @@ pub struct Options {
     /// The key is what stands before DELIM in each line; a line without it has no key
     #[arg(short = 'K', long, value_name = "DELIM", value_parser = delimiter)]
     key_delimiter: Option<String>,
+    /// Reject a line without DELIM or, with --csv, with another unquoted separator in its key, instead of warning
+    #[arg(long, requires = "key_delimiter")]
+    require_key: bool,
     /// A header for all records; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = args::key_value)]
     headers: Vec<(String, String)>,
@@ -66,6 +71,9 @@ pub struct Options {
     /// Rows of CSV instead of lines: a line end between quotation marks does not end the record
     #[arg(long, conflicts_with_all = ["whole", "tombstone"])]
     csv: bool,
+    /// Skip the first line or CSV row, which holds column names
+    #[arg(long, conflicts_with_all = ["whole", "tombstone"])]
+    skip_header: bool,
     /// Delete the key of --key: store a record without a value, and read nothing
     #[arg(long, requires = "key", conflicts_with_all = ["file", "whole", "empty_is_null"])]
     tombstone: bool,
@@ -149,7 +157,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     };
     feed.surprises
         .texts()
-        .for_each(|text| context.out.note(&text));
+        .for_each(|text| context.out.warn(&text));
     let refused = feed.refused;
     drop(feed.handover);
     let stored = tokio::select! {
@@ -214,11 +222,27 @@ impl Feed<'_> {
     async fn line(&mut self, line: Line, is_csv: bool) -> Result<(), Failure> {
         let origin = Origin::Line(line.number);
         match line.text {
+            Ok(_) if line.number == 1 && self.options.skip_header => Ok(()),
             Ok(text) => {
+                if line.number == 1 && self.options.csv {
+                    self.surprises.look_at_first_row(&text, &origin);
+                }
+                if is_csv && self.options.key_delimiter.is_some() {
+                    self.surprises.look_at_unparsed_key(&text, &origin);
+                }
                 if !self.options.exact {
                     self.surprises.look_at_line(&text, &origin, is_csv);
                 }
-                self.send(origin, record(text, self.options)).await
+                let (record, problem) = parse_line(text, self.options);
+                match problem {
+                    Some(problem) if self.options.require_key => {
+                        self.refused.add(&origin, &problem.describe());
+                        return Ok(());
+                    }
+                    Some(problem) => self.surprises.add(problem.describe(), &origin),
+                    None => {}
+                }
+                self.send(origin, record).await
             }
             Err(Unfit::OpenQuote) => {
                 self.refused
@@ -276,13 +300,16 @@ impl Feed<'_> {
     }
 }
 
-/// A line as the options want it.
-fn record(line: Bytes, options: &Options) -> Record {
-    let (key, rest) = match &options.key_delimiter {
-        Some(delimiter) => split(&line, delimiter.as_bytes()),
-        None => (options.key.clone().map(Bytes::from), line),
+/// Builds the record for a line.
+fn parse_line(line: Bytes, options: &Options) -> (Record, Option<KeyProblem>) {
+    let (key, rest, problem) = match &options.key_delimiter {
+        Some(delimiter) => {
+            let split = keys::split(line, delimiter.as_bytes(), options.csv);
+            (split.key, split.value, split.problem)
+        }
+        None => (options.key.clone().map(Bytes::from), line, None),
     };
-    addressed(key, value(rest, options), options)
+    (addressed(key, value(rest, options), options), problem)
 }
 
 fn value(bytes: Bytes, options: &Options) -> Option<Bytes> {
@@ -303,17 +330,6 @@ fn addressed(key: Option<Bytes>, value: Option<Bytes>, options: &Options) -> Rec
     record
 }
 
-/// What stands before the delimiter, and what behind it.
-fn split(line: &Bytes, delimiter: &[u8]) -> (Option<Bytes>, Bytes) {
-    let at = line
-        .windows(delimiter.len())
-        .position(|part| part == delimiter);
-    match at {
-        Some(at) => (Some(line.slice(..at)), line.slice(at + delimiter.len()..)),
-        None => (None, line.clone()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -323,6 +339,10 @@ mod tests {
     struct Line {
         #[command(flatten)]
         options: Options,
+    }
+
+    fn record(line: Bytes, options: &Options) -> Record {
+        parse_line(line, options).0
     }
 
     fn options(line: &[&str]) -> Options {

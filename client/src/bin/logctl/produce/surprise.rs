@@ -11,6 +11,8 @@ const CR_INSIDE: &str =
     "has carriage returns in it; `tr '\\r' '\\n'` makes lines of them, if an old Mac meant that";
 const OPEN: &str =
     "leaves a quotation mark open; --csv stores rows whose cells have line ends whole";
+const HEADER: &str = "was produced as a record; if it holds column names, use --skip-header";
+const QUOTED_KEY: &str = "has a quoted key; use --csv to apply CSV quoting rules to keys";
 
 /// The first record for each surprise.
 #[derive(Debug, Default)]
@@ -37,7 +39,22 @@ impl Surprises {
         }
     }
 
-    fn add(&mut self, what: &'static str, origin: &Origin) {
+    /// The first CSV row may be a header unless one of its fields starts with a digit.
+    pub(super) fn look_at_first_row(&mut self, row: &[u8], origin: &Origin) {
+        let mut fields = row.split(|byte| b",;\t\"".contains(byte));
+        if !fields.any(|field| field.trim_ascii().first().is_some_and(u8::is_ascii_digit)) {
+            self.add(HEADER, origin);
+        }
+    }
+
+    /// A line of a `.csv` file that is split with `-K` but without `--csv`.
+    pub(super) fn look_at_unparsed_key(&mut self, line: &[u8], origin: &Origin) {
+        if line.starts_with(b"\"") {
+            self.add(QUOTED_KEY, origin);
+        }
+    }
+
+    pub(super) fn add(&mut self, what: &'static str, origin: &Origin) {
         self.0.entry(what).or_insert_with(|| origin.clone());
     }
 
