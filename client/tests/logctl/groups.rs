@@ -111,8 +111,26 @@ fn offsets_are_taken_from_groups_and_files() {
     let stdin = ["group", "seek", "third", "--to-file", "-", "--execute"];
     broker.run_with(&stdin, "orders,0,7\nother,0,1\n").code(0);
     assert_eq!(committed(&broker, "third"), 7);
-    let wrong = broker.run_with(&stdin, "orders;0;7\n");
-    wrong.code(2).says("line 1: \"orders;0;7\" makes no sense");
+    broker.run_with(&stdin, "orders;0;6\n").code(0);
+    assert_eq!(committed(&broker, "third"), 6);
+    broker
+        .run_with(&stdin, "orders,0,x\n")
+        .code(2)
+        .says("line 1: ");
+    let misspelt = "orders,0,5\nordres,0,1\n";
+    let strict = [&stdin[..], &["--strict"]].concat();
+    broker.run_with(&strict, misspelt).code(3).says("ordres/0");
+    assert_eq!(committed(&broker, "third"), 6);
+    broker
+        .run_with(&stdin, misspelt)
+        .code(0)
+        .says("did you mean \"orders\"?");
+    assert_eq!(committed(&broker, "third"), 5);
+    let utf16 = format!("\u{feff}{misspelt}");
+    let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    std::fs::write(&file, utf16).expect("a file");
+    let export = broker.run(&["group", "seek", "third", "--to-file", path, "--export"]);
+    export.code(0).out("orders,0,5\n").says("warning: ordres/0");
     let absent = ["group", "seek", "third", "--to-file", "/nowhere/at-all"];
     broker.run(&absent).code(3).says("cannot read");
     let nobody = broker.run(&["group", "seek", "third", "--to-group", "reader"]);

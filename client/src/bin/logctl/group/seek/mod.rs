@@ -6,6 +6,7 @@
 mod destination;
 mod look;
 mod plan;
+mod rows;
 mod saved;
 
 use clap::Args;
@@ -42,6 +43,10 @@ pub struct Options {
     /// `topic,partition,offset`; - is stdin
     #[arg(long, value_name = "FILE")]
     to_file: Option<String>,
+    /// Change nothing and exit with 3 if --to-file lists a partition that does not exist, instead of skipping the row
+    /// with a warning
+    #[arg(long, requires = "to_file")]
+    strict: bool,
     #[command(flatten)]
     narrow: Narrow,
     /// Move the group; otherwise this only shows what would happen
@@ -92,7 +97,20 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         group: id.clone(),
         partitions: look::rows(&admin, meant, &committed, &target).await?,
     };
+    if options.to_file.is_some() {
+        check_file_rows(context, &admin, &plan, options.strict).await?;
+    }
     if options.export {
+        for row in plan
+            .partitions
+            .iter()
+            .filter(|row| row.new_offset.is_none())
+        {
+            let why = row.note.as_deref().unwrap_or_default();
+            context
+                .out
+                .warn(&format!("{}/{} {why}", row.topic, row.partition));
+        }
         context.out.show(&Exported::new(id, plan.offsets()))?;
         return Ok(Exit::Done);
     }
@@ -103,6 +121,41 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         true => execute(context, &admin, plan).await,
         false => show(context, &group, &plan),
     }
+}
+
+/// Warns about rows of an offsets file whose partitions do not exist, or fails if `strict`.
+async fn check_file_rows(
+    context: &Context,
+    admin: &Admin,
+    plan: &Plan,
+    strict: bool,
+) -> Result<(), Failure> {
+    let mut missing = plan
+        .partitions
+        .iter()
+        .filter(|row| row.new_offset.is_none());
+    let Some(Row {
+        topic, partition, ..
+    }) = missing.next()
+    else {
+        return Ok(());
+    };
+    let unknown = count(1 + missing.count() as u64, "unknown partition");
+    let message = format!("the file lists {unknown}, starting with {topic}/{partition}");
+    let hint = match admin.describe_topic(topic).await {
+        Ok(found) => format!(
+            "{topic:?} has {}",
+            count(found.partitions.len() as u64, "partition")
+        ),
+        Err(_) => lookup::topic_hint(admin, topic).await,
+    };
+    if strict {
+        return Err(Failure::not_found(message).hint(hint));
+    }
+    context.out.warn(&format!(
+        "{message}; such rows are skipped (--strict fails instead)\n  hint: {hint}"
+    ));
+    Ok(())
 }
 
 /// A new name may be what is wanted, or a typing mistake.

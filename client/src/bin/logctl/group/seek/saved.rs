@@ -9,6 +9,7 @@ use std::io::{self, Read};
 
 use serde::{Deserialize, Serialize};
 
+use super::rows;
 use crate::failure::Failure;
 use crate::output::Shown;
 
@@ -67,24 +68,26 @@ impl Shown for Exported {
 
 /// The offsets in a file, or on stdin if it is called `-`. If it has several groups, those of `group`.
 pub fn read(path: &str, group: &str) -> Result<Offsets, Failure> {
-    let text = text_of(path);
-    let text = text.map_err(|error| Failure::io(&format!("cannot read {path:?}"), &error))?;
-    if text.len() as u64 > BYTES_MAX {
+    let bytes = bytes_of(path);
+    let bytes = bytes.map_err(|error| Failure::io(&format!("cannot read {path:?}"), &error))?;
+    if bytes.len() as u64 > BYTES_MAX {
         return Err(Failure::usage(format!(
             "{path:?} is longer than {BYTES_MAX} bytes"
         )));
     }
+    // A byte order mark selects UTF-16. Topic names and numbers are ASCII, so other encodings only affect remarks.
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
     parse(&text, group).map_err(|why| Failure::usage(format!("{path:?}: {why}")).hint(EXPECTED))
 }
 
-fn text_of(path: &str) -> io::Result<String> {
+fn bytes_of(path: &str) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> = match path {
         "-" => Box::new(io::stdin()),
         path => Box::new(File::open(path)?),
     };
-    let mut text = String::new();
-    source.take(BYTES_MAX + 1).read_to_string(&mut text)?;
-    Ok(text)
+    let mut bytes = Vec::new();
+    source.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn parse(text: &str, group: &str) -> Result<Offsets, String> {
@@ -120,24 +123,9 @@ fn from_json(text: &str, group: &str) -> Result<Offsets, String> {
 
 fn from_lines(text: &str) -> Result<Offsets, String> {
     let mut offsets = Offsets::new();
-    for (number, line) in (1..).zip(text.lines()) {
-        if line.trim().is_empty() {
-            continue;
-        }
-        let cells = line.split(',').map(|cell| cell.trim().trim_matches('"'));
-        let cells: Vec<&str> = cells.collect();
-        let read = match cells[..] {
-            // Not every tool leaves the names of the columns out.
-            [_, "partition", "offset"] if number == 1 => continue,
-            [topic, partition, offset] => partition.parse().ok().zip(offset.parse().ok()).map(
-                |(partition, offset): (i32, i64)| {
-                    add(&mut offsets, topic.to_owned(), partition, offset)
-                },
-            ),
-            _ => None,
-        };
-        let read = read.unwrap_or_else(|| Err(format!("{line:?} makes no sense")));
-        read.map_err(|why| format!("line {number}: {why}"))?;
+    for row in rows::parse(text)? {
+        let added = add(&mut offsets, row.topic, row.partition, row.offset);
+        added.map_err(|why| format!("line {}: {why}", row.line))?;
     }
     Ok(offsets)
 }
