@@ -187,7 +187,14 @@ impl Shown for Health {
         let leaderless = &self.leaderless;
         row("leaders", !leaderless.is_empty(), some(leaderless));
         let under = &self.under_replicated;
-        row("replicas", !under.is_empty(), some(under));
+        // Only a leader tracks the ISR, so offline partitions are not listed as under-replicated.
+        let offline = count(leaderless.len() as u64, "offline partition");
+        let detail = match (under.is_empty(), leaderless.is_empty()) {
+            (_, true) => some(under),
+            (true, false) => format!("no ISR for {offline}"),
+            (false, false) => format!("{}; no ISR for {offline}", some(under)),
+        };
+        row("replicas", !detail.is_empty(), detail);
         let (failed, first) = (&self.failed, self.failed.first());
         let detail = first.map_or(String::new(), |first| {
             let (topic, partition) = (first.topic.clone(), first.partition);
@@ -308,6 +315,23 @@ moves     ok     1 move under way
         assert_eq!(well().table(), table);
         assert_eq!(well().exit(), Exit::Done);
         assert_eq!(well().summary(), "healthy");
+    }
+
+    #[test]
+    fn replicas_of_offline_partitions_are_not_ok() {
+        let leaderless = vec![Named {
+            topic: "t".to_owned(),
+            partition: 0,
+        }];
+        let table = Health {
+            leaderless,
+            ..well()
+        }
+        .table();
+        assert!(
+            table.contains("replicas  bad    no ISR for 1 offline partition\n"),
+            "{table}"
+        );
     }
 
     #[test]

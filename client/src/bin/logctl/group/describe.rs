@@ -15,7 +15,7 @@ use super::some;
 use crate::context::Context;
 use crate::failure::{Exit, Failure, Tally};
 use crate::lookup;
-use crate::output::{Format, Shown, Table, joined, or_dash};
+use crate::output::{Format, Shown, Table, count, joined, or_dash};
 use crate::times;
 use crate::watch::changes;
 
@@ -78,6 +78,26 @@ impl Shown for AllDescribed {
 }
 
 impl Described {
+    /// The total lag, unless it is unknown for every partition.
+    fn known_lag(&self) -> Option<i64> {
+        let is_known =
+            self.partitions.is_empty() || self.partitions.iter().any(|at| at.lag.is_some());
+        is_known.then_some(self.lag)
+    }
+
+    /// A warning if the total omits partitions that may hold unread records.
+    fn lag_warning(&self) -> Option<String> {
+        let omitted = self
+            .partitions
+            .iter()
+            .filter(|at| at.lag.is_none() && at.end_offset != Some(0))
+            .count();
+        (omitted > 0).then(|| format!(
+            "the lag of group {:?} omits {} without a committed offset or a leader; see `logctl group lag`",
+            self.group, count(omitted as u64, "partition")
+        ))
+    }
+
     /// The group, its members, its partitions; a section nobody is in is left out.
     fn sections(&self) -> String {
         let headers = [
@@ -95,7 +115,7 @@ impl Described {
             or_dash(self.protocol.as_ref()),
             self.coordinator.clone(),
             self.members.len().to_string(),
-            self.lag.to_string(),
+            or_dash(self.known_lag()),
         ]);
         let mut members = Table::new(&["MEMBER", "CLIENT", "HOST", "PARTITIONS"]);
         for member in &self.members {
@@ -157,6 +177,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     for id in &options.groups {
         match describe_one(&admin, id).await {
             Ok(described) => {
+                if let Some(warning) = described.lag_warning() {
+                    context.out.warn(&warning);
+                }
                 tally.done();
                 all.push(described);
             }
@@ -344,6 +367,14 @@ orders          0         40   42    2  logctl-1
 orders          1          -    5    -  logctl-1
 ";
         assert_eq!(AllDescribed(vec![readers()]).table(), expected);
+    }
+
+    #[test]
+    fn a_group_without_commits_is_not_shown_as_caught_up() {
+        let mut group = readers();
+        group.partitions.retain(|at| at.committed_offset.is_none());
+        assert!(group.sections().lines().nth(1).unwrap().ends_with(" -"));
+        assert!(group.lag_warning().unwrap().contains("omits 1 partition "));
     }
 
     #[test]
