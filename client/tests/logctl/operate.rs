@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use crate::broker::Broker;
 use crate::cluster::Cluster;
 use crate::ended::{Ended, PATIENCE};
 use serde_json::{Value, json};
@@ -253,6 +254,8 @@ fn a_broker_is_drained_and_resumed(cluster: &Cluster) {
         (&node["duty"], &node["leaders"]),
         (&json!("draining"), &json!(0))
     );
+    assert_eq!(node["drained"], true);
+    assert!(cluster.run(&["node", "list"]).out.contains(" drained "));
     let resumed = as_json(cluster, &["node", "resume", "1"]).code(0).json();
     assert_eq!(resumed, json!({"node_id": 1, "status": "active"}));
     until(cluster, &["node", "describe", "1"], |n| {
@@ -335,4 +338,18 @@ fn a_broker_that_dies_is_missed(cluster: &Cluster) {
     cluster
         .run(&["cluster", "health", "--wait", "healthy"])
         .code(0);
+}
+
+#[test]
+fn draining_the_only_replica_fails_instead_of_waiting() {
+    let broker = Broker::start();
+    broker
+        .run(&["topic", "create", "orders", "-p", "2"])
+        .code(0);
+    let problem = "holds the only replica of 2 partitions";
+    broker.run(&["node", "drain", "1"]).code(0).says(problem);
+    broker
+        .run(&["node", "drain", "1", "--watch", "--timeout", "1m"])
+        .code(1)
+        .says(problem);
 }

@@ -68,10 +68,24 @@ pub(super) async fn drain(
     });
     asked.await?;
     if !options.watch {
+        // The drain has started; failing to look up the warning does not change that.
+        let pinned = sole_replicas(operator, node_id).await.unwrap_or_default();
+        if let Some(problem) = drain_obstacle(node_id, &pinned) {
+            context.out.warn(&problem);
+        }
         return show(context, node_id, "draining");
     }
     watch(context, operator, &what, async |operator| {
         let left = find(operator.cluster().await?, node_id)?.leaders;
+        if left > 0 {
+            let pinned = sole_replicas(operator, node_id).await?;
+            if let Some(problem) = drain_obstacle(node_id, &pinned).filter(|_| left as usize <= pinned.len()) {
+                return Err(Failure::new(Exit::Failed, problem).hint(format!(
+                    "reassign such partitions to another broker with `logctl partition move`, or accept that they are \
+                     offline while this one is stopped; `logctl node resume {node_id}` cancels the drain"
+                )));
+            }
+        }
         Ok(match left {
             0 => Step::Over(()),
             _ => Step::Going(format!(
@@ -82,6 +96,27 @@ pub(super) async fn drain(
     })
     .await?;
     show(context, node_id, "drained")
+}
+
+/// The partitions whose leadership cannot move because `node_id` holds their only assigned replica.
+async fn sole_replicas(
+    operator: &mut Operator,
+    node_id: i32,
+) -> Result<Vec<api::Partition>, Failure> {
+    let mut partitions = operator.partitions(None).await?.partitions;
+    partitions
+        .retain(|partition| partition.leader == Some(node_id) && partition.target == [node_id]);
+    Ok(partitions)
+}
+
+fn drain_obstacle(node_id: i32, pinned: &[api::Partition]) -> Option<String> {
+    let first = pinned.first()?;
+    Some(format!(
+        "broker {node_id} cannot be fully drained: it holds the only replica of {}, such as {}/{}",
+        count(pinned.len() as u64, "partition"),
+        first.topic,
+        first.partition
+    ))
 }
 
 pub(super) async fn resume(

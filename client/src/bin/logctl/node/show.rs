@@ -29,6 +29,8 @@ struct Node {
     rack: Option<String>,
     /// `active`, `draining` or `decommissioning`.
     duty: String,
+    /// The broker is up, draining, and leads no partition.
+    drained: bool,
     alive: bool,
     version: Option<String>,
     metadata_role: Option<String>,
@@ -51,6 +53,7 @@ impl From<api::Broker> for Node {
         Node {
             node_id: told.node_id,
             rack: known(told.rack),
+            drained: told.alive && told.duty == "draining" && told.leaders == 0,
             duty: told.duty,
             alive: told.alive,
             version: known(told.version),
@@ -66,6 +69,10 @@ impl From<api::Broker> for Node {
 }
 
 impl Node {
+    fn state(&self) -> String {
+        if self.drained { "drained" } else { &self.duty }.to_owned()
+    }
+
     fn alive(&self) -> String {
         if self.alive { "yes" } else { "no" }.to_owned()
     }
@@ -94,7 +101,7 @@ impl Shown for List {
             table.row([
                 node.node_id.to_string(),
                 node.alive(),
-                node.duty.clone(),
+                node.state(),
                 node.replicas.to_string(),
                 node.leaders.to_string(),
                 or_dash(node.metadata_role.as_ref()),
@@ -114,7 +121,7 @@ impl Shown for Node {
         let mut row = |field: &str, value: String| table.row([field.to_owned(), value]);
         row("node", self.node_id.to_string());
         row("alive", self.alive());
-        row("duty", self.duty.clone());
+        row("duty", self.state());
         row("replicas", self.replicas.to_string());
         row("leaders", self.leaders.to_string());
         row("metadata", or_dash(self.metadata_role.as_ref()));
