@@ -14,6 +14,7 @@ mod pretender;
 #[path = "../answers/stub.rs"]
 mod stub;
 
+mod added_partitions;
 mod ca;
 mod completion;
 mod dev;

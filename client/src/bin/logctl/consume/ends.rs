@@ -83,6 +83,11 @@ impl Ends {
         !self.is_known && self.time.is_some_and(|time| time <= now)
     }
 
+    /// Whether the end offsets are fixed, so that partitions added later are out of scope.
+    pub fn are_known(&self) -> bool {
+        self.is_known
+    }
+
     /// Whether nothing is left to read.
     pub fn are_reached(&self, source: &Source) -> bool {
         self.is_known && source.is_behind(&self.at)

@@ -11,6 +11,7 @@ mod terminal;
 pub mod offset;
 mod source;
 
+mod added;
 mod ends;
 mod led;
 mod reading;
@@ -114,6 +115,9 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let mut source = Source::open(&client, &partitions, &options).await?;
     let look = Look::new(context, options.format, options.raw);
     let mut reading = Reading::new(&client, look, out);
+    if options.group.is_none() && options.partitions.is_empty() {
+        reading.watch_for_partitions(&source::wanted(&topics, &[])?);
+    }
     let mut signals = Signals::new();
     let read = async {
         reading.begin()?;

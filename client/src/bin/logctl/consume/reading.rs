@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use logd_client::Client;
 
+use super::added::PartitionWatcher;
 use super::ends::{Ends, Until};
 use super::look::Look;
 use super::source::{Key, Source};
@@ -29,6 +30,7 @@ pub struct Reading<'a> {
     /// How many have come out so far.
     pub records: u64,
     silence: Silence,
+    watcher: Option<PartitionWatcher>,
 }
 
 impl<'a> Reading<'a> {
@@ -39,7 +41,13 @@ impl<'a> Reading<'a> {
             out,
             records: 0,
             silence: Silence::default(),
+            watcher: None,
         }
+    }
+
+    /// Also reads partitions that are added to the topics of `known` later.
+    pub fn watch_for_partitions(&mut self, known: &[Key]) {
+        self.watcher = Some(PartitionWatcher::start(self.client.admin(), known));
     }
 
     /// What stands before all records.
@@ -65,6 +73,7 @@ impl<'a> Reading<'a> {
             false => Ends::default(),
         };
         let mut text = Vec::new();
+        let mut partitions = partitions.to_vec();
         loop {
             let left = count.map_or(u64::MAX, |max| max.saturating_sub(self.records));
             let limit = usize::try_from(left).unwrap_or(usize::MAX);
@@ -73,8 +82,18 @@ impl<'a> Reading<'a> {
             }
             // Before partitions are assigned, nothing left to read does not mean that all is read.
             self.join(source).await?;
+            if let Some(watcher) = &mut self.watcher
+                && !ends.are_known()
+            {
+                for key in watcher.take_added() {
+                    self.out
+                        .note(&format!("reading new partition {}/{}", key.0, key.1));
+                    source.add(&key);
+                    partitions.push(key);
+                }
+            }
             if ends.are_due(now()) {
-                ends = Ends::find(self.client, partitions, until, now()).await?;
+                ends = Ends::find(self.client, &partitions, until, now()).await?;
             }
             if ends.are_reached(source) {
                 return Ok(Exit::Done);

@@ -67,6 +67,13 @@ impl Source {
         Source::Alone(consumer)
     }
 
+    /// Also reads a new partition, from its first record. A group assigns new partitions itself.
+    pub fn add(&mut self, key: &Key) {
+        if let Source::Alone(consumer) = self {
+            consumer.assign(&key.0, key.1, StartAt::Start);
+        }
+    }
+
     /// Reads a partition no further. A group decides for itself what its members read.
     pub fn leave_out(&mut self, key: &Key) {
         if let Source::Alone(consumer) = self {

@@ -78,6 +78,9 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     };
     let look = Look::new(context, options.format, options.raw);
     let mut reading = Reading::new(&client, look, context.out);
+    if options.partitions.is_empty() {
+        reading.watch_for_partitions(&partitions);
+    }
     let mut signals = Signals::new();
     let end = tokio::select! {
         end = follow(&mut reading, &partitions, options.count, options.until_end) => end,
