@@ -25,3 +25,13 @@ fn times_and_sizes_have_units_and_a_wrong_one_is_refused_with_examples() {
         .says("7d, 12h, 90s or 500ms");
     set("message.max.bytes=1GB").says("GiB");
 }
+
+#[test]
+fn topic_sizes_may_be_large_and_a_decimal_unit_gets_a_hint() {
+    let broker = Broker::start();
+    for verb in ["create", "alter"] {
+        let set = |config| broker.run(&["topic", verb, "t", "-c", config]);
+        set("retention.bytes=1GB").code(1).says("such as 1GiB");
+        set("retention.bytes=50GiB").code(0);
+    }
+}

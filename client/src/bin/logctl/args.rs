@@ -80,20 +80,27 @@ pub fn key_value(text: &str) -> Result<(String, String), String> {
 
 /// `1048576`, `500KiB`, `5MiB`, as brokers take sizes in their settings.
 pub fn size(text: &str) -> Result<usize, String> {
-    const EXPECTED: &str = "expected a size such as 5MiB, 500KiB or 5000000, larger than nothing";
+    const EXPECTED: &str =
+        "expected a size such as 5MiB, 500KiB or 5000000, above zero and below 2GiB";
+    // Kafka's protocol has 31 bits for the length of a record.
+    let bytes = byte_count(text).filter(|bytes| *bytes < 1 << 31);
+    let bytes = bytes.and_then(|bytes| usize::try_from(bytes).ok());
+    bytes.ok_or_else(|| EXPECTED.to_owned())
+}
+
+/// A positive size with an optional binary unit.
+fn byte_count(text: &str) -> Option<i64> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
         "" | "b" => 0,
         "kib" => 10,
         "mib" => 20,
         "gib" => 30,
-        _ => return Err(EXPECTED.to_owned()),
+        "tib" => 40,
+        _ => return None,
     };
-    let count: usize = digits.parse().map_err(|_| EXPECTED)?;
-    let bytes = count.checked_mul(1 << shift);
-    // Kafka's protocol has 31 bits for the length of a record.
-    let bytes = bytes.filter(|bytes| (1..1 << 31).contains(bytes));
-    bytes.ok_or_else(|| EXPECTED.to_owned())
+    let count: i64 = digits.parse().ok()?;
+    count.checked_mul(1 << shift).filter(|bytes| *bytes > 0)
 }
 
 /// The milliseconds of a span such as `7d`, which brokers do not understand.
@@ -112,7 +119,7 @@ pub fn topic_setting(text: &str) -> Result<(String, String), String> {
     let meant = match name.rsplit('.').next() {
         _ if value.parse::<i64>().is_ok() => None,
         Some("ms") => milliseconds(&value).map(|ms| ms.to_string()),
-        Some("bytes") => size(&value).ok().map(|bytes| bytes.to_string()),
+        Some("bytes") => byte_count(&value).map(|bytes| bytes.to_string()),
         _ => None,
     };
     // What is neither is for the broker to refuse: it says what it takes.
@@ -264,6 +271,8 @@ mod tests {
         for (written, sent) in [
             ("retention.ms=7d", "604800000"),
             ("retention.ms=12h", "43200000"),
+            ("retention.bytes=5GiB", "5368709120"),
+            ("retention.bytes=1TiB", "1099511627776"),
             ("retention.ms=-1", "-1"),
             ("max.message.bytes=5MiB", "5242880"),
             ("max.message.bytes=5MB", "5MB"),

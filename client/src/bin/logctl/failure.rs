@@ -85,6 +85,11 @@ impl Failure {
         self
     }
 
+    /// Whether the failure carries this Kafka error code.
+    pub fn has_code(&self, wanted: ErrorCode) -> bool {
+        matches!(self, Failure::Told { code, .. } if *code == Some(wanted))
+    }
+
     pub fn exit(&self) -> Exit {
         match self {
             Failure::Told { exit, .. } => *exit,

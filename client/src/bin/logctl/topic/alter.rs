@@ -104,6 +104,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
                 all.extend(rows);
             }
             Err(failure) => {
+                let failure = super::settings::with_unit_hint(failure, &options.config);
                 let exit = context.out.fail(&failure);
                 tally.failed(exit);
                 all.extend(changes.iter().map(|(setting, new)| Altered {

@@ -99,7 +99,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
                 all.push(created);
             }
             Err(error) => {
-                let failure = Failure::from(error);
+                let failure = super::settings::with_unit_hint(error.into(), &options.config);
                 tally.failed(context.out.fail(&failure));
                 all.push(Created {
                     topic: name.clone(),

@@ -1,9 +1,10 @@
 //! A topic's settings, as `logctl topic describe` shows them.
 
-use logd_client::{SettingSource, TopicSetting};
+use logd_client::{ErrorCode, SettingSource, TopicSetting};
 use serde::Serialize;
 
 use super::readable;
+use crate::failure::Failure;
 use crate::output::or_dash;
 
 /// How long records stay is worth a row whoever has set it, unless they stay for good.
@@ -60,6 +61,29 @@ pub fn shown(told: Vec<TopicSetting>, all: bool) -> Vec<Setting> {
     let wanted = told.into_iter();
     let wanted = wanted.filter(|s| all || is_set(s) || (expires && s.name == AGE));
     wanted.map(Setting::from).collect()
+}
+
+/// Adds the units that logctl accepts to a broker's rejection of a size or duration.
+pub fn with_unit_hint(failure: Failure, config: &[(String, String)]) -> Failure {
+    if !failure.has_code(ErrorCode::InvalidConfig) {
+        return failure;
+    }
+    let mut unconverted = config
+        .iter()
+        .filter(|(_, value)| value.parse::<i64>().is_err());
+    let hint = unconverted.find_map(|(name, _)| match name.rsplit('.').next()? {
+        "bytes" => Some(format!(
+            "{name} takes bytes or a whole number of KiB, MiB, GiB or TiB, such as 1GiB"
+        )),
+        "ms" => Some(format!(
+            "{name} takes milliseconds or a duration such as 90s, 12h or 7d"
+        )),
+        _ => None,
+    });
+    match hint {
+        Some(hint) => failure.hint(hint),
+        None => failure,
+    }
 }
 
 #[cfg(test)]
