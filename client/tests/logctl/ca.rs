@@ -65,7 +65,7 @@ fn a_broker_and_a_user_know_each_other_by_their_certificates() {
     run(&["topic", "list", "--profile", "here"]).code(0);
     run(&["topic", "list", "--profile", "there"])
         .code(2)
-        .says("but here");
+        .says("available profiles: here");
 
     run(&list).code(1).says("expects TLS").says("--tls");
     let without = run(&[&list[..], &["--tls", "pki/ca.crt"]].concat());

@@ -52,7 +52,10 @@ impl Profile {
         let mut all = all.map_err(|error| error.to_string().trim_end().to_owned())?;
         all.remove(name).ok_or_else(|| {
             let known: Vec<String> = all.into_keys().collect();
-            format!("no profile {name:?}, but {}", known.join(", "))
+            match known.is_empty() {
+true => format!("no profile {name:?}: the file defines none; add a [{name}] section with brokers = [\"HOST:PORT\"]"),
+false => format!("no profile {name:?}; available profiles: {}", known.join(", ")),
+}
         })
     }
 
@@ -109,7 +112,15 @@ mod tests {
     #[test]
     fn what_is_misspelt_is_told_with_what_there_is() {
         let said = read(FILE, "prod").unwrap_err();
-        assert_eq!(said, "no profile \"prod\", but production, test");
+        assert_eq!(
+            said,
+            "no profile \"prod\"; available profiles: production, test"
+        );
+        assert!(
+            read("", "prod")
+                .unwrap_err()
+                .contains("the file defines none")
+        );
         let said = read("[a]\nbroker = ['b']", "a").unwrap_err();
         assert!(said.contains("brokers"), "{said}");
         let said = read("[a]\nbrokers = ['b:x']", "a").unwrap_err();
