@@ -1,6 +1,5 @@
 //! `logctl dev` with real brokers: processes that outlive the commands, found again, paused, killed, stopped.
 
-use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::Path;
@@ -127,12 +126,12 @@ fn three_brokers_lose_one_and_go_on() {
     let cluster = Cluster::new();
     cluster.up(&[]).code(0);
     assert_eq!(cluster.states(), ["up", "up", "up"]);
-    let ids = || -> BTreeSet<_> {
+    let ids = || -> Vec<_> {
         let nodes = cluster.nodes();
         nodes.iter().map(|row| row["broker_id"].as_i64()).collect()
     };
-    let all = BTreeSet::from([1, 2, 3].map(Some));
-    assert_eq!(ids(), all, "each is a broker of one cluster");
+    let all = [1, 2, 3].map(Some);
+    assert_eq!(ids(), all, "node N is broker N");
     cluster
         .run(&["topic", "create", "orders", "-p", "3", "-r", "3"])
         .code(0);

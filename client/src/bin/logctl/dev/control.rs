@@ -89,9 +89,9 @@ pub(super) async fn kill(context: &Context, options: KillOptions) -> Result<Exit
         let message = format!("node {number} (process {pid}) is still there after {within:?}");
         return Err(Failure::new(Exit::Unreachable, message).hint("--timeout waits longer"));
     }
-    context
-        .out
-        .show(&status::of_one(&home, &cluster, number).await)?;
+    status::of_one(&home, &cluster, number)
+        .await
+        .show(context.out)?;
     let what = match options.signal {
         Kind::Kill | Kind::Term => "starts it again",
         Kind::Stop => "lets it go on",
@@ -127,8 +127,8 @@ pub(super) async fn start(context: &Context, options: StartOptions) -> Result<Ex
     }
     launch::check_ports(&[node])?;
     bring_up(context, &home, &logd, &mut cluster, &[number]).await?;
-    context
-        .out
-        .show(&status::of_one(&home, &cluster, number).await)?;
+    status::of_one(&home, &cluster, number)
+        .await
+        .show(context.out)?;
     Ok(Exit::Done)
 }

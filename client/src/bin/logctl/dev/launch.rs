@@ -128,8 +128,8 @@ fn last_words(log: &Path, from: u64) -> io::Result<String> {
         .join("\n"))
 }
 
-/// What a broker is started with.
-fn arguments(home: &Path, cluster: &Cluster, node: &Node) -> Vec<String> {
+/// A broker's arguments. With `bootstrap` it gets no seeds, and so creates the cluster without waiting for the others.
+fn arguments(home: &Path, cluster: &Cluster, node: &Node, bootstrap: bool) -> Vec<String> {
     let mut arguments = vec![
         "--data-dir".to_owned(),
         home.to_string_lossy().into_owned(),
@@ -140,7 +140,7 @@ fn arguments(home: &Path, cluster: &Cluster, node: &Node) -> Vec<String> {
         "--rpc-addr".to_owned(),
         local(node.ports.rpc),
     ];
-    if cluster.nodes.len() > 1 {
+    if cluster.nodes.len() > 1 && !bootstrap {
         arguments.extend(["--seed".to_owned(), cluster.seeds()]);
     }
     arguments
@@ -150,7 +150,13 @@ fn arguments(home: &Path, cluster: &Cluster, node: &Node) -> Vec<String> {
 ///
 /// # Errors
 /// If its folder or its log cannot be made, or no process.
-pub fn spawn(home: &Home, logd: &Path, cluster: &Cluster, node: &Node) -> Result<Started, Failure> {
+pub fn spawn(
+    home: &Home,
+    logd: &Path,
+    cluster: &Cluster,
+    node: &Node,
+    bootstrap: bool,
+) -> Result<Started, Failure> {
     let (number, log) = (node.node, home.log(node.node));
     let cannot = |error: io::Error| Failure::io(&format!("cannot start node {number}"), &error);
     fs::create_dir_all(home.node(number)).map_err(cannot)?;
@@ -168,7 +174,7 @@ pub fn spawn(home: &Home, logd: &Path, cluster: &Cluster, node: &Node) -> Result
     command
         .args(["dev", "detached", "--"])
         .arg(logd)
-        .args(arguments(&data, cluster, node));
+        .args(arguments(&data, cluster, node, bootstrap));
     if cluster.secure {
         command.envs(secure::settings(home, number)?);
     }
@@ -224,13 +230,13 @@ mod tests {
     #[test]
     fn seeds_are_for_brokers_that_have_others() {
         let alone = Cluster::new(1, 9092);
-        let told = arguments(Path::new("/d"), &alone, &alone.nodes[0]).join(" ");
+        let told = arguments(Path::new("/d"), &alone, &alone.nodes[0], false).join(" ");
         assert_eq!(
             told,
             "--data-dir /d --kafka-addr 127.0.0.1:9092 --admin-addr 127.0.0.1:9644 --rpc-addr 127.0.0.1:9645"
         );
         let three = Cluster::new(3, 9092);
-        let told = arguments(Path::new("/d"), &three, &three.nodes[1]).join(" ");
+        let told = arguments(Path::new("/d"), &three, &three.nodes[1], false).join(" ");
         assert!(told.contains("--rpc-addr 127.0.0.1:9655"), "{told}");
         assert!(
             told.ends_with("--seed 127.0.0.1:9645,127.0.0.1:9655,127.0.0.1:9665"),

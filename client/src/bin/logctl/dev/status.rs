@@ -16,7 +16,7 @@ use super::state::{self, Cluster, Node};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::operator::Operator;
-use crate::output::{Shown, Table, or_dash};
+use crate::output::{Out, Shown, Table, or_dash};
 
 /// A broker that is ready answers at once.
 const ASKED_WITHIN: Duration = Duration::from_secs(2);
@@ -78,6 +78,20 @@ pub struct Status {
     dir: String,
     pub bootstrap: String,
     nodes: Vec<Row>,
+}
+
+impl Status {
+    /// Prints the rows, with a warning for each broker whose id differs from its node number.
+    pub fn show(&self, out: Out) -> Result<(), Failure> {
+        out.show(self)?;
+        for row in &self.nodes {
+            if let Some(id) = row.broker_id.filter(|id| *id != i32::from(row.node)) {
+                out.warn(&format!(
+                    "node {} has broker id {id}; `logctl dev` takes the node number, all other commands the id", row.node));
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Shown for Status {
@@ -190,7 +204,7 @@ async fn row(home: &Home, node: &Node) -> Row {
 
 pub(super) async fn run(context: &Context, home: &Home) -> Result<Exit, Failure> {
     let cluster = state::read(home)?;
-    context.out.show(&of(home, &cluster).await)?;
+    of(home, &cluster).await.show(context.out)?;
     if cluster.nodes.iter().all(|node| node.running().is_none()) {
         let up = home.command("up");
         context.out.note(&format!("`{up}` starts it again"));

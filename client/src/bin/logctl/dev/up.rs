@@ -191,9 +191,29 @@ pub(super) async fn bring_up(
     let mut signals = Signals::new();
     let mut started = Vec::new();
     let came = async {
-        start_all(home, logd, cluster, nodes, &mut started)?;
-        let deadline = context.timeout_or(READY_WITHIN);
-        wait_ready(context.out, &mut started, deadline, home).await
+        // Also when none can be started, there is a log to look at.
+        state::write(home, cluster)?;
+        let (begun, within) = (Instant::now(), context.timeout_or(READY_WITHIN));
+        // Broker ids are assigned in order of registration. The brokers of a new cluster therefore join one at a time,
+        // so that node N becomes broker N.
+        let is_new = nodes.len() == cluster.nodes.len()
+            && !nodes.iter().any(|node| home.data(*node).exists());
+        for number in nodes {
+            let node = cluster.node(*number)?.clone();
+            let one = launch::spawn(home, logd, cluster, &node, is_new && started.is_empty())?;
+            // Recorded at once, so that later commands find the process whatever happens next.
+            cluster.node(*number)?.process = Some(one.process.clone());
+            started.push(one);
+            state::write(home, cluster)?;
+            if is_new {
+                match wait_ready(context.out, &mut started, begun, within, home).await {
+                    // After a timeout the remaining brokers are still started; the last wait reports it.
+                    Err(failure) if failure.exit() == Exit::Unreachable => {}
+                    ready => ready?,
+                }
+            }
+        }
+        wait_ready(context.out, &mut started, begun, within, home).await
     };
     let came = tokio::select! {
         came = came => came,
@@ -208,33 +228,14 @@ pub(super) async fn bring_up(
     came
 }
 
-/// Each process is recorded as soon as it is started: whatever happens, later commands can find it.
-fn start_all(
-    home: &Home,
-    logd: &Path,
-    cluster: &mut Cluster,
-    nodes: &[u16],
-    started: &mut Vec<Started>,
-) -> Result<(), Failure> {
-    // Also when none can be started, there is a log to look at.
-    state::write(home, cluster)?;
-    for number in nodes {
-        let node = cluster.node(*number)?.clone();
-        let one = launch::spawn(home, logd, cluster, &node)?;
-        cluster.node(*number)?.process = Some(one.process.clone());
-        started.push(one);
-        state::write(home, cluster)?;
-    }
-    Ok(())
-}
-
 async fn wait_ready(
     out: Out,
     started: &mut [Started],
+    begun: Instant,
     within: Duration,
     home: &Home,
 ) -> Result<(), Failure> {
-    let (begun, bar) = (Instant::now(), spinner(out));
+    let bar = spinner(out);
     loop {
         let mut missing = Vec::new();
         for one in started.iter_mut() {
