@@ -341,3 +341,36 @@ fn groups_move_on_when_their_coordinator_is_gone() {
     cluster.run(&["group", "delete", "readers", "-y"]).code(0);
     cluster.run(&["group", "delete", "readers", "-y"]).code(3);
 }
+
+#[test]
+fn kafka_tool_spellings_work() {
+    let broker = Broker::start();
+    let create = [
+        "topic",
+        "create",
+        "orders",
+        "-p",
+        "1",
+        "--replication-factor",
+        "1",
+        "-b",
+        &broker.addr,
+    ];
+    broker.run(&create).code(0);
+    broker
+        .run_with(
+            &["produce", "orders", "--bootstrap-server", &broker.addr],
+            "a\nb\n",
+        )
+        .code(0);
+    broker
+        .run(&["consume", "orders", "--from-beginning", "-e", "-g", "g"])
+        .code(0)
+        .out("a\nb\n");
+    for (flag, offset) in [("--to-earliest", 0), ("--to-latest", 2)] {
+        broker
+            .run(&["group", "reset-offsets", "g", flag, "--execute"])
+            .code(0);
+        assert_eq!(committed(&broker, "g"), offset);
+    }
+}

@@ -320,7 +320,17 @@ fn a_broker_that_dies_is_missed(cluster: &Cluster) {
         .filter(|row| row["state"] == "up");
     let victim = up.next().expect("one is up");
     let (node, id) = (victim["node"].to_string(), &victim["broker_id"]);
+    let listed = |flag, count| {
+        until(
+            cluster,
+            &["partition", "list", "--topic", "orders", flag],
+            |list| list["partitions"].as_array().map(Vec::len) == Some(count),
+        )
+    };
+    listed("--under-replicated", 0);
     cluster.dev(&["kill", &node]).code(0);
+    listed("--under-replicated", 3);
+    listed("--offline", 0);
     let begun = Instant::now();
     let ill = loop {
         let health = as_json(cluster, &["cluster", "health"]);

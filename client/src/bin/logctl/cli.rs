@@ -33,7 +33,10 @@ pub struct Cli {
 pub struct Global {
     /// Brokers to ask, separated by commas; one that answers is enough [default: 127.0.0.1:9092]
     #[arg(
+        short = 'b',
         long,
+        visible_alias = "bootstrap-server",
+        alias = "bootstrap-servers",
         value_name = "HOST:PORT,..",
         env = "LOGCTL_BROKERS",
         global = true

@@ -50,6 +50,9 @@ pub struct Options {
         allow_hyphen_values = true
     )]
     offset: Begin,
+    /// Same as --offset start, which is the default
+    #[arg(long, conflicts_with = "offset")]
+    from_beginning: bool,
     /// End after so many records
     #[arg(short = 'n', long = "count", value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
@@ -90,7 +93,10 @@ pub struct Options {
     raw: bool,
 }
 
-pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+pub async fn run(context: &Context, mut options: Options) -> Result<Exit, Failure> {
+    if options.from_beginning {
+        options.offset = Begin::Start;
+    }
     let out = context.out;
     let client = context.connect().await?;
     let topics = topics(&client, &options.topics).await?;

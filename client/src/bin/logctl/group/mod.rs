@@ -34,6 +34,7 @@ pub enum Action {
     /// Say how far groups are behind; for scripts, with an exit code
     Lag(lag::Options),
     /// Move a group to other records; only shows what would happen unless --execute is given
+    #[command(visible_alias = "reset-offsets")]
     Seek(seek::Options),
     /// Delete groups with their committed offsets
     #[command(visible_alias = "rm")]

@@ -17,6 +17,16 @@ pub struct ListOptions {
     /// Of this topic alone
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
+    /// Only partitions with an assigned replica outside the ISR (in-sync replicas), including offline partitions
+    #[arg(long, alias = "under-replicated-partitions")]
+    under_replicated: bool,
+    /// Only offline partitions, which have no leader
+    #[arg(
+        long,
+        alias = "unavailable-partitions",
+        conflicts_with = "under_replicated"
+    )]
+    offline: bool,
 }
 
 #[derive(Debug, Args)]
@@ -178,7 +188,21 @@ pub(super) async fn list(
     operator: &mut Operator,
     options: ListOptions,
 ) -> Result<Exit, Failure> {
-    let told = operator.partitions(options.topic.as_deref()).await?;
+    let mut told = operator.partitions(options.topic.as_deref()).await?;
+    if options.under_replicated || options.offline {
+        // The broker decides, so that the list agrees with `cluster health`.
+        let health = operator.health().await?;
+        let mut names = health.leaderless;
+        if options.under_replicated {
+            names.extend(health.under_replicated);
+        }
+        let names: BTreeSet<_> = names
+            .into_iter()
+            .map(|name| (name.topic, name.partition))
+            .collect();
+        told.partitions
+            .retain(|at| names.contains(&(at.topic.clone(), at.partition)));
+    }
     let partitions = told.partitions.into_iter().map(Partition::from);
     let list = List {
         partitions: partitions.collect(),

@@ -22,6 +22,7 @@ pub struct Options {
     partitions: Option<i32>,
     /// On how many brokers each partition is kept [default: the broker's]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(visible_alias = "replication-factor")]
     replicas: Option<i16>,
     /// A setting under Kafka's name, such as retention.ms=7d; may be repeated
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = args::topic_setting)]

@@ -33,15 +33,21 @@ pub struct Options {
     /// Where to: start, end, an offset, +N or -N records from where the group is, or a time such as -1h, 2026-12-17 or
     /// '2026-12-17 10:00'
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
-    #[arg(required_unless_present_any = ["to_group", "to_file", "export"])]
+    #[arg(required_unless_present_any = ["to_group", "to_file", "export", "to_earliest", "to_latest"])]
     #[arg(conflicts_with_all = ["to_group", "to_file"])]
     to: Option<Destination>,
+    /// Same as --to start
+    #[arg(long, conflicts_with_all = ["to", "to_group", "to_file", "to_latest"])]
+    to_earliest: bool,
+    /// Same as --to end
+    #[arg(long, conflicts_with_all = ["to", "to_group", "to_file"])]
+    to_latest: bool,
     /// To where this other group is
     #[arg(long, value_name = "GROUP", conflicts_with = "to_file")]
     to_group: Option<String>,
     /// To the offsets in this file: what --export or `group describe -o json` has printed, or lines
     /// `topic,partition,offset`; - is stdin
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, visible_alias = "from-file", value_name = "FILE")]
     to_file: Option<String>,
     /// Change nothing and exit with 3 if --to-file lists a partition that does not exist, instead of skipping the row
     /// with a warning
@@ -64,7 +70,12 @@ impl Options {
     }
 }
 
-pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+pub(super) async fn run(context: &Context, mut options: Options) -> Result<Exit, Failure> {
+    if options.to_earliest {
+        options.to = Some(Destination::Start);
+    } else if options.to_latest {
+        options.to = Some(Destination::End);
+    }
     let (id, narrow) = (&options.group, &options.narrow);
     // Before anybody is asked: a file that cannot be used is none of the brokers' business.
     let saved = options.to_file.as_ref();
