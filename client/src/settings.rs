@@ -122,18 +122,34 @@ impl Admin {
         node: Option<i32>,
     ) -> Result<Vec<BrokerSetting>, AdminError> {
         self.describe_cluster().await?;
-        let describe = || self.broker_settings_once(node);
+        let describe = || self.broker_settings_once(node, None);
         self.cluster.retrying(describe).await
+    }
+
+    /// Describes one config of a broker. Returns `None` if the broker has no config of that name.
+    ///
+    /// # Errors
+    /// Fails if the broker does not respond, or with its error code and message.
+    pub async fn broker_setting(
+        &self,
+        node: i32,
+        name: &str,
+    ) -> Result<Option<BrokerSetting>, AdminError> {
+        self.describe_cluster().await?;
+        let describe = || self.broker_settings_once(Some(node), Some(name));
+        let found = self.cluster.retrying(describe).await?;
+        Ok(found.into_iter().find(|setting| setting.name == name))
     }
 
     async fn broker_settings_once(
         &self,
         node: Option<i32>,
+        key: Option<&str>,
     ) -> Result<Vec<BrokerSetting>, AdminError> {
         let resource = message!(DescribeConfigsResource {
             resource_type: BROKER,
             resource_name: name(node).into(),
-            configuration_keys: None,
+            configuration_keys: key.map(|key| vec![key.into()]),
         });
         let request = message!(DescribeConfigsRequest {
             resources: vec![resource],

@@ -286,7 +286,7 @@ fn what_is_not_there_is_said(cluster: &Cluster) {
     let nobody = cluster.run(&["cluster", "info", "--rpc", &addr]);
     nobody
         .code(5)
-        .says(&format!("no broker answers operators: {addr}"))
+        .says(&format!("cannot reach the admin API of any broker: {addr}"))
         .says("LOGCTL_RPC");
 }
 

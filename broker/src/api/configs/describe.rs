@@ -18,6 +18,9 @@ use std::collections::BTreeMap;
 /// From here on answers have fields for the type and the documentation.
 const SAYS_KIND: i16 = 3;
 
+/// The config from which logctl discovers the admin API.
+const ADMIN_ADDRESS: &str = "logd.operators.address";
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DescribeConfigsError {
     #[error("this needs DescribeConfigs on it, which you do not have")]
@@ -55,7 +58,18 @@ pub fn describe(
     let results = request.resources.iter().map(|resource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let needed = guarded(kind, name);
-        let found = match services.may(context, Operation::DescribeConfigs, needed) {
+        // Describe on the cluster authorizes the admin API, which lists this address for every broker.
+        let allowed = match is_address_lookup(resource) {
+            true => services.may_by_any(
+                context,
+                &[
+                    (Operation::DescribeConfigs, needed),
+                    (Operation::Describe, needed),
+                ],
+            ),
+            false => services.may(context, Operation::DescribeConfigs, needed),
+        };
+        let found = match allowed {
             true => find(services, kind, name),
             false => Err(DescribeConfigsError::Denied(needed.kind)),
         };
@@ -64,6 +78,12 @@ pub fn describe(
     message!(DescribeConfigsResponse {
         results: results.collect()
     })
+}
+
+/// Whether the request asks for a broker's admin API address and nothing else.
+fn is_address_lookup(resource: &DescribeConfigsResource) -> bool {
+    let keys = resource.configuration_keys.as_deref();
+    resource.resource_type == BROKER && matches!(keys, Some([key]) if key.as_str() == ADMIN_ADDRESS)
 }
 
 fn find(services: &Services, kind: i8, name: &str) -> Result<Vec<Described>, DescribeConfigsError> {

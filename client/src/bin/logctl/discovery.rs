@@ -14,8 +14,9 @@ use tokio::task::JoinSet;
 
 use crate::access::Access;
 use crate::args;
+use crate::connect_error::{self, ConnectError};
 use crate::context::Context;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::operator::{Client, knock};
 use crate::output::Out;
 
@@ -51,7 +52,7 @@ impl Discovery {
     /// If none does within `limit`.
     pub async fn find(&mut self, limit: Duration) -> Result<(String, Client), Failure> {
         let found = tokio::time::timeout(limit, self.search(limit)).await;
-        found.unwrap_or_else(|_| Err(nobody(&[format!("no answer within {limit:?}")])))
+        found.unwrap_or_else(|_| Err(nobody(vec![format!("no answer within {limit:?}").into()])))
     }
 
     async fn search(&mut self, limit: Duration) -> Result<(String, Client), Failure> {
@@ -63,7 +64,7 @@ impl Discovery {
                 Err(_) if self.brokers == [args::BROKER] => {
                     return knock(args::OPERATORS.to_owned(), None, limit, self.tls.clone())
                         .await
-                        .map_err(|why| nobody(&[why]));
+                        .map_err(|why| nobody(vec![why]));
                 }
                 Err(failure) => return Err(failure),
             },
@@ -74,8 +75,7 @@ impl Discovery {
             let (kafka, id, out) = (kafka.clone(), cluster.id.clone(), self.out);
             let tls = self.tls.clone();
             asking.spawn(async move {
-                let told = address_of(&kafka, broker.id).await;
-                let told = told.map_err(|error| error.to_string())?;
+                let told = address_of(&kafka, broker.id).await?;
                 let address = told.map(|told| from_here(&told, &broker.addr));
                 let address = address.unwrap_or_else(|| {
                     out.note(&format!(
@@ -96,11 +96,10 @@ impl Discovery {
                     return Ok(connected);
                 }
                 Ok(Err(why)) => silent.push(why),
-                Err(error) => silent.push(error.to_string()),
+                Err(error) => silent.push(error.to_string().into()),
             }
         }
-        silent.sort();
-        Err(nobody(&silent))
+        Err(nobody(silent))
     }
 
     /// Nothing is tried again: others may answer at once.
@@ -117,8 +116,8 @@ async fn address_of(
     kafka: &Kafka,
     broker: i32,
 ) -> Result<Option<String>, logd_client::error::AdminError> {
-    let settings = kafka.admin().broker_settings(Some(broker)).await?;
-    let told = settings.into_iter().find(|setting| setting.name == SETTING);
+    // Requested alone, this config needs only Describe on the cluster.
+    let told = kafka.admin().broker_setting(broker, SETTING).await?;
     Ok(told.and_then(|setting| setting.value))
 }
 
@@ -133,12 +132,10 @@ fn from_here(told: &str, clients: &str) -> String {
     }
 }
 
-fn nobody(silent: &[String]) -> Failure {
-    let message = format!("no broker answers operators: {}", silent.join("; "));
-    Failure::new(Exit::Unreachable, message).hint(
-        "brokers say themselves where (rpc.advertise); if this machine needs another address, --rpc or LOGCTL_RPC \
-         names it. `logctl doctor` looks for the cause",
-    )
+fn nobody(errors: Vec<ConnectError>) -> Failure {
+    let hint = "logctl uses the address that each broker advertises (rpc.advertise); pass --rpc or set LOGCTL_RPC if this \
+                machine needs another one, or run `logctl doctor`";
+    connect_error::combine(errors, hint)
 }
 
 #[cfg(test)]

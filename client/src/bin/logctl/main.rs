@@ -40,6 +40,7 @@ mod security;
 mod user;
 
 mod cluster;
+mod connect_error;
 mod discovery;
 mod doctor;
 mod node;

@@ -17,14 +17,17 @@ use logd_client::Tls;
 use logd_client::error::{RequestError, TlsError};
 use logd_proto::rpc::admin as api;
 use logd_proto::rpc::admin::admin_client::AdminClient;
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::{self, AlertDescription};
 use tonic::codegen::{BoxFuture, Service, StdError};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 
 use crate::args;
+use crate::connect_error::{self, ConnectError, ConnectErrorKind};
 use crate::context::Context;
 use crate::discovery::Discovery;
 use crate::failure::{Exit, Failure};
@@ -198,7 +201,7 @@ impl Operator {
             match knocked {
                 Ok(Ok(connected)) => return Ok(connected),
                 Ok(Err(why)) => silent.push(why),
-                Err(error) => silent.push(error.to_string()),
+                Err(error) => silent.push(error.to_string().into()),
             }
         }
         Err(nobody(silent))
@@ -212,11 +215,11 @@ pub async fn knock(
     cluster: Option<String>,
     timeout: Duration,
     tls: Option<Tls>,
-) -> Result<(String, Client), String> {
+) -> Result<(String, Client), ConnectError> {
     let opening = async {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint.map_err(|error| root(&error))?;
-        let channel = match tls {
+        let channel = match tls.clone() {
             Some(tls) => {
                 endpoint
                     .connect_with_connector(Secure { tls, timeout })
@@ -228,19 +231,57 @@ pub async fn knock(
         let client = AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let asked = api::DescribeBrokerRequest {};
         let answer = client.clone().describe_broker(asked).await;
-        let told = answer.map_err(|status| said(&status))?.into_inner();
+        let told = answer.map_err(|status| ConnectError {
+            kind: match status.code() {
+                Code::PermissionDenied => ConnectErrorKind::NotAuthorized,
+                Code::Unauthenticated => ConnectErrorKind::CertificateRequired,
+                _ => ConnectErrorKind::Unreachable,
+            },
+            message: said(&status),
+        })?;
+        let told = told.into_inner();
         match cluster {
             Some(wanted) if !told.cluster_id.is_empty() && told.cluster_id != wanted => {
-                Err("a broker of another cluster answers there".to_owned())
+                Err("a broker of another cluster answers there"
+                    .to_owned()
+                    .into())
             }
-            _ => Ok::<_, String>(client),
+            _ => Ok::<_, ConnectError>(client),
         }
     };
-    match tokio::time::timeout(timeout, opening).await {
-        Ok(Ok(client)) => Ok((address, client)),
-        Ok(Err(why)) => Err(format!("{address}: {why}")),
-        Err(_) => Err(format!("{address}: no answer within {timeout:?}")),
+    let deadline = tokio::time::Instant::now() + timeout;
+    let mut error = match tokio::time::timeout_at(deadline, opening).await {
+        Ok(Ok(client)) => return Ok((address, client)),
+        Ok(Err(error)) => error,
+        Err(_) => return Err(format!("{address}: no answer within {timeout:?}").into()),
+    };
+    if let (Some(tls), ConnectErrorKind::Unreachable) = (&tls, error.kind) {
+        let probe = requires_certificate(tls, &address, timeout);
+        if tokio::time::timeout_at(deadline, probe).await == Ok(true) {
+            error.kind = ConnectErrorKind::CertificateRequired;
+            error.message = "a client certificate is required".to_owned();
+        }
     }
+    error.message = format!("{address}: {}", error.message);
+    Err(error)
+}
+
+/// In TLS 1.3 the server's alert follows the handshake, so gRPC may report a broken pipe instead. A connection that
+/// only reads receives the alert.
+async fn requires_certificate(tls: &Tls, address: &str, timeout: Duration) -> bool {
+    let Ok(mut stream) = tls.connect(address, "h2", timeout).await else {
+        return false;
+    };
+    let error = stream.read_u8().await.err();
+    let cause = error
+        .as_ref()
+        .and_then(|error| error.get_ref()?.downcast_ref());
+    matches!(
+        cause,
+        Some(rustls::Error::AlertReceived(
+            AlertDescription::CertificateRequired
+        ))
+    )
 }
 
 /// Gives gRPC connections with our TLS.
@@ -292,13 +333,12 @@ fn said(status: &Status) -> String {
     }
 }
 
-fn nobody(silent: Vec<String>) -> Refused {
-    let message = format!("no broker answers operators: {}", silent.join("; "));
-    let hint = "is a broker up? --rpc or LOGCTL_RPC says where its broker-to-broker port is, which is not Kafka's; if it \
-                has TLS, --tls names the certificates";
+fn nobody(errors: Vec<ConnectError>) -> Refused {
+    let hint = "check that a broker is running and that --rpc or LOGCTL_RPC is its inter-broker address, not its Kafka \
+                listener; if that port uses TLS, pass --tls";
     Refused {
         code: None,
-        failure: Failure::new(Exit::Unreachable, message).hint(hint),
+        failure: connect_error::combine(errors, hint),
     }
 }
 

@@ -8,6 +8,7 @@
 use std::future::Future;
 use std::time::Duration;
 
+use logd_client::ErrorCode;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::failure::{Exit, Failure};
@@ -55,6 +56,10 @@ async fn looking<T>(
         let now = match timeout_at(deadline, look()).await {
             Ok(Ok(Step::Over(value))) => return Ok(value),
             Ok(Ok(Step::Going(now))) => now,
+            // Waiting does not grant access.
+            Ok(Err(failure)) if failure.has_code(ErrorCode::ClusterAuthorizationFailed) => {
+                return Err(failure);
+            }
             Ok(Err(Failure::Told {
                 exit: Exit::Unreachable,
                 message,

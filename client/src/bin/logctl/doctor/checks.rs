@@ -109,7 +109,10 @@ pub fn all(facts: &Facts) -> Vec<Finding> {
     ];
     all.extend(told.map(|(name, check)| match &facts.cluster {
         Ok(cluster) => check(name, cluster),
-        Err(_) => Finding::unknown(name, "no broker answers operators"),
+        Err(_) if facts.access_denied => {
+            Finding::unknown(name, "access to the admin API was denied")
+        }
+        Err(_) => Finding::unknown(name, "the admin API is unreachable"),
     }));
     all
 }
@@ -207,7 +210,9 @@ fn addresses(facts: &Facts) -> Finding {
             Some(format!("broker {broker} sends clients to {address}: {why}"))
         });
     let mut wrong: Vec<String> = wrong.collect();
-    wrong.extend(facts.cluster.as_ref().err().cloned());
+    if !facts.access_denied {
+        wrong.extend(facts.cluster.as_ref().err().cloned());
+    }
     Finding::of("addresses", wrong, ADVICE, String::new())
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use logd_client::ErrorCode;
 use logd_proto::rpc::admin as api;
 use tokio::task::JoinSet;
 
@@ -53,6 +54,8 @@ pub struct Facts {
     pub advertised: Vec<(i32, String, Peer)>,
     /// Or why nobody tells.
     pub cluster: Result<Cluster, String>,
+    /// `cluster` is an error because this user may not use the admin API, which is not a fault of the cluster.
+    pub access_denied: bool,
 }
 
 impl Facts {
@@ -67,6 +70,18 @@ impl Facts {
 
 pub async fn gather(context: &Context, operator: Operator, within: Duration) -> Facts {
     let (mut facts, cluster) = tokio::join!(clients_side(context, within), cluster(operator));
+    if let Err(
+        failure @ Failure::Told {
+            hint: Some(hint), ..
+        },
+    ) = &cluster
+        && failure.has_code(ErrorCode::ClusterAuthorizationFailed)
+    {
+        facts.access_denied = true;
+        context.out.warn(&format!(
+            "skipped the checks that need the admin API: {hint}"
+        ));
+    }
     facts.cluster = cluster.map_err(|failure| match failure {
         Failure::Told { message, .. } => message,
         Failure::ClosedPipe => String::new(),
@@ -85,6 +100,7 @@ async fn clients_side(context: &Context, within: Duration) -> Facts {
             .collect(),
         advertised: Vec::new(),
         cluster: Err(String::new()),
+        access_denied: false,
     };
     let told = facts.kafka().cloned().unwrap_or_default().brokers;
     let others = told

@@ -44,6 +44,7 @@ fn well() -> Facts {
             (2, "b:9092".into(), kafka),
         ],
         cluster: Ok(cluster),
+        access_denied: false,
     }
 }
 
@@ -132,10 +133,10 @@ fn an_advertised_address_that_leads_nowhere_or_elsewhere() {
         facts.cluster.as_mut().unwrap().health.dead_brokers = vec![2];
     });
     assert_eq!(dead, bad("brokers", "dead: 2"), "it is no wrong address");
-    let operators = found(|facts| facts.cluster = Err("no broker answers operators: a:1".into()));
+    let operators = found(|facts| facts.cluster = Err("cannot reach the admin API: a:1".into()));
     assert_eq!(
         operators[1],
-        bad("addresses", "no broker answers operators: a:1")[0]
+        bad("addresses", "cannot reach the admin API: a:1")[0]
     );
 }
 

@@ -1,0 +1,140 @@
+//! ACLs, users and quotas on a secured broker, and what each kind of principal can do with logctl.
+
+use logd_client::{Client, Record, Tls};
+use serde_json::{Value, json};
+
+use crate::broker::Broker;
+use crate::ca;
+use crate::ended::Ended;
+
+/// A broker with TLS, SCRAM and ACLs, and client certificates for `admin` (a super user) and `ann`.
+struct SecuredBroker {
+    broker: Broker,
+    home: tempfile::TempDir,
+}
+
+impl SecuredBroker {
+    fn start() -> SecuredBroker {
+        let home = tempfile::tempdir().expect("a directory");
+        for line in [
+            "ca init pki",
+            "ca issue pki --broker 127.0.0.1",
+            "ca issue pki --user admin ann",
+        ] {
+            ca::run(home.path(), &Vec::from_iter(line.split(' '))).code(0);
+        }
+        std::fs::write(home.path().join("password"), "secret\n").expect("a file");
+        let file = |name| format!("{}/pki/127.0.0.1/{name}", home.path().display());
+        let broker = Broker::with(&[
+            ("tls.cert_file", &file("tls.crt")),
+            ("tls.key_file", &file("tls.key")),
+            ("tls.ca_file", &file("ca.crt")),
+            ("auth.mechanisms", "SCRAM-SHA-512"),
+            ("auth.super_users", "User:CN=admin"),
+        ]);
+        SecuredBroker { broker, home }
+    }
+
+    fn run(&self, credentials: &str, line: &str) -> Ended {
+        let line = format!(
+            "{line} {credentials} -o json --brokers {}",
+            self.broker.addr
+        );
+        ca::run(self.home.path(), &Vec::from_iter(line.split(' ')))
+    }
+
+    fn admin(&self, line: &str) -> Value {
+        self.run(ADMIN, line).code(0).json()
+    }
+}
+
+const ADMIN: &str = "--tls pki/admin";
+const CERTIFICATE: &str = "--tls pki/ann";
+const PASSWORD: &str = "--tls pki/ca.crt --user ann --password-file password";
+
+#[test]
+fn describe_and_alter_on_the_cluster_are_enough_for_an_operator() {
+    let broker = SecuredBroker::start();
+    let denied = broker.run(CERTIFICATE, "cluster health");
+    denied.code(5).says("was denied").says("--on-cluster");
+    broker.run(CERTIFICATE, "doctor").code(0).says("skipped");
+    broker.admin("acl allow User:CN=ann --operation describe,alter --on-cluster");
+    for line in ["cluster info", "node resume 1", "partition list"] {
+        broker.run(CERTIFICATE, line).code(0);
+    }
+    let configs = broker.run(CERTIFICATE, "cluster config describe --node 1");
+    configs.code(1).says("CLUSTER_AUTHORIZATION_FAILED");
+}
+
+#[test]
+fn a_password_user_is_told_that_the_admin_api_needs_a_certificate() {
+    let broker = SecuredBroker::start();
+    let created = broker.admin("user set ann --new-password-file password");
+    assert_eq!(created, json!({"user": "ann", "status": "set"}));
+    broker.run(PASSWORD, "doctor").code(0);
+    broker.admin("acl allow User:ann --operation describe,alter --on-cluster");
+    for line in ["cluster health", "cluster health --wait healthy"] {
+        broker.run(PASSWORD, line).code(5).says("mTLS");
+    }
+    broker.run(PASSWORD, "doctor").code(0).says("mTLS");
+    let deleted = broker.run(ADMIN, "user delete ann nobody").code(1).json();
+    assert_eq!(deleted, json!([{"user": "ann", "status": "deleted"}]));
+}
+
+#[test]
+fn a_transactional_producer_can_be_authorized() {
+    let broker = SecuredBroker::start();
+    broker.admin("topic create bills");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    runtime.block_on(async {
+        let tls = Tls::read(broker.home.path().join("pki/ann")).expect("certificates");
+        let client = Client::builder([&broker.broker.addr]).tls(tls).build();
+        let build = || client.producer().transactional("billing-1").build();
+        assert!(build().await.is_err());
+        let denied = broker.admin("security denied");
+        let command = denied[0]["allow"].as_str().expect("a command");
+        assert!(command.ends_with("transactional-id=billing-1"), "{command}");
+        broker.admin(command.trim_start_matches("logctl "));
+        broker.admin("acl allow User:CN=ann --produce bills --transactional-id billing-*");
+        let mut producer = build().await.expect("a producer");
+        let transaction = producer.begin().await.expect("a transaction");
+        let delivery = transaction.send("bills", Record::value("1")).await;
+        delivery.expect("queued").await.expect("acknowledged");
+        transaction.commit().await.expect("committed");
+    });
+    let listed = broker.admin("acl list --transactional-id billing-2");
+    assert_eq!(listed[0]["name"], "billing-*");
+}
+
+#[test]
+fn a_single_acl_can_be_deleted_and_broader_matches_warn() {
+    let broker = SecuredBroker::start();
+    let allow = broker.admin("acl allow User:ann --consume orders*");
+    let delete = "acl delete --principal User:ann --topic orders.secret -y";
+    for narrower in [
+        "--exact",
+        "--permission deny",
+        "--operation all",
+        "--host 127.0.0.1",
+    ] {
+        let deny = broker
+            .admin("acl deny User:ann --operation all --topic orders.secret --host 127.0.0.1");
+        assert_eq!(broker.admin(&format!("{delete} {narrower}")), deny);
+        assert_eq!(broker.admin("acl list"), allow);
+    }
+    broker.run(ADMIN, delete).code(0).says("use --exact");
+    assert_eq!(broker.admin("acl list"), json!([]));
+}
+
+#[test]
+fn quota_set_warns_about_a_removed_limit_and_merge_keeps_it() {
+    let broker = SecuredBroker::start();
+    broker.admin("quota set --of-user ann --consume 2000");
+    let merged = broker.admin("quota set --of-user ann --produce 1000 --merge");
+    assert_eq!(merged["consume_bytes_per_second"], 2000);
+    assert_eq!(broker.admin("quota list"), json!([merged]));
+    let replaced = broker.run(ADMIN, "quota set --of-user ann --produce 3000");
+    replaced.code(0).says("removed the --consume limit of 2000");
+    assert_eq!(broker.admin("quota list"), json!([replaced.json()]));
+    assert_eq!(broker.admin("quota delete --of-user ann")["user"], "ann");
+}
