@@ -29,11 +29,11 @@ use crate::cluster::{BrokerInfo, Cluster, Purpose, TopicInfo, cap, topic_info};
 use crate::error::{AdminError, ConsumeError, MetadataError, RequestError};
 use crate::offsets::{self, OffsetAt, OffsetFound};
 
-/// Asks for and changes what the cluster holds. Cheap to clone.
+/// The admin client for topics, groups, configs, ACLs, users, quotas and transactions. Cheap to clone.
 ///
 /// # Cancel safety
-/// Dropping a future of [`create_topic`](Admin::create_topic) or
-/// [`delete_topic`](Admin::delete_topic) leaves open whether it happened; everything else only reads.
+/// Read-only calls are cancel safe. If the future of a change such as [`create_topic`](Admin::create_topic) or
+/// [`delete_topic`](Admin::delete_topic) is dropped, the change may or may not have been applied.
 #[derive(Clone, Debug)]
 pub struct Admin {
     pub(crate) cluster: Arc<Cluster>,
@@ -42,13 +42,13 @@ pub struct Admin {
 /// The cluster's id and brokers.
 #[derive(Clone, Debug)]
 pub struct ClusterInfo {
-    /// Its id.
+    /// The cluster id.
     pub id: Option<String>,
-    /// Its brokers.
+    /// The brokers in the cluster.
     pub brokers: Vec<BrokerInfo>,
 }
 
-/// A topic to be created; what is not set is the broker's default.
+/// A topic to create. Unset properties use the broker's defaults.
 #[derive(Clone, Debug, Default)]
 pub struct NewTopic {
     name: String,
@@ -68,28 +68,28 @@ impl NewTopic {
         }
     }
 
-    /// How many partitions.
+    /// Sets the partition count. The default is the broker's `num.partitions`.
     #[must_use]
     pub fn partitions(mut self, partitions: i32) -> Self {
         self.partitions = Some(partitions);
         self
     }
 
-    /// On how many brokers each.
+    /// Sets the replication factor. The default is the broker's `default.replication.factor`.
     #[must_use]
     pub fn replicas(mut self, replicas: i16) -> Self {
         self.replicas = Some(replicas);
         self
     }
 
-    /// A configuration under Kafka's own name, such as `retention.ms`.
+    /// Sets a topic config by its Kafka name, such as `retention.ms`.
     #[must_use]
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.insert(name.into(), value.into());
         self
     }
 
-    /// Only asks whether it could be made.
+    /// Validates the request without creating the topic. The default is `false`.
     #[must_use]
     pub fn validate_only(mut self, only: bool) -> Self {
         self.validate_only = only;
@@ -112,59 +112,59 @@ impl NewTopic {
     }
 }
 
-/// A topic as made.
+/// The result of creating a topic.
 #[derive(Clone, Debug)]
 pub struct CreatedTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id.
+    /// The topic id.
     pub id: [u8; 16],
-    /// How many partitions it got; -1 from brokers that do not say.
+    /// The partition count, or -1 if the broker does not report it.
     pub partitions: i32,
-    /// How many replicas; -1 from brokers that do not say.
+    /// The replication factor, or -1 if the broker does not report it.
     pub replicas: i16,
 }
 
-/// A group in a list.
+/// A group as returned by [`Admin::list_groups`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupListing {
-    /// Its id.
+    /// The group id.
     pub id: String,
-    /// `Stable`, `Empty` and so on; empty from brokers that do not say.
+    /// The group state, such as `Stable` or `Empty`; an empty string if the broker does not report it.
     pub state: String,
-    /// `consumer` for consumers.
+    /// The protocol type, which is `consumer` for consumer groups.
     pub protocol_type: String,
-    /// The broker that coordinates it.
+    /// The address of the group coordinator.
     pub coordinator: String,
 }
 
 /// A group and its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// Its id.
+    /// The group id.
     pub id: String,
     /// `Stable`, `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Dead`.
     pub state: String,
-    /// `consumer` for consumers.
+    /// The protocol type, which is `consumer` for consumer groups.
     pub protocol_type: String,
-    /// How partitions are assigned.
+    /// The partition assignment strategy, such as `range`.
     pub protocol: String,
-    /// The broker that coordinates it.
+    /// The address of the group coordinator.
     pub coordinator: String,
-    /// Who is in it.
+    /// The current members.
     pub members: Vec<GroupMember>,
 }
 
 /// One member of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// What its client calls itself.
+    /// The member's `client.id`.
     pub client_id: String,
-    /// Where it connects from.
+    /// The host that the member connects from.
     pub host: String,
-    /// What it was given.
+    /// The assigned topics and partitions.
     pub assigned: Vec<(String, i32)>,
 }
 
@@ -175,9 +175,9 @@ pub struct CommittedOffset {
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// Where the group goes on.
+    /// The offset of the next record to consume.
     pub offset: i64,
-    /// The metadata that it committed with it.
+    /// The metadata committed with the offset.
     pub metadata: String,
 }
 
@@ -186,10 +186,10 @@ impl Admin {
         Admin { cluster }
     }
 
-    /// The cluster's id and its brokers.
+    /// Returns the cluster id and the brokers.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn describe_cluster(&self) -> Result<ClusterInfo, AdminError> {
         let ask = || async { Ok::<_, AdminError>(self.cluster.metadata(Some(&[])).await?) };
         let response = self.cluster.retrying(ask).await?;
@@ -199,10 +199,10 @@ impl Admin {
         })
     }
 
-    /// All topics, by name.
+    /// Lists all topics, sorted by name.
     ///
     /// # Errors
-    /// When no broker answers.
+    /// Fails if no broker responds.
     pub async fn list_topics(&self) -> Result<Vec<TopicInfo>, AdminError> {
         let ask = || async { Ok::<_, AdminError>(self.cluster.metadata(None).await?) };
         let response = self.cluster.retrying(ask).await?;
@@ -211,10 +211,10 @@ impl Admin {
         Ok(topics)
     }
 
-    /// One topic; never creates it.
+    /// Describes one topic, without auto-creating it.
     ///
     /// # Errors
-    /// [`MetadataError::UnknownTopic`] when there is none of that name.
+    /// Returns [`MetadataError::UnknownTopic`] if the topic does not exist.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicInfo, AdminError> {
         let describe = || async {
             match self.cluster.topic_now(name).await {
@@ -228,10 +228,10 @@ impl Admin {
         found.map_err(|topic| MetadataError::UnknownTopic { topic }.into())
     }
 
-    /// Makes a topic; the answer comes when its partitions have leaders.
+    /// Creates a topic and waits until its partitions have leaders.
     ///
     /// # Errors
-    /// With the broker's code and reason.
+    /// Returns the broker's error code and message.
     pub async fn create_topic(&self, topic: &NewTopic) -> Result<CreatedTopic, AdminError> {
         let in_doubt = AtomicBool::new(false);
         let create = || self.create_once(topic, &in_doubt);
@@ -286,7 +286,7 @@ impl Admin {
     /// Deletes a topic and all its records.
     ///
     /// # Errors
-    /// With the broker's code and reason.
+    /// Returns the broker's error code and message.
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
         let request = message!(DeleteTopicsRequest {
             topic_names: vec![name.into()],
@@ -331,10 +331,10 @@ impl Admin {
         answer
     }
 
-    /// The offset of one point in each of the partitions named.
+    /// Looks up the earliest, latest or timestamp offset of each given partition (`ListOffsets`).
     ///
     /// # Errors
-    /// When a partition or its leader is not there.
+    /// Fails if a partition does not exist or has no leader.
     pub async fn offsets(
         &self,
         partitions: &[(String, i32)],
@@ -347,10 +347,10 @@ impl Admin {
         offsets::look_up(&self.cluster, &wanted, false).await
     }
 
-    /// All groups of all brokers, by id.
+    /// Lists the groups of all brokers, sorted by id.
     ///
     /// # Errors
-    /// When a broker does not answer: an incomplete list would mislead.
+    /// Fails if any broker does not respond, rather than returning a partial list.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, AdminError> {
         self.describe_cluster().await?;
         let mut groups = Vec::new();
@@ -377,10 +377,10 @@ impl Admin {
         Ok(groups.collect())
     }
 
-    /// One group. A group nobody has heard of is `Dead` and empty, as Kafka has it.
+    /// Describes one group. As in Kafka, an unknown group has the state `Dead` and no members.
     ///
     /// # Errors
-    /// When its coordinator does not answer, or says no.
+    /// Fails if the group coordinator does not respond or rejects the request.
     pub async fn describe_group(&self, id: &str) -> Result<GroupDescription, AdminError> {
         self.cluster.retrying(|| self.describe_group_once(id)).await
     }
@@ -428,10 +428,10 @@ impl Admin {
         })
     }
 
-    /// Where a group has got to, for every partition it has committed.
+    /// Returns all committed offsets of a group.
     ///
     /// # Errors
-    /// When its coordinator does not answer, or says no.
+    /// Fails if the group coordinator does not respond or rejects the request.
     pub async fn group_offsets(&self, id: &str) -> Result<Vec<CommittedOffset>, AdminError> {
         self.cluster.retrying(|| self.group_offsets_once(id)).await
     }

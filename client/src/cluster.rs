@@ -52,31 +52,31 @@ pub(crate) enum Purpose {
     Heartbeat,
 }
 
-/// One partition's place.
+/// The metadata of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionInfo {
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// The broker that leads it.
+    /// The leader's broker id; `None` if the partition is offline.
     pub leader: Option<i32>,
-    /// That leadership's epoch, -1 when unknown.
+    /// The leader epoch, or -1 if unknown.
     pub leader_epoch: i32,
-    /// The brokers that hold it.
+    /// The broker ids of the replicas.
     pub replicas: Vec<i32>,
-    /// Those that are caught up.
+    /// The in-sync replicas (ISR).
     pub in_sync: Vec<i32>,
 }
 
-/// One topic.
+/// The metadata of one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicInfo {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its id, zeros when the broker has none.
+    /// The topic id; all zeros if the broker does not report one.
     pub id: [u8; 16],
-    /// Whether the brokers use it themselves.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub internal: bool,
-    /// Its partitions, by number.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionInfo>,
 }
 
@@ -103,9 +103,9 @@ impl TopicInfo {
 /// One broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerInfo {
-    /// Its id.
+    /// The broker id.
     pub id: i32,
-    /// `host:port`, as it wants to be reached.
+    /// The advertised `host:port`.
     pub addr: String,
 }
 

@@ -1,11 +1,10 @@
-//! What can go wrong, one enum per operation.
+//! Error types, one enum per operation.
 //!
-//! Promise: every error says which broker, topic or group it concerns, keeps the Kafka code a broker
-//! answered with, and knows whether trying again may help. The library has then already tried until
-//! its deadline; `is_retriable` tells a caller whether a later attempt is sensible.
+//! Each error names the broker, topic or group that it concerns and keeps the broker's Kafka error code. The client
+//! has already retried until its deadline when it returns an error; `is_retriable` tells whether a later attempt may
+//! succeed.
 //!
-//! Not here: errors of building requests, which would be bugs and surface as
-//! [`RequestError::Encode`].
+//! A failure to build a request is a bug and appears as [`RequestError::Encode`].
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +17,7 @@ use logd_proto::pem::PemError;
 use logd_proto::record_batch::{BuildError, RecordsError};
 use logd_proto::scram::ScramError;
 
-/// One request to one broker did not get an answer that can be used.
+/// A request to a broker did not get a usable response.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
@@ -28,45 +27,45 @@ pub enum RequestError {
         addr: Arc<str>,
         source: Arc<io::Error>,
     },
-    /// None of the bootstrap addresses answered.
+    /// None of the bootstrap servers responded.
     #[error("no broker answered: {}", tried.join("; "))]
     NoBroker { tried: Vec<String> },
-    /// The connection ended before the answer came.
+    /// The connection closed before the response arrived.
     #[error("connection to {addr} closed: {reason}")]
     Closed { addr: Arc<str>, reason: Arc<str> },
-    /// No answer in time. The broker may or may not have done what was asked.
+    /// The request timed out. The broker may or may not have applied it.
     #[error("no answer from {addr} to {api} within {after:?}")]
     Timeout {
         addr: Arc<str>,
         api: &'static str,
         after: Duration,
     },
-    /// The broker speaks no version of the request that we speak.
+    /// The broker and the client have no version of this API in common.
     #[error("{addr} offers no version of {api} that this client speaks")]
     Unsupported { addr: Arc<str>, api: &'static str },
-    /// The answer could not be read.
+    /// The response could not be decoded.
     #[error("{addr} sent a malformed answer: {source}")]
     Malformed { addr: Arc<str>, source: DecodeError },
-    /// The request could not be written: a value has no place in the version both sides speak.
+    /// The request could not be encoded: the negotiated API version cannot represent a value.
     #[error("cannot encode the request: {0}")]
     Encode(EncodeError),
-    /// The broker refused the request as a whole.
+    /// The broker returned a top-level error code.
     #[error("{addr} refused {api}: {}", name(*code))]
     Refused {
         addr: Arc<str>,
         api: &'static str,
         code: ErrorCode,
     },
-    /// The connection has no TLS that can be trusted.
+    /// The TLS handshake or certificate verification failed.
     #[error("no TLS with {addr}: {source}")]
     Tls { addr: Arc<str>, source: TlsError },
-    /// The broker does not know who we are.
+    /// SASL authentication failed.
     #[error("no login at {addr}: {source}")]
     Login { addr: Arc<str>, source: LoginError },
 }
 
 impl RequestError {
-    /// Whether the same request may succeed later or elsewhere.
+    /// Whether the request may succeed later or on another broker.
     pub fn is_retriable(&self) -> bool {
         match self {
             RequestError::Connect { .. }
@@ -80,7 +79,7 @@ impl RequestError {
         }
     }
 
-    /// The code the broker answered with, if it answered.
+    /// Returns the Kafka error code, if the broker sent one.
     pub fn kafka_code(&self) -> Option<ErrorCode> {
         match self {
             RequestError::Refused { code, .. } => Some(*code),
@@ -89,7 +88,7 @@ impl RequestError {
         }
     }
 
-    /// Whether nobody could be talked to, as opposed to a refusal.
+    /// Whether the broker was unreachable, as opposed to rejecting the request.
     pub fn is_unreachable(&self) -> bool {
         matches!(
             self,
@@ -101,52 +100,52 @@ impl RequestError {
     }
 }
 
-/// Why a connection has no TLS.
+/// The reason why a TLS connection failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// This client spoke without it.
+    /// The broker requires TLS, but the client used plaintext.
     #[error("the broker expects TLS, and this client was not told to speak it")]
     Expected,
-    /// What came back is another protocol.
+    /// The broker responded with a protocol other than TLS.
     #[error("the broker has none there: name the port that has, or leave TLS out")]
     NotSpoken,
-    /// The connection ended at the first word.
+    /// The broker closed the connection at the start of the handshake.
     #[error("the broker hung up at the first word: it may have none there")]
     HungUp,
-    /// The address has a host that no certificate can name.
+    /// The host is not a valid TLS server name.
     #[error("{0:?} is no name that a certificate could have")]
     NoName(String),
-    /// The certificate is another host's.
+    /// Hostname verification failed: the certificate is for other hosts.
     #[error(
         "the broker's certificate names {}, not {host}: use an address that it names, or issue one that names {host}",
         if names.is_empty() { "no host".to_owned() } else { names.join(", ") }
     )]
     OtherName { host: String, names: Vec<String> },
-    /// Nobody whom this client trusts has issued the certificate.
+    /// The certificate was not issued by a trusted certificate authority (CA).
     #[error(
         "the broker's certificate comes from none of the authorities that this client was given, or the broker does not \
          send those between"
     )]
     UnknownAuthority,
-    /// The certificate's time is over.
+    /// The certificate has expired.
     #[error("the broker's certificate has expired {}, by this machine's clock: renew it", ago(*days))]
     Expired { days: u64 },
-    /// The certificate's time has not begun.
+    /// The certificate is not valid yet.
     #[error("the broker's certificate is not valid yet, by this machine's clock")]
     NotValidYet,
-    /// `openssl x509 -req` makes such ones unless it is told otherwise.
+    /// The certificate is X.509 version 1, which `openssl x509 -req` creates unless it is given extensions.
     #[error("the broker's certificate has version 1: make one with extensions (openssl: -extfile)")]
     Version1,
-    /// A certificate that signs itself cannot be a broker's as well.
+    /// The broker presented a self-signed CA certificate as its server certificate.
     #[error(
         "the broker's certificate is an authority's: it needs one of its own that the authority has issued"
     )]
     AuthorityItself,
-    /// The broker ends the connection because of this client.
+    /// The broker rejected the client during the handshake.
     #[error("the broker refuses: {0}")]
     Refused(String),
-    /// All else.
+    /// Any other TLS error.
     #[error("{0}")]
     Other(String),
 }
@@ -159,11 +158,11 @@ fn ago(days: u64) -> String {
     }
 }
 
-/// Why a broker does not let this client in.
+/// The reason why SASL authentication failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoginError {
-    /// There is no such user, or it has another password. Brokers do not say which.
+    /// The user is unknown or the password is wrong. Brokers do not reveal which.
     #[error(
         "{user:?} is refused by {mechanism}: the name or the password is wrong{}",
         message.as_deref().map(|said| format!(" ({said})")).unwrap_or_default()
@@ -171,10 +170,10 @@ pub enum LoginError {
     Refused {
         user: String,
         mechanism: &'static str,
-        /// What the broker says.
+        /// The broker's error message.
         message: Option<String>,
     },
-    /// The broker offers other ways to log in.
+    /// The broker does not offer the requested SASL mechanism.
     #[error(
         "the broker does not offer {wanted}, but {}",
         if offered.is_empty() { "nothing".to_owned() } else { offered.join(", ") }
@@ -183,15 +182,16 @@ pub enum LoginError {
         wanted: &'static str,
         offered: Vec<String>,
     },
-    /// Nobody logs in there.
+    /// The listener does not use SASL.
     #[error(
         "the broker asks nobody to log in there: name the port where it does, or leave the user out"
     )]
     NotWanted,
-    /// Whoever answers does not know the user, so it is not the broker.
+    /// The SCRAM exchange failed: the server did not prove that it has the user's credentials, so it may be an
+    /// impostor.
     #[error("{0}")]
     Scram(ScramError),
-    /// Something on this machine.
+    /// A local failure.
     #[error("{0}")]
     Here(&'static str),
 }
@@ -207,29 +207,29 @@ impl LoginError {
     }
 }
 
-/// Certificates or keys that TLS cannot use.
+/// A certificate or private key could not be loaded.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsFileError {
-    /// It is not there, or not readable.
+    /// The file is missing or unreadable.
     #[error("{}: {source}", path.display())]
     Read {
         path: PathBuf,
         source: Arc<io::Error>,
     },
-    /// Something is wrong inside a file.
+    /// The file's contents are invalid.
     #[error("{}: {source}", path.display())]
     In {
         path: PathBuf,
         source: Box<TlsFileError>,
     },
-    /// No certificates.
+    /// No certificate could be parsed.
     #[error("{0}")]
     Certificate(PemError),
-    /// No key.
+    /// No private key could be parsed.
     #[error("{0}")]
     Key(PemError),
-    /// Certificates or a key, but not ones that can be used.
+    /// The certificates or the key were parsed but cannot be used.
     #[error("{0}")]
     Unusable(String),
 }
@@ -261,28 +261,28 @@ pub(crate) fn name(code: ErrorCode) -> String {
     format!("{} ({})", code.name(), code.code())
 }
 
-/// Finding out about topics, partitions or offsets failed.
+/// A lookup of topics, partitions or offsets failed.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MetadataError {
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The broker knows no such topic.
+    /// The topic does not exist.
     #[error("topic {topic:?} does not exist")]
     UnknownTopic { topic: String },
     /// The topic has no such partition.
     #[error("topic {topic:?} has no partition {partition}")]
     UnknownPartition { topic: String, partition: i32 },
-    /// Nobody leads the partition at the moment.
+    /// The partition currently has no leader.
     #[error("{topic}/{partition} has no leader")]
     NoLeader { topic: String, partition: i32 },
-    /// The broker refused to tell.
+    /// The broker returned an error code.
     #[error("{topic}: {}", name(*code))]
     Refused { topic: String, code: ErrorCode },
 }
 
 impl MetadataError {
-    /// Whether it may be different soon.
+    /// Whether a later attempt may succeed.
     pub fn is_retriable(&self) -> bool {
         match self {
             MetadataError::Request(error) => error.is_retriable(),
@@ -294,7 +294,7 @@ impl MetadataError {
         }
     }
 
-    /// The code the broker answered with, if it answered.
+    /// Returns the Kafka error code, if the broker sent one.
     pub fn kafka_code(&self) -> Option<ErrorCode> {
         match self {
             MetadataError::Request(error) => error.kafka_code(),
@@ -313,23 +313,23 @@ pub enum AdminError {
     Request(#[from] RequestError),
     #[error(transparent)]
     Metadata(#[from] MetadataError),
-    /// The broker answered with an error.
+    /// The broker returned an error code.
     #[error("{subject}: {}{}", name(*code), message.as_deref().map(|m| format!(": {m}")).unwrap_or_default())]
     Refused {
-        /// The topic or group it is about.
+        /// The resource concerned, such as a topic or group.
         subject: String,
         code: ErrorCode,
-        /// What the broker said beyond the code.
+        /// The broker's error message.
         message: Option<String>,
     },
-    /// The answer does not mention what was asked.
+    /// The response has no result for the requested resource.
     #[error("the broker's answer says nothing about {subject}")]
     Missing { subject: String },
     /// A group's offsets were changed, but not those of these partitions.
     #[error("group {group:?}: {}", list(refused))]
     Offsets {
         group: String,
-        /// One at least.
+        /// The rejected partitions; never empty.
         refused: Vec<RefusedOffset>,
     },
 }
@@ -365,7 +365,7 @@ impl AdminError {
         }
     }
 
-    /// The code the broker answered with, if it answered.
+    /// Returns the Kafka error code, if the broker sent one.
     pub fn kafka_code(&self) -> Option<ErrorCode> {
         match self {
             AdminError::Request(error) => error.kafka_code(),
@@ -388,13 +388,13 @@ impl AdminError {
     }
 }
 
-/// A record was not taken over by the producer.
+/// The producer did not accept a record into its buffer.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
     #[error(transparent)]
     Metadata(#[from] MetadataError),
-    /// Larger than one batch may be.
+    /// The record exceeds the maximum batch size.
     #[error("record of {bytes} bytes, the limit is {limit}")]
     TooLarge { bytes: usize, limit: usize },
     /// The record cannot be encoded.
@@ -406,12 +406,12 @@ pub enum SendError {
 }
 
 impl SendError {
-    /// Whether the same record may be taken later.
+    /// Whether the same record may be accepted later.
     pub fn is_retriable(&self) -> bool {
         matches!(self, SendError::Metadata(error) if error.is_retriable())
     }
 
-    /// The code the broker answered with, if it answered.
+    /// Returns the Kafka error code, if the broker sent one.
     pub fn kafka_code(&self) -> Option<ErrorCode> {
         match self {
             SendError::Metadata(error) => error.kafka_code(),
@@ -420,7 +420,7 @@ impl SendError {
     }
 }
 
-/// A record that the producer had taken over was not acknowledged.
+/// A buffered record was not acknowledged.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DeliveryError {
@@ -440,26 +440,26 @@ pub enum DeliveryError {
         after: Duration,
         last: Arc<str>,
     },
-    /// An earlier batch of the partition failed for good, and order is a promise.
+    /// An earlier batch for the partition failed permanently, so this one was failed to preserve ordering.
     #[error("{topic}/{partition}: given up because an earlier batch failed: {cause}")]
     Behind {
         topic: Arc<str>,
         partition: i32,
         cause: Arc<str>,
     },
-    /// No broker gave out a producer id.
+    /// The producer could not obtain a producer id (`InitProducerId`).
     #[error("no producer id: {0}")]
     NoProducerId(RequestError),
-    /// The batch could not be encoded, or its request not be written.
+    /// The batch or its request could not be encoded.
     #[error("the batch cannot be sent: {0}")]
     Encode(Arc<str>),
-    /// The program ended the record's transaction without committing it.
+    /// The application aborted the record's transaction.
     #[error("the transaction was aborted")]
     Aborted,
     /// The group's offsets are not part of the transaction, so it must not be committed.
     #[error("the group's offsets could not be added to the transaction")]
     NoOffsets,
-    /// The producer ended before the record was acknowledged.
+    /// The producer was closed before the record was acknowledged.
     #[error("the producer was closed before the record was acknowledged")]
     Closed,
 }
@@ -477,7 +477,7 @@ impl DeliveryError {
         }
     }
 
-    /// The code the broker answered with, if it answered.
+    /// Returns the Kafka error code, if the broker sent one.
     pub fn kafka_code(&self) -> Option<ErrorCode> {
         match self {
             DeliveryError::Refused { code, .. } => Some(*code),
@@ -493,24 +493,25 @@ impl DeliveryError {
 pub enum TransactionError {
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The group did not take the offsets.
+    /// The group coordinator rejected the offset commit.
     #[error(transparent)]
     Offsets(#[from] ConsumeError),
-    /// Something was not stored, so nothing was committed.
+    /// A write failed, so the transaction was not committed.
     #[error("nothing was committed: {0}")]
     Aborted(DeliveryError),
-    /// Another program has begun with the same id, or the transaction was open for too long.
+    /// The producer is fenced: another producer started with the same transactional id, or the transaction timed
+    /// out.
     #[error(
         "{id:?} has ended this transaction: another program began with the same id, or it was open for too long"
     )]
     Fenced { id: Arc<str> },
-    /// The cluster is too old, or is not upgraded as a whole.
+    /// The cluster does not support `transaction.version` 2: it is too old or not fully upgraded.
     #[error(
         "the cluster has no transactions by the rules of this client (transaction.version 2): Kafka has them from 4.0 on, logd \
          once each broker is upgraded"
     )]
     Unsupported,
-    /// The coordinator refused.
+    /// The transaction coordinator returned an error code.
     #[error("transactional id {id:?}: {}", name(*code))]
     Refused { id: Arc<str>, code: ErrorCode },
 }
@@ -527,7 +528,7 @@ impl TransactionError {
         }
     }
 
-    /// Whether a commit that ended like this may have happened all the same.
+    /// Whether the transaction may have been committed despite this error.
     pub fn is_uncertain(&self) -> bool {
         match self {
             // Also an answer that came and could not be read.
@@ -543,7 +544,7 @@ impl TransactionError {
         }
     }
 
-    /// The code the broker answered with, if it answered.
+    /// Returns the Kafka error code, if the broker sent one.
     pub fn kafka_code(&self) -> Option<ErrorCode> {
         match self {
             TransactionError::Request(error) => error.kafka_code(),
@@ -564,21 +565,21 @@ pub enum ConsumeError {
     Metadata(#[from] MetadataError),
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// The position lies outside of the log, and the consumer was not told where to go instead.
+    /// The position is out of range and no offset reset policy is set.
     #[error("{topic}/{partition}: offset {offset} is outside of the log")]
     OutOfRange {
         topic: Arc<str>,
         partition: i32,
         offset: i64,
     },
-    /// The broker refused.
+    /// The broker returned an error code.
     #[error("{topic}/{partition}: {}", name(*code))]
     Refused {
         topic: Arc<str>,
         partition: i32,
         code: ErrorCode,
     },
-    /// Records that cannot be read. The position stays before them.
+    /// A record batch is corrupt. The position stays before it.
     #[error("{topic}/{partition} at offset {offset}: {source}")]
     Corrupt {
         topic: Arc<str>,
@@ -586,16 +587,16 @@ pub enum ConsumeError {
         offset: i64,
         source: Arc<RecordsError>,
     },
-    /// The group refused.
+    /// The group coordinator returned an error code.
     #[error("group {group:?}: {}", name(*code))]
     Group { group: Arc<str>, code: ErrorCode },
-    /// A member of the group sent something unreadable.
+    /// A group member sent a malformed subscription or assignment.
     #[error("group {group:?}: {what}")]
     GroupProtocol { group: Arc<str>, what: String },
 }
 
 impl ConsumeError {
-    /// Whether going on may succeed.
+    /// Whether a later attempt may succeed.
     pub fn is_retriable(&self) -> bool {
         match self {
             ConsumeError::Metadata(error) => error.is_retriable(),
@@ -607,7 +608,7 @@ impl ConsumeError {
         }
     }
 
-    /// The code the broker answered with, if it answered.
+    /// Returns the Kafka error code, if the broker sent one.
     pub fn kafka_code(&self) -> Option<ErrorCode> {
         match self {
             ConsumeError::Metadata(error) => error.kafka_code(),

@@ -1,4 +1,4 @@
-//! A Kafka client: topics, a producer, a consumer, consumer groups.
+//! An async Kafka client: producer, consumer, consumer groups, transactions and admin API.
 //!
 //! ```no_run
 //! use logd_client::{Client, NewTopic, Record, StartAt};
@@ -22,23 +22,22 @@
 //! }
 //! ```
 //!
-//! It needs [tokio](https://docs.rs/tokio), in whose runtime the client works, beside this crate:
+//! The client runs on [tokio](https://docs.rs/tokio), so add that dependency too:
 //!
 //! ```toml
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 //! ```
 //!
-//! Every future can be sent to another thread, so `tokio::spawn` takes them all.
+//! All futures are `Send` and can be passed to `tokio::spawn`.
 //!
-//! Brokers that ask who connects want a certificate ([`Tls`]) or a user with a password ([`Login`]).
+//! Use [`Tls`] for encryption and mTLS authentication, and [`Login`] for SASL/SCRAM. Builder methods state their
+//! default and the equivalent Kafka client config, such as `linger.ms` or `auto.offset.reset`.
 //!
-//! The request path, in the order of the modules: `connection` speaks to one broker, over a `link` that `tls` may
-//! protect; `cluster` knows them all and tries again, the others say what they want of it.
+//! Every wait has a deadline, except waiting for records. Every buffer is bounded, and no broker response can make the
+//! client panic.
 //!
-//! Invariants: every wait has a deadline, except the one for records; every buffer has a bound; no
-//! answer of a broker makes the client panic.
-//!
-//! Not here: the command line, which uses only this public interface.
+//! Internally, `connection` sends requests to one broker over a `link` that `tls` may encrypt; `cluster` holds the
+//! metadata and retries requests for all other modules. The `logctl` command uses only the public interface.
 
 pub mod error;
 
@@ -91,7 +90,8 @@ use connection::Settings;
 use error::RequestError;
 use retry::bounded;
 
-/// A way into a cluster. Cheap to clone; clones share connections and metadata.
+/// A handle to a cluster, from which producers, consumers and admin clients are created. Cheap to clone; clones
+/// share connections and metadata.
 #[derive(Clone, Debug)]
 pub struct Client {
     cluster: Arc<Cluster>,
@@ -112,56 +112,59 @@ pub struct ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// What brokers call this client in their logs. `logd-client`.
+    /// Sets the name that identifies this client in broker logs and quotas (`client.id`). The default is
+    /// `logd-client`.
     pub fn client_id(mut self, id: impl Into<String>) -> Self {
         self.client_id = id.into();
         self
     }
 
-    /// How long a connection may take to come about. 10 s.
+    /// Sets the timeout for establishing a connection (`socket.connection.setup.timeout.ms`). The default is 10
+    /// seconds.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
     }
 
-    /// How long a broker may take to answer. 30 s.
+    /// Sets the timeout for a broker's response (`request.timeout.ms`). The default is 30 seconds.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
     }
 
-    /// How often and how long questions are repeated. 1 minute. Producers have a policy of their own.
+    /// Sets the backoff and the deadline for retrying requests (`default.api.timeout.ms`). The default deadline is 1
+    /// minute. Producers have their own policy.
     ///
-    /// If this is no longer than [`request_timeout`](ClientBuilder::request_timeout), a broker that hangs takes up all the
-    /// time, and no other one is asked.
+    /// Keep the deadline above [`request_timeout`](ClientBuilder::request_timeout); otherwise a hung broker uses it
+    /// up before another broker is tried.
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
         self.retry = policy;
         self
     }
 
-    /// Whether using a topic that is not there may create it, where the broker allows. Not unless said:
-    /// a misspelt name should be an error.
+    /// Sets whether using an unknown topic creates it, if the broker allows that (`allow.auto.create.topics`). The
+    /// default is `false`, so that a misspelt name is an error.
     pub fn auto_create_topics(mut self, on: bool) -> Self {
         self.auto_create = on;
         self
     }
 
-    /// Speaks TLS, with every broker. Without it nothing is encrypted.
+    /// Uses TLS for all brokers (`security.protocol=SSL`, or `SASL_SSL` with a login). The default is plaintext.
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// Says who this client is. A certificate may say so too.
+    /// Authenticates with SASL/SCRAM. A client certificate (mTLS) is the alternative.
     pub fn login(mut self, login: Login) -> Self {
         self.login = Some(login);
         self
     }
 
-    /// Connects to the first address that answers.
+    /// Connects to the first bootstrap server that responds.
     ///
     /// # Errors
-    /// When none does; nothing is repeated here, so that a wrong address shows at once.
+    /// Fails if none responds. It does not retry, so a wrong address is reported immediately.
     pub async fn connect(self) -> Result<Client, RequestError> {
         let client = self.build();
         // Asks for no topic: who the brokers are is enough.
@@ -169,8 +172,8 @@ impl ClientBuilder {
         Ok(client)
     }
 
-    /// A client that has asked nobody yet: its first question finds out whether a broker is there.
-    /// That saves a program with only one question the wait for another answer.
+    /// Builds a client that connects on its first request. This saves a round trip in a program that sends only one
+    /// request.
     pub fn build(self) -> Client {
         let settings = Settings {
             client_id: self.client_id.into(),
@@ -192,8 +195,8 @@ impl ClientBuilder {
 }
 
 impl Client {
-    /// A client of the cluster to which these addresses (`host:port`) belong; one that answers is
-    /// enough, the others are found.
+    /// Starts building a client from `host:port` addresses (`bootstrap.servers`). One reachable broker is enough to
+    /// discover the others.
     pub fn builder<A: Into<String>>(bootstrap: impl IntoIterator<Item = A>) -> ClientBuilder {
         ClientBuilder {
             bootstrap: bootstrap.into_iter().map(Into::into).collect(),
@@ -207,22 +210,22 @@ impl Client {
         }
     }
 
-    /// Topics, groups and offsets.
+    /// Returns an admin client.
     pub fn admin(&self) -> Admin {
         Admin::new(Arc::clone(&self.cluster))
     }
 
-    /// Sends records.
+    /// Starts building a producer.
     pub fn producer(&self) -> ProducerBuilder {
         ProducerBuilder::new(Arc::clone(&self.cluster))
     }
 
-    /// Reads partitions of one's own choice.
+    /// Starts building a consumer with manual partition assignment.
     pub fn consumer(&self) -> ConsumerBuilder {
         ConsumerBuilder::new(Arc::clone(&self.cluster))
     }
 
-    /// Reads as a member of a group.
+    /// Starts building a member of this consumer group (`group.id`).
     pub fn group_consumer(&self, group: impl Into<String>) -> GroupConsumerBuilder {
         GroupConsumerBuilder::new(Arc::clone(&self.cluster), group.into())
     }

@@ -31,7 +31,7 @@ const AUTHENTICATE_VERSION: i16 = 1;
 /// Brokers refuse to be asked again sooner.
 const RENEWED_AFTER_MIN: Duration = Duration::from_millis(1100);
 
-/// A user and its password. Cheap to clone.
+/// A user name and password for SASL/SCRAM authentication. Cheap to clone.
 ///
 /// ```no_run
 /// use logd_client::{Client, Login, Tls};
@@ -62,7 +62,8 @@ impl fmt::Debug for Login {
 }
 
 impl Login {
-    /// Both are taken byte by byte: a line end behind a password that was read from a file would be a part of it.
+    /// Creates credentials. Both values are used byte for byte, so trim the trailing newline from a password that
+    /// was read from a file.
     pub fn new(user: &str, password: impl AsRef<[u8]>) -> Login {
         Login {
             user: user.into(),
@@ -72,7 +73,7 @@ impl Login {
         }
     }
 
-    /// Logs in by this mechanism only. Otherwise by the best that the broker offers.
+    /// Uses only this mechanism (`sasl.mechanism`). The default is the strongest that the broker offers.
     #[must_use]
     pub fn mechanism(mut self, mechanism: Mechanism) -> Login {
         self.chosen = Some(mechanism);

@@ -16,14 +16,14 @@ use logd_proto::{ErrorCode, message};
 use crate::cluster::{Cluster, Purpose, cap};
 use crate::error::{ConsumeError, RequestError};
 
-/// A point in a partition.
+/// A position in a partition to look up (`OffsetSpec` in Java).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetAt {
-    /// The first record that is still there.
+    /// The log start offset: the oldest retained record (`earliest`).
     Start,
-    /// Behind the last record that consumers may see.
+    /// The offset after the last record visible to consumers (`latest`).
     End,
-    /// The first record whose timestamp, in milliseconds since 1970, is not earlier.
+    /// The first record at or after this time, in milliseconds since the Unix epoch.
     Timestamp(i64),
 }
 
@@ -38,14 +38,14 @@ impl OffsetAt {
     }
 }
 
-/// What was found.
+/// The result of an offset lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetFound {
     /// The topic.
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// The offset; none when no record is as late as was asked for.
+    /// The offset; `None` if all records are older than the requested timestamp.
     pub offset: Option<i64>,
 }
 

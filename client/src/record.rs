@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// A name and a value beside a record; names may repeat.
+/// A record header: a name and an optional value. Names may repeat.
 pub type RecordHeader = (String, Option<Bytes>);
 
 /// A record to be sent.
@@ -37,7 +37,7 @@ impl Record {
         Record::default().key(key)
     }
 
-    /// Gives it a key; records of one key go to one partition and stay in order.
+    /// Sets the key. Records with the same key go to the same partition and stay in order.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
@@ -51,14 +51,14 @@ impl Record {
         self
     }
 
-    /// Milliseconds since 1970; the time of sending unless said.
+    /// Sets the timestamp, in milliseconds since the Unix epoch. The default is the time of sending.
     #[must_use]
     pub fn timestamp(mut self, timestamp_ms: i64) -> Self {
         self.timestamp = Some(timestamp_ms);
         self
     }
 
-    /// Chooses the partition instead of leaving it to the key.
+    /// Sets the partition explicitly instead of partitioning by key.
     #[must_use]
     pub fn partition(mut self, partition: i32) -> Self {
         self.partition = Some(partition);
@@ -78,21 +78,22 @@ impl Record {
     }
 }
 
-/// A record as it was read. Its bytes share the memory of the batch it came in.
+/// A consumed record. Its key, value and header values share memory with the fetched batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumedRecord {
     /// The topic.
     pub topic: std::sync::Arc<str>,
     /// The partition.
     pub partition: i32,
-    /// Its place in the partition.
+    /// The offset in the partition.
     pub offset: i64,
-    /// Milliseconds since 1970, by the producer's clock or the broker's as the topic says.
+    /// Milliseconds since the Unix epoch: `CreateTime` or `LogAppendTime`, depending on the topic's
+    /// `message.timestamp.type`.
     pub timestamp: i64,
-    /// Its key.
+    /// The key.
     pub key: Option<Bytes>,
-    /// Its value; none is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// Its headers, in order.
+    /// The headers, in order.
     pub headers: Vec<RecordHeader>,
 }

@@ -4,19 +4,19 @@ use std::time::Duration;
 
 use crate::error::{AdminError, ConsumeError, MetadataError, RequestError, TransactionError};
 
-/// How often and how long to try again.
+/// Exponential backoff with an overall deadline.
 #[derive(Clone, Copy, Debug)]
 pub struct RetryPolicy {
-    /// The wait after the first failure; it doubles with each further one.
+    /// The backoff after the first failure (`retry.backoff.ms`). It doubles with each further failure.
     pub backoff_min: Duration,
-    /// The longest wait.
+    /// The maximum backoff (`retry.backoff.max.ms`).
     pub backoff_max: Duration,
-    /// The end of all attempts.
+    /// The total time allowed for all attempts.
     pub give_up_after: Duration,
 }
 
 impl RetryPolicy {
-    /// Tries for so long, with waits from 50 ms up to 1 s in between.
+    /// Retries for the given time, with a backoff from 50 ms up to 1 second.
     pub const fn until(give_up_after: Duration) -> RetryPolicy {
         RetryPolicy {
             backoff_min: Duration::from_millis(50),
@@ -25,7 +25,7 @@ impl RetryPolicy {
         }
     }
 
-    /// The wait after the `failures`-th failure in a row, counted from 1.
+    /// Returns the backoff after `failures` consecutive failures, counted from 1.
     pub fn backoff(&self, failures: u32) -> Duration {
         let doubled = 1u32
             .checked_shl(failures.saturating_sub(1))

@@ -25,18 +25,18 @@ const BROKER: i8 = 4;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// Where a value comes from. What comes first beats what comes later.
+/// The source of a config value, in descending order of precedence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingSource {
-    /// Set for this broker while it ran.
+    /// A dynamic config for this broker (`DYNAMIC_BROKER_CONFIG`).
     Node,
-    /// Set for all brokers while they ran.
+    /// A cluster-wide dynamic config (`DYNAMIC_DEFAULT_BROKER_CONFIG`).
     Cluster,
-    /// The broker was started with it.
+    /// The broker's startup configuration (`STATIC_BROKER_CONFIG`).
     Start,
-    /// Nobody has set it.
+    /// The built-in default (`DEFAULT_CONFIG`).
     Default,
-    /// Another of Kafka's sources.
+    /// Another Kafka config source, by its protocol code.
     Other(i8),
 }
 
@@ -55,14 +55,14 @@ impl SettingSource {
     }
 }
 
-/// When another value takes effect.
+/// When a change to the config takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingApplies {
-    /// While brokers run.
+    /// Immediately: the config is dynamic.
     AtOnce,
-    /// When a broker is started with it.
+    /// After a broker restart.
     AtRestart,
-    /// There is no other value.
+    /// Never: the value is fixed.
     Never,
 }
 
@@ -70,18 +70,18 @@ pub enum SettingApplies {
 /// protocol has only a flag for read-only.
 const FIXED: &str = "Cannot be changed.";
 
-/// One setting of a broker, or of all.
+/// A per-broker or cluster-wide config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerSetting {
-    /// Kafka's name for it, or logd's own behind `logd.`.
+    /// The Kafka config name, or logd's own name with the prefix `logd.`.
     pub name: String,
-    /// The value that applies; `None` if the broker does not reveal it.
+    /// The effective value; `None` if the broker does not reveal it.
     pub value: Option<String>,
-    /// Where that comes from.
+    /// The source of the value.
     pub source: SettingSource,
-    /// When another value would take effect.
+    /// When a change to the config takes effect.
     pub applies: SettingApplies,
-    /// What it does.
+    /// The config's description.
     pub documentation: Option<String>,
 }
 
@@ -113,10 +113,10 @@ fn name(node: Option<i32>) -> String {
 }
 
 impl Admin {
-    /// Every setting of a broker, by name; without one, what was set for all brokers while they ran.
+    /// Describes all configs of a broker, sorted by name. With `None`, describes the cluster-wide dynamic configs.
     ///
     /// # Errors
-    /// If the broker does not answer, or with its code and reason.
+    /// Fails if the broker does not respond or rejects the request.
     pub async fn broker_settings(
         &self,
         node: Option<i32>,
@@ -173,11 +173,11 @@ impl Admin {
         Ok(all)
     }
 
-    /// Sets what has a value and takes back what has none, for one broker or for all: everything, or nothing.
-    /// `validate_only`: only asks whether it could be done.
+    /// Atomically sets the dynamic configs that are `Some` and deletes those that are `None`, for one broker or
+    /// cluster-wide. With `validate_only`, nothing is applied.
     ///
     /// # Errors
-    /// With the broker's code and reason.
+    /// Returns the broker's error code and message.
     pub async fn alter_broker_settings(
         &self,
         node: Option<i32>,

@@ -22,10 +22,10 @@ macro_rules! words {
         }
 
         impl $type {
-            /// All that this client knows.
+            /// All variants known to this client.
             pub const ALL: &'static [$type] = &[$($type::$variant),+];
 
-            /// The word for it, as people type it.
+            /// The name used on the command line.
             pub const fn name(self) -> &'static str {
                 match self {
                     $($type::$variant => $word,)+
@@ -40,7 +40,7 @@ macro_rules! words {
 }
 
 words! {
-    /// What an ACL protects.
+    /// The resource type of an ACL.
     ResourceKind {
         Topic = 2 "topic",
         Group = 3 "group",
@@ -52,7 +52,7 @@ words! {
 }
 
 words! {
-    /// What somebody does with it.
+    /// The operation that an ACL allows or denies.
     Operation {
         All = 2 "all",
         Read = 3 "read",
@@ -78,28 +78,28 @@ const ALLOW: i8 = 3;
 /// The name of the only resource of its kind.
 const CLUSTER: &str = "kafka-cluster";
 
-/// One rule: somebody may, or may not, do something.
+/// An ACL binding: allows or denies a principal one operation on a resource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Acl {
-    /// `User:ann`; `User:*` is everybody.
+    /// The principal, such as `User:ann`; `User:*` matches all users.
     pub principal: String,
-    /// Otherwise it is forbidden, whatever else allows it.
+    /// The permission type: `true` for allow, `false` for deny. A deny overrides any allow.
     pub allowed: bool,
-    /// What may be done.
+    /// The operation.
     pub operation: Operation,
-    /// With what.
+    /// The resource type.
     pub kind: ResourceKind,
-    /// Its name; `*` stands for all.
+    /// The resource name; `*` matches all names.
     pub name: String,
-    /// The name is only how the names begin that are meant.
+    /// Whether the pattern type is `PREFIXED` rather than `LITERAL`.
     pub is_prefix: bool,
-    /// The address that somebody must come from; `*` for any.
+    /// The client address that the ACL applies to; `*` matches any host.
     pub host: String,
 }
 
 impl Acl {
-    /// Allows somebody something, from everywhere. `orders*` means all names that begin so, `*` all.
+    /// Creates an allow ACL for any host. The name `orders*` is a prefixed pattern, and `*` matches all names.
     pub fn allow(principal: &str, operation: Operation, kind: ResourceKind, name: &str) -> Acl {
         let (name, is_prefix) = match name.strip_suffix('*') {
             Some(prefix) if !prefix.is_empty() => (prefix, true),
@@ -119,21 +119,21 @@ impl Acl {
         }
     }
 
-    /// Forbids it instead.
+    /// Turns the ACL into a deny.
     #[must_use]
     pub fn denied(mut self) -> Acl {
         self.allowed = false;
         self
     }
 
-    /// Counts only for who comes from this address.
+    /// Restricts the ACL to clients that connect from this address.
     #[must_use]
     pub fn from_host(mut self, host: &str) -> Acl {
         host.clone_into(&mut self.host);
         self
     }
 
-    /// The name as [`Acl::allow`] takes it.
+    /// Returns the resource name in the syntax of [`Acl::allow`].
     pub fn pattern(&self) -> String {
         match self.is_prefix {
             true => format!("{}*", self.name),
@@ -143,10 +143,10 @@ impl Acl {
 }
 
 impl Admin {
-    /// All ACLs.
+    /// Lists all ACLs.
     ///
     /// # Errors
-    /// [`ErrorCode::SecurityDisabled`](crate::ErrorCode::SecurityDisabled) where ACLs do not count.
+    /// Returns [`ErrorCode::SecurityDisabled`](crate::ErrorCode::SecurityDisabled) if authorization is disabled.
     pub async fn acls(&self) -> Result<Vec<Acl>, AdminError> {
         let request = message!(DescribeAclsRequest {
             resource_type_filter: ANY,
@@ -188,10 +188,10 @@ impl Admin {
         Ok(acls)
     }
 
-    /// Adds ACLs. Those that are there already are no error.
+    /// Creates ACLs. An ACL that already exists is not an error.
     ///
     /// # Errors
-    /// With the broker's code and reason for the first that was refused; the others are added.
+    /// Returns the broker's error for the first rejected ACL; the accepted ones are still created.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<(), AdminError> {
         let creations = acls.iter().map(|acl| {
             message!(AclCreation {
@@ -218,10 +218,10 @@ impl Admin {
         self.cluster.retrying(create).await
     }
 
-    /// Takes ACLs back. Those that are not there are no error.
+    /// Deletes exactly these ACLs. An ACL that does not exist is not an error.
     ///
     /// # Errors
-    /// With the broker's code and reason for the first that was refused.
+    /// Returns the broker's error for the first rejected deletion.
     pub async fn delete_acls(&self, acls: &[Acl]) -> Result<(), AdminError> {
         let filters = acls.iter().map(|acl| {
             message!(DeleteAclsFilter {

@@ -23,14 +23,15 @@ use crate::cluster::{Purpose, cap};
 use crate::error::{AdminError, RefusedOffset};
 
 impl Admin {
-    /// Sets where a group without members goes on. A group that does not exist comes into being.
+    /// Sets the committed offsets of an empty group (`alterConsumerGroupOffsets` in Java). Creates the group if it
+    /// does not exist.
     ///
     /// # Cancel safety
-    /// Whether it happened is then open. A broker writes all offsets at once, so never only some of them.
+    /// If cancelled, the change may or may not have been applied. The broker writes the offsets atomically.
     ///
     /// # Errors
-    /// [`ErrorCode::UnknownMemberId`] if the group has members: only they may commit.
-    /// [`AdminError::Offsets`] if some partitions were refused, for instance because their topic is gone.
+    /// Returns [`ErrorCode::UnknownMemberId`] if the group has members, because only they may commit, and
+    /// [`AdminError::Offsets`] if some partitions were rejected, for example because their topic was deleted.
     pub async fn set_group_offsets(
         &self,
         id: &str,
@@ -74,14 +75,14 @@ impl Admin {
         self.cluster.retrying(commit).await
     }
 
-    /// Deletes a group without members, with everything that it has committed.
+    /// Deletes an empty group and its committed offsets.
     ///
     /// # Cancel safety
-    /// Whether it happened is then open.
+    /// If cancelled, the change may or may not have been applied.
     ///
     /// # Errors
-    /// [`ErrorCode::NonEmptyGroup`] if it has members, [`ErrorCode::GroupIdNotFound`] if there is none of that
-    /// name, also if an earlier attempt whose answer was lost has deleted it.
+    /// Returns [`ErrorCode::NonEmptyGroup`] if the group has members, and [`ErrorCode::GroupIdNotFound`] if it does
+    /// not exist, which includes a retry after a lost response.
     pub async fn delete_group(&self, id: &str) -> Result<(), AdminError> {
         let request = message!(DeleteGroupsRequest {
             groups_names: vec![id.into()],
@@ -97,14 +98,15 @@ impl Admin {
         self.cluster.retrying(delete).await
     }
 
-    /// Forgets what a group has committed for some partitions. Members may be there, unless they read the topic.
+    /// Deletes a group's committed offsets for some partitions. The group may have members unless they subscribe to
+    /// the topic.
     ///
     /// # Cancel safety
-    /// Whether it happened is then open.
+    /// If cancelled, the change may or may not have been applied.
     ///
     /// # Errors
-    /// [`AdminError::Offsets`] if some partitions were refused, with [`ErrorCode::GroupSubscribedToTopic`] if
-    /// members read them.
+    /// Returns [`AdminError::Offsets`] if some partitions were rejected, with [`ErrorCode::GroupSubscribedToTopic`]
+    /// for subscribed topics.
     pub async fn delete_group_offsets(
         &self,
         id: &str,

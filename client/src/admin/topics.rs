@@ -35,18 +35,18 @@ const OF_TOPIC: i8 = 1;
 /// Above it brokers are asked for the sizes of all their replicas: naming them would take longer.
 const NAMED_PARTITIONS_MAX: usize = 10_000;
 
-/// One setting of a topic.
+/// One topic config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicSetting {
-    /// Kafka's name for it.
+    /// The Kafka config name.
     pub name: String,
-    /// The value that applies; `None` if the broker does not reveal it.
+    /// The effective value; `None` if the broker does not reveal it.
     pub value: Option<String>,
-    /// Whether the topic has a value of its own. Otherwise the default applies.
+    /// Whether the topic overrides the default.
     pub is_own: bool,
-    /// The value that applies to topics without one of their own, as far as the broker says.
+    /// The value for topics without an override, if the broker reports it.
     pub default: Option<String>,
-    /// Where the default comes from.
+    /// The source of the default.
     pub default_source: SettingSource,
 }
 
@@ -72,7 +72,7 @@ impl TopicSetting {
     }
 }
 
-/// What one replica takes on its broker's disk.
+/// The disk usage of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSize {
     /// The topic.
@@ -81,25 +81,25 @@ pub struct ReplicaSize {
     pub partition: i32,
     /// The broker that has the replica.
     pub broker: i32,
-    /// Its size.
+    /// The size in bytes.
     pub bytes: u64,
 }
 
-/// What replicas take, as far as their brokers have said.
+/// Replica sizes from the brokers that responded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaSizes {
-    /// A replica that is not there yet is not in the list.
+    /// The sizes. Replicas that have not been created yet are omitted.
     pub sizes: Vec<ReplicaSize>,
-    /// Brokers that did not say.
+    /// The brokers that did not respond.
     pub silent: BTreeSet<i32>,
 }
 
-/// What became of the records of one partition that were to be deleted.
+/// The result of deleting records in one partition.
 #[derive(Clone, Debug)]
 pub struct DeletedRecords {
     /// The partition.
     pub partition: i32,
-    /// The first offset that is still there; or why nothing was deleted, as far as that is known.
+    /// The new log start offset, or the partition's error.
     pub start: Result<i64, AdminError>,
 }
 
@@ -119,10 +119,10 @@ fn is_there(topic: &str, code: i16, message: Option<&str>) -> Result<bool, Admin
 }
 
 impl Admin {
-    /// Every setting of a topic, by name.
+    /// Describes all configs of a topic, sorted by name.
     ///
     /// # Errors
-    /// When there is no such topic, or with the broker's code and reason.
+    /// Fails if the topic does not exist or the broker rejects the request.
     pub async fn topic_settings(&self, topic: &str) -> Result<Vec<TopicSetting>, AdminError> {
         let describe = || self.topic_settings_once(topic);
         let found = self.cluster.retrying(describe).await?;
@@ -155,12 +155,11 @@ impl Admin {
         Ok(Some(all))
     }
 
-    /// Sets what has a value, and lets the default apply again to what has none: everything, or
-    /// nothing. Other settings stay as they are. `validate_only`: only asks whether it could be
-    /// done.
+    /// Atomically sets the configs that are `Some` and resets those that are `None` to their defaults
+    /// (`IncrementalAlterConfigs`). Other configs are unchanged. With `validate_only`, nothing is applied.
     ///
     /// # Errors
-    /// When there is no such topic, or with the broker's code and reason.
+    /// Fails if the topic does not exist or the broker rejects the request.
     pub async fn alter_topic_settings(
         &self,
         topic: &str,
@@ -181,15 +180,14 @@ impl Admin {
         }
     }
 
-    /// Adds partitions to a topic until it has `total`; the answer comes when they have leaders.
-    /// `validate_only`: only asks whether it could be done.
+    /// Increases a topic's partition count to `total` and waits until the new partitions have leaders. With
+    /// `validate_only`, nothing is applied.
     ///
-    /// Keys are spread over all partitions, so most records of a key go to another partition from
-    /// then on.
+    /// Keys are hashed over all partitions, so most keys map to a different partition afterwards.
     ///
     /// # Errors
-    /// When there is no such topic, when it has as many or more, or with the broker's code and
-    /// reason.
+    /// Fails if the topic does not exist or already has at least `total` partitions, or if the broker rejects the
+    /// request.
     pub async fn add_partitions(
         &self,
         topic: &str,
@@ -239,11 +237,11 @@ impl Admin {
         is_there(topic, told.error_code, told.error_message.as_deref())
     }
 
-    /// Deletes the records of each partition that are before its offset in `before`. Answers in
-    /// the order of the partitions; what fails for a passing reason is tried again.
+    /// Deletes each partition's records below its offset in `before`. Results are in partition order. Retriable
+    /// errors are retried.
     ///
     /// # Errors
-    /// When there is no such topic. What went wrong with one partition stands beside it.
+    /// Fails if the topic does not exist. Errors of single partitions are in their results.
     pub async fn delete_records(
         &self,
         topic: &str,
@@ -352,8 +350,8 @@ impl Admin {
         Ok(told)
     }
 
-    /// What the replicas of some topics take on disk. Each of their brokers is asked once, all at
-    /// the same time, and has so long to answer.
+    /// Returns the disk usage of the topics' replicas (`DescribeLogDirs`). Queries each of their brokers once,
+    /// concurrently, with the given timeout.
     pub async fn replica_sizes(&self, topics: &[TopicInfo], patience: Duration) -> ReplicaSizes {
         let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
         let brokers: BTreeSet<i32> = partitions().flat_map(|p| &p.replicas).copied().collect();

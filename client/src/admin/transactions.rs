@@ -15,41 +15,41 @@ use super::Admin;
 use crate::cluster::{BrokerInfo, Purpose, cap};
 use crate::error::{AdminError, RequestError};
 
-/// A transactional id in a list.
+/// A transactional id as returned by [`Admin::list_transactions`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionListing {
-    /// The id.
+    /// The transactional id.
     pub id: String,
-    /// `Ongoing`, `Empty`, `CompleteCommit` and so on.
+    /// The transaction state, such as `Ongoing`, `Empty` or `CompleteCommit`.
     pub state: String,
-    /// Of its producer.
+    /// The producer id.
     pub producer_id: i64,
-    /// When its open transaction began, in milliseconds since 1970.
+    /// The start time of the open transaction, in milliseconds since the Unix epoch.
     pub open_since: Option<i64>,
-    /// The broker that coordinates it.
+    /// The address of the transaction coordinator.
     pub coordinator: String,
 }
 
-/// A transactional id, and what its open transaction has written to.
+/// The state of a transactional id and the partitions of its open transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransactionDescription {
-    /// The id.
+    /// The transactional id.
     pub id: String,
-    /// `Ongoing`, `Empty`, `CompleteCommit` and so on.
+    /// The transaction state, such as `Ongoing`, `Empty` or `CompleteCommit`.
     pub state: String,
-    /// Of its producer.
+    /// The producer id.
     pub producer_id: i64,
-    /// Of its producer.
+    /// The producer epoch.
     pub producer_epoch: i16,
-    /// How long a transaction may be open before the coordinator aborts it.
+    /// The time after which the coordinator aborts an open transaction (`transaction.timeout.ms`).
     pub timeout: Duration,
-    /// When its open transaction began, in milliseconds since 1970.
+    /// The start time of the open transaction, in milliseconds since the Unix epoch.
     pub open_since: Option<i64>,
     /// Topics and partitions of the open transaction. Offsets of groups are in `__consumer_offsets`.
     pub partitions: Vec<(String, i32)>,
-    /// The broker that coordinates it.
+    /// The address of the transaction coordinator.
     pub coordinator: String,
 }
 
@@ -88,10 +88,10 @@ fn subject(id: &str) -> String {
 }
 
 impl Admin {
-    /// All transactional ids of all brokers, by id.
+    /// Lists the transactional ids of all brokers, sorted by id.
     ///
     /// # Errors
-    /// When a broker does not answer: an incomplete list would mislead.
+    /// Fails if any broker does not respond, rather than returning a partial list.
     pub async fn list_transactions(&self) -> Result<Vec<TransactionListing>, AdminError> {
         self.describe_cluster().await?;
         let mut all = Vec::new();
@@ -148,10 +148,10 @@ impl Admin {
         Ok(response.transaction_states)
     }
 
-    /// One transactional id.
+    /// Describes one transactional id.
     ///
     /// # Errors
-    /// [`TransactionalIdNotFound`](crate::ErrorCode::TransactionalIdNotFound) if there is none of that name.
+    /// Returns [`TransactionalIdNotFound`](crate::ErrorCode::TransactionalIdNotFound) if the id does not exist.
     pub async fn describe_transaction(
         &self,
         id: &str,
@@ -170,14 +170,14 @@ impl Admin {
         self.cluster.retrying(describe).await
     }
 
-    /// Aborts the open transaction of an id, if there is one; one that is being committed already will be. Its program is
-    /// refused from then on, until it begins anew.
+    /// Aborts the id's open transaction, if any, and fences its producer until it restarts. A commit that is already
+    /// in progress still completes.
     ///
     /// # Cancel safety
-    /// Whether it happened is then open.
+    /// If cancelled, the change may or may not have been applied.
     ///
     /// # Errors
-    /// [`TransactionalIdNotFound`](crate::ErrorCode::TransactionalIdNotFound) if there is none of that name.
+    /// Returns [`TransactionalIdNotFound`](crate::ErrorCode::TransactionalIdNotFound) if the id does not exist.
     pub async fn abort_transaction(&self, id: &str) -> Result<(), AdminError> {
         // Otherwise the id would come into being.
         let now = self.describe_transaction(id).await?;

@@ -29,32 +29,32 @@ const ITERATIONS: NonZeroU32 = NonZeroU32::new(8_192).unwrap();
 
 const SALT_BYTES: usize = 16;
 
-/// A user who can log in.
+/// A user with SCRAM credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct UserListing {
-    /// The name.
+    /// The user name.
     pub name: String,
-    /// How the user can log in.
+    /// The SASL mechanisms that the user has credentials for.
     pub mechanisms: Vec<Mechanism>,
 }
 
-/// How many bytes per second somebody may produce and consume on each broker.
+/// A client quota, in bytes per second on each broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Quota {
-    /// Of this user; `*` for each that has none of their own.
+    /// The user, or `*` for the default that applies to each user without a quota.
     pub user: Option<String>,
-    /// Of this client id; `*` for each that has none of its own.
+    /// The client id, or `*` for the default that applies to each client id without a quota.
     pub client_id: Option<String>,
-    /// Absent: no limit.
+    /// The `producer_byte_rate`; `None` means no limit.
     pub produce: Option<u64>,
-    /// Absent: no limit.
+    /// The `consumer_byte_rate`; `None` means no limit.
     pub consume: Option<u64>,
 }
 
 impl Quota {
-    /// No limits yet, for a user, a client id, or one with the other.
+    /// Creates a quota without limits for a user, a client id, or a combination of both.
     pub fn of(user: Option<&str>, client_id: Option<&str>) -> Quota {
         Quota {
             user: user.map(str::to_owned),
@@ -83,10 +83,10 @@ const CONSUME: &str = "consumer_byte_rate";
 const DEFAULT: &str = "*";
 
 impl Admin {
-    /// Makes a user, or changes the password. The user can then log in by every mechanism that this client knows.
+    /// Creates a user or changes its password, for every SCRAM mechanism that this client supports.
     ///
     /// # Errors
-    /// With the broker's code and reason.
+    /// Returns the broker's error code and message.
     pub async fn set_user(&self, name: &str, password: &[u8]) -> Result<(), AdminError> {
         // A broker takes one change for each user in a request.
         for mechanism in Mechanism::ALL {
@@ -107,10 +107,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Nobody can log in as this user any more, and who is there is sent away.
+    /// Deletes a user's SCRAM credentials. Brokers close the user's connections.
     ///
     /// # Errors
-    /// [`ErrorCode::ResourceNotFound`](crate::ErrorCode::ResourceNotFound) if there is no such user.
+    /// Returns [`ErrorCode::ResourceNotFound`](crate::ErrorCode::ResourceNotFound) if the user does not exist.
     pub async fn delete_user(&self, name: &str) -> Result<(), AdminError> {
         let known = self.users().await?;
         let known = known.into_iter().find(|user| user.name == name);
@@ -145,10 +145,10 @@ impl Admin {
         self.cluster.retrying(alter).await
     }
 
-    /// Who can log in with a password, by name.
+    /// Lists SCRAM users, sorted by name.
     ///
     /// # Errors
-    /// When no broker answers, or this client may not know.
+    /// Fails if no broker responds or the client is not authorized.
     pub async fn users(&self) -> Result<Vec<UserListing>, AdminError> {
         let request = message!(DescribeUserScramCredentialsRequest { users: None });
         let ask = || async {
@@ -171,10 +171,10 @@ impl Admin {
         Ok(users)
     }
 
-    /// All quotas.
+    /// Lists all quotas.
     ///
     /// # Errors
-    /// When no broker answers, or this client may not know.
+    /// Fails if no broker responds or the client is not authorized.
     pub async fn quotas(&self) -> Result<Vec<Quota>, AdminError> {
         let request = DescribeClientQuotasRequest::default();
         let ask = || async {
@@ -207,10 +207,11 @@ impl Admin {
         Ok(quotas.collect())
     }
 
-    /// Sets somebody's limits as they are in `quota`; what is absent there is taken back.
+    /// Replaces both limits of a user or client id: a limit that is `None` is removed. Use
+    /// [`merge_quota`](Admin::merge_quota) to keep it.
     ///
     /// # Errors
-    /// With the broker's code and reason.
+    /// Returns the broker's error code and message.
     pub async fn set_quota(&self, quota: &Quota) -> Result<(), AdminError> {
         self.alter_quota(quota, true).await
     }

@@ -58,57 +58,63 @@ impl GroupConsumerBuilder {
         }
     }
 
-    /// The topics to read.
+    /// Sets the topics to subscribe to.
     pub fn subscribe<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
         self.topics = topics.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Where to begin in partitions of which the group has committed nothing, or something that is no
-    /// longer there. At the end.
+    /// Sets the start position for partitions whose committed offset is missing or out of range
+    /// (`auto.offset.reset`). The default is [`OffsetAt::End`], which is Kafka's `latest`.
     pub fn start_at(mut self, start: OffsetAt) -> Self {
         self.start = start;
         self
     }
 
-    /// How long the group waits for a member that fell silent. 30 s.
+    /// Sets how long the coordinator waits for a heartbeat before it removes this member (`session.timeout.ms`). The
+    /// default is 30 seconds.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.session_timeout = bounded(timeout);
         self
     }
 
-    /// How long the group waits for a member that works on its last records. 60 s.
+    /// Sets how long a rebalance waits for this member to finish processing and rejoin. The default is 60 seconds.
+    /// Java uses `max.poll.interval.ms` for this; unlike Java, this client keeps its partitions between rebalances
+    /// even if it stops polling.
     pub fn rebalance_timeout(mut self, timeout: Duration) -> Self {
         self.rebalance_timeout = bounded(timeout);
         self
     }
 
-    /// Commits in the background of [`next_batch`](GroupConsumer::next_batch), so often: what earlier
-    /// calls returned counts as processed. Unless said, only
-    /// [`commit`](GroupConsumer::commit) commits.
+    /// Enables automatic offset commits at this interval (`enable.auto.commit`, `auto.commit.interval.ms`). By
+    /// default only [`commit`](GroupConsumer::commit) commits.
+    ///
+    /// Periodic commits start only inside [`next_batch`](GroupConsumer::next_batch), including while it waits on an
+    /// idle topic. Calling it marks all previously returned records as processed, so finish processing them first.
     pub fn auto_commit(mut self, every: Duration) -> Self {
         self.commit_interval = Some(bounded(every));
         self
     }
 
-    /// How long a broker may hold an answer back for records. 500 ms.
+    /// Sets how long a broker may wait for records before it responds to a fetch (`fetch.max.wait.ms`). The default
+    /// is 500 ms.
     pub fn max_wait(mut self, wait: Duration) -> Self {
         self.max_wait = Some(wait);
         self
     }
 
-    /// Leaves out records of transactions that were aborted, and waits for the end of those that are open, also for offsets that
-    /// are committed in one. Needs brokers from Kafka 2.5 on. Unless said, all records are read.
+    /// Skips aborted transactions and waits for open ones to end, including those with pending offset commits
+    /// (`isolation.level=read_committed`). Requires Kafka 2.5 or later. The default is `read_uncommitted`.
     pub fn read_committed(mut self) -> Self {
         self.committed_only = true;
         self
     }
 
-    /// Checks that the topics exist. The group is joined by the first
-    /// [`next_batch`](GroupConsumer::next_batch).
+    /// Checks that the topics exist and builds the consumer. The first [`next_batch`](GroupConsumer::next_batch)
+    /// joins the group.
     ///
     /// # Errors
-    /// When a topic is not there or no broker answers.
+    /// Fails if a topic does not exist or no broker responds.
     pub async fn build(self) -> Result<GroupConsumer, ConsumeError> {
         let mut consumer =
             ConsumerBuilder::new(Arc::clone(&self.cluster)).on_out_of_range(self.start);
@@ -157,7 +163,8 @@ type Commit = (BTreeMap<PartitionKey, i64>, Result<(), ConsumeError>);
 
 /// A member of a consumer group.
 ///
-/// Dropping it without [`close`](GroupConsumer::close) leaves the group waiting for the session to end.
+/// If it is dropped without [`close`](GroupConsumer::close), the group waits for the session timeout before it
+/// reassigns the partitions.
 #[derive(Debug)]
 pub struct GroupConsumer {
     consumer: Consumer,
@@ -184,25 +191,25 @@ pub struct GroupConsumer {
 }
 
 impl GroupConsumer {
-    /// The next records of some assigned partition. Joins the group first where that is necessary.
+    /// Returns the next records of one assigned partition, like Kafka's `poll`. Joins the group first if necessary.
     ///
     /// # Cancel safety
-    /// Safe: records are handed out whole or kept; a join that was cut off is taken up again.
+    /// Cancel safe: no records are lost, and the next call resumes an interrupted join.
     ///
     /// # Errors
-    /// When the group refuses this member, or a partition cannot be read.
+    /// Fails if the coordinator rejects this member, an automatic commit fails, or a partition cannot be fetched.
     pub async fn next_batch(&mut self) -> Result<Vec<ConsumedRecord>, ConsumeError> {
         self.next_batch_of(usize::MAX).await
     }
 
-    /// As [`next_batch`](GroupConsumer::next_batch), but at most so many records (and at least one):
-    /// the rest comes with the next call, and a commit does not reach beyond what was handed out.
+    /// Like [`next_batch`](GroupConsumer::next_batch), but returns at least one and at most `limit` records
+    /// (`max.poll.records`). The rest stay buffered for the next call and are not committed.
     ///
     /// # Cancel safety
-    /// Safe, as `next_batch`.
+    /// Cancel safe, like `next_batch`.
     ///
     /// # Errors
-    /// As `next_batch`.
+    /// See `next_batch`.
     pub async fn next_batch_of(
         &mut self,
         limit: usize,
@@ -229,14 +236,14 @@ impl GroupConsumer {
         }
     }
 
-    /// Becomes a member, unless it is one. [`next_batch`](GroupConsumer::next_batch) does so by itself;
-    /// this is for callers who want to know [`assignment`](GroupConsumer::assignment) first.
+    /// Joins the group unless already a member. [`next_batch`](GroupConsumer::next_batch) does this automatically;
+    /// call it to learn the [`assignment`](GroupConsumer::assignment) first.
     ///
     /// # Cancel safety
-    /// Safe: a join that was cut off is taken up again.
+    /// Cancel safe: the next call resumes an interrupted join.
     ///
     /// # Errors
-    /// When the group refuses this member.
+    /// Fails if the coordinator rejects this member.
     pub async fn join(&mut self) -> Result<(), ConsumeError> {
         if self.heartbeat.is_none() {
             if self.joining.is_empty() {
@@ -251,14 +258,14 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Commits behind everything that [`next_batch`](GroupConsumer::next_batch) has returned, and where reading began in
-    /// partitions that had nothing yet: whoever reads on begins there.
+    /// Commits the offsets after all records that [`next_batch`](GroupConsumer::next_batch) has returned, like
+    /// Kafka's `commitSync`. For a partition that has returned no records, commits the start position.
     ///
     /// # Cancel safety
-    /// The commit may or may not have happened.
+    /// If cancelled, the change may or may not have been applied.
     ///
     /// # Errors
-    /// When the generation is over: others may already read these partitions, from the last commit.
+    /// Fails if the group has rebalanced: other members may already consume these partitions from the last commit.
     pub async fn commit(&mut self) -> Result<(), ConsumeError> {
         self.last_commit = Instant::now();
         let earlier = self.finish_commit().await;
@@ -322,15 +329,15 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// Reads again from where the group has committed, or from where this member began if it never has: what was handed out
-    /// since then comes once more. For a transaction that was not committed, also because the group gave partitions to others
-    /// in the middle of it.
+    /// Seeks back to the committed offsets, or to this member's start position where there are none, so that
+    /// uncommitted records are delivered again. Call it after a transaction was not committed, including because of
+    /// a rebalance.
     ///
     /// # Cancel safety
-    /// Safe: nothing changes before the committed offsets are known.
+    /// Cancel safe: nothing changes until the committed offsets are known.
     ///
     /// # Errors
-    /// When the group's coordinator does not answer, or refuses.
+    /// Fails if the group coordinator does not respond or rejects the request.
     pub async fn rewind(&mut self) -> Result<(), ConsumeError> {
         self.finish_commit().await;
         let mine = self.consumer.assignment();
@@ -345,29 +352,29 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// What this member reads at the moment.
+    /// Returns the currently assigned topics and partitions.
     pub fn assignment(&self) -> Vec<(String, i32)> {
         self.consumer.assignment()
     }
 
-    /// Behind the last record handed out of an assigned partition, or where reading began if that is
-    /// known.
+    /// Returns the offset after the last record returned from an assigned partition, or its start position if that
+    /// is known.
     pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {
         self.consumer.position(topic, partition)
     }
 
-    /// Why a partition cannot be read at the moment, while that is tried again.
+    /// Returns the fetch error that is currently being retried, if any.
     pub fn trouble(&self) -> Option<&ConsumeError> {
         self.consumer.trouble()
     }
 
-    /// Commits if that is automatic, and leaves the group.
+    /// Commits offsets if auto-commit is enabled, then leaves the group.
     ///
     /// # Cancel safety
-    /// What was not done is not done; the session then ends by itself.
+    /// If cancelled, the remaining steps are skipped and the member is removed after its session timeout.
     ///
     /// # Errors
-    /// When the commit failed, or leaving the group.
+    /// Fails if the commit or the `LeaveGroup` request fails.
     pub async fn close(mut self) -> Result<(), ConsumeError> {
         let committed = match self.commit_interval {
             Some(_) if self.heartbeat.is_some() => self.commit().await,
@@ -377,14 +384,14 @@ impl GroupConsumer {
         committed
     }
 
-    /// Leaves without committing: what was handed out since the last commit comes again, to whoever
-    /// reads on.
+    /// Leaves the group without committing. Records returned since the last commit are delivered again to the next
+    /// member.
     ///
     /// # Cancel safety
-    /// What was not done is not done; the session then ends by itself.
+    /// If cancelled, the member may remain until its session timeout.
     ///
     /// # Errors
-    /// When leaving the group failed.
+    /// Fails if the `LeaveGroup` request fails.
     pub async fn leave(mut self) -> Result<(), ConsumeError> {
         self.heartbeat = None;
         self.committing.shutdown().await;

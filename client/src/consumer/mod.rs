@@ -35,16 +35,17 @@ use seek::{Found, Sought, look_up};
 
 pub(crate) type PartitionKey = (Arc<str>, i32);
 
-/// Where to begin.
+/// The start position in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartAt {
-    /// With the oldest record.
+    /// The log start offset: the oldest retained record (`earliest`).
     Start,
-    /// With what comes from now on.
+    /// The end of the log: only new records are read (`latest`).
     End,
-    /// With this offset.
+    /// A specific offset.
     Offset(i64),
-    /// With the first record that is not older, in milliseconds since 1970; at the end if none is.
+    /// The first record at or after this time, in milliseconds since the Unix epoch; the end of the log if there is
+    /// none.
     Timestamp(i64),
 }
 
@@ -85,45 +86,47 @@ impl ConsumerBuilder {
         ConsumerBuilder { cluster, options }
     }
 
-    /// How long a broker may wait for records. 500 ms.
+    /// Sets how long a broker may wait for records before it responds to a fetch (`fetch.max.wait.ms`). The default
+    /// is 500 ms.
     pub fn max_wait(mut self, wait: Duration) -> Self {
         self.options.max_wait = bounded(wait);
         self
     }
 
-    /// How many bytes are enough for an earlier answer. 1.
+    /// Sets how many bytes make a broker respond before the maximum wait is over (`fetch.min.bytes`). The default is
+    /// 1.
     pub fn min_bytes(mut self, bytes: i32) -> Self {
         self.options.min_bytes = bytes;
         self
     }
 
-    /// How large one answer may be. 16 MiB.
+    /// Sets the maximum size of a fetch response (`fetch.max.bytes`). The default is 16 MiB.
     pub fn max_bytes(mut self, bytes: i32) -> Self {
         self.options.bytes_max = bytes;
         self
     }
 
-    /// How much of one partition an answer may hold. 1 MiB.
+    /// Sets the maximum bytes per partition in a fetch response (`max.partition.fetch.bytes`). The default is 1 MiB.
     pub fn max_partition_bytes(mut self, bytes: i32) -> Self {
         self.options.partition_bytes_max = bytes;
         self
     }
 
-    /// Where to go on when the position is no longer in the log. By default that is an error:
-    /// records were missed.
+    /// Sets where to continue when the position is out of range (`auto.offset.reset`). The default is to return an
+    /// error, like Kafka's `none`, because records were missed.
     pub fn on_out_of_range(mut self, reset: OffsetAt) -> Self {
         self.options.reset = Some(reset);
         self
     }
 
-    /// Leaves out records of transactions that were aborted, and waits for the end of those that are open. Unless said, all
-    /// records are read, as with Kafka's own clients.
+    /// Skips aborted transactions and waits for open ones to end (`isolation.level=read_committed`). The default is
+    /// `read_uncommitted`, as in Kafka's Java client.
     pub fn read_committed(mut self) -> Self {
         self.options.committed_only = true;
         self
     }
 
-    /// A consumer that reads nothing yet.
+    /// Builds a consumer with no assigned partitions.
     pub fn build(self) -> Consumer {
         Consumer {
             cluster: self.cluster,
@@ -138,7 +141,7 @@ impl ConsumerBuilder {
     }
 }
 
-/// Reads partitions that its owner chooses. Dropping it ends its fetches.
+/// A consumer with manually assigned partitions and no group. Dropping it cancels its fetches.
 #[derive(Debug)]
 pub struct Consumer {
     cluster: Arc<Cluster>,
@@ -182,7 +185,7 @@ struct Failing {
 }
 
 impl Consumer {
-    /// Reads a partition, beginning at `start`. One that is being read already is moved there.
+    /// Assigns a partition, starting at `start`. If the partition is already assigned, seeks to `start`.
     pub fn assign(&mut self, topic: &str, partition: i32, start: StartAt) {
         let position = match start {
             StartAt::Offset(offset) => Position::At(offset),
@@ -206,13 +209,13 @@ impl Consumer {
         self.places.insert((topic.into(), partition), place);
     }
 
-    /// Reads all partitions a topic has now.
+    /// Assigns all current partitions of a topic. Partitions that are added later are not assigned.
     ///
     /// # Cancel safety
-    /// Safe: nothing is assigned until the partitions are known.
+    /// Cancel safe: nothing is assigned until the partitions are known.
     ///
     /// # Errors
-    /// When the topic is not there.
+    /// Fails if the topic does not exist.
     pub async fn assign_topic(&mut self, topic: &str, start: StartAt) -> Result<(), ConsumeError> {
         let info = self.cluster.topic(topic).await?;
         for partition in &info.partitions {
@@ -221,23 +224,23 @@ impl Consumer {
         Ok(())
     }
 
-    /// Goes on elsewhere; the same as assigning anew.
+    /// Changes the position in a partition. Equivalent to assigning it again.
     pub fn seek(&mut self, topic: &str, partition: i32, to: StartAt) {
         self.assign(topic, partition, to);
     }
 
-    /// Stops reading a partition.
+    /// Removes a partition from the assignment.
     pub fn unassign(&mut self, topic: &str, partition: i32) {
         self.places.remove(&(topic.into(), partition));
     }
 
-    /// Stops reading everything.
+    /// Clears the assignment.
     pub fn unassign_all(&mut self) {
         self.places.clear();
         self.ready.clear();
     }
 
-    /// What is being read.
+    /// Returns the currently assigned topics and partitions.
     pub fn assignment(&self) -> Vec<(String, i32)> {
         self.places
             .keys()
@@ -245,19 +248,20 @@ impl Consumer {
             .collect()
     }
 
-    /// Behind the last record handed out, or where reading began if that is known.
+    /// Returns the offset after the last record returned from an assigned partition, or its start position if that
+    /// is known.
     pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {
         let place = self.places.get(&(topic.into(), partition))?;
         place.delivered.or(place.began)
     }
 
-    /// The partition's end as of the last answer.
+    /// Returns the partition's high watermark from the latest fetch response.
     pub fn high_watermark(&self, topic: &str, partition: i32) -> Option<i64> {
         self.places.get(&(topic.into(), partition))?.high_watermark
     }
 
-    /// Why a partition cannot be read at the moment, while that is tried again. It becomes the
-    /// error of [`next_batch`](Consumer::next_batch) when the client's retry policy gives up.
+    /// Returns the fetch error that is currently being retried, if any. [`next_batch`](Consumer::next_batch) returns
+    /// it when the client's retry policy is exhausted.
     pub fn trouble(&self) -> Option<&ConsumeError> {
         self.trouble.as_ref().map(|(_, error)| error)
     }
@@ -279,28 +283,28 @@ impl Consumer {
             .collect()
     }
 
-    /// The next records of some partition. Waits until there are any; for ever, if nothing is
-    /// assigned.
+    /// Returns the next records of one partition, like Kafka's `poll`. Waits until records arrive, and forever if no
+    /// partition is assigned.
     ///
     /// # Cancel safety
-    /// Safe: records are handed out whole or kept for the next call.
+    /// Cancel safe: records that were not returned stay buffered for the next call.
     ///
     /// # Errors
-    /// When a partition cannot be read and trying again did not help, or its position is outside of the
-    /// log. The others go on with the next call.
+    /// Fails if a partition cannot be fetched after retries or its position is out of range. The next call continues
+    /// with the other partitions.
     pub async fn next_batch(&mut self) -> Result<Vec<ConsumedRecord>, ConsumeError> {
         self.next_batch_of(usize::MAX).await
     }
 
-    /// As [`next_batch`](Consumer::next_batch), but at most so many records (and at least one):
-    /// the rest comes with the next call, and [`position`](Consumer::position) counts what was
-    /// handed out.
+    /// Like [`next_batch`](Consumer::next_batch), but returns at least one and at most `limit` records
+    /// (`max.poll.records`). The rest stay buffered for the next call and do not advance the
+    /// [`position`](Consumer::position).
     ///
     /// # Cancel safety
-    /// Safe, as `next_batch`.
+    /// Cancel safe, like `next_batch`.
     ///
     /// # Errors
-    /// As `next_batch`.
+    /// See `next_batch`.
     pub async fn next_batch_of(
         &mut self,
         limit: usize,

@@ -38,14 +38,14 @@ pub use transaction::{Transaction, TransactionalProducer, TransactionalProducerB
 
 pub(crate) type DeliveryResult = Result<RecordMetadata, DeliveryError>;
 
-/// Who must have a record before it counts as stored. Brokers of logd answer both when a majority
-/// of the replicas has synced it.
+/// The acknowledgements that a write requires (`acks`). With either value, logd responds after a majority of the
+/// replicas has fsynced the record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Acks {
-    /// All replicas that keep up, and at least `min.insync.replicas` of them.
+    /// All in-sync replicas, and at least `min.insync.replicas` of them (`acks=all`).
     #[default]
     All,
-    /// The partition's leader. Kafka loses the record if that broker dies too early.
+    /// The leader only (`acks=1`). Apache Kafka loses the record if the leader fails before replicating it.
     Leader,
 }
 
@@ -59,20 +59,20 @@ impl Acks {
     }
 }
 
-/// Where a record was stored.
+/// The position of an acknowledged record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
     /// The topic.
     pub topic: Arc<str>,
     /// The partition.
     pub partition: i32,
-    /// Its offset; none when the broker recognised a repeated batch and no longer knew its place.
+    /// The offset; `None` if the broker detected a duplicate batch and no longer knew its offset.
     pub offset: Option<i64>,
-    /// The broker's timestamp, where the topic uses it.
+    /// The broker's timestamp, if the topic uses `LogAppendTime`.
     pub append_timestamp: Option<i64>,
 }
 
-/// The fate of one record. Dropping it does not cancel the record.
+/// A future for one record's delivery report. Dropping it does not cancel the send.
 #[derive(Debug)]
 #[must_use = "a record whose delivery nobody awaits may be lost unnoticed"]
 pub struct Delivery {
@@ -124,58 +124,61 @@ impl ProducerBuilder {
         ProducerBuilder { cluster, options }
     }
 
-    /// How long a batch that is not full waits for more records. 5 ms.
+    /// Sets how long a partly filled batch waits for more records (`linger.ms`). The default is 5 ms.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.options.linger = linger;
         self
     }
 
-    /// The size at which a batch is full, before compression. 128 KiB, or less for a topic that refuses such batches.
+    /// Sets the uncompressed size at which a batch is full (`batch.size`). The default is 128 KiB. The producer uses
+    /// smaller batches for a topic that rejects this size.
     pub fn batch_bytes(mut self, bytes: usize) -> Self {
         self.options.batch_bytes = bytes;
         self
     }
 
-    /// The largest record taken. 1 MiB, as topics have it by default.
+    /// Sets the maximum record size, like `max.request.size`. The default is 1 MiB, matching the default limit of
+    /// topics.
     pub fn max_record_bytes(mut self, bytes: usize) -> Self {
         self.options.record_bytes_max = bytes;
         self
     }
 
-    /// How batches are compressed. Not at all.
+    /// Sets the compression codec (`compression.type`). The default is no compression.
     pub fn compression(mut self, codec: Compression) -> Self {
         self.options.compression = codec;
         self
     }
 
-    /// How much may wait to be acknowledged before [`Producer::send`] waits. 32 MiB.
+    /// Sets how many unacknowledged bytes are buffered before [`Producer::send`] waits (`buffer.memory`). The
+    /// default is 32 MiB.
     pub fn max_buffered_bytes(mut self, bytes: usize) -> Self {
         self.options.buffered_bytes_max = bytes;
         self
     }
 
-    /// Whether the broker recognises repeated batches. On by default; without it, one batch per
-    /// partition is under way at a time, and a repeated one may be stored twice.
+    /// Sets whether brokers deduplicate retried batches (`enable.idempotence`). The default is `true`. Without
+    /// idempotence only one batch per partition is in flight, and a retry may write duplicates.
     pub fn idempotence(mut self, on: bool) -> Self {
         self.options.idempotence = on;
         self
     }
 
-    /// Who must have a record before it counts as stored. [`Acks::All`]; with less there is no
-    /// idempotence, as in Kafka's own clients.
+    /// Sets the required acknowledgements (`acks`). The default is [`Acks::All`]. Any other value disables
+    /// idempotence, as in Kafka's Java client.
     pub fn acks(mut self, acks: Acks) -> Self {
         self.options.acks = acks;
         self
     }
 
-    /// How often a batch is tried, and how long after its first record it is given up. 2 minutes.
+    /// Sets the retry backoff and the delivery timeout, measured from a batch's first record
+    /// (`delivery.timeout.ms`). The default timeout is 2 minutes.
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
         self.options.retry = policy;
         self
     }
 
-    /// Starts the producer; must be called within a tokio runtime. Brokers are asked on the first
-    /// send.
+    /// Starts the producer. Must be called within a tokio runtime. The first send contacts the brokers.
     pub fn build(self) -> Producer {
         self.start(None)
     }
@@ -243,19 +246,18 @@ impl Shared {
     }
 }
 
-/// What [`Producer::close`] found.
+/// The result of [`Producer::close`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Closed {
-    /// Records that were taken over during the producer's life and not acknowledged.
+    /// The number of records accepted during the producer's lifetime that were never acknowledged.
     pub undelivered: u64,
 }
 
-/// Sends records. Cheap to clone; clones share buffer and order.
+/// Sends records. Cheap to clone; clones share the buffer and the ordering guarantee.
 ///
-/// When the last clone is dropped without [`close`](Producer::close), what is buffered is still
-/// sent in the background for as long as the runtime lives in which the producer was built. When that one ends, the
-/// producer is closed.
+/// If the last clone is dropped without [`close`](Producer::close), buffered records are still sent in the
+/// background. The producer closes when the runtime that it was built in shuts down.
 #[derive(Clone, Debug)]
 pub struct Producer {
     inner: Arc<Inner>,
@@ -272,14 +274,13 @@ struct Inner {
 }
 
 impl Producer {
-    /// Takes a record over. Waits while the buffer is full, and for the topic's metadata the first
-    /// time.
+    /// Adds a record to the buffer. Waits while the buffer is full, and for metadata on the first send to a topic.
     ///
     /// # Cancel safety
-    /// Safe: a dropped future has not taken the record.
+    /// Cancel safe: a dropped future has not buffered the record.
     ///
     /// # Errors
-    /// When the topic is not there, the record is too large, or the producer is closed.
+    /// Fails if the topic does not exist, the record is too large, or the producer is closed.
     pub async fn send(&self, topic: &str, record: Record) -> Result<Delivery, SendError> {
         let inner = &*self.inner;
         let bytes = record.encoded_bytes_max();
@@ -315,10 +316,10 @@ impl Producer {
         }
     }
 
-    /// Waits until everything sent so far is stored or given up, without lingering.
+    /// Sends buffered records without lingering and waits until each is acknowledged or has failed.
     ///
     /// # Cancel safety
-    /// Safe: the flush goes on.
+    /// Cancel safe: the flush continues in the background.
     pub async fn flush(&self) {
         self.settle().await;
     }
@@ -329,10 +330,10 @@ impl Producer {
         self.inner.commands.send(Command::Flush(done)).is_ok() && wait.await.is_ok()
     }
 
-    /// Flushes, then refuses further records. Takes no longer than the retry policy gives a batch.
+    /// Flushes the producer and rejects further records. Takes at most the delivery timeout.
     ///
     /// # Cancel safety
-    /// Safe: the producer refuses records from the first poll on; the count is then lost.
+    /// Cancel safe: records are rejected from the first poll on, and only the count of undelivered records is lost.
     pub async fn close(&self) -> Closed {
         self.inner.shared.queues().closed = true;
         self.flush().await;

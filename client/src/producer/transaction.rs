@@ -31,10 +31,10 @@ pub struct TransactionalProducerBuilder {
 }
 
 impl ProducerBuilder {
-    /// A producer whose records are committed together. The id stays the same when the program starts again: what an earlier
-    /// run has left open is then aborted, and a run that is still alive somewhere is refused from then on.
+    /// Makes the producer transactional (`transactional.id`). Reuse the id after a restart: the previous instance's
+    /// open transaction is then aborted, and that instance is fenced if it is still running.
     ///
-    /// Its records are always idempotent, with [`Acks::All`].
+    /// A transactional producer is always idempotent and uses [`Acks::All`].
     pub fn transactional(self, id: impl Into<String>) -> TransactionalProducerBuilder {
         TransactionalProducerBuilder {
             producer: self,
@@ -45,17 +45,18 @@ impl ProducerBuilder {
 }
 
 impl TransactionalProducerBuilder {
-    /// How long a transaction may be open before the broker aborts it. 1 minute. Readers of committed data wait that long
-    /// behind a program that died, unless it starts again earlier.
+    /// Sets the time after which the coordinator aborts an open transaction (`transaction.timeout.ms`). The default
+    /// is 1 minute. A crashed producer blocks `read_committed` consumers for this long unless it restarts sooner.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Begins as this id; must be called within a tokio runtime.
+    /// Initializes the transactional id, like Kafka's `initTransactions`. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// [`TransactionError::Unsupported`] if the cluster has no such transactions: Kafka has them from 4.0 on.
+    /// Returns [`TransactionError::Unsupported`] if the cluster lacks `transaction.version` 2, which Kafka supports
+    /// from 4.0.
     pub async fn build(self) -> Result<TransactionalProducer, TransactionError> {
         let coordinator = Coordinator {
             cluster: Arc::clone(&self.producer.cluster),
@@ -109,13 +110,13 @@ pub struct TransactionalProducer {
 }
 
 impl TransactionalProducer {
-    /// Begins a transaction. One that was dropped before its end is aborted first.
+    /// Begins a transaction, after aborting a previous one that was dropped while open.
     ///
     /// # Cancel safety
-    /// Safe: what was not done is done by the next call.
+    /// Cancel safe: the next call completes the remaining steps.
     ///
     /// # Errors
-    /// When the last transaction cannot be ended. [`TransactionError::Fenced`] lasts.
+    /// Fails if the previous transaction cannot be ended. [`TransactionError::Fenced`] is fatal for this producer.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
         self.abort().await?;
         Ok(Transaction { producer: self })
@@ -179,7 +180,7 @@ impl TransactionalProducer {
 
 /// An open transaction.
 ///
-/// If it is dropped, nothing of it is ever committed, and the producer's next [`begin`](TransactionalProducer::begin) aborts it.
+/// A dropped transaction is never committed; the producer's next [`begin`](TransactionalProducer::begin) aborts it.
 #[derive(Debug)]
 #[must_use = "a transaction that is dropped is not committed"]
 pub struct Transaction<'a> {
@@ -187,27 +188,28 @@ pub struct Transaction<'a> {
 }
 
 impl Transaction<'_> {
-    /// Takes a record over, as [`Producer::send`] does. The [`Delivery`] may be dropped: [`commit`](Transaction::commit) fails
-    /// if a record was not stored.
+    /// Buffers a record, like [`Producer::send`]. The [`Delivery`] may be dropped, because
+    /// [`commit`](Transaction::commit) fails if any record was not acknowledged.
     ///
     /// # Cancel safety
-    /// Safe: a dropped future has not taken the record.
+    /// Cancel safe: a dropped future has not buffered the record.
     ///
     /// # Errors
-    /// As [`Producer::send`]. The other records can still be committed.
+    /// See [`Producer::send`]. The other records can still be committed.
     pub async fn send(&self, topic: &str, record: Record) -> Result<Delivery, SendError> {
         let delivery = self.producer.producer.send(topic, record).await?;
         self.producer.scope.open();
         Ok(delivery)
     }
 
-    /// Lets a group go on behind everything that this member of it has handed out, if the transaction is committed.
+    /// Adds the consumer's positions to the transaction, like Kafka's `sendOffsetsToTransaction`. They cover all
+    /// records that the consumer has returned.
     ///
     /// # Cancel safety
-    /// The transaction can only be aborted then.
+    /// If cancelled, the transaction can only be aborted.
     ///
     /// # Errors
-    /// When the group has given the member's partitions to others meanwhile. The transaction can only be aborted then.
+    /// Fails if a rebalance has revoked the consumer's partitions. The transaction can then only be aborted.
     pub async fn commit_offsets(&self, consumer: &GroupConsumer) -> Result<(), TransactionError> {
         if !consumer.has_a_say() {
             return Ok(());
@@ -221,25 +223,27 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Commits: readers of committed data see all of it, or, after an error, nothing.
+    /// Commits atomically: `read_committed` consumers see all of the transaction or none of it.
     ///
     /// # Cancel safety
-    /// The transaction may be committed or not.
+    /// If cancelled, the transaction may or may not be committed.
     ///
     /// # Errors
-    /// [`TransactionError::Aborted`] if something was not stored: nothing was committed. After an error for which
-    /// [`is_uncertain`](TransactionError::is_uncertain) holds, it may have been committed all the same.
+    /// Returns [`TransactionError::Aborted`] if a write failed; nothing was committed. If
+    /// [`is_uncertain`](TransactionError::is_uncertain) is true for the error, the transaction may have been
+    /// committed.
     pub async fn commit(self) -> Result<(), TransactionError> {
         self.producer.commit().await
     }
 
-    /// Ends the transaction; readers of committed data never see anything of it.
+    /// Aborts the transaction; `read_committed` consumers never see its records.
     ///
     /// # Cancel safety
-    /// Safe: it is not committed.
+    /// Cancel safe: the transaction is not committed.
     ///
     /// # Errors
-    /// When no broker could be told. It is aborted all the same, at the latest when its time is over.
+    /// Fails if the coordinator could not be notified. The transaction is still aborted, at the latest when it times
+    /// out.
     pub async fn abort(self) -> Result<(), TransactionError> {
         self.producer.abort().await
     }
