@@ -502,7 +502,8 @@ pub enum TransactionError {
     /// The producer is fenced: another producer started with the same transactional id, or the transaction timed
     /// out.
     #[error(
-        "{id:?} has ended this transaction: another program began with the same id, or it was open for too long"
+        "producer {id:?} is fenced: another producer started with the same transactional id, or the transaction timed \
+         out"
     )]
     Fenced { id: Arc<str> },
     /// The cluster does not support `transaction.version` 2: it is too old or not fully upgraded.

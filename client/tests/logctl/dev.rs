@@ -185,7 +185,7 @@ fn what_keeps_a_broker_from_starting_is_said() {
     let ended = cluster.up(&["-n", "1"]);
     ended
         .code(1)
-        .says("node 1 ended at its start (exit status: 1)");
+        .says("node 1 exited during startup (exit status: 1)");
     ended
         .says("did you mean `LOGD_KAFKA__ADDR`?")
         .says("dev logs 1");

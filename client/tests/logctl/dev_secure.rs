@@ -20,7 +20,7 @@ fn a_closed_cluster_lets_in_whom_it_knows_for_what_they_may() {
     let lines = lines.to_str().expect("UTF-8");
 
     let plain = cluster.run(&["topic", "list"]);
-    plain.code(5).says("--tls speaks TLS");
+    plain.code(5).says("pass --tls");
     for topic in ["orders", "secrets"] {
         admin(&["topic", "create", topic, "-p", "3", "-r", "3"]).code(0);
     }

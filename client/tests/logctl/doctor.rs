@@ -149,7 +149,10 @@ fn three_brokers_lose_one_and_one_hangs() {
     assert_eq!(listed.code(0).json().as_array().map(Vec::len), Some(3));
     let table = cluster.run(&["doctor"]);
     assert!(
-        table.code(6).out.contains("\nbrokers: start what is down"),
+        table
+            .code(6)
+            .out
+            .contains("\nbrokers: start the stopped brokers"),
         "{table:#?}"
     );
 }

@@ -29,7 +29,7 @@ fn topics_come_show_themselves_and_go() {
     let again = broker.run(&["topic", "create", "orders", "bills", "-o", "json"]);
     again.code(1).err(
         "error: topic \"orders\": TOPIC_ALREADY_EXISTS (36): Topic 'orders' already exists.\n  \
-         hint: --if-not-exists is content with a topic that is there\n",
+         hint: pass --if-not-exists to accept an existing topic\n",
     );
     assert_eq!(again.json()[0]["error"]["name"], "TOPIC_ALREADY_EXISTS");
     assert_eq!(again.json()[0]["error"]["code"], 36);
@@ -245,7 +245,7 @@ fn a_benchmark_says_under_which_conditions_it_measured() {
     let broker = Broker::start();
     let absent = broker.run(&["bench", "produce", "load"]);
     assert!(
-        absent.code(3).err.contains("--partitions N creates it"),
+        absent.code(3).err.contains("pass --partitions N"),
         "{absent:?}"
     );
     let size = ["--size", "100", "--records", "500"];
@@ -299,7 +299,7 @@ fn wrong_usage_and_nobody_there_are_told_apart() {
     let nobody = ["--brokers", &addr, "topic", "list"];
     broker.run(&nobody).code(5).out("").err(&format!(
         "error: cannot reach {addr} (connection refused)\n  \
-         hint: is the broker up? --brokers or LOGCTL_BROKERS says where it is\n",
+         hint: check that the broker is running and that --brokers or LOGCTL_BROKERS has its address\n",
     ));
     let admin = broker
         .node

@@ -49,7 +49,7 @@ fn a_group_is_moved_only_when_told_to() {
         let shown = seek(&["--to", to]);
         shown
             .code(0)
-            .err("nothing was changed; --execute does it\n");
+            .err("nothing was changed; pass --execute to commit these offsets\n");
         let row = format!("{headers}orders          0          4{}\n", row);
         shown.out(&row);
     }
@@ -158,7 +158,7 @@ fn a_group_with_members_is_left_alone() {
     ] {
         let refused = broker.run(refused);
         refused.code(1).out("").err(&format!(
-            "error: {who}\n  hint: stop them first; one that died is dropped when its session ends\n"
+            "error: {who}\n  hint: stop the consumers first; a crashed member is removed after its session timeout\n"
         ));
     }
     let offsets = [

@@ -252,7 +252,7 @@ fn bytes_stay_as_they_are_where_nothing_says_otherwise() {
     broker
         .run(&["produce", "open", "--acks", "0"])
         .code(2)
-        .says("nobody would say");
+        .says("acks=0 is not supported");
     broker
         .run(&["produce", "open", "-o", "csv"])
         .code(2)

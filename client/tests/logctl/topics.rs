@@ -131,7 +131,7 @@ fn topics_get_more_partitions_and_never_fewer() {
     let fewer = add(&["orders", "--to", "2"]);
     fewer.code(1).out("").err(
         "error: topic \"orders\" has 5 partitions, which cannot become 2\n  \
-         hint: partitions are never taken away; a new topic can have fewer\n",
+         hint: the partition count cannot be reduced; create a new topic with fewer partitions\n",
     );
     add(&["orders", "--to", "2000000000"])
         .code(1)
@@ -166,7 +166,7 @@ fn records_are_counted_and_trimmed() {
     let trim = |more: &[&str]| broker.run(&[&["topic", "trim", "orders"], more].concat());
     trim(&["--before", "2"])
         .code(2)
-        .says("--yes says it beforehand");
+        .says("pass --yes to confirm");
     let tried = trim(&["--before", "2", "--dry-run"]);
     tried.code(0).err("").out(
         "TOPIC   PARTITION  RECORDS  START  END  STATUS\n\
@@ -193,13 +193,13 @@ fn records_are_counted_and_trimmed() {
         .code(0);
     trim(&["--before", "1", "-y"])
         .code(2)
-        .says("-p N says which one");
+        .says("select the partition with -p N");
     let compact = ["-c", "cleanup.policy=compact"];
     broker
         .run(&[&["topic", "create", "prices"], &compact[..]].concat())
         .code(0);
     let kept = broker.run(&["topic", "trim", "prices", "--before", "end", "-y"]);
-    kept.code(1).says("keeps the last record of each key");
+    kept.code(1).says("keeps the latest record of each key");
     broker
         .run(&["consume", "orders", "-g", "readers", "-e"])
         .code(0);
@@ -222,7 +222,7 @@ fn records_are_counted_and_trimmed() {
     internal.code(1).says("is internal");
     let offsets = ["topic", "alter", "__consumer_offsets"];
     let internal = broker.run(&[&offsets[..], &["-d", "cleanup.policy"]].concat());
-    internal.code(1).says("cleanup.policy must have compact");
+    internal.code(1).says("cleanup.policy must include compact");
     let internal = broker.run(&[&offsets[..], &["-c", "segment.bytes=1048576"]].concat());
     internal.code(0);
 }
@@ -278,7 +278,10 @@ fn a_broker_that_does_not_answer_ends_in_time_or_with_an_interrupt() {
         for line in [&["topic", "list"][..], &["topic", "offsets", "orders"]] {
             let child = start(&[line, &["--timeout", "200ms"]].concat());
             let ended = Ended::of(child, line);
-            ended.code(5).out("").says("hint: --timeout waits longer\n");
+            ended
+                .code(5)
+                .out("")
+                .says("hint: increase --timeout to wait longer\n");
         }
         let _held = (listener.accept().await, listener.accept().await);
         let line = [
@@ -298,7 +301,7 @@ fn a_broker_that_does_not_answer_ends_in_time_or_with_an_interrupt() {
         let ended = Ended::of(child, &line);
         ended
             .code(130)
-            .says("interrupted; it may have been done all the same");
+            .says("interrupted; the change may still have been applied");
     });
 }
 
@@ -342,7 +345,7 @@ fn three_brokers_share_the_work() {
     let healthy = ["cluster", "health", "--wait", "healthy", "--timeout", "60s"];
     cluster.run(&healthy).code(0);
     let two = cluster.run(&["topic", "create", "pairs", "-r", "2"]);
-    two.code(0).says("three survive the loss of one");
+    two.code(0).says("3 tolerates one failure");
     let three = cluster.run(&["topic", "create", "orders", "-r", "3", "-p", "3"]);
     three.code(0).err("");
 
@@ -389,7 +392,7 @@ fn three_brokers_share_the_work() {
     assert!(sizes.out.contains("ON-DISKS"), "{sizes:?}");
 
     let fewer = cluster.run(&["partition", "move", "orders/0", "--to", "1,2"]);
-    fewer.code(0).says("two replicas stop when either one does");
+    fewer.code(0).says("offline when either replica fails");
     cluster.dev(&["kill", "3"]).code(0);
     // Until the others have noticed, a leader may be missing; the rest is shown all the same.
     let alone = cluster.run(&["topic", "describe", "pairs"]);

@@ -197,7 +197,7 @@ fn a_transaction_that_nobody_ends_is_found_and_aborted() {
         assert!(said.contains("open transactions"), "{said}");
 
         let abort = broker.run(&["txn", "abort", "till"]);
-        abort.code(2).says("aborting needs a yes");
+        abort.code(2).says("aborting requires confirmation");
         let abort = broker.run(&["txn", "abort", "till", "-y", "-o", "json"]);
         assert_eq!(abort.code(0).json()["status"], "fenced");
         transaction.commit().await.expect_err("it is over");

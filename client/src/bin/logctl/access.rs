@@ -95,7 +95,7 @@ impl Options {
         let tls = match self.tls.as_ref().or(profile.tls.as_ref()) {
             Some(path) => Some(Tls::read(path).map_err(|error| {
                 let hint =
-                    "--tls, LOGCTL_TLS or the profile names it; `logctl ca` makes certificates";
+                    "check the path in --tls, LOGCTL_TLS or the profile; `logctl ca` creates certificates";
                 Failure::usage(format!("no TLS: {error}")).hint(hint)
             })?),
             None => None,

@@ -269,9 +269,10 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
 
 async fn add(context: &Context, acls: Vec<Acl>) -> Result<Exit, Failure> {
     if acls.is_empty() {
-        let failure = Failure::usage("nothing is named that it is about");
+        let failure = Failure::usage("no resource was given");
         return Err(failure.hint(
-            "--produce TOPIC, --consume TOPIC and --group GROUP are what most programs need",
+            "most clients need --produce TOPIC, or --consume TOPIC and --group GROUP; transactions also need \
+             --transactional-id ID",
         ));
     }
     let admin = context.connect().await?.admin();

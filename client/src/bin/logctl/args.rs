@@ -51,7 +51,7 @@ fn address(text: &str, usual: u16) -> Result<String, String> {
 
 /// `500ms`, `10s`, `2m`, `1h`; a number alone counts seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    const EXPECTED: &str = "expected a time such as 500ms, 10s or 2m, longer than nothing";
+    const EXPECTED: &str = "expected a positive duration such as 500ms, 10s or 2m";
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let seconds = match &text[digits.len()..] {
         "ms" => 0.001,

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use crate::failure::Failure;
 
 /// What most commands ask.
-pub const DELETE: &str = "Delete for good?";
+pub const DELETE: &str = "Delete permanently?";
 
 /// A script has nobody to ask: it says yes beforehand.
 ///
@@ -15,8 +15,10 @@ pub fn must_be_able_to_ask(yes: bool, what: &str) -> Result<(), Failure> {
     if yes || io::stdin().is_terminal() {
         return Ok(());
     }
-    let failure = Failure::usage(format!("{what} needs a yes, and there is nobody to ask"));
-    Err(failure.hint("--yes says it beforehand"))
+    let failure = Failure::usage(format!(
+        "{what} requires confirmation, but stdin is not a terminal"
+    ));
+    Err(failure.hint("pass --yes to confirm"))
 }
 
 /// Shows what it is about. The question goes to stderr: stdout is for data.

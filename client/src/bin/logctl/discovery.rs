@@ -79,7 +79,7 @@ impl Discovery {
                 let address = told.map(|told| from_here(&told, &broker.addr));
                 let address = address.unwrap_or_else(|| {
                     out.note(&format!(
-                        "broker {} is older and does not say where it answers operators: asking {}",
+                        "broker {} is too old to advertise its admin API address: trying {}",
                         broker.id,
                         args::OPERATORS
                     ));

@@ -120,10 +120,10 @@ impl Failure {
             Some(RequestError::NoBroker { tried }) if tried.iter().any(hung_up) => Some(HUNG_UP),
             Some(RequestError::Tls { source, .. }) => hint_of_tls(source),
             Some(RequestError::Login { source, .. }) => hint_of_login(source),
-            Some(RequestError::Timeout { .. }) => Some("--timeout waits longer"),
-            Some(_) if unreachable => {
-                Some("is the broker up? --brokers or LOGCTL_BROKERS says where it is")
-            }
+            Some(RequestError::Timeout { .. }) => Some("increase --timeout to wait longer"),
+            Some(_) if unreachable => Some(
+                "check that the broker is running and that --brokers or LOGCTL_BROKERS has its address",
+            ),
             _ => code.and_then(hint_of),
         };
         Failure::Told {
@@ -135,8 +135,7 @@ impl Failure {
     }
 }
 
-const HUNG_UP: &str =
-    "does a broker listen there with Kafka's protocol? --tls speaks TLS, --user logs in";
+const HUNG_UP: &str = "check that this is a Kafka listener; pass --tls if it requires TLS, and --user if it requires SASL";
 
 fn exit_of(code: ErrorCode) -> Exit {
     match code {
@@ -150,17 +149,19 @@ fn exit_of(code: ErrorCode) -> Exit {
 
 fn hint_of(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
-        ErrorCode::TopicAlreadyExists => "--if-not-exists is content with a topic that is there",
-        ErrorCode::InvalidReplicationFactor => "a topic has at most one replica per broker",
+        ErrorCode::TopicAlreadyExists => "pass --if-not-exists to accept an existing topic",
+        ErrorCode::InvalidReplicationFactor => {
+            "the replication factor cannot exceed the number of brokers"
+        }
         ErrorCode::InvalidTopic => {
-            "a name has up to 249 letters, digits, dots, underscores and hyphens"
+            "a topic name has up to 249 letters, digits, dots, underscores and hyphens"
         }
         ErrorCode::OffsetOutOfRange => {
-            "`logctl topic describe` shows where partitions begin and end"
+            "`logctl topic describe` shows each partition's start and end offsets"
         }
-        ErrorCode::RequestTimedOut => "--timeout waits longer",
+        ErrorCode::RequestTimedOut => "increase --timeout to wait longer",
         ErrorCode::KafkaStorageError => {
-            "files of the partition are damaged, or its disk fails: `logctl cluster health` says what is known"
+            "the partition's files are corrupt or its disk is failing: run `logctl cluster health` for details"
         }
         _ => return None,
     })
@@ -169,17 +170,17 @@ fn hint_of(code: ErrorCode) -> Option<&'static str> {
 fn hint_of_tls(error: &TlsError) -> Option<&'static str> {
     Some(match error {
         TlsError::Expected => {
-            "--tls or LOGCTL_TLS names the cluster's certificates: a folder, or a file of authorities"
+            "set --tls or LOGCTL_TLS to a CA certificate file, or to a directory with certificates for mTLS"
         }
         TlsError::UnknownAuthority => {
-            "--tls must have the ca.crt of the authority that issued the broker's certificate"
+            "--tls must include the certificate (ca.crt) of the CA that issued the broker's certificate"
         }
         TlsError::OtherName { .. } => {
-            "`logctl ca issue --name` adds names to a broker's certificate"
+            "add subject alternative names to the broker's certificate with `logctl ca issue --name`"
         }
-        TlsError::Expired { .. } => "`logctl ca renew` does, for certificates of `logctl ca`",
+        TlsError::Expired { .. } => "if `logctl ca` issued the certificate, run `logctl ca renew`",
         TlsError::Refused(_) => {
-            "--tls may name a folder with a certificate of one's own: `logctl ca issue --user` makes one"
+            "for mTLS, pass --tls a directory with a client certificate; create one with `logctl ca issue --user`"
         }
         _ => return None,
     })
@@ -188,9 +189,9 @@ fn hint_of_tls(error: &TlsError) -> Option<&'static str> {
 fn hint_of_login(error: &LoginError) -> Option<&'static str> {
     Some(match error {
         LoginError::Refused { .. } => {
-            "--user and --password-file say who asks; some users have a password for one --mechanism only"
+            "check --user and --password-file; a user may have SCRAM credentials for only one --mechanism"
         }
-        LoginError::NotOffered { .. } => "--mechanism chooses another",
+        LoginError::NotOffered { .. } => "select another SASL mechanism with --mechanism",
         _ => return None,
     })
 }

@@ -46,7 +46,7 @@ pub async fn unless<T>(
     tokio::select! {
         done = change => done,
         exit = interrupted => {
-            let message = format!("{what}: interrupted; it may have been done all the same");
+            let message = format!("{what}: interrupted; the change may still have been applied");
             Err(Failure::new(exit, message).hint(format!("`{look}` shows it")))
         }
     }

@@ -25,9 +25,8 @@ pub async fn topic_hint(admin: &Admin, name: &str) -> String {
     let topics = admin.list_topics().await.unwrap_or_default();
     match nearest(name, topics.iter().map(|topic| topic.name.as_str())) {
         Some(meant) => format!("did you mean {meant:?}?"),
-        None => {
-            "`logctl topic list` shows what there is, `logctl topic create` adds to it".to_owned()
-        }
+        None => "list topics with `logctl topic list`, or create one with `logctl topic create`"
+            .to_owned(),
     }
 }
 

@@ -75,7 +75,7 @@ fn main() -> ExitCode {
 fn start(context: &mut Context, command: Command) -> Result<Exit, Failure> {
     if context.csv && !matches!(command, Command::Consume(_) | Command::Tail(_)) {
         let failure = Failure::usage("-o csv is for records: `logctl consume` and `logctl tail`");
-        return Err(failure.hint("-o json is there for every command"));
+        return Err(failure.hint("every command supports -o json"));
     }
     if asks_a_cluster(&command) {
         context.prepare()?;

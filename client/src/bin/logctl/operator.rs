@@ -309,7 +309,7 @@ impl Service<Uri> for Secure {
                 Err(RequestError::Tls {
                     source: TlsError::NotSpoken | TlsError::HungUp,
                     ..
-                }) => Err("it has no TLS there; --rpc-plain does without".into()),
+                }) => Err("the inter-broker port does not use TLS; pass --rpc-plain".into()),
                 Err(error) => Err(error.into()),
             }
         })
@@ -344,7 +344,7 @@ fn nobody(errors: Vec<ConnectError>) -> Refused {
 
 fn late(what: &str, at: &str, timeout: Duration) -> Refused {
     let message = format!("{what}: {at} has not answered within {timeout:?}");
-    let hint = "--timeout waits longer; an order may have been carried out all the same";
+    let hint = "increase --timeout to wait longer; a requested change may still have been applied";
     Refused {
         code: None,
         failure: Failure::new(Exit::Unreachable, message).hint(hint),
@@ -356,18 +356,18 @@ fn refused(what: &str, at: &str, status: &Status, lost: bool) -> Refused {
     let failure = match status.code() {
         _ if lost => {
             let message = format!("{what}: {at}: {}", said(status));
-            let hint = "the connection was lost; an order may have been carried out all the same";
+            let hint = "the connection was lost; a requested change may still have been applied";
             Failure::new(Exit::Unreachable, message).hint(hint)
         }
         Code::NotFound => Failure::not_found(message)
-            .hint("`logctl partition list` and `logctl node list` show what there is"),
+            .hint("check the name or id with `logctl partition list` and `logctl node list`"),
         Code::DeadlineExceeded => {
-            Failure::new(Exit::Unreachable, message).hint("--timeout waits longer")
+            Failure::new(Exit::Unreachable, message).hint("increase --timeout to wait longer")
         }
         Code::Unavailable => Failure::new(Exit::Failed, message)
-            .hint("it may pass; `logctl cluster health` says what is wrong with the cluster"),
+            .hint("this may be temporary; run `logctl cluster health` to find the cause"),
         Code::Unimplemented if status.message().is_empty() => Failure::new(Exit::Failed, message)
-            .hint("the broker does not know this: it may be older than this logctl"),
+            .hint("the broker does not support this request; it may be older than this logctl"),
         _ => Failure::new(Exit::Failed, message),
     };
     Refused {

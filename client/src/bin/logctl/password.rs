@@ -35,7 +35,8 @@ pub fn asked(user: &str) -> Result<Vec<u8>, Failure> {
     let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty");
     let terminal = terminal.map_err(|_| {
         let message = format!("there is no terminal to ask for the password of {user:?}");
-        Failure::usage(message).hint("--password-file or LOGCTL_PASSWORD_FILE names a file with it")
+        Failure::usage(message)
+            .hint("provide the password with --password-file or LOGCTL_PASSWORD_FILE")
     })?;
     let typed = silently(terminal, &format!("Password of {}: ", user.escape_debug()));
     let typed = typed.map_err(|error| Failure::io("cannot ask for the password", &error))?;

@@ -40,7 +40,8 @@ impl Profile {
         let text = std::fs::read_to_string(&file);
         let text = text.map_err(|error| {
             let failure = Failure::io(&format!("profile {name:?}: {}", file.display()), &error);
-            failure.hint("it has a section for each: [NAME], then brokers = [\"HOST:PORT\"], tls, user, password_file")
+            failure.hint("the file has one section per profile: [NAME], then brokers = [\"HOST:PORT\"], tls, user, \
+                 password_file")
         })?;
         let folder = file.parent().unwrap_or(&home);
         let found = Profile::find(&text, name).and_then(|found| found.checked(folder, &home));

@@ -207,7 +207,7 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionDescription, Failure
             Err(
                 match lookup::nearest(id, all.iter().map(|one| one.id.as_str())) {
                     Some(meant) => failure.hint(format!("did you mean {meant:?}?")),
-                    None => failure.hint("`logctl txn list` shows what there is"),
+                    None => failure.hint("list transactional ids with `logctl txn list`"),
                 },
             )
         }
@@ -222,7 +222,8 @@ fn is_open(found: &TransactionDescription) -> Result<bool, Failure> {
     }
     let id = &found.id;
     let message = format!("the transaction of {id:?} is being committed, which nothing can undo");
-    let hint = "it is over when all of its partitions have heard so, for which each needs a leader";
+    let hint = "the commit completes when all its partitions have the transaction marker, which requires each to have \
+         a leader";
     Err(Failure::new(Exit::Failed, message).hint(hint))
 }
 
@@ -250,7 +251,9 @@ async fn abort(context: &Context, options: Abort) -> Result<Exit, Failure> {
         }
         let now = find(&admin, id).await?;
         if !is_open(&now)? || now.open_since != begun {
-            context.out.note("its program has ended it meanwhile");
+            context
+                .out
+                .note("the producer ended the transaction in the meantime");
             return report("not_open");
         }
     }
@@ -262,7 +265,7 @@ async fn abort(context: &Context, options: Abort) -> Result<Exit, Failure> {
     let what = format!("transactional id {id:?}");
     Interruptible::new().run(&what, &look, change).await?;
     // It was aborted, unless its program was a moment faster: then it is committed.
-    let note = "its transaction is over; its program is refused until it starts again";
+    let note = "the transaction has ended; its producer is fenced until it restarts";
     context.out.note(note);
     report("fenced")
 }

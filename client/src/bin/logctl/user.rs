@@ -80,7 +80,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
             })?;
             let user = user.escape_debug();
             context.out.note(&format!(
-                "{user} can log in; `logctl acl allow User:{user} ..` says what for"
+                "{user} can authenticate; grant permissions with `logctl acl allow User:{user} ..`"
             ));
         }
         Action::List => {
@@ -120,6 +120,6 @@ fn typed_twice(user: &str) -> Result<Vec<u8>, Failure> {
     let once = password::asked(user)?;
     match password::asked(&format!("{user}, again"))? == once {
         true => Ok(once),
-        false => Err(Failure::usage("the passwords are not the same")),
+        false => Err(Failure::usage("the passwords do not match")),
     }
 }

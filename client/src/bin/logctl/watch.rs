@@ -131,11 +131,12 @@ async fn within<T>(deadline: Instant, done: impl Future<Output = T>) -> Option<T
 
 fn late(what: &str, limit: Duration, last: &str) -> Failure {
     let last = match last {
-        "" => "nobody has answered",
+        "" => "no broker responded",
         last => last,
     };
     let message = format!("{what}: not over after {limit:?}; last seen: {last}");
-    Failure::new(Exit::Unreachable, message).hint("--timeout waits longer; brokers go on meanwhile")
+    Failure::new(Exit::Unreachable, message)
+        .hint("increase --timeout to wait longer; the operation continues in the cluster")
 }
 
 #[cfg(test)]

@@ -171,7 +171,7 @@ async fn prepare(admin: &Admin, options: &Options) -> Result<TopicInfo, Failure>
     }
     let found = lookup::topic(admin, &options.topic).await;
     found.map_err(|failure| match failure.exit() {
-        Exit::NotFound => failure.hint("--partitions N creates it"),
+        Exit::NotFound => failure.hint("pass --partitions N to create the topic"),
         _ => failure,
     })
 }

@@ -39,7 +39,10 @@ impl Authority {
     }
 
     pub fn open(folder: &Path) -> Result<Authority, Failure> {
-        let hint = format!("`logctl ca init {}` makes an authority", folder.display());
+        let hint = format!(
+            "create a certificate authority with `logctl ca init {}`",
+            folder.display()
+        );
         let certificate = read(&folder.join(AUTHORITY)).map_err(|failure| failure.hint(&hint))?;
         let key = read(&folder.join(AUTHORITY_KEY)).map_err(|failure| failure.hint(&hint))?;
         let issuer = KeyPair::from_pem(&key)

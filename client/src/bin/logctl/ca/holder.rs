@@ -88,13 +88,13 @@ pub fn user(text: &str) -> Result<String, String> {
         .find(|c| c.is_control() || ESCAPED.contains(*c));
     match odd {
         Some(odd) => Err(format!(
-            "{odd:?} cannot be part of it: a certificate, a folder and ACLs must all hold the name"
+            "{odd:?} is not allowed: the name must be valid in a certificate, a directory name and an ACL"
         )),
         None if text.is_empty() || text != text.trim() || text.starts_with('.') => {
             Err("a name begins with a letter or a digit, and does not end with a blank".to_owned())
         }
         None if text.chars().count() > COMMON_NAME_CHARS_MAX => Err(format!(
-            "a certificate has room for {COMMON_NAME_CHARS_MAX} characters"
+            "a certificate's common name has at most {COMMON_NAME_CHARS_MAX} characters"
         )),
         None => Ok(text.to_owned()),
     }

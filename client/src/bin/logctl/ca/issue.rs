@@ -117,7 +117,7 @@ pub fn renew(context: &Context, options: &RenewOptions) -> Result<Exit, Failure>
         false => options.names.iter().map(|name| at.join(name)).collect(),
     };
     if folders.is_empty() {
-        context.out.note("it has issued no certificate yet");
+        context.out.note("the CA has not issued any certificates");
     }
     let mut tally = Tally::default();
     for folder in folders {

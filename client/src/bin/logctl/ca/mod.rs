@@ -87,8 +87,8 @@ fn init(context: &Context, options: &InitOptions) -> Result<Exit, Failure> {
     show::report_written(context, vec![folder.join(AUTHORITY)])?;
     let folder = folder.display();
     context.out.note(&format!(
-        "{folder}/{AUTHORITY} is for everybody. Who has {folder}/{AUTHORITY_KEY} can be any broker and any user: keep it \
-         off the brokers\n`logctl ca issue {folder} --broker HOST` comes next"
+        "distribute {folder}/{AUTHORITY} to brokers and clients. {folder}/{AUTHORITY_KEY} can impersonate any broker \
+         or user: keep it off the brokers\nnext: `logctl ca issue {folder} --broker HOST`"
     ));
     Ok(Exit::Done)
 }
@@ -134,8 +134,8 @@ pub fn write_key(path: &Path, key: &str, force: bool) -> Result<(), Failure> {
     let name = path.display().to_string();
     if path.exists() {
         if !force {
-            let message = format!("{name} is there already, and would be lost");
-            let hint = "`logctl ca renew` keeps keys; --force replaces them";
+            let message = format!("{name} already exists");
+            let hint = "use `logctl ca renew` to keep the key, or --force to replace it";
             return Err(Failure::new(Exit::Failed, message).hint(hint));
         }
         fs::remove_file(path).map_err(|error| Failure::io(&name, &error))?;

@@ -49,7 +49,7 @@ impl Shown for List {
 }
 
 pub fn run(context: &Context, at: &Path) -> Result<Exit, Failure> {
-    let hint = "`logctl ca init` makes an authority";
+    let hint = "create a certificate authority with `logctl ca init`";
     let mut shown = vec![of(at.join(AUTHORITY)).map_err(|failure| failure.hint(hint))?];
     for folder in folders(at)? {
         shown.push(of(folder.join(CERTIFICATE))?);

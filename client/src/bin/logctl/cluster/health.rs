@@ -121,7 +121,7 @@ impl Health {
             words.push(format!("{replicas} failed"));
         }
         if self.metadata_leaderless {
-            words.push("metadata without a leader".to_owned());
+            words.push("no controller".to_owned());
         }
         if let missing @ 1.. = self.metadata_voters_missing {
             let voters = count(missing.into(), "voter");
@@ -178,7 +178,7 @@ impl Shown for Health {
         row("disks", !slow.is_empty(), detail);
         let missing = self.metadata_voters_missing;
         let detail = match (self.metadata_leaderless, missing) {
-            (true, _) => "nobody is known to lead; nothing can be changed".to_owned(),
+            (true, _) => "no controller; metadata cannot be changed".to_owned(),
             (false, 1..) => format!("{} to come", count(missing.into(), "voter")),
             (false, 0) => String::new(),
         };
@@ -233,7 +233,7 @@ pub(super) async fn run(
             if let (Some(first), false) = (health.leaderless.first(), health.metadata_leaderless) {
                 let name = some(std::slice::from_ref(first));
                 context.out.note(&format!(
-                    "`logctl partition recover {name} --dry-run` says what each broker has of {name}"
+                    "`logctl partition recover {name} --dry-run` shows the state of each replica of {name}"
                 ));
             }
             Ok(health.exit())

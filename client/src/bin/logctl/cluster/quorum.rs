@@ -70,9 +70,9 @@ pub(super) async fn run(context: &Context, operator: &mut Operator) -> Result<Ex
     let quorum = Quorum::from(operator.cluster().await?);
     context.out.show(&quorum)?;
     if quorum.leader.is_none() {
-        context.out.note(
-            "nobody is known to lead: nothing can be changed until a majority of the voters is up",
-        );
+        context
+            .out
+            .note("no controller: metadata cannot be changed until a majority of the voters is up");
     }
     Ok(Exit::Done)
 }

@@ -110,8 +110,8 @@ pub(super) async fn run(
     context.out.note(match (action, moves.moves.is_empty()) {
         (Action::Cancel, true) => "nothing is moving",
         (_, true) => "the cluster is balanced already",
-        (Action::Plan, false) => "`logctl cluster rebalance run` begins it",
-        (_, false) => "`logctl partition list` shows how far it is",
+        (Action::Plan, false) => "start these reassignments with `logctl cluster rebalance run`",
+        (_, false) => "follow the progress with `logctl partition list`",
     });
     Ok(moves.exit())
 }

@@ -59,5 +59,5 @@ pub fn not_read(leaderless: &[Key]) -> Result<(), Failure> {
         "{all} without a leader not read: {}{more}",
         named.join(", ")
     );
-    Err(Failure::new(Exit::Failed, message).hint("`logctl cluster health` says what is wrong"))
+    Err(Failure::new(Exit::Failed, message).hint("run `logctl cluster health` to find the cause"))
 }

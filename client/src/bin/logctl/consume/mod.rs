@@ -146,7 +146,7 @@ pub async fn run(context: &Context, mut options: Options) -> Result<Exit, Failur
         out.note(&format!("read {}", count(reading.records, "record")));
     }
     let exit = end?;
-    closed.map_err(|error| Failure::from(error).hint("the last records may come again"))?;
+    closed.map_err(|error| Failure::from(error).hint("the last records may be delivered again"))?;
     led::not_read(&leaderless)?;
     Ok(exit)
 }

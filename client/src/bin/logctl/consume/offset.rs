@@ -27,7 +27,7 @@ impl FromStr for Begin {
             let is_number = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
             is_number.then(|| digits.parse::<i64>())
         };
-        let too_large = |_| format!("{text} is more than any log has");
+        let too_large = |_| format!("{text} is too large for an offset");
         match text {
             "start" | "beginning" | "earliest" => return Ok(Begin::Start),
             "end" | "latest" => return Ok(Begin::End),

@@ -119,7 +119,7 @@ impl<'a> Reading<'a> {
             return Ok(joined?);
         }
         if self.out.is_watched() {
-            self.out.note("waiting for the group to come together");
+            self.out.note("waiting for the group to rebalance");
         }
         Ok(join.await?)
     }

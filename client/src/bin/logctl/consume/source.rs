@@ -44,8 +44,8 @@ impl Source {
             return alone(client, partitions, options.offset, options.committed).await;
         };
         let Some(start) = options.offset.of_group() else {
-            let failure = Failure::usage("a group begins at start, at end or at a time");
-            return Err(failure.hint("leave --group out to read from an offset"));
+            let failure = Failure::usage("with --group, --offset must be start, end or a time");
+            return Err(failure.hint("omit --group to read from an offset"));
         };
         let mut member = client
             .group_consumer(group)

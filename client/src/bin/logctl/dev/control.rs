@@ -87,14 +87,16 @@ pub(super) async fn kill(context: &Context, options: KillOptions) -> Result<Exit
     if !done {
         let pid = process.pid;
         let message = format!("node {number} (process {pid}) is still there after {within:?}");
-        return Err(Failure::new(Exit::Unreachable, message).hint("--timeout waits longer"));
+        return Err(
+            Failure::new(Exit::Unreachable, message).hint("increase --timeout to wait longer")
+        );
     }
     status::of_one(&home, &cluster, number)
         .await
         .show(context.out)?;
     let what = match options.signal {
         Kind::Kill | Kind::Term => "starts it again",
-        Kind::Stop => "lets it go on",
+        Kind::Stop => "resumes it",
         Kind::Cont => "shows all",
     };
     context.out.note(&format!("`{hint}` {what}"));
@@ -121,7 +123,7 @@ pub(super) async fn start(context: &Context, options: StartOptions) -> Result<Ex
         let go_on = home.command(&format!("kill {number} --signal CONT"));
         let failure = Failure::new(Exit::Failed, message);
         return Err(match process.life() {
-            Life::Paused => failure.hint(format!("it is paused: `{go_on}` lets it go on")),
+            Life::Paused => failure.hint(format!("it is paused: resume it with `{go_on}`")),
             _ => failure,
         });
     }

@@ -151,7 +151,7 @@ async fn kill(process: &Process) -> Result<End, Failure> {
         false => {
             let message = format!("process {} is still there after SIGKILL", process.pid);
             Err(Failure::new(Exit::Failed, message)
-                .hint("it waits for its disk; the kernel's log may say why"))
+                .hint("it is blocked on disk I/O; check the kernel log"))
         }
     }
 }

@@ -52,7 +52,7 @@ impl Binary {
         let found = candidates.find(|file| file.is_file());
         found.and_then(|file| fs::canonicalize(file).ok()).ok_or_else(|| {
             Failure::not_found("logd is neither beside logctl nor in PATH").hint(
-                "--logd FILE or LOGCTL_LOGD says where it is; `cargo build --release --bin logd` builds it",
+                "give its path with --logd FILE or LOGCTL_LOGD, or build it with `cargo build --release --bin logd`",
             )
         })
     }
@@ -100,9 +100,11 @@ impl Started {
         let (node, log) = (self.node, self.log.display());
         let words = last_words(&self.log, self.log_bytes_before).unwrap_or_default();
         let message = match words.is_empty() {
-            true => format!("node {node} ended at its start ({status}) and said nothing in {log}"),
+            true => {
+                format!("node {node} exited during startup ({status}) without writing to {log}")
+            }
             false => format!(
-                "node {node} ended at its start ({status}); its last words, from {log}:\n{words}"
+                "node {node} exited during startup ({status}); last lines of {log}:\n{words}"
             ),
         };
         Failure::new(Exit::Failed, message)

@@ -95,7 +95,7 @@ impl Cluster {
 pub fn read(home: &Home) -> Result<Cluster, Failure> {
     find(home)?.ok_or_else(|| {
         Failure::not_found(format!("there is no cluster in {home}"))
-            .hint("`logctl dev up` makes one; --dir says where")
+            .hint("create one with `logctl dev up`, or select another directory with --dir")
     })
 }
 
@@ -125,7 +125,7 @@ pub fn find(home: &Home) -> Result<Option<Cluster>, Failure> {
 fn not_ours(path: &Path, why: &str) -> Failure {
     let message = format!("{} cannot be understood: {why}", path.display());
     Failure::new(Exit::Failed, message)
-        .hint("another version of logctl may have written it; --dir names another folder")
+        .hint("another version of logctl may have written it; select another directory with --dir")
 }
 
 pub fn write(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
@@ -147,7 +147,7 @@ pub fn lock(home: &Home) -> Result<Lock, Failure> {
     let folder = File::open(home.path()).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
             let failure = Failure::not_found(format!("there is no cluster in {home}"));
-            failure.hint("`logctl dev up` makes one; --dir says where")
+            failure.hint("create one with `logctl dev up`, or select another directory with --dir")
         }
         _ => Failure::io(&what, &error),
     })?;
@@ -155,7 +155,7 @@ pub fn lock(home: &Home) -> Result<Lock, Failure> {
         Ok(()) => Ok(Lock(folder)),
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let message = format!("another logctl command is changing the cluster in {home}");
-            Err(Failure::new(Exit::Failed, message).hint("try again when it has ended"))
+            Err(Failure::new(Exit::Failed, message).hint("retry when that command has finished"))
         }
         Err(error) => Err(Failure::io(&what, &error.into())),
     }

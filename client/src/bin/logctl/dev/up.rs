@@ -121,7 +121,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
     launch::check_ports(&down_nodes(&cluster).collect::<Vec<_>>()).map_err(|failure| {
         failure
-            .hint("`--base-port 19092` moves the ports of a new cluster; `--dir` names another one")
+            .hint("use `--base-port 19092` to give a new cluster other ports, or `--dir` to select another cluster")
     })?;
     let home_is = |error| Failure::io(&format!("cannot make {home}"), &error);
     fs::create_dir_all(home.path()).map_err(home_is)?;
@@ -217,7 +217,7 @@ pub(super) async fn bring_up(
     };
     let came = tokio::select! {
         came = came => came,
-        exit = signals.next() => Err(Failure::new(exit, "interrupted; what was started is stopped again")),
+        exit = signals.next() => Err(Failure::new(exit, "interrupted; stopping the brokers that were started")),
     };
     if came
         .as_ref()
@@ -242,7 +242,7 @@ async fn wait_ready(
             let readiness = readiness(one.admin_port).await;
             if let Some(failure) = one.ended() {
                 return Err(failure.hint(format!(
-                    "`{}` shows all it said",
+                    "`{}` shows the log",
                     home.command(&format!("logs {}", one.node))
                 )));
             }
@@ -261,7 +261,7 @@ async fn wait_ready(
             bar.finish_and_clear();
             let message = format!("not ready after {within:?}: {missing}");
             let look = format!(
-                "it goes on: `{}` looks again, --timeout waits longer",
+                "startup continues: check it with `{}`, or increase --timeout",
                 home.command("status")
             );
             return Err(Failure::new(Exit::Unreachable, message).hint(look));

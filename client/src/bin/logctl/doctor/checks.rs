@@ -119,9 +119,8 @@ pub fn all(facts: &Facts) -> Vec<Finding> {
 
 /// No broker at an address, or a broker of the cluster that is dead.
 fn brokers(facts: &Facts) -> Finding {
-    const ADVICE: &str = "start what is down, or name brokers that are up with --brokers or LOGCTL_BROKERS. If a \
-                          broker is up, look for a firewall, and whether it listens beyond its own machine \
-                          (kafka.addr)";
+    const ADVICE: &str = "start the stopped brokers, or list running ones in --brokers or LOGCTL_BROKERS. If a broker \
+         is running, check the firewall and that its listener (kafka.addr) is not bound to loopback";
     let silent = facts.named.iter().filter_map(|(address, peer)| match peer {
         Peer::Nobody(why) => Some(format!("nobody at {address} ({why})")),
         Peer::Silent(why) => Some(format!("no broker at {address} ({why})")),
@@ -145,8 +144,8 @@ fn brokers(facts: &Facts) -> Finding {
 
 /// Another port of a broker than Kafka's.
 fn ports(facts: &Facts) -> Finding {
-    const ADVICE: &str = "--brokers and LOGCTL_BROKERS want the port for clients: 9092 unless the broker was told \
-                          otherwise. 9644 is its web server, 9645 is for brokers and operators (--rpc)";
+    const ADVICE: &str = "--brokers and LOGCTL_BROKERS take the Kafka listener, by default port 9092. 9644 is the \
+         HTTP port, and 9645 is the inter-broker port with the admin API (--rpc)";
     let wrong = facts.named.iter().filter_map(|(address, peer)| match peer {
         Peer::Web => Some(format!("{address} is a web server")),
         Peer::Operators => Some(format!("{address} is for brokers and operators")),
@@ -161,10 +160,9 @@ fn ports(facts: &Facts) -> Finding {
 
 /// TLS on one side only.
 fn tls(facts: &Facts) -> Finding {
-    const SERVER: &str =
-        "--tls or LOGCTL_TLS names the cluster's certificates: a folder, or a file of authorities";
-    const CLIENT: &str = "there is no TLS at that address: set security.protocol=PLAINTEXT in that client, or give the \
-                          broker a certificate (tls.cert_file)";
+    const SERVER: &str = "set --tls or LOGCTL_TLS to a CA certificate file, or to a directory with certificates for mTLS";
+    const CLIENT: &str = "that listener is plaintext: set security.protocol=PLAINTEXT in the client, or give the \
+         broker a certificate (tls.cert_file)";
     let servers = facts.named.iter().filter(|(_, peer)| *peer == Peer::Tls);
     let servers: Vec<String> = servers
         .map(|(address, _)| format!("{address} expects TLS"))
@@ -188,9 +186,9 @@ fn tls(facts: &Facts) -> Finding {
 
 /// Where brokers send clients, but this machine cannot go: the first answer comes, and then nothing does.
 fn addresses(facts: &Facts) -> Finding {
-    const ADVICE: &str = "clients go where brokers tell them. Start each broker with an address that clients can \
-                          resolve and reach: --advertise HOST:PORT (kafka.advertise), and for operators \
-                          --rpc-advertise HOST:PORT (rpc.advertise)";
+    const ADVICE: &str = "clients connect to the addresses that brokers advertise (Kafka's advertised.listeners). \
+         Give each broker an address that clients can resolve and reach: --advertise HOST:PORT \
+         (kafka.advertise), and for the admin API --rpc-advertise HOST:PORT (rpc.advertise)";
     let Some(kafka) = facts.kafka() else {
         return Finding::unknown("addresses", "no broker has answered");
     };
@@ -224,8 +222,8 @@ fn vitals(cluster: &Cluster) -> impl Iterator<Item = (i32, &api::Vitals)> {
 const OLDER: &str = "brokers are older and do not tell";
 
 fn clocks(check: &'static str, cluster: &Cluster) -> Finding {
-    const ADVICE: &str = "let a time service such as chrony or systemd-timesyncd set the clocks of all machines. \
-                          Records carry these times: retention and reading from a time go by them";
+    const ADVICE: &str = "synchronize all clocks with an NTP service such as chrony or systemd-timesyncd. Retention \
+         and offset lookups by time depend on record timestamps";
     let Some(here) = cluster.clock_ahead_ms else {
         return Finding::unknown(check, OLDER);
     };
@@ -258,8 +256,8 @@ fn open_files(check: &'static str, cluster: &Cluster) -> Finding {
 }
 
 fn disks(check: &'static str, cluster: &Cluster) -> Finding {
-    const ADVICE: &str = "shorten the retention of large topics or delete some, or give the broker a larger disk. A \
-                          broker whose disk is nearly full refuses records, and takes them again by itself";
+    const ADVICE: &str = "shorten the retention of large topics, delete topics or enlarge the disk. A broker with a \
+         nearly full disk rejects produce requests, and recovers automatically when space is freed";
     let mut low: BTreeMap<i32, String> = BTreeMap::new();
     for (broker, vitals) in vitals(cluster) {
         let (free, total) = (
@@ -282,8 +280,8 @@ fn disks(check: &'static str, cluster: &Cluster) -> Finding {
 }
 
 fn versions(check: &'static str, cluster: &Cluster) -> Finding {
-    const ADVICE: &str =
-        "finish the upgrade: what is new can be used when every broker has it (docs/upgrading.md)";
+    const ADVICE: &str = "finish the rolling upgrade: new features become available when every broker supports them \
+         (docs/upgrading.md)";
     let mut versions: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
     for broker in cluster.brokers.iter().filter(|b| !b.version.is_empty()) {
         let same = versions.entry(&broker.version).or_default();
@@ -299,8 +297,9 @@ fn versions(check: &'static str, cluster: &Cluster) -> Finding {
 }
 
 fn partitions(check: &'static str, cluster: &Cluster) -> Finding {
-    const ADVICE: &str = "bring dead brokers back first. `logctl cluster health` names the partitions; what has lost \
-                          most of its replicas for good is for `logctl partition recover`";
+    const ADVICE: &str = "restart dead brokers first. `logctl cluster health` lists the offline and under-replicated \
+         partitions; use `logctl partition recover` if a majority of a partition's replicas is \
+         permanently lost";
     let health = &cluster.health;
     let example = |names: &[api::PartitionName]| {
         let first = names.first();
@@ -325,9 +324,9 @@ fn partitions(check: &'static str, cluster: &Cluster) -> Finding {
 }
 
 fn metadata(check: &'static str, cluster: &Cluster) -> Finding {
-    const ADVICE: &str = "start the brokers that `logctl cluster quorum` shows as voters: until most of them are up, \
-                          no topic can be created and no setting changed. If they are lost for good, \
-                          docs/disaster-recovery.md says what to do";
+    const ADVICE: &str = "start the brokers that `logctl cluster quorum` shows as voters: without a majority there is \
+         no controller, so topics and configs cannot be changed. If they are permanently lost, see \
+         docs/disaster-recovery.md";
     let mut found = Vec::new();
     if cluster.health.metadata_leaderless {
         found.push("no majority of the voters is up".to_owned());

@@ -73,8 +73,10 @@ impl Shown for AllDeleted {
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let (id, narrow) = (&options.group, &options.narrow);
     if narrow.is_everything() {
-        let failure = Failure::usage("--topic or --partition must say which offsets");
-        return Err(failure.hint("`logctl group delete` deletes a group with all of them"));
+        let failure = Failure::usage("select offsets with --topic or --partition");
+        return Err(
+            failure.hint("use `logctl group delete` to delete a group with all its offsets")
+        );
     }
     confirm::must_be_able_to_ask(options.yes, "deleting")?;
     let admin = context.connect().await?.admin();
@@ -99,9 +101,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             let error = AdminError::Offsets { group, refused };
             let failure = Failure::new(Exit::Failed, error.to_string());
             Err(match code {
-                ErrorCode::GroupSubscribedToTopic => {
-                    failure.hint("members of the group read the topic: stop them first")
-                }
+                ErrorCode::GroupSubscribedToTopic => failure
+                    .hint("members of the group are subscribed to the topic: stop them first"),
                 _ => failure,
             })
         }

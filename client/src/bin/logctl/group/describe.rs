@@ -237,7 +237,7 @@ pub(super) async fn unknown(admin: &Admin, id: &str) -> Failure {
     let failure = Failure::not_found(format!("group {id:?} does not exist"));
     match lookup::nearest(id, groups.iter().map(|group| group.id.as_str())) {
         Some(meant) => failure.hint(format!("did you mean {meant:?}?")),
-        None => failure.hint("`logctl group list` shows what there is"),
+        None => failure.hint("list groups with `logctl group list`"),
     }
 }
 

@@ -194,7 +194,7 @@ impl Lag {
         };
         let message = format!("group {id:?} may be further behind: {unknown} without a leader");
         let failure = Failure::new(Exit::Unreachable, message);
-        Some(failure.hint("`logctl cluster health` says why"))
+        Some(failure.hint("run `logctl cluster health` to find the cause"))
     }
 }
 

@@ -77,7 +77,11 @@ fn in_use(group: &GroupDescription) -> Option<Failure> {
         Exit::Failed,
         format!("group {:?} is in use, {who}", group.id),
     );
-    Some(failure.hint("stop them first; one that died is dropped when its session ends"))
+    Some(
+        failure.hint(
+            "stop the consumers first; a crashed member is removed after its session timeout",
+        ),
+    )
 }
 
 /// What a broker's refusal means. Somebody may have joined since we looked.
@@ -103,7 +107,7 @@ async fn changing(
     let change = async {
         match change.await {
             Err(AdminError::Request(error)) if error.is_unreachable() => {
-                let hint = format!("it may have been done all the same; `{look}` shows it");
+                let hint = format!("the change may still have been applied; `{look}` shows it");
                 Err(Failure::from(error).hint(hint))
             }
             changed => Ok(changed),

@@ -89,7 +89,7 @@ pub(super) async fn drain(
         Ok(match left {
             0 => Step::Over(()),
             _ => Step::Going(format!(
-                "node {node_id} leads {} still",
+                "node {node_id} still leads {}",
                 count(left.into(), "partition")
             )),
         })
@@ -158,7 +158,7 @@ pub(super) async fn decommission(
         Ok(match find(cluster, node_id) {
             Err(_) => Step::Over(()),
             Ok(left) => Step::Going(format!(
-                "node {node_id} is to keep {}; {} under way",
+                "node {node_id} is still assigned {}; {} in progress",
                 count(left.replicas.into(), "replica"),
                 count(moving.into(), "move")
             )),

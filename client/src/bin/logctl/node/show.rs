@@ -160,7 +160,7 @@ pub(super) fn find(cluster: api::DescribeClusterResponse, id: i32) -> Result<api
     let mut brokers = cluster.brokers.into_iter();
     brokers.find(|broker| broker.node_id == id).ok_or_else(|| {
         Failure::not_found(format!("there is no broker {id}"))
-            .hint("`logctl node list` shows those that there are")
+            .hint("list brokers with `logctl node list`")
     })
 }
 

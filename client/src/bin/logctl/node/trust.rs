@@ -28,7 +28,7 @@ struct Trusted {
 impl Shown for Trusted {
     fn table(&self) -> String {
         let mut table = Table::new(&[">NODE", "IDENTITY"]);
-        let next = || "the next that it shows".to_owned();
+        let next = || "the next one presented".to_owned();
         table.row([
             self.node_id.to_string(),
             self.identity.clone().unwrap_or_else(next),

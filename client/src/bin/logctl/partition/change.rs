@@ -158,7 +158,10 @@ fn progress(name: &PartitionName, told: &api::Partition) -> Step<()> {
     let behind = behind.map(|lag| lag.entries).max().unwrap_or(0);
     let filled = match &told.learners[..] {
         [] => String::new(),
-        learners => format!(", {} is filled, {behind} entries behind", joined(learners)),
+        learners => format!(
+            ", {} is catching up, {behind} entries behind",
+            joined(learners)
+        ),
     };
     Step::Going(format!(
         "{name} goes to {}: voters {}{filled}",

@@ -181,9 +181,8 @@ pub(super) async fn recover(
     let name = options.partition;
     if !options.accept_data_loss && !options.dry_run {
         let message = format!("recovering {name} loses what only the lost replicas had");
-        return Err(Failure::usage(message).hint(
-            "--dry-run shows what each replica has; --accept-data-loss says that this is accepted",
-        ));
+        return Err(Failure::usage(message)
+            .hint("inspect the replicas with --dry-run, then confirm with --accept-data-loss"));
     }
     let wanted = api::RecoverPartitionRequest {
         topic: name.topic.clone(),

@@ -178,7 +178,7 @@ fn note_silent(context: &Context, silent: &[i32]) {
     if !silent.is_empty() {
         let silent = joined(silent);
         context.out.note(&format!(
-            "did not answer: {silent}; what they lead is shown as others know it"
+            "did not answer: {silent}; the state of partitions led by these brokers may be stale"
         ));
     }
 }
@@ -243,7 +243,7 @@ pub(super) fn find(
     let found = all.find(|told| told.partition == name.partition);
     found.ok_or_else(|| {
         Failure::not_found(format!("there is no partition {name}")).hint(format!(
-            "`logctl partition list --topic {}` shows those that there are",
+            "list partitions with `logctl partition list --topic {}`",
             name.topic
         ))
     })

@@ -110,7 +110,7 @@ fn acks(text: &str) -> Result<Acks, String> {
         "all" | "-1" => Ok(Acks::All),
         "leader" | "1" => Ok(Acks::Leader),
         "none" | "0" => {
-            Err("nobody would say what was stored; 1 waits for the leader only".to_owned())
+            Err("acks=0 is not supported because delivery could not be reported; use 1 to wait for the leader only".to_owned())
         }
         _ => Err("expected all or 1".to_owned()),
     }

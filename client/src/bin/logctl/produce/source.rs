@@ -75,7 +75,9 @@ fn open(path: &Path) -> Result<File, Failure> {
         File::open(path).map_err(|error| Failure::io(&format!("cannot read {shown}"), &error))?;
     if file.metadata().is_ok_and(|about| about.is_dir()) {
         let failure = Failure::usage(format!("{shown} is a directory"));
-        return Err(failure.hint(format!("--whole {shown}/* stores its files, a record each")));
+        return Err(failure.hint(format!(
+            "use --whole {shown}/* to produce each file as one record"
+        )));
     }
     Ok(file)
 }

@@ -97,7 +97,7 @@ pub(super) fn run(
     if programs.0.is_empty() && !all {
         context
             .out
-            .note("everybody who came lately speaks TLS and says who they are");
+            .note("all recent clients use TLS and authenticate");
     }
     Ok(Exit::Done)
 }

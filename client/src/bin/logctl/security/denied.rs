@@ -142,7 +142,8 @@ pub(super) fn run(context: &Context, told: api::DescribeSecurityResponse) -> Res
     context.out.show(&list)?;
     if off {
         context.out.note(
-            "permissions are not looked at: `logctl cluster config set logd.auth.acls=log` shows what would be refused",
+            "authorization is disabled: `logctl cluster config set logd.auth.acls=log` records the requests that ACLs \
+             would deny",
         );
     }
     Ok(Exit::Done)

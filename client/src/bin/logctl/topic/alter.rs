@@ -159,7 +159,7 @@ async fn alter(
     if info.internal && rows.iter().any(loses_last_records) {
         let message =
             format!("topic {topic:?} is internal: brokers need the last record of each key");
-        return Err(Failure::new(Exit::Failed, message).hint("cleanup.policy must have compact"));
+        return Err(Failure::new(Exit::Failed, message).hint("cleanup.policy must include compact"));
     }
     let altered = admin.alter_topic_settings(topic, changes, dry_run).await;
     altered?;
@@ -201,7 +201,7 @@ fn no_such(name: &str, settings: &[TopicSetting]) -> Failure {
     let known = settings.iter().map(|setting| setting.name.as_str());
     failure.hint(match lookup::nearest(name, known) {
         Some(meant) => format!("did you mean {meant}?"),
-        None => "`logctl topic describe NAME --configs` shows all".to_owned(),
+        None => "list all configs with `logctl topic describe NAME --configs`".to_owned(),
     })
 }
 

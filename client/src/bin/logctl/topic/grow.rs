@@ -100,8 +100,9 @@ fn total(name: &str, now: i32, to: Option<i32>, add: Option<i32>) -> Result<i32,
         Some(fewer) if fewer < now => {
             let has = count(now.unsigned_abs().into(), "partition");
             let message = format!("topic {name:?} has {has}, which cannot become {fewer}");
-            Err(Failure::new(Exit::Failed, message)
-                .hint("partitions are never taken away; a new topic can have fewer"))
+            Err(Failure::new(Exit::Failed, message).hint(
+                "the partition count cannot be reduced; create a new topic with fewer partitions",
+            ))
         }
         Some(total) => Ok(total),
         None => Ok(now.saturating_add(add.unwrap_or(0))),

@@ -20,8 +20,8 @@ use crate::output::{Shown, Table, count, or_dash};
 use crate::{confirm, lookup, times};
 
 /// What a broker that never deletes by age or size answers.
-const ONLY_COMPACTED: &str = "a topic that is only compacted keeps the last record of each key; \
-                              cleanup.policy=compact,delete lets others go";
+const ONLY_COMPACTED: &str = "a compact-only topic keeps the latest record of each key; set \
+     cleanup.policy=compact,delete to allow deletion";
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -61,7 +61,7 @@ impl FromStr for Before {
         }
         if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
             let offset = text.parse().map(Before::Offset);
-            return offset.map_err(|_| format!("{text} is more than any log has"));
+            return offset.map_err(|_| format!("{text} is too large for an offset"));
         }
         let at = times::milliseconds(text).map(Before::Time);
         at.map_err(|why| format!("expected an offset, end, or a time: {why}"))
@@ -170,7 +170,9 @@ impl Cut {
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let asked = confirm::must_be_able_to_ask(options.yes || options.dry_run, "deleting records");
-    asked.map_err(|no| no.hint("--yes says it beforehand, --dry-run shows what would go"))?;
+    asked.map_err(|no| {
+        no.hint("pass --yes to confirm, or --dry-run to see what would be deleted")
+    })?;
     let admin = context.connect().await?.admin();
     let topic = &options.name;
     let info = lookup::topic(&admin, topic).await?;
@@ -228,7 +230,7 @@ async fn cuts(admin: &Admin, info: &TopicInfo, before: Before) -> Result<Vec<Cut
             "an offset means one partition, and {:?} has {has}",
             info.name
         );
-        return Err(Failure::usage(message).hint("-p N says which one"));
+        return Err(Failure::usage(message).hint("select the partition with -p N"));
     }
     let led = led(info);
     // The end first: what comes later than that stays.

@@ -30,7 +30,7 @@ impl FromStr for Destination {
         let digits = text.strip_prefix(['+', '-']).unwrap_or(text);
         if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) {
             let number = text.parse::<i64>();
-            let number = number.map_err(|_| format!("{text} is more than any log has"))?;
+            let number = number.map_err(|_| format!("{text} is too large for an offset"))?;
             return Ok(match digits.len() == text.len() {
                 true => Destination::At(number),
                 false => Destination::By(number),

@@ -55,7 +55,7 @@ async fn no_commit(admin: &Admin, group: &str) -> Result<Failure, Failure> {
         return Ok(describe::unknown(admin, group).await);
     }
     let message = format!("group {group:?} has committed nothing");
-    Ok(Failure::not_found(message).hint("--topic TOPIC names what it is to read"))
+    Ok(Failure::not_found(message).hint("select the topics to set offsets for with --topic TOPIC"))
 }
 
 /// The partitions that are meant. A topic that is named counts with all of its partitions, also those for which the
@@ -143,7 +143,8 @@ async fn offsets(
     let found = match admin.offsets(partitions, at).await {
         Err(ConsumeError::Metadata(error @ MetadataError::NoLeader { .. })) => {
             let failure = Failure::from(error);
-            return Err(failure.hint("--topic and --partition move the others without it"));
+            return Err(failure
+                .hint("use --topic or --partition to reset only the partitions that are online"));
         }
         found => found?.into_iter(),
     };

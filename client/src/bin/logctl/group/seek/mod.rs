@@ -187,9 +187,9 @@ fn show(context: &Context, group: &GroupDescription, plan: &Plan) -> Result<Exit
     }
     let note = match in_use(group) {
         Some(Failure::Told { message, .. }) => {
-            format!("nothing was changed, and --execute has to wait: {message}")
+            format!("nothing was changed, and --execute needs an empty group: {message}")
         }
-        _ => "nothing was changed; --execute does it".to_owned(),
+        _ => "nothing was changed; pass --execute to commit these offsets".to_owned(),
     };
     context.out.note(&note);
     Ok(Exit::Done)
