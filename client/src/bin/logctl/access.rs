@@ -20,7 +20,8 @@ pub const USER: &str = "access-user";
 /// What is said of it on the command line. The names in `id` are for clap alone: see [`USER`].
 #[derive(Clone, Debug, Default, Args)]
 pub struct Options {
-    /// Speak TLS: a folder with ca.crt, tls.crt and tls.key, as `logctl ca issue` makes it, or a PEM file of authorities
+    /// Connect with TLS: a PEM file of CA certificates or, for mTLS, a directory with ca.crt, tls.crt and tls.key as
+    /// written by `logctl ca issue`
     #[arg(
         id = "access-tls",
         long = "tls",
@@ -29,13 +30,13 @@ pub struct Options {
         global = true
     )]
     tls: Option<PathBuf>,
-    /// Log in as this user
+    /// User name for SASL/SCRAM authentication
     #[arg(id = USER, long = "user", value_name = "NAME", env = "LOGCTL_USER", global = true)]
     user: Option<String>,
-    /// The first line of this file is the user's password; without it the terminal is asked
+    /// Read the password from the first line of this file instead of prompting for it
     #[arg(long, value_name = "FILE", env = "LOGCTL_PASSWORD_FILE", global = true)]
     password_file: Option<PathBuf>,
-    /// How the password is proven [default: the best that the broker offers]
+    /// SASL mechanism (sasl.mechanism) [default: the strongest that the broker offers]
     #[arg(
         id = "access-mechanism",
         long = "mechanism",
@@ -45,7 +46,8 @@ pub struct Options {
         global = true
     )]
     mechanism: Option<Scram>,
-    /// Take what is not said otherwise from this section of ~/.config/logctl/profiles
+    /// Read connection settings from this section of ~/.config/logctl/profiles; flags and environment variables
+    /// override them
     #[arg(
         id = "access-profile",
         long = "profile",

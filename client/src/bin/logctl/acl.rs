@@ -13,19 +13,19 @@ use crate::output::{Shown, Table, count};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Allow somebody something
+    /// Add allow ACLs for a principal
     Allow(What),
-    /// Forbid somebody something, whatever else allows it
+    /// Add deny ACLs for a principal; a deny overrides any allow
     Deny(What),
-    /// List what is allowed and forbidden
+    /// List ACLs
     #[command(visible_alias = "ls")]
     List(Filter),
-    /// Take back what was allowed or forbidden
+    /// Delete all ACLs that match the filters
     #[command(visible_alias = "rm")]
     Delete {
         #[command(flatten)]
         filter: Filter,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
     },
@@ -34,49 +34,49 @@ pub enum Action {
 /// `orders*` stands for all names that begin so, `*` for all.
 #[derive(Debug, Args)]
 pub struct What {
-    /// Whom: `User:ann`, `User:CN=ann` by certificate, `User:*` for everybody
+    /// Principal: `User:ann` (SASL), `User:CN=ann` (mTLS) or `User:*` (all users)
     principal: String,
-    /// Topics to produce to
+    /// Topic to produce to (Write). In every resource name, `orders*` is a prefix and `*` is a wildcard
     #[arg(long, value_name = "TOPIC")]
     produce: Vec<String>,
-    /// Topics to consume
+    /// Topic to consume from (Read)
     #[arg(long, value_name = "TOPIC")]
     consume: Vec<String>,
-    /// Consumer groups to take part in
+    /// Consumer group to join (Read)
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
     /// Transactional ids that the producer uses (Write, which implies Describe)
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
-    /// Only these operations, on what the next options name
+    /// Operations on the resources given by --topic, --on-group, --on-transactional-id and --on-cluster
     #[arg(long, value_delimiter = ',', value_parser = operation())]
     operation: Vec<Operation>,
-    /// Topics for --operation
+    /// Apply --operation to this topic
     #[arg(long, value_name = "TOPIC", requires = "operation")]
     topic: Vec<String>,
-    /// Groups for --operation
+    /// Apply --operation to this consumer group
     #[arg(long, value_name = "GROUP", requires = "operation")]
     on_group: Vec<String>,
     /// Apply --operation to this transactional id
     #[arg(long, value_name = "ID", requires = "operation")]
     on_transactional_id: Vec<String>,
-    /// The cluster for --operation
+    /// Apply --operation to the cluster resource
     #[arg(long, requires = "operation")]
     on_cluster: bool,
-    /// Only from this address
+    /// Client IP address that the ACLs apply to
     #[arg(long, value_name = "ADDRESS", default_value = "*")]
     host: String,
 }
 
 #[derive(Debug, Default, Args)]
 pub struct Filter {
-    /// Of this principal
+    /// Only ACLs of this principal
     #[arg(long, value_name = "PRINCIPAL")]
     principal: Option<String>,
-    /// That count for this topic
+    /// Only ACLs that apply to this topic, including prefixed and wildcard ACLs
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// That count for this group
+    /// Only ACLs that apply to this consumer group, including prefixed and wildcard ACLs
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
     /// Only ACLs that apply to this transactional id, including prefixed and wildcard ACLs

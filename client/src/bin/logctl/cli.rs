@@ -14,10 +14,10 @@ use crate::{
 };
 use crate::{completion, usage};
 
-/// Topics, records and groups of a cluster that speaks Kafka's protocol.
+/// Manage topics, records, consumer groups and brokers of a Kafka-compatible cluster.
 ///
-/// Exit codes: 0 done, 1 failed or partly failed, 2 wrong usage, 3 not found, 5 unreachable or timed
-/// out, 6 a check found damage or an unhealthy cluster, 130 interrupted.
+/// Exit codes: 0 success, 1 failure or partial failure, 2 usage error, 3 not found, 5 unreachable or timed out, 6 a
+/// check found corruption or an unhealthy cluster, 130 interrupted.
 #[derive(Debug, Parser)]
 #[command(name = "logctl", version)]
 pub struct Cli {
@@ -31,7 +31,7 @@ pub struct Cli {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Brokers to ask, separated by commas; one that answers is enough [default: 127.0.0.1:9092]
+    /// Comma-separated bootstrap servers; one reachable broker is enough [default: 127.0.0.1:9092]
     #[arg(
         short = 'b',
         long,
@@ -45,16 +45,16 @@ pub struct Global {
     pub brokers: Vec<String>,
     #[command(flatten)]
     pub access: access::Options,
-    /// How to print data; csv is for records
+    /// Output format; csv is for `consume` and `tail` only
     #[arg(short, long, value_enum, default_value_t, global = true)]
     pub output: Output,
-    /// How long to wait for brokers, such as 500ms, 10s or 2m [default: 10s; 2m for records to be stored]
+    /// Timeout including retries, such as 500ms, 10s or 2m [default: 10s; 2m for record delivery]
     #[arg(long, value_name = "TIME", value_parser = args::duration, global = true)]
     pub timeout: Option<Duration>,
-    /// Log what the client does; twice logs more
+    /// Log client activity to stderr; repeat for more detail
     #[arg(short, long, action = ArgAction::Count, global = true)]
     pub verbose: u8,
-    /// Print nothing but data and errors
+    /// Print only data and errors
     #[arg(short, long, conflicts_with = "verbose", global = true)]
     pub quiet: bool,
 }
@@ -70,32 +70,32 @@ pub enum Output {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create, show, change and delete topics
+    /// Create, describe, alter and delete topics
     #[command(visible_alias = "t")]
     Topic {
         #[command(subcommand)]
         action: topic::Action,
     },
-    /// Store lines as records
+    /// Produce records from lines of stdin or from files
     #[command(visible_alias = "p")]
     Produce(produce::Options),
-    /// Print records
+    /// Consume records and print them
     #[command(visible_alias = "c")]
     Consume(consume::Options),
-    /// Print a topic's last records, and what comes then
+    /// Print a topic's latest records and follow new ones
     Tail(consume::tail::Options),
-    /// List, describe, move and delete consumer groups
+    /// List, describe and delete consumer groups, show lag and reset offsets
     #[command(visible_alias = "g")]
     Group {
         #[command(subcommand)]
         action: group::Action,
     },
-    /// List transactions, and abort one whose program does not end it
+    /// List and describe transactions, and abort hanging ones
     Txn {
         #[command(subcommand)]
         action: txn::Action,
     },
-    /// Show the cluster's health, change its settings, balance its load
+    /// Show cluster health, change dynamic broker configs and rebalance partitions
     Cluster {
         #[command(flatten)]
         rpc: Rpc,
@@ -109,61 +109,61 @@ pub enum Command {
         #[command(subcommand)]
         action: node::Action,
     },
-    /// List partitions, and say who leads them and where they are
+    /// Show partition leaders and ISR, reassign replicas and transfer leadership
     Partition {
         #[command(flatten)]
         rpc: Rpc,
         #[command(subcommand)]
         action: partition::Action,
     },
-    /// Look for the usual mistakes, and say what to do; ends with 6 if there are any
+    /// Troubleshooting: check for common problems and suggest fixes; exits with 6 if any are found
     Doctor {
         #[command(flatten)]
         rpc: Rpc,
     },
-    /// Measure what this cluster does for a program that uses logd's own client
+    /// Benchmark throughput and latency with logd's own client
     Bench {
         #[command(subcommand)]
         action: bench::Action,
     },
-    /// Look into a data directory without a broker
+    /// Inspect and verify a data directory offline
     Debug {
         #[command(subcommand)]
         action: debug::DebugCommand,
     },
-    /// Say who may do what
+    /// Manage access control lists (authorization)
     Acl {
         #[command(subcommand)]
         action: acl::Action,
     },
-    /// Make and delete users who log in with a password
+    /// Manage SASL/SCRAM users (authentication)
     User {
         #[command(subcommand)]
         action: user::Action,
     },
-    /// Limit how much users and programs may produce and consume
+    /// Manage produce and consume quotas for users and client ids
     Quota {
         #[command(subcommand)]
         action: quota::Action,
     },
-    /// See how closed the cluster is, who has yet to move, and who lacks a permission
+    /// Audit TLS, authentication and authorization; list insecure clients and denied requests
     Security {
         #[command(flatten)]
         rpc: Rpc,
         #[command(subcommand)]
         action: security::Action,
     },
-    /// Make certificates for brokers and users
+    /// Run a certificate authority for TLS and mTLS
     Ca {
         #[command(subcommand)]
         action: ca::Action,
     },
-    /// Run a cluster on this machine
+    /// Run a local development cluster
     Dev {
         #[command(subcommand)]
         action: dev::Action,
     },
-    /// Print a script with which a shell completes logctl's commands and options
+    /// Print a shell completion script
     Completion(completion::Options),
 }
 

@@ -19,15 +19,15 @@ enum Shell {
 }
 
 const LOAD: &str = "\
-To have it in every new shell, write to its start file:
+To enable completion in every new shell, add this line to its startup file:
   ~/.bashrc                   source <(logctl completion bash)
-  ~/.zshrc, behind compinit   source <(logctl completion zsh)
+  ~/.zshrc, after compinit    source <(logctl completion zsh)
   ~/.config/fish/config.fish  logctl completion fish | source";
 
 #[derive(Debug, Args)]
 #[command(after_help = LOAD)]
 pub struct Options {
-    /// Which shell
+    /// Shell to generate the script for
     shell: Shell,
 }
 

@@ -25,9 +25,9 @@ use print::Printer;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DebugCommand {
-    /// Show what is in a data directory, or in one segment
+    /// Print the contents of a data directory or of one segment
     Dump(DumpOptions),
-    /// Check everything in a data directory; ends with 6 if anything is damaged
+    /// Verify all files in a data directory; exits with 6 if any is corrupt
     Verify(VerifyOptions),
 }
 
@@ -36,16 +36,16 @@ pub(crate) struct DumpOptions {
     /// A data directory, or a segment's .log or .idx file
     #[arg(value_name = "DIR|SEGMENT_FILE")]
     path: PathBuf,
-    /// Only this log, by the name of its folder: topic id, dash, partition
+    /// Only this log, by its directory name: TOPIC_ID-PARTITION
     #[arg(long, value_name = "KEY")]
     log: Option<LogKey>,
-    /// Every row of every ledger, and every operation in the write-ahead log
+    /// Print every segment index entry and every write-ahead log operation
     #[arg(long)]
     rows: bool,
-    /// Every record, instead of rows
+    /// Print every record instead of index entries
     #[arg(long, conflicts_with = "rows")]
     records: bool,
-    /// Read although a broker is running; what is shown may change meanwhile
+    /// Read even if a broker is running; the output may be inconsistent
     #[arg(long)]
     running: bool,
 }
@@ -55,7 +55,7 @@ pub(crate) struct VerifyOptions {
     /// A data directory
     #[arg(value_name = "DIR")]
     path: PathBuf,
-    /// Read although a broker is running; findings may be false
+    /// Read even if a broker is running; this may report false errors
     #[arg(long)]
     running: bool,
 }

@@ -41,8 +41,8 @@ const WATCHED_WITHIN: Duration = Duration::from_secs(10);
 /// Whom to ask.
 #[derive(Debug, Args)]
 pub struct Rpc {
-    /// Broker-to-broker addresses to ask. Usually not needed: brokers say theirs, and only older ones are asked at
-    /// [default: 127.0.0.1:9645]
+    /// Inter-broker addresses, where the admin API is served. Normally discovered through the bootstrap servers; for
+    /// older brokers logctl falls back to [default: 127.0.0.1:9645]
     #[arg(
         long,
         value_name = "HOST:PORT,..",
@@ -52,7 +52,7 @@ pub struct Rpc {
         value_parser = args::rpc
     )]
     rpc: Vec<String>,
-    /// Speak without TLS there, also if --tls is given
+    /// Connect to the inter-broker port in plaintext even if --tls is given
     #[arg(long, global = true)]
     rpc_plain: bool,
 }

@@ -11,24 +11,24 @@ use crate::output::{Shown, Table, or_dash};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Set somebody's limits, on each broker; what is not given has none
+    /// Set per-broker quotas; a limit that is not given is removed unless --merge is used
     Set {
         #[command(flatten)]
         whose: Whose,
-        /// Bytes per second that may be produced, such as 10MiB
+        /// Produce limit in bytes per second, such as 10MiB (producer_byte_rate)
         #[arg(long, value_name = "SIZE", value_parser = args::size, required_unless_present = "consume")]
         produce: Option<usize>,
-        /// Bytes per second that may be consumed
+        /// Consume limit in bytes per second (consumer_byte_rate)
         #[arg(long, value_name = "SIZE", value_parser = args::size)]
         consume: Option<usize>,
         /// Keep the existing limit that this command does not set, instead of removing it
         #[arg(long)]
         merge: bool,
     },
-    /// List limits
+    /// List quotas
     #[command(visible_alias = "ls")]
     List,
-    /// Take somebody's limits back
+    /// Delete the quotas of a user or client id
     #[command(visible_alias = "rm")]
     Delete {
         #[command(flatten)]
@@ -40,10 +40,10 @@ pub enum Action {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct Whose {
-    /// A user; `*` for each that has no limits of their own
+    /// User name, or `*` for the default that applies to each user without a quota
     #[arg(long, value_name = "USER", id = "quota-user")]
     of_user: Option<String>,
-    /// The client id of a program; `*` for each that has no limits of its own
+    /// Client id, or `*` for the default that applies to each client id without a quota
     #[arg(long, value_name = "ID")]
     of_client: Option<String>,
 }

@@ -20,30 +20,30 @@ use crate::{confirm, times};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// List transactional ids, and since when their transactions are open
+    /// List transactional ids and the start times of their open transactions
     #[command(visible_alias = "ls")]
     List {
-        /// Only transactions that are open for longer than this, such as 5m
+        /// Only transactions that have been open for longer than this, such as 5m
         #[arg(long, value_name = "TIME", value_parser = args::duration)]
         open_for: Option<Duration>,
     },
-    /// Show where a transaction has written to
+    /// Show a transaction's state and partitions
     #[command(visible_alias = "desc")]
     Describe {
-        /// Whose
+        /// The producer's transactional.id
         #[arg(value_name = "TRANSACTIONAL-ID")]
         id: String,
     },
-    /// Abort an open transaction, so that readers of committed data go on
+    /// Abort an open transaction to unblock read_committed consumers
     Abort(Abort),
 }
 
 #[derive(Debug, Args)]
 pub struct Abort {
-    /// Whose; its program is refused from then on, until it starts again
+    /// The producer's transactional.id; the producer is fenced until it restarts
     #[arg(value_name = "TRANSACTIONAL-ID")]
     id: String,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }

@@ -15,21 +15,21 @@ use crate::password;
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Make a user, or change the password
+    /// Create a SCRAM user or change its password
     Set {
-        /// Who
+        /// User name
         user: String,
-        /// The first line of this file is the new password; without it the terminal is asked
+        /// Read the new password from the first line of this file instead of prompting for it
         #[arg(long, value_name = "FILE")]
         new_password_file: Option<PathBuf>,
     },
     /// List users
     #[command(visible_alias = "ls")]
     List,
-    /// Delete users; who is logged in as one of them is sent away
+    /// Delete users and close their connections
     #[command(visible_alias = "rm")]
     Delete {
-        /// Whom
+        /// User names
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
     },

@@ -18,16 +18,16 @@ use crate::signals::Signals;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// What to read
+    /// Topic to consume
     topic: String,
-    /// At most so many records [default: all that are there now]
+    /// Maximum number of records [default: all records up to the current end]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     records: Option<u64>,
-    /// How large a broker's answer may be
+    /// Maximum size of a fetch response (fetch.max.bytes)
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
     #[arg(value_parser = clap::value_parser!(i32).range(1..))]
     fetch_bytes: i32,
-    /// How much of one partition an answer may hold
+    /// Maximum bytes per partition in a fetch response (max.partition.fetch.bytes)
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20)]
     #[arg(value_parser = clap::value_parser!(i32).range(1..))]
     partition_bytes: i32,

@@ -24,9 +24,9 @@ use crate::output::Out;
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Store records of random letters, at a fixed rate or as fast as possible
+    /// Produce records of random letters, at a fixed rate or as fast as possible
     Produce(produce::Options),
-    /// Read what a topic holds, as fast as possible
+    /// Consume a topic as fast as possible
     Consume(consume::Options),
 }
 

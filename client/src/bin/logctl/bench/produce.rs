@@ -39,33 +39,33 @@ const PROGRESS_RECORDS: u64 = 256;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Where records go
+    /// Topic to produce to
     topic: String,
-    /// How many records
+    /// Number of records to produce
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     records: Option<u64>,
-    /// How long to send; both: whichever ends first [default: 10s]
+    /// Time to produce for; with --records, the first limit reached ends the run [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = args::duration)]
     duration: Option<Duration>,
-    /// Bytes of a record's value, random letters that compress to about half
+    /// Value size in bytes; values are random letters that compress to about half
     #[arg(long, value_name = "BYTES", default_value_t = 1024)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=SIZE_MAX))]
     size: u64,
     /// Records per second, or max
     #[arg(long, value_name = "R|max", default_value = "max", value_parser = pace)]
     rate: Pace,
-    /// How long a batch that is not full waits for more records, in milliseconds
+    /// Milliseconds that a partly filled batch waits for more records (linger.ms)
     #[arg(long, value_name = "MS", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u64).range(..=60_000))]
     linger_ms: u64,
-    /// Create the topic with so many partitions, if it is not there
+    /// Create the topic with this many partitions if it does not exist
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// How batches are compressed
+    /// Compression codec (compression.type)
     #[arg(short = 'z', long, value_enum, value_name = "CODEC", default_value_t)]
     compression: Codec,
-    /// On the broker's machine: first measure the disk on which this folder lies, for ten seconds. Not a broker's own
-    /// folder
+    /// First benchmark the disk that holds this directory, for ten seconds. Run on the broker's machine, but not in
+    /// a broker's data directory
     #[arg(long, value_name = "DIR")]
     disk: Option<PathBuf>,
 }

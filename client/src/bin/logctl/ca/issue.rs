@@ -26,19 +26,19 @@ pub const DAYS: u32 = 365;
 pub struct Options {
     #[command(flatten)]
     at: At,
-    /// Brokers, by the host under which clients reach them
+    /// Issue broker certificates for these advertised host names
     #[arg(long, value_name = "HOST", group = "holder", num_args = 1.., value_parser = holder::host)]
     broker: Vec<String>,
-    /// Users, whom ACLs call User:CN=NAME
+    /// Issue client certificates for mTLS; the ACL principal is User:CN=NAME
     #[arg(id = USER, long = "user", value_name = "NAME", group = "holder", num_args = 1.., value_parser = holder::user)]
     user: Vec<String>,
-    /// Another host or address under which these brokers are reached
+    /// Additional host name or IP address (subject alternative name) for these brokers
     #[arg(long, value_name = "HOST", conflicts_with = USER, value_parser = holder::additional)]
     name: Vec<String>,
-    /// How long they are valid
+    /// Validity period in days
     #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = days())]
     days: u32,
-    /// Replace keys that are there already
+    /// Overwrite existing private keys
     #[arg(long)]
     force: bool,
 }
@@ -47,13 +47,14 @@ pub struct Options {
 pub struct RenewOptions {
     #[command(flatten)]
     at: At,
-    /// Whose [default: all]
+    /// Brokers or users whose certificates to renew [default: all]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// How long they are valid
+    /// Validity period in days
     #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = days())]
     days: u32,
-    /// Renew the authority's own certificate too, for ten years: everybody needs the new ca.crt before the old one ends
+    /// Also renew the CA certificate, for ten years; distribute the new ca.crt to all brokers and clients before the
+    /// old one expires
     #[arg(long)]
     authority: bool,
 }

@@ -37,20 +37,20 @@ const AUTHORITY_DAYS: u32 = 3650;
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Make an authority: the folder with its certificate and its key
+    /// Create a certificate authority (CA): a directory with its certificate and private key
     Init(InitOptions),
-    /// Issue certificates, each in a folder of its own
+    /// Issue broker or client certificates, each in its own directory
     Issue(issue::Options),
-    /// Issue certificates again before they end, for the same keys
+    /// Renew certificates before they expire, keeping their private keys
     Renew(issue::RenewOptions),
-    /// Show who has a certificate, for which names, and until when
+    /// List certificates with their names and expiry dates
     Show(At),
 }
 
 /// Which authority.
 #[derive(Debug, Args)]
 pub struct At {
-    /// The authority's folder
+    /// Directory of the certificate authority
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
@@ -59,10 +59,10 @@ pub struct At {
 pub struct InitOptions {
     #[command(flatten)]
     at: At,
-    /// How long it may issue certificates
+    /// Validity period of the CA certificate in days
     #[arg(long, value_name = "N", default_value_t = AUTHORITY_DAYS, value_parser = days())]
     days: u32,
-    /// Replace an authority: all its certificates are worth nothing from then on
+    /// Replace an existing CA; certificates that it issued are not valid under the new one
     #[arg(long)]
     force: bool,
 }

@@ -16,37 +16,37 @@ use crate::output::{Shown, Table, count, or_dash};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Show the settings of a broker, or what was set for all of them
+    /// Show one broker's configs, or the cluster-wide dynamic configs
     Describe(Whose),
-    /// Set what needs no restart; the cluster keeps it
+    /// Set dynamic configs; they apply without a restart and are stored in the cluster metadata
     Set(Set),
-    /// Take back what was set
+    /// Delete dynamic configs
     Unset(Unset),
 }
 
 #[derive(Clone, Copy, Debug, Args)]
 pub struct Whose {
-    /// Of this broker alone [default: of all of them]
+    /// Only this broker [default: all brokers]
     #[arg(long, value_name = "ID")]
     node: Option<i32>,
 }
 
 #[derive(Debug, Args)]
 pub struct Set {
-    /// Kafka's name or the one in the file, such as num.partitions=6, topics.retention_ms=7d or
+    /// Configs by Kafka name or configuration file name, such as num.partitions=6, topics.retention_ms=7d or
     /// message.max.bytes=2MiB
     #[arg(required = true, value_name = "NAME=VALUE", value_parser = args::key_value)]
     settings: Vec<(String, String)>,
     #[command(flatten)]
     whose: Whose,
-    /// Only ask whether it could be done
+    /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct Unset {
-    /// As `describe` shows them
+    /// Config names, as shown by `describe`
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]

@@ -24,11 +24,10 @@ const WAIT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Show the health again whenever it changes, until interrupted or until the state of --wait is
-    /// reached
+    /// Print the health on every change, until interrupted or until the --wait state is reached
     #[arg(long)]
     watch: bool,
-    /// Wait until the cluster is in this state, at most for --timeout [default: 2m]
+    /// Wait for this state, such as between the steps of a rolling restart, up to --timeout [default: 2m]
     #[arg(long, value_name = "STATE", value_enum)]
     wait: Option<Wait>,
 }

@@ -19,13 +19,13 @@ use crate::operator::{Operator, Rpc};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Show how large the cluster is and who leads its metadata
+    /// Show the cluster's size and its controller (the leader of the metadata quorum)
     Info,
-    /// Show what is wrong with the cluster; ends with 6 if anything is
+    /// Check for dead brokers, disk problems, and offline or under-replicated partitions; exits with 6 if unhealthy
     Health(health::Options),
-    /// Show who keeps the cluster's metadata
+    /// Show the members of the metadata Raft quorum
     Quorum,
-    /// Show and change brokers' settings while they run
+    /// Describe and alter dynamic broker configs
     Config {
         #[command(subcommand)]
         action: config::Action,

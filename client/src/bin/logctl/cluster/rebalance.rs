@@ -13,11 +13,11 @@ use crate::output::{Shown, Table, joined};
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub enum Action {
-    /// Show what would move
+    /// Show the proposed partition reassignments
     Plan,
-    /// Make a new plan and begin its moves
+    /// Compute a new plan and start its reassignments
     Run,
-    /// Cancel every move that is under way
+    /// Cancel all reassignments in progress
     Cancel,
 }
 

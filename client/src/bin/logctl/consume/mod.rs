@@ -35,14 +35,15 @@ use source::Source;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// What to read
+    /// Topics to consume
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Read as a member of this group: share partitions, go on where the group was, and commit
+    /// Join this consumer group (group.id): share its partitions, resume from its committed offsets and commit
     #[arg(short, long)]
     group: Option<String>,
-    /// Where to begin: start, end, an offset, -N for the last N of each partition, or a time such
-    /// as -1h, 2026-12-17 or '2026-12-17 10:00'; with --group only where it has committed nothing
+    /// Start position: start, end, an offset, -N for the last N records of each partition, or a time such as -1h,
+    /// 2026-12-17 or '2026-12-17 10:00'. With --group it applies only to partitions without a committed offset
+    /// (auto.offset.reset)
     #[arg(
         long,
         value_name = "WHERE",
@@ -53,12 +54,12 @@ pub struct Options {
     /// Same as --offset start, which is the default
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
-    /// End after so many records
+    /// Exit after this many records
     #[arg(short = 'n', long = "count", value_name = "COUNT")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// How to write a record: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %d
-    /// date and time, %T milliseconds since 1970, %K %S lengths of key and value, \n \t \xNN
+    /// Record format: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %d date and time, %T Unix
+    /// time in milliseconds, %K key length, %S value length, \n \t \xNN
     #[arg(
         short,
         long,
@@ -72,12 +73,11 @@ pub struct Options {
     #[arg(short, long = "partition", value_name = "N", conflicts_with = "group")]
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
-    /// End when everything is read that was there at the beginning
+    /// Exit at the end offsets that the partitions had at startup
     #[arg(short = 'e', long)]
     until_end: bool,
-    /// End there: end (of now), an offset, -N for all but the last N of each partition, or a time,
-    /// which may lie ahead. An offset or a time that has not come is waited for, unless -e is
-    /// given too
+    /// Stop position: end (at startup), an offset, -N for all but the last N records of each partition, or a time.
+    /// Waits for a future offset or time unless -e is also given
     #[arg(
         long,
         value_name = "WHERE",
@@ -85,10 +85,10 @@ pub struct Options {
         conflicts_with = "group"
     )]
     until: Option<Begin>,
-    /// Leave out records of aborted transactions, and wait for the end of open ones
+    /// Skip aborted transactions and wait for open ones to end (isolation.level=read_committed)
     #[arg(long)]
     committed: bool,
-    /// Print stored control characters also on a terminal
+    /// Do not escape control characters when printing to a terminal
     #[arg(long)]
     raw: bool,
 }

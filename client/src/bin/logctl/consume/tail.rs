@@ -25,10 +25,10 @@ const BATCH_RECORDS: usize = 10_000;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// What to read
+    /// Topics to consume
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// How many of the last records to begin with
+    /// Number of latest records to print first
     #[arg(
         short = 'n',
         long = "count",
@@ -37,7 +37,7 @@ pub struct Options {
     )]
     #[arg(value_parser = clap::value_parser!(u32).range(0..=100_000))]
     count: u32,
-    /// How to write a record, as `logctl consume` has it
+    /// Record format; see `logctl consume --help`
     #[arg(
         short,
         long,
@@ -51,10 +51,10 @@ pub struct Options {
     #[arg(short, long = "partition", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
-    /// End after the last records, instead of waiting for more
+    /// Exit after the latest records instead of following the topic
     #[arg(short = 'e', long)]
     until_end: bool,
-    /// Print stored control characters also on a terminal
+    /// Do not escape control characters when printing to a terminal
     #[arg(long)]
     raw: bool,
 }

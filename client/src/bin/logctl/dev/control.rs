@@ -21,22 +21,22 @@ const PAUSED_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "UPPER")]
 enum Kind {
-    /// End at once, as in a crash
+    /// Kill immediately, simulating a crash
     #[default]
     Kill,
-    /// Stop in order
+    /// Shut down gracefully
     Term,
-    /// Pause, as a machine that hangs
+    /// Pause, simulating a hung machine
     Stop,
-    /// Go on after STOP
+    /// Resume after STOP
     Cont,
 }
 
 #[derive(Debug, Args)]
 pub struct KillOptions {
-    /// Which broker, counted from 1
+    /// Node number as shown by `dev status`, starting at 1
     node: u16,
-    /// What to send
+    /// Signal to send
     #[arg(short, long, value_enum, default_value_t, ignore_case = true)]
     signal: Kind,
     #[command(flatten)]
@@ -45,7 +45,7 @@ pub struct KillOptions {
 
 #[derive(Debug, Args)]
 pub struct StartOptions {
-    /// Which broker, counted from 1
+    /// Node number as shown by `dev status`, starting at 1
     node: u16,
     #[command(flatten)]
     at: At,

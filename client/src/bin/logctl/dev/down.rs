@@ -29,7 +29,7 @@ const KILLED_WITHIN: Duration = Duration::from_secs(10);
 pub struct Options {
     #[command(flatten)]
     at: At,
-    /// Remove the cluster with everything it has stored
+    /// Also delete the cluster and all its data
     #[arg(long)]
     volumes: bool,
 }

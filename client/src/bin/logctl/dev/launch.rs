@@ -28,7 +28,7 @@ const LAST_WORDS_BYTES: u64 = 16 << 10;
 /// Where `logd` is.
 #[derive(Debug, Args)]
 pub struct Binary {
-    /// The broker's program [default: beside logctl, then in PATH]
+    /// Path to the logd executable [default: next to logctl, then in PATH]
     #[arg(long, value_name = "FILE", env = "LOGCTL_LOGD")]
     logd: Option<PathBuf>,
 }

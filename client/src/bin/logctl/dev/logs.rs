@@ -27,12 +27,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which broker, counted from 1 [default: all]
+    /// Node number, starting at 1 [default: all]
     node: Option<u16>,
-    /// Go on with what comes
+    /// Follow the logs
     #[arg(short, long)]
     follow: bool,
-    /// How many of the last lines of each broker
+    /// Number of trailing lines per broker
     #[arg(short = 'n', long, value_name = "LINES", default_value_t = 50)]
     tail: usize,
     #[command(flatten)]

@@ -29,18 +29,18 @@ use layout::{HOME, Home};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Start a cluster, or those of its brokers that are down
+    /// Create and start a cluster, or restart its stopped brokers
     Up(up::Options),
     /// Show which brokers are up
     #[command(visible_alias = "ps")]
     Status(At),
     /// Print the brokers' logs
     Logs(logs::Options),
-    /// Start one broker that is down
+    /// Start one stopped broker
     Start(control::StartOptions),
-    /// Kill or pause one broker: the others should go on
+    /// Kill or pause one broker to test failover
     Kill(control::KillOptions),
-    /// Stop all brokers; what they have stored stays
+    /// Stop all brokers and keep their data
     Down(down::Options),
     /// Become a broker in a session of its own
     #[command(hide = true)]
@@ -50,7 +50,7 @@ pub enum Action {
 /// Which cluster.
 #[derive(Debug, Args)]
 pub struct At {
-    /// The cluster's folder: data, logs and what is known about its processes
+    /// Cluster directory for data, logs and process state
     #[arg(long, value_name = "DIR", default_value = HOME)]
     dir: PathBuf,
 }

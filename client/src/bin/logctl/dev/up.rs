@@ -31,15 +31,15 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// How many brokers a new cluster has [default: 3]
+    /// Number of brokers in a new cluster [default: 3]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: Option<u16>,
     #[command(flatten)]
     at: At,
-    /// Kafka's port of the first broker of a new cluster [default: 9092]; all other ports move with it
+    /// Kafka port of a new cluster's first broker [default: 9092]; all other ports shift by the same amount
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(BASE_PORT_MAX)))]
     base_port: Option<u16>,
-    /// Close a new cluster: TLS on all ports, certificates, logins and ACLs
+    /// Secure a new cluster with TLS on all ports, mTLS and SASL authentication, and ACLs
     #[arg(long)]
     secure: bool,
     #[command(flatten)]

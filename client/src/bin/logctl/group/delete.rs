@@ -19,10 +19,10 @@ use crate::topic::Problem;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which ones
+    /// Consumer group ids
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }

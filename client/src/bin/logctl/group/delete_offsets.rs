@@ -17,11 +17,11 @@ use crate::signals::Signals;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which one
+    /// Consumer group id
     group: String,
     #[command(flatten)]
     narrow: Narrow,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }

@@ -21,10 +21,10 @@ use crate::watch::changes;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which ones
+    /// Consumer group ids
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Show them again whenever something changes, until interrupted
+    /// Print the groups on every change, until interrupted
     #[arg(long)]
     watch: bool,
 }

@@ -20,11 +20,11 @@ use crate::output::{Format, Shown, Table, count, or_dash};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which ones
+    /// Consumer group ids
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// End with exit code 6 if one of them has more than so many records to read. Partitions that a member has and for
-    /// which nothing is committed count with all their records
+    /// Exit with 6 if a group's lag exceeds this many records. An assigned partition without a committed offset
+    /// counts with all its records
     #[arg(long, value_name = "RECORDS")]
     fail_above: Option<u64>,
 }

@@ -10,7 +10,7 @@ use crate::output::{Shown, Table, or_dash};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Only groups in one of these states, separated by commas; all of them without a state
+    /// Only groups in these comma-separated states; lists all groups if no state is given
     #[arg(long, value_name = "STATE,..", value_enum, ignore_case = true)]
     #[arg(value_delimiter = ',', num_args = 0..=1)]
     state: Vec<State>,
@@ -19,19 +19,19 @@ pub struct Options {
 /// Under Kafka's names, which the list shows too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum State {
-    /// Nobody is in it; its offsets are kept
+    /// No members; committed offsets are retained
     #[value(name = "Empty")]
     Empty,
-    /// Its members read
+    /// Members are consuming
     #[value(name = "Stable")]
     Stable,
-    /// Waits for its members to join again
+    /// Waiting for members to rejoin
     #[value(name = "PreparingRebalance")]
     PreparingRebalance,
-    /// Waits for its partitions to be assigned
+    /// Waiting for the partition assignment
     #[value(name = "CompletingRebalance")]
     CompletingRebalance,
-    /// Is being removed
+    /// Being deleted
     #[value(name = "Dead")]
     Dead,
 }

@@ -25,21 +25,21 @@ const MEMBERS_MAX: usize = 5;
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// List groups
+    /// List consumer groups
     #[command(visible_alias = "ls")]
     List(list::Options),
     /// Show members, committed offsets and lag
     #[command(visible_alias = "desc")]
     Describe(describe::Options),
-    /// Say how far groups are behind; for scripts, with an exit code
+    /// Show consumer lag, with an optional threshold for scripts
     Lag(lag::Options),
-    /// Move a group to other records; only shows what would happen unless --execute is given
+    /// Reset a group's committed offsets; a dry run unless --execute is given
     #[command(visible_alias = "reset-offsets")]
     Seek(seek::Options),
     /// Delete groups with their committed offsets
     #[command(visible_alias = "rm")]
     Delete(delete::Options),
-    /// Forget how far a group has got in some topics or partitions
+    /// Delete a group's committed offsets for some topics or partitions
     DeleteOffsets(delete_offsets::Options),
 }
 

@@ -21,17 +21,17 @@ const WAIT: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// The broker's number
+    /// Broker id
     #[arg(value_name = "ID")]
     id: i32,
-    /// Say how far it is until it is over, at most for --timeout [default: 1h]
+    /// Report progress until finished, up to --timeout [default: 1h]
     #[arg(long)]
     watch: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct ResumeOptions {
-    /// The broker's number
+    /// Broker id
     #[arg(value_name = "ID")]
     id: i32,
 }

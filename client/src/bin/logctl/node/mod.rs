@@ -19,16 +19,17 @@ pub enum Action {
     /// List brokers
     #[command(visible_alias = "ls")]
     List,
-    /// Show one broker
+    /// Describe one broker
     #[command(visible_alias = "desc")]
     Describe(show::Options),
-    /// Take leadership away from a broker and give it nothing new, before it is stopped for a while
+    /// Prepare a broker for maintenance: transfer its leaderships and assign it no new partitions
     Drain(duty::Options),
-    /// Give a broker that was drained, or is being decommissioned, its work back
+    /// Return a drained or decommissioning broker to service
     Resume(duty::ResumeOptions),
-    /// Move everything off a broker, then remove it from the cluster for good
+    /// Reassign all replicas of a broker, then remove it from the cluster permanently
     Decommission(duty::Options),
-    /// Take another certificate for a broker's: brokers know each other by the names in theirs
+    /// Accept a new certificate identity for a broker; brokers authenticate each other by the names in their
+    /// certificates
     Trust(trust::Options),
 }
 

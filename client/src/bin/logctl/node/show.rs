@@ -11,7 +11,7 @@ use crate::output::{Shown, Table, or_dash};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// The broker's number
+    /// Broker id
     #[arg(value_name = "ID")]
     id: i32,
 }

@@ -11,10 +11,11 @@ use crate::output::{Shown, Table};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// The broker's number
+    /// Broker id
     #[arg(value_name = "ID")]
     id: i32,
-    /// A name in its new certificate, such as logd://broker/kafka-2 [default: the one that it shows next]
+    /// A name in the new certificate, such as logd://broker/kafka-2 [default: the next identity that the broker
+    /// presents]
     #[arg(long, value_name = "NAME")]
     identity: Option<String>,
 }

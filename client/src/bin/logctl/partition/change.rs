@@ -22,30 +22,30 @@ const WAIT: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Debug, Args)]
 pub struct TransferOptions {
-    /// Which one
+    /// Partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = args::partition)]
     partition: PartitionName,
-    /// Who should lead [default: the first of its replicas]
+    /// Broker id of the new leader [default: the preferred leader, which is the first replica]
     #[arg(long, value_name = "ID")]
     to: Option<i32>,
 }
 
 #[derive(Debug, Args)]
 pub struct MoveOptions {
-    /// Which one
+    /// Partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = args::partition)]
     partition: PartitionName,
-    /// Who should have it, the preferred leader first
+    /// Broker ids of the new replicas, preferred leader first
     #[arg(long, value_name = "ID,..", value_delimiter = ',', required = true)]
     to: Vec<i32>,
-    /// Say how far it is until it is over, at most for --timeout [default: 1h]
+    /// Report progress until finished, up to --timeout [default: 1h]
     #[arg(long)]
     watch: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct CancelOptions {
-    /// Which one
+    /// Partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = args::partition)]
     partition: PartitionName,
 }

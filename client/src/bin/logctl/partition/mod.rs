@@ -17,19 +17,19 @@ use crate::operator::{Operator, Rpc};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// List partitions
+    /// List partitions with their leader, replicas and ISR (in-sync replicas)
     #[command(visible_alias = "ls")]
     List(show::ListOptions),
-    /// Show one partition's replicas
+    /// Describe one partition's replicas
     #[command(visible_alias = "desc")]
     Describe(show::DescribeOptions),
-    /// Let another replica lead
+    /// Transfer leadership to another replica
     TransferLeader(change::TransferOptions),
-    /// Give a partition other replicas
+    /// Reassign a partition's replicas, which can also change its replication factor
     Move(change::MoveOptions),
-    /// Cancel a move that is under way
+    /// Cancel a reassignment in progress
     CancelMove(change::CancelOptions),
-    /// Recover a partition from one replica, when a majority is lost for good
+    /// Recover a partition from one replica after permanently losing a majority (like an unclean leader election)
     Recover(recover::RecoverOptions),
 }
 

@@ -18,7 +18,7 @@ use crate::output::{Shown, Table, joined, or_dash};
 
 #[derive(Debug, Args)]
 pub struct RecoverOptions {
-    /// Which one
+    /// Partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = args::partition)]
     partition: PartitionName,
     /// The broker whose replica survives [default: the one with the longest log]
@@ -27,7 +27,7 @@ pub struct RecoverOptions {
     /// Accept the loss of records that only the lost replicas had
     #[arg(long)]
     accept_data_loss: bool,
-    /// Show what each replica has and which one would survive, and do nothing
+    /// Only show each replica's state and which one would survive
     #[arg(long)]
     dry_run: bool,
 }

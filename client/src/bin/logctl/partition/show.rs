@@ -14,7 +14,7 @@ use crate::output::{Shown, Table, count, joined, or_dash};
 
 #[derive(Debug, Args)]
 pub struct ListOptions {
-    /// Of this topic alone
+    /// Only partitions of this topic
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
     /// Only partitions with an assigned replica outside the ISR (in-sync replicas), including offline partitions
@@ -31,7 +31,7 @@ pub struct ListOptions {
 
 #[derive(Debug, Args)]
 pub struct DescribeOptions {
-    /// Which one
+    /// Partition, such as orders/0
     #[arg(value_name = "TOPIC/PARTITION", value_parser = args::partition)]
     partition: PartitionName,
 }

@@ -42,56 +42,57 @@ const DELIVERIES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Where records go; it must be there
+    /// Topic to produce to; it must exist
     topic: String,
-    /// One key for all records
+    /// Key for all records
     #[arg(short, long, conflicts_with = "key_delimiter")]
     key: Option<String>,
-    /// The key is what stands before DELIM in each line; a line without it has no key
+    /// Split each line into key and value at the first DELIM (key.separator); a line without DELIM gets a null key
+    /// and a warning
     #[arg(short = 'K', long, value_name = "DELIM", value_parser = delimiter)]
     key_delimiter: Option<String>,
     /// Reject a line without DELIM or, with --csv, with another unquoted separator in its key, instead of warning
     #[arg(long, requires = "key_delimiter")]
     require_key: bool,
-    /// A header for all records; may be repeated
+    /// Header for all records; may be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = args::key_value)]
     headers: Vec<(String, String)>,
-    /// Into this partition, instead of the one that the key chooses
+    /// Produce to this partition instead of partitioning by key
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// How batches are compressed
+    /// Compression codec (compression.type)
     #[arg(short = 'z', long, value_enum, value_name = "CODEC", default_value_t)]
     compression: Codec,
-    /// Lines of this file instead of stdin
+    /// Read lines from this file instead of stdin
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Each of these files as one record, whatever lines it has; - is stdin
+    /// Produce each of these files as a single record (- for stdin)
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["file", "key_delimiter"])]
     whole: Vec<PathBuf>,
-    /// Rows of CSV instead of lines: a line end between quotation marks does not end the record
+    /// Read CSV rows: a quoted line break does not end the record, and -K skips quoted delimiters and unquotes the
+    /// key
     #[arg(long, conflicts_with_all = ["whole", "tombstone"])]
     csv: bool,
     /// Skip the first line or CSV row, which holds column names
     #[arg(long, conflicts_with_all = ["whole", "tombstone"])]
     skip_header: bool,
-    /// Delete the key of --key: store a record without a value, and read nothing
+    /// Produce one tombstone (a null value) for --key, without reading input
     #[arg(long, requires = "key", conflicts_with_all = ["file", "whole", "empty_is_null"])]
     tombstone: bool,
-    /// An empty value is null, which deletes its key in a compacted topic
+    /// Send empty values as null (tombstones), which deletes their keys in a compacted topic
     #[arg(short = 'Z', long)]
     empty_is_null: bool,
-    /// Store bytes as they are: keep byte order marks, UTF-16 and the CR of lines from Windows
+    /// Send bytes unchanged: keep byte order marks, UTF-16 and the CR of CRLF line endings
     #[arg(long, conflicts_with = "encoding")]
     exact: bool,
-    /// What text without a byte order mark is written in, such as windows-1252; it is stored as
-    /// UTF-8
+    /// Encoding of input without a byte order mark, such as windows-1252; it is converted to UTF-8
     #[arg(long, value_name = "NAME", value_parser = text::encoding)]
     encoding: Option<&'static Encoding>,
-    /// The largest record, such as 5MiB, for those that fit once compressed [default: what the topic
-    /// takes]
+    /// Maximum uncompressed record size, such as 5MiB; raise it for records that fit the topic only when compressed
+    /// [default: the topic's max.message.bytes]
     #[arg(long, value_name = "SIZE", value_parser = args::size)]
     max_record_size: Option<usize>,
-    /// Who must have a record before it counts as stored: all replicas in sync, or the leader (1)
+    /// Required acknowledgements (acks): all in-sync replicas, or the leader only (1)
     #[arg(long, value_name = "all|1", default_value = "all", value_parser = acks)]
     #[arg(allow_hyphen_values = true)]
     acks: Acks,

@@ -18,15 +18,15 @@ use crate::operator::{Operator, Rpc};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// Look at every port of every broker: TLS, certificates, who is let in; ends with 6 if something is open
+    /// Check TLS, certificates and authentication on every port of every broker; exits with 6 if any is unsecured
     Check,
-    /// List programs that come without TLS, or do not say who they are
+    /// List clients that connect without TLS or without authentication
     Clients {
-        /// All programs
+        /// List all clients
         #[arg(long)]
         all: bool,
     },
-    /// List what programs may not do and tried, with the command that allows it
+    /// List requests that ACLs denied, each with the command that allows it
     Denied,
 }
 

@@ -20,17 +20,17 @@ use crate::output::{Shown, Table, count, or_dash};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which ones
+    /// Topic names
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Set this, such as retention.ms=7d; may be repeated
+    /// Topic config to set, by its Kafka name, such as retention.ms=7d or retention.bytes=10GiB; may be repeated
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = args::topic_setting)]
     #[arg(required_unless_present = "default")]
     config: Vec<(String, String)>,
-    /// Let the brokers' default apply to this again; may be repeated
+    /// Delete this topic config so that the broker default applies; may be repeated
     #[arg(short, long, value_name = "NAME")]
     default: Vec<String>,
-    /// Only ask whether it could be done
+    /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
 }

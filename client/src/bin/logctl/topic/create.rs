@@ -14,23 +14,23 @@ use crate::output::{Shown, Table, or_dash};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// What to call them
+    /// Topic names
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// How many partitions each [default: the broker's]
+    /// Number of partitions per topic [default: the broker's num.partitions]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// On how many brokers each partition is kept [default: the broker's]
+    /// Replication factor [default: the broker's default.replication.factor]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     #[arg(visible_alias = "replication-factor")]
     replicas: Option<i16>,
-    /// A setting under Kafka's name, such as retention.ms=7d; may be repeated
+    /// Topic config to set, by its Kafka name, such as retention.ms=7d or retention.bytes=10GiB; may be repeated
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = args::topic_setting)]
     config: Vec<(String, String)>,
-    /// Accept a topic that exists already, whatever its settings
+    /// Succeed if the topic already exists, even with different configs
     #[arg(long)]
     if_not_exists: bool,
-    /// Only ask whether it could be done
+    /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
 }

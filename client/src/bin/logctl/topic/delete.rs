@@ -15,10 +15,10 @@ use crate::{confirm, lookup};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which ones
+    /// Topic names
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }

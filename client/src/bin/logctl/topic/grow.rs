@@ -14,17 +14,17 @@ use crate::output::{Shown, Table, count};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which one
+    /// Topic name
     #[arg(value_name = "NAME")]
     name: String,
-    /// How many it should have
+    /// New total number of partitions
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     #[arg(required_unless_present = "add", conflicts_with = "add")]
     to: Option<i32>,
-    /// How many more it should have
+    /// Number of partitions to add
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     add: Option<i32>,
-    /// Only ask whether it could be done
+    /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
 }

@@ -26,16 +26,16 @@ pub enum Action {
     /// List topics
     #[command(visible_alias = "ls")]
     List(show::ListOptions),
-    /// Show partitions, what they take on disk, and settings
+    /// Show partitions, disk usage and configs
     #[command(visible_alias = "desc")]
     Describe(show::DescribeOptions),
-    /// Change settings
+    /// Change topic configs
     Alter(alter::Options),
     /// Add partitions
     AddPartitions(grow::Options),
-    /// Show where partitions begin and end, and where they were at a time
+    /// Show start and end offsets, or look up offsets by timestamp
     Offsets(offsets::Options),
-    /// Delete old records
+    /// Delete records before an offset or a time (like kafka-delete-records)
     Trim(trim::Options),
     /// Delete topics with all their records
     #[command(visible_alias = "rm")]

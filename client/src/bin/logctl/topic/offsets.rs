@@ -16,10 +16,10 @@ use crate::{lookup, times};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which ones
+    /// Topic names
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Also the first offset of this time or later, such as -1h, 2026-12-17 or '2026-12-17 10:00'
+    /// Also show the first offset at or after this time, such as -1h, 2026-12-17 or '2026-12-17 10:00'
     #[arg(long, value_name = "TIME", value_parser = times::milliseconds, allow_hyphen_values = true)]
     at: Option<i64>,
     /// Only this partition; may be repeated

@@ -24,20 +24,20 @@ const SIZES_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub struct ListOptions {
-    /// Also those that brokers use themselves
+    /// Include internal topics
     #[arg(long)]
     internal: bool,
-    /// Also what they take on disk, which every broker is asked for
+    /// Include disk usage; this queries every broker
     #[arg(long)]
     sizes: bool,
 }
 
 #[derive(Debug, Args)]
 pub struct DescribeOptions {
-    /// Which ones
+    /// Topic names
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// All settings, not only those that somebody has set
+    /// Show all configs, including defaults
     #[arg(long)]
     configs: bool,
 }

@@ -25,20 +25,20 @@ const ONLY_COMPACTED: &str = "a compact-only topic keeps the latest record of ea
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which one
+    /// Topic name
     #[arg(value_name = "NAME")]
     name: String,
-    /// What is older goes: an offset, end, or a time such as -7d, 2026-12-17 or '2026-12-17 10:00'
+    /// Delete records before this point: an offset, end, or a time such as -7d, 2026-12-17 or '2026-12-17 10:00'
     #[arg(long, value_name = "OFFSET|TIME|end", allow_hyphen_values = true)]
     before: Before,
     /// Only this partition; may be repeated
     #[arg(short, long = "partition", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
-    /// Only show what would go
+    /// Only show what would be deleted
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
 }

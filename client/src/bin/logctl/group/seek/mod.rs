@@ -28,10 +28,10 @@ use saved::Exported;
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Which one
+    /// Consumer group id
     group: String,
-    /// Where to: start, end, an offset, +N or -N records from where the group is, or a time such as -1h, 2026-12-17 or
-    /// '2026-12-17 10:00'
+    /// New position: start, end, an offset, +N or -N to shift the committed offset, or a time such as -1h,
+    /// 2026-12-17 or '2026-12-17 10:00'
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     #[arg(required_unless_present_any = ["to_group", "to_file", "export", "to_earliest", "to_latest"])]
     #[arg(conflicts_with_all = ["to_group", "to_file"])]
@@ -42,11 +42,11 @@ pub struct Options {
     /// Same as --to end
     #[arg(long, conflicts_with_all = ["to", "to_group", "to_file"])]
     to_latest: bool,
-    /// To where this other group is
+    /// Copy the committed offsets of this group
     #[arg(long, value_name = "GROUP", conflicts_with = "to_file")]
     to_group: Option<String>,
-    /// To the offsets in this file: what --export or `group describe -o json` has printed, or lines
-    /// `topic,partition,offset`; - is stdin
+    /// Read offsets from this file (- for stdin): the output of --export or `group describe -o json`, or
+    /// `topic,partition,offset` rows separated by commas, semicolons or tabs
     #[arg(long, visible_alias = "from-file", value_name = "FILE")]
     to_file: Option<String>,
     /// Change nothing and exit with 3 if --to-file lists a partition that does not exist, instead of skipping the row
@@ -55,11 +55,10 @@ pub struct Options {
     strict: bool,
     #[command(flatten)]
     narrow: Narrow,
-    /// Move the group; otherwise this only shows what would happen
+    /// Commit the new offsets instead of only printing the plan
     #[arg(long)]
     execute: bool,
-    /// Only print offsets, as `topic,partition,offset`: the new ones, or those where the group is if nothing says where
-    /// to
+    /// Only print offsets as `topic,partition,offset`: the new offsets, or the committed ones if no target is given
     #[arg(long, conflicts_with = "execute")]
     export: bool,
 }
