@@ -57,7 +57,9 @@ impl Processes {
 
     pub fn signal(&self, target: &Target, nth: usize, signal: Signal) -> Result<()> {
         let pid = target.pids[nth].to_string();
-        let status = Command::new("kill").args([signal.flag(), &pid]).status()?;
+        // The shell's builtin: minimal systems have no kill program.
+        let kill = format!("kill {} {pid}", signal.flag());
+        let status = Command::new("sh").args(["-c", &kill]).status()?;
         if !status.success() {
             bail!("{}: kill {} {pid}: {status}", target.name, signal.flag());
         }

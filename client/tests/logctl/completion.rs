@@ -1,6 +1,6 @@
 //! `logctl completion`, loaded and used in each shell.
 //!
-//! A shell that is not there fails the test with what to do; the gate installs them all.
+//! fish and zsh are not prerequisites of the build, so their tests run in `.ci/run shells`.
 
 use std::process::{Command, Stdio};
 
@@ -39,6 +39,7 @@ fn bash_completes() {
 }
 
 #[test]
+#[ignore = "needs fish; run by `.ci/run shells`"]
 fn fish_completes() {
     let script = r#"
         $LOGCTL completion fish | source
@@ -50,6 +51,7 @@ fn fish_completes() {
 
 /// zsh completes only where somebody types, so one zsh types into another. A function says what became of the line.
 #[test]
+#[ignore = "needs zsh; run by `.ci/run shells`"]
 fn zsh_completes() {
     let script = r#"
         zmodload zsh/zpty

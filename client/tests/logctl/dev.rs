@@ -226,9 +226,7 @@ fn a_broker_that_takes_long_goes_on_and_an_interrupted_start_is_undone() {
         assert!(begun.elapsed() < PATIENCE, "it does not start");
         std::thread::sleep(Duration::from_millis(10));
     }
-    let pid = up.id().to_string();
-    let sent = Command::new("kill").args(["-INT", &pid]).status();
-    assert!(sent.expect("kill runs").success());
+    crate::everyday::signal(&up, "-INT");
     let ended = up.wait_with_output().expect("it ends");
     assert_eq!(ended.status.code(), Some(130), "{ended:?}");
     assert_eq!(cluster.states(), ["down"]);

@@ -279,11 +279,7 @@ fn a_benchmark_that_is_ended_does_not_wait_for_a_broker_that_stores_nothing() {
         std::thread::sleep(Duration::from_millis(50));
     }
     cluster.dev(&["kill", "1", "--signal", "STOP"]).code(0);
-    let pid = child.id().to_string();
-    let sent = std::process::Command::new("kill")
-        .args(["-TERM", &pid])
-        .status();
-    assert!(sent.expect("kill runs").success());
+    crate::everyday::signal(&child, "-TERM");
     let ended = Ended::of(child, &line);
     ended.code(1).says("records were not stored");
     assert!(

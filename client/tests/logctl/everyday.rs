@@ -190,9 +190,9 @@ fn a_group_goes_on_exactly_behind_what_was_printed() {
 
 /// Sends a signal by name, as a shell does.
 pub fn signal(child: &Child, name: &str) {
-    let sent = Command::new("kill")
-        .args([name, &child.id().to_string()])
-        .status();
+    // The shell's builtin: minimal systems have no kill program.
+    let kill = format!("kill {name} {}", child.id());
+    let sent = Command::new("sh").args(["-c", &kill]).status();
     assert!(sent.expect("kill runs").success());
 }
 

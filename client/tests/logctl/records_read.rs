@@ -166,6 +166,7 @@ fn on_terminal(broker: &Broker, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs script(1); run by `.ci/run shells`"]
 fn what_users_stored_does_not_control_the_terminal() {
     let broker = Broker::start();
     broker.run(&["topic", "create", "texts"]).code(0);
@@ -192,6 +193,7 @@ fn what_users_stored_does_not_control_the_terminal() {
 }
 
 #[test]
+#[ignore = "needs script(1); run by `.ci/run shells`"]
 fn waiting_and_trouble_are_said() {
     let broker = Broker::start();
     broker.run(&["topic", "create", "quiet"]).code(0);

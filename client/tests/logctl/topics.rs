@@ -295,9 +295,7 @@ fn a_broker_that_does_not_answer_ends_in_time_or_with_an_interrupt() {
         ];
         let child = start(&line);
         let _silent = listener.accept().await.expect("a connection");
-        let pid = child.id().to_string();
-        let sent = Command::new("kill").args(["-INT", &pid]).status();
-        assert!(sent.expect("kill runs").success());
+        crate::everyday::signal(&child, "-INT");
         let ended = Ended::of(child, &line);
         ended
             .code(130)

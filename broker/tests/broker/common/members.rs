@@ -133,8 +133,9 @@ impl Member {
 
     /// SIGSTOP or SIGCONT: it is there, and does nothing, or goes on.
     pub fn signal(&self, name: &str) {
-        let pid = self.process.id().to_string();
-        let sent = Command::new("kill").args(["-s", name, &pid]).status();
+        // The shell's builtin: minimal systems have no kill program.
+        let kill = format!("kill -s {name} {}", self.process.id());
+        let sent = Command::new("sh").args(["-c", &kill]).status();
         assert!(sent.expect("kill runs").success());
     }
 
