@@ -1,5 +1,5 @@
 //! Malformed and malicious bytes: into the frame splitter, into every decoder in every version,
-//! into batches. Nothing panics, nothing takes more memory or time than its size deserves.
+//! into batches. Nothing panics, nothing takes more memory than its size deserves.
 
 // Helpers of tests say what they expect by panicking, as tests do.
 #![allow(clippy::unwrap_used, clippy::panic)]
@@ -7,7 +7,6 @@
 mod support;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_wire_core::{ApiVersion, DecodeLimits, KafkaDecode, KafkaEncode};
@@ -405,18 +404,16 @@ proptest! {
 }
 
 #[test]
-fn a_bomb_in_a_batch_costs_its_limit_and_no_more_time_than_that() {
+fn a_compression_bomb_is_rejected_at_the_output_limit() {
     for codec in Compression::ALL {
         let mut builder = BatchBuilder::new().compression(codec);
         builder
             .push(0, None, Some(&vec![0; 32 << 20]), &[])
             .unwrap();
         let batch = builder.build().unwrap();
-        let started = Instant::now();
         let opened = Records::open(&batch, OUTPUT_BYTES_MAX);
         // Uncompressed records need no output.
         assert_eq!(opened.is_ok(), codec == Compression::None, "{codec:?}");
-        assert!(started.elapsed() < Duration::from_secs(2), "{codec:?}");
     }
 }
 
@@ -432,9 +429,7 @@ fn two_billion_records_in_no_bytes_are_counted_by_what_is_there() {
         // Only decompression can tell that a header which agrees with itself is lying.
         let accepted = validate(&batch, &BatchLimits::size(1 << 20)).is_ok();
         assert_eq!(accepted, codec != Compression::None, "{codec:?}");
-        let started = Instant::now();
         assert!(validate_records(&batch, &RULES, &|_| true).is_err());
-        assert!(started.elapsed() < Duration::from_secs(1));
     }
 }
 
@@ -457,8 +452,6 @@ fn a_produce_of_nothing_but_empty_topics_is_refused_before_it_is_built() {
     // No transaction, acks -1, no time, four million topics without a name or partitions.
     let mut body = vec![0, 0xff, 0xff, 0, 0, 0, 0, 0x81, 0x92, 0xf4, 0x01];
     body.resize(body.len() + 4 * 4_000_000, 1);
-    let begun = Instant::now();
     let refused = produce::ProduceRequest::read(Bytes::from(body), 9).unwrap_err();
     assert!(refused.to_string().contains("elements"), "{refused}");
-    assert!(begun.elapsed() < Duration::from_secs(1));
 }

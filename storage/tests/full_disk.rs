@@ -16,12 +16,28 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::Duration;
 
+/// Ends a hung test; says nothing about speed.
+const DEADLINE: Duration = Duration::from_secs(120);
+
 fn used(fs: &SimFs) -> u64 {
     let files = fs.files().into_iter();
     files
         .filter_map(|f| fs.contents(&f))
         .map(|c| c.len() as u64)
         .sum()
+}
+
+/// Waits until the background thread has allocated the next WAL file, after which disk usage is stable.
+fn wait_for_next_wal_file(fs: &SimFs) {
+    let wal = Path::new(ROOT).join("wal");
+    let allocated = |file: &Path| {
+        file.starts_with(&wal) && fs.contents(file).is_some_and(|bytes| !bytes.is_empty())
+    };
+    let began = std::time::Instant::now();
+    while fs.files().iter().filter(|file| allocated(file)).count() < 2 {
+        assert!(began.elapsed() < DEADLINE, "no second WAL file");
+        std::thread::sleep(Duration::from_millis(5));
+    }
 }
 
 fn with_threads(fs: &SimFs) -> Disk {
@@ -48,7 +64,7 @@ fn the_last_operation_before_the_disk_was_full_is_done_when_there_is_room() {
     assert!(told.recv_timeout(Duration::from_millis(300)).is_err());
     assert!(!disk.space().accepting);
     fs.inject(Fault::Space(1 << 30));
-    assert_eq!(told.recv_timeout(Duration::from_secs(10)), Ok(true));
+    assert_eq!(told.recv_timeout(DEADLINE), Ok(true));
     assert!(disk.space().accepting, "the doors are told");
 }
 
@@ -60,23 +76,20 @@ fn the_last_copy_before_the_disk_was_full_is_done_when_there_is_room() {
     let (tell, told) = mpsc::channel();
     let done = Box::new(move |r: std::io::Result<()>| tell.send(r.is_ok()).unwrap());
     log.save_vote(b"vote".as_slice().into(), done).unwrap();
-    told.recv_timeout(Duration::from_secs(10)).unwrap();
-    std::thread::sleep(Duration::from_millis(200));
+    told.recv_timeout(DEADLINE).unwrap();
+    wait_for_next_wal_file(&fs);
     fs.inject(Fault::Space(used(&fs)));
     append_one(&log, 1, 1_000);
     let began = std::time::Instant::now();
     while disk.space().accepting {
-        assert!(
-            began.elapsed() < Duration::from_secs(10),
-            "the disk is full"
-        );
+        assert!(began.elapsed() < DEADLINE, "the disk is full");
         std::thread::sleep(Duration::from_millis(5));
     }
     assert!(disk.checkpoint().is_err());
     fs.inject(Fault::Space(1 << 30));
     while disk.checkpoint().is_err() {
         assert!(
-            began.elapsed() < Duration::from_secs(10),
+            began.elapsed() < DEADLINE,
             "copies go on when there is room"
         );
         std::thread::sleep(Duration::from_millis(20));

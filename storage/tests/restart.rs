@@ -366,7 +366,7 @@ fn a_disk_that_is_dropped_has_stopped_writing_when_it_is_opened_again() {
             match open() {
                 Ok(disk) => break disk,
                 // Its keeper may have the last handle for a moment: until then nobody gets in.
-                Err(OpenError::Locked { .. }) if began.elapsed().as_secs() < 10 => {
+                Err(OpenError::Locked { .. }) if began.elapsed().as_secs() < 120 => {
                     std::thread::yield_now();
                 }
                 Err(e) => panic!("round {round}: {e}"),

@@ -354,7 +354,7 @@ async fn stopping_finishes_what_is_in_flight_and_takes_no_more() {
     client.served.await.expect("the connection ends by itself");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn frames_that_are_half_here_do_not_wait_for_each_other() {
     let limits = Limits::new(10, 10, 2_500_000);
     let bounds = ConnectionLimits {

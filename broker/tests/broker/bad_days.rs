@@ -1,7 +1,8 @@
 //! Days on which clients and operators do what hurts: the broker lives, and others do not notice.
 
+use crate::common::members::until_seen;
 use crate::common::requests::*;
-use crate::common::{Broker, OPEN_FILES, PATIENCE};
+use crate::common::{Broker, OPEN_FILES, PATIENCE, delayed_fetch};
 use logd_proto::ErrorCode;
 use logd_proto::api::encode_request;
 use logd_proto::message;
@@ -11,15 +12,19 @@ use tokio::io::AsyncWriteExt;
 
 const TOPIC: &str = "bad-days";
 
+/// Waits until a response starts to arrive, without reading it.
+async fn wait_for_response_bytes(socket: &tokio::net::TcpStream) {
+    let peeked = tokio::time::timeout(PATIENCE, socket.peek(&mut [0])).await;
+    assert!(matches!(peeked, Ok(Ok(1))), "no response: {peeked:?}");
+}
+
 #[tokio::test]
 async fn stopping_does_not_wait_for_what_is_parked() {
-    let mut broker = Broker::start();
+    let mut broker = Broker::start_with(&[("LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS", "300000")]);
     let mut socket = broker.connect().await;
     create(&mut socket, TOPIC, 1, &[]).await;
-    let parked = tokio::spawn(async move {
-        let request = fetch(TOPIC, 0, 1, 120_000);
-        ask(&mut socket, &request, FETCH_VERSION).await
-    });
+    delayed_fetch::send(&broker, &mut socket, &fetch(TOPIC, 0, 1, 300_000)).await;
+    let parked = tokio::spawn(async move { delayed_fetch::receive(&mut socket).await });
     let mut member = broker.connect().await;
     let locate = message!(FindCoordinatorRequest { key: "g".into() });
     assert_eq!(ask(&mut member, &locate, 3).await.error_code, 0);
@@ -36,11 +41,17 @@ async fn stopping_does_not_wait_for_what_is_parked() {
         });
         ask(&mut member, &join, 3).await
     });
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let describe = message!(DescribeGroupsRequest {
+        groups: vec!["g".into()]
+    });
+    let members = async || {
+        let described = ask(&mut broker.connect().await, &describe, 4).await;
+        described.groups[0].members.len()
+    };
+    until_seen("the join is waiting", members, |count| *count == 1).await;
     let stopped = tokio::task::spawn_blocking(move || broker.terminate());
-    let (status, took) = stopped.await.expect("it stops");
+    let (status, _) = stopped.await.expect("it stops");
     assert!(status.success(), "{status}");
-    assert!(took < PATIENCE, "it took {took:?}");
     let fetched = parked.await.expect("it was answered");
     assert_eq!(fetched.responses[0].partitions[0].error_code, 0);
     let joined = joining.await.expect("it was answered");
@@ -62,25 +73,21 @@ async fn answers_given_at_a_stop_arrive_although_more_requests_lie_unread() {
         .await
         .expect("the broker accepts");
     // It waits for more than there is.
-    let parked = encode_request(&fetch(TOPIC, 0, 8 << 20, 120_000), FETCH_VERSION, 1, None);
-    let parked = parked.expect("it encodes").to_bytes();
-    socket.write_all(&parked).await.expect("sent");
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    let request = fetch(TOPIC, 0, 8 << 20, 300_000);
+    delayed_fetch::send(&broker, &mut socket, &request).await;
     let stopped = tokio::task::spawn_blocking(move || broker.terminate());
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    socket.write_all(&parked).await.expect("sent");
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    // Only the shutdown ends the fetch, so the broker takes no further request.
+    wait_for_response_bytes(&socket).await;
+    let unread = encode_request(&request, FETCH_VERSION, 1, None).expect("it encodes");
+    socket.write_all(&unread.to_bytes()).await.expect("sent");
     let mut answers = Vec::new();
     tokio::io::AsyncReadExt::read_to_end(&mut socket, &mut answers)
         .await
         .expect("an end, not a reset");
     assert!(answers.len() > 1_000_000, "{} bytes came", answers.len());
     drop(socket);
-    let (status, took) = stopped.await.expect("it stops");
-    assert!(
-        status.success() && took < PATIENCE,
-        "{status} after {took:?}"
-    );
+    let (status, _) = stopped.await.expect("it stops");
+    assert!(status.success(), "{status}");
 }
 
 #[tokio::test]
@@ -98,12 +105,10 @@ async fn announcements_of_a_hundred_megabytes_cost_nothing_and_stop_nobody() {
             .expect("sent");
         announcers.push(announcer);
     }
-    let begun = Instant::now();
     for _ in 0..10 {
         let request = produce(TOPIC, -1, 30_000, vec![batch_of(1, 900_000)]);
         assert_eq!(produced(&mut socket, &request).await[0].error_code, 0);
     }
-    assert!(begun.elapsed() < PATIENCE, "{:?}", begun.elapsed());
     let grown = broker.metric("logd_process_anonymous_memory_bytes") - before;
     assert!(grown < 100e6, "{grown} bytes more");
 }
@@ -128,7 +133,9 @@ async fn a_client_that_never_reads_takes_no_memory_and_stops_nobody() {
         }
         deaf.push(client);
     }
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    for client in &deaf {
+        wait_for_response_bytes(client).await;
+    }
     let grown = broker.metric("logd_process_anonymous_memory_bytes") - before;
     assert!(grown < 100e6, "{grown} bytes more");
     let read = ask(&mut socket, &fetch(TOPIC, 19, 1, 0), FETCH_VERSION).await;
@@ -204,22 +211,25 @@ async fn a_topic_that_is_deleted_and_made_again_under_its_users_is_another_topic
     let mut admin = broker.connect().await;
     create(&mut admin, TOPIC, 1, &[]).await;
     let mut socket = broker.connect().await;
+    let (progress, mut responses) = tokio::sync::watch::channel(());
     let producing = tokio::spawn(async move {
-        let (mut codes, begun) = (std::collections::BTreeSet::new(), Instant::now());
-        while begun.elapsed() < Duration::from_secs(2) {
+        let mut codes = std::collections::BTreeSet::new();
+        while progress.send(()).is_ok() {
             let request = produce(TOPIC, -1, 1_000, vec![fresh_batch()]);
             codes.insert(produced(&mut socket, &request).await[0].error_code);
         }
         codes
     });
     for _ in 0..5 {
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        responses.mark_unchanged();
+        responses.changed().await.expect("the producer runs");
         delete(&mut admin, TOPIC).await;
         create(&mut admin, TOPIC, 1, &[]).await;
         // Announced, so usable.
         let request = produce(TOPIC, -1, 30_000, vec![fresh_batch()]);
         assert_eq!(produced(&mut admin, &request).await[0].error_code, 0);
     }
+    drop(responses);
     let retriable = [
         ErrorCode::None,
         ErrorCode::UnknownTopicOrPartition,

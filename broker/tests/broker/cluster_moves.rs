@@ -152,9 +152,10 @@ async fn what_is_old_goes_although_nobody_writes_any_more() {
     let configs = [("segment.bytes", "16384"), ("retention.ms", "15000")];
     members[0].create_with("old", &[&[1, 2, 3]], &configs).await;
     let brokers: Vec<SocketAddr> = members.iter().map(|m| m.kafka).collect();
-    let producing = Producing::begin(&brokers, "old");
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    assert!(producing.end() > 0);
+    // Several batches, which fill more than one segment.
+    for first in [0, 1_000, 2_000] {
+        produce_all(&brokers, "old", first..first + 1_000);
+    }
     // The lease runs out before the records do.
     until("the log starts later", || log_start(&brokers, "old") > 0);
 }

@@ -1,18 +1,17 @@
 //! What re-implementations of Fetch and its relatives get wrong, asked of a real broker. The numbers are
 //! those of the table in `trap_table.rs`.
 
-use crate::common::Broker;
 use crate::common::members::{Member, until_seen};
 use crate::common::requests::*;
+use crate::common::{Broker, PATIENCE, delayed_fetch};
 use bytes::Bytes;
 use logd_proto::messages::*;
 use logd_proto::record_batch::BatchBuilder;
 use logd_proto::{ErrorCode, Uuid, message};
-use std::time::Instant;
 use tokio::net::TcpStream;
 
 const TOPIC: &str = "traps";
-const LONG_MS: i32 = 20_000;
+const LONG_MS: i32 = 300_000;
 
 /// One batch of so many records, of which each has so many bytes.
 fn records(count: usize, bytes: usize) -> Bytes {
@@ -184,11 +183,9 @@ async fn a_fetch_does_not_wait_for_what_finds_no_room() {
 
 /// Whether a request that may wait for a long time was answered at once.
 async fn at_once(socket: &mut TcpStream, mut request: FetchRequest) -> bool {
-    // An order of magnitude between the two: no clock decides, only whether the broker waited.
     request.max_wait_ms = LONG_MS;
-    let begun = Instant::now();
-    ask(socket, &request, FETCH_VERSION).await;
-    begun.elapsed().as_millis() < LONG_MS as u128 / 2
+    let response = ask(socket, &request, FETCH_VERSION);
+    tokio::time::timeout(PATIENCE / 2, response).await.is_ok()
 }
 
 #[tokio::test]
@@ -222,16 +219,10 @@ async fn trap_10_a_fetch_is_answered_at_once_if_waiting_would_bring_nothing() {
     // Too little: it waits for what is committed later, and counts what it waited.
     patient.max_wait_ms = LONG_MS;
     let mut reader = broker.connect().await;
-    let reading = tokio::spawn(async move { fetched(&mut reader, &patient).await });
-    until_seen(
-        "the fetch has come",
-        async || broker.metric("logd_kafka_connections "),
-        |open| *open >= 2.0,
-    )
-    .await;
+    delayed_fetch::send(&broker, &mut reader, &patient).await;
     fill(&mut socket, vec![records(1, 100)]).await;
-    let answers = reading.await.expect("an answer");
-    assert_eq!(base_offset(&answers[0]), 1);
+    let response = delayed_fetch::receive(&mut reader).await;
+    assert_eq!(base_offset(&response.responses[0].partitions[0]), 1);
 }
 
 #[tokio::test]

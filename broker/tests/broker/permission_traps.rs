@@ -1,12 +1,11 @@
 //! What permissions get wrong elsewhere: in the order of requests, in what outlives them, and in what is logged.
 
-use crate::common::Broker;
 use crate::common::access::*;
 use crate::common::requests::*;
+use crate::common::{Broker, delayed_fetch};
 use logd::access::{Kind, Operation};
 use logd_proto::messages::*;
 use logd_proto::{ErrorCode, Uuid, message};
-use std::time::Duration;
 use tokio::net::TcpStream;
 
 const TOPIC_DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
@@ -93,7 +92,7 @@ async fn a_consumers_normal_hour_counts_as_no_refusal() {
 
 #[tokio::test]
 async fn a_fetch_session_does_not_outlive_the_permission() {
-    let (_broker, mut admin, mut ann) = with(&["orders"]).await;
+    let (broker, mut admin, mut ann) = with(&["orders"]).await;
     may(&mut admin, Operation::Read, Kind::Topic, "orders").await;
     let mut first = fetch("orders", 0, 0, 0);
     (first.session_id, first.session_epoch) = (0, 0);
@@ -118,18 +117,11 @@ async fn a_fetch_session_does_not_outlive_the_permission() {
     );
 
     // One that waits is asked again when it wakes up.
-    let parked = tokio::spawn({
-        let waiting = next(2, 1 << 20, 60_000);
-        async move {
-            let answer = ask(&mut ann, &waiting, FETCH_VERSION).await;
-            (ann, answer)
-        }
-    });
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    delayed_fetch::send(&broker, &mut ann, &next(2, 1 << 20, 300_000)).await;
     revoke(&mut admin, &[ANN]).await;
     let batch = vec![fresh_batch()];
     produced(&mut admin, &produce("orders", -1, 30_000, batch)).await;
-    let (mut ann, answer) = parked.await.expect("an answer");
+    let answer = delayed_fetch::receive(&mut ann).await;
     let told = |answer: FetchResponse| answer.responses[0].partitions[0].error_code;
     assert_eq!(told(answer), TOPIC_DENIED);
     // And as long as it lasts.

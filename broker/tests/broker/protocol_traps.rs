@@ -2,6 +2,7 @@
 //! `trap_table`; other traps are tests of the part that falls into them.
 
 use crate::common::Broker;
+use crate::common::members::until_seen;
 use crate::common::requests::*;
 use bytes::Bytes;
 use logd_proto::ErrorCode;
@@ -55,15 +56,9 @@ async fn trap_07_a_topic_comes_of_itself_only_where_broker_client_and_name_allow
             .topics
             .is_empty()
     );
-    for _ in 0..200 {
-        let created = described(&mut socket, TOPIC, true).await;
-        if created.topics[0].error_code == 0 {
-            assert_eq!(created.topics[0].partitions[0].leader_id, 1);
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-    }
-    panic!("the topic does not come");
+    let topic = async || described(&mut socket, TOPIC, true).await.topics.remove(0);
+    let created = until_seen("the topic is created", topic, |t| t.error_code == 0).await;
+    assert_eq!(created.partitions[0].leader_id, 1);
 }
 
 #[tokio::test]

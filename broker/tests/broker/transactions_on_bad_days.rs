@@ -6,12 +6,14 @@ use crate::common::requests::*;
 use crate::common::transactional::{Hand, Rules, committed};
 use crate::common::versions::{TOPIC, topic};
 use futures_util::future::join_all;
+use logd_proto::api::{decode_response, encode_request};
 use logd_proto::messages::*;
 use logd_proto::{ErrorCode, message};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 #[tokio::test]
@@ -69,10 +71,17 @@ async fn a_coordinator_that_was_replaced_calls_no_open_transaction_committed() {
     until_seen("the next one serves", add, |code| *code == 0).await;
     // It finds the request when it goes on.
     let request = hand.ending(true);
-    let (ended, ()) = tokio::join!(ask(&mut hand.socket, &request, 4), async {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-        at(first).signal("CONT");
-    });
+    let frame = encode_request(&request, 4, 7, None).expect("a valid request");
+    hand.socket
+        .write_all(&frame.to_bytes())
+        .await
+        .expect("sent");
+    at(first).signal("CONT");
+    let response = crate::common::exchange(&mut hand.socket, &[])
+        .await
+        .expect("a response");
+    let (_, ended) = decode_response::<logd_proto::messages::EndTxnRequest>(response, 4)
+        .expect("a valid response");
     assert_eq!(ended.error_code, ErrorCode::NotCoordinator.code());
     assert_eq!(again.end(true).await, 0);
 }

@@ -39,7 +39,8 @@ async fn reads_nothing(member: &mut GroupConsumer) {
 async fn read_after_rebalance(world: &World, member: &mut GroupConsumer) -> Vec<i64> {
     world.now().rebalances = true;
     world.hears(1, ApiKey::Heartbeat).await;
-    tokio::time::sleep(A_WHILE).await;
+    // The next heartbeat shows that the member has processed the response.
+    world.hears(1, ApiKey::Heartbeat).await;
     read(member.next_batch()).await
 }
 
