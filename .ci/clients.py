@@ -15,7 +15,7 @@ from harness import agents, broker as brokers
 from harness.background import Background
 from harness.agents import CODECS, DELETES_GROUPS, NAMES, SENDS_NULL_HEADER, STATIC, STRATEGIES, Kcat, Refused, Tools, b64, once_loaded, refused, settled
 from harness.compacted import SETTINGS, CompactedTopics
-from harness.report import Report, until
+from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 
 PARTITIONS = 3
@@ -61,7 +61,7 @@ class Matrix:
         def answers():
             found = [end_offset(port, topic, p) for p, port in enumerate(self.leaders(topic, partitions))]
             return None if None in found else found
-        return until(20, f"{topic}'s end offsets are known", answers)
+        return until(DEADLINE, f"{topic}'s end offsets are known", answers)
 
     def leaders(self, topic, partitions):
         """The port of each partition's leader, or none."""
@@ -156,9 +156,9 @@ class Matrix:
             assert topic in client.topics() and topic in self.clients["kcat"].topics(), "a created topic is not listed"
             client.produce(topic, "none", [{"p": 3, "k": b64(b"k"), "v": b64(b"first life")}])
             client.delete(topic)
-            until(10, "the topic is gone", lambda: topic not in client.topics())
+            until(DEADLINE, "the topic is gone", lambda: topic not in client.topics())
             # The same name again is another topic: nothing of the first life may be left.
-            until(10, "the name is free", lambda: self.try_create(topic))
+            until(DEADLINE, "the name is free", lambda: self.try_create(topic))
             self.let_kafka_catch_up()
             client.produce(topic, "none", [{"p": 0, "k": b64(b"k"), "v": b64(b"second life")}])
             values = [(r["p"], r["v"]) for r in client.read({topic: {"0": 1}})]
@@ -177,7 +177,7 @@ class Matrix:
         assert client.config(topic, "retention.ms") == "86400000", "a refused change changed something"
         client.grow(topic, 6)
         refused(lambda: client.grow(topic, 5), "taking a partition away")
-        until(10, "the new partitions are served", lambda: None not in self.ends(topic, 6))
+        until(DEADLINE, "the new partitions are served", lambda: None not in self.ends(topic, 6))
         client.produce(topic, "none", [{"p": 5, "k": b64(b"k"), "v": b64(b"%d" % n)} for n in range(5)])
         assert client.delete_records(topic, 5, 3) == 3
         assert [r["o"] for r in client.read({topic: {"5": 2}}) if r["p"] == 5] == [3, 4], "deleted records are read, or others are missing"
@@ -280,8 +280,9 @@ class Matrix:
         threads = [threading.Thread(target=work, args=(name,)) for name in NAMES]
         for thread in threads:
             thread.start()
-        for _ in range(2):
-            time.sleep(2)
+        for third in (1, 2):
+            until(DEADLINE, f"a producer has stored {third}/3 of its records",
+                  lambda: any(sum(self.ends(topic, PARTITIONS)) >= count * third // 3 for topic in topics.values()), pause=0.2)
             self.broker.restart_after_kill()
         for thread in threads:
             thread.join()
@@ -331,15 +332,15 @@ class Matrix:
         try:
             with self.test(f"groups/{name}/{strategy}: join, leave, die, replace"):
                 first, second = join("a"), None
-                settled([first], GROUP_PARTITIONS, 25, "one member holds everything")
+                settled([first], GROUP_PARTITIONS, DEADLINE, "one member holds everything")
                 second, third = join("b"), join("c")
-                settled([first, second, third], GROUP_PARTITIONS, 25, "three members share")
+                settled([first, second, third], GROUP_PARTITIONS, DEADLINE, "three members share")
                 first.stop()
-                settled([second, third], GROUP_PARTITIONS, 25, "two share after one left")
+                settled([second, third], GROUP_PARTITIONS, DEADLINE, "two share after one left")
                 second.kill()
-                settled([third], GROUP_PARTITIONS, 30, "one takes over after the other died")
+                settled([third], GROUP_PARTITIONS, DEADLINE, "one takes over after the other died")
                 fourth = join("d")
-                settled([third, fourth], GROUP_PARTITIONS, 25, "a new member gets its part")
+                settled([third, fourth], GROUP_PARTITIONS, DEADLINE, "a new member gets its part")
         finally:
             for member in members:
                 if member.process.poll() is None:
@@ -374,7 +375,7 @@ class Matrix:
                             rest -= set(sorted(rest & candidates)[:1])
                         return rest
 
-                    until(30, lambda: f"all is seen; {len(missing())} of {len(expected)} missing", lambda: not missing())
+                    until(DEADLINE, lambda: f"all is seen; {len(missing())} of {len(expected)} missing", lambda: not missing())
                     unshown = in_hand | unseen()
                     last.stop()
                 finally:

@@ -12,7 +12,7 @@ import confluent_kafka
 
 from harness import broker as brokers
 from harness.agents import Tools, b64, once_loaded
-from harness.report import Report, until
+from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 
 CLASSES = {
@@ -98,7 +98,7 @@ def topics(line):
     line.run("topics", "--alter", "--topic", "made", "--partitions", "2", refused=True)
     assert line.run("topics", "--describe", "--under-replicated-partitions").strip() == ""
     line.run("topics", "--delete", "--topic", "made")
-    until(10, "the topic is gone", lambda: "made" not in line.run("topics", "--list").split())
+    until(DEADLINE, "the topic is gone", lambda: "made" not in line.run("topics", "--list").split())
 
 
 def configs_of_topics(line):
@@ -123,7 +123,7 @@ def configs_of_brokers(line):
     line.run("configs", *default, "--add-config", "message.max.bytes=400000,log.cleanup.policy=[compact,delete]")
     line.run("configs", *one, "--add-config", "message.max.bytes=300000")
     # Each tool asks whichever broker it comes to, and a change is everywhere a moment after its answer.
-    until(20, "what is set for all shows", lambda: {"message.max.bytes": "400000", "log.cleanup.policy": "compact,delete"}.items() <= line.configured("brokers", None).items())
+    until(DEADLINE, "what is set for all shows", lambda: {"message.max.bytes": "400000", "log.cleanup.policy": "compact,delete"}.items() <= line.configured("brokers", None).items())
     every = line.run("configs", "--entity-type", "brokers", "--entity-name", node, "--describe", "--all")
     layers = "DYNAMIC_BROKER_CONFIG:message.max.bytes=300000, DYNAMIC_DEFAULT_BROKER_CONFIG:message.max.bytes=400000, DEFAULT_CONFIG:message.max.bytes=1048588"
     assert f"synonyms={{{layers}}}" in every, every
@@ -131,17 +131,17 @@ def configs_of_brokers(line):
     line.run("configs", *default, "--add-config", "message.max.bytes=-5", refused=True)
     line.run("configs", *one, "--delete-config", "message.max.bytes")
     line.run("configs", *default, "--delete-config", "message.max.bytes,log.cleanup.policy")
-    until(20, "what was taken back is gone", lambda: line.configured("brokers", node) == {})
+    until(DEADLINE, "what was taken back is gone", lambda: line.configured("brokers", node) == {})
 
 
 def configs_of_groups(line):
     one = ("--entity-type", "groups", "--entity-name", "configured", "--alter")
     line.run("configs", *one, "--add-config", "consumer.session.timeout.ms=50000")
-    until(20, "what is set shows", lambda: line.configured("groups", "configured") == {"consumer.session.timeout.ms": "50000"})
+    until(DEADLINE, "what is set shows", lambda: line.configured("groups", "configured") == {"consumer.session.timeout.ms": "50000"})
     assert "group configured" in line.run("configs", "--entity-type", "groups", "--describe"), "a group with settings is listed"
     assert "from 45000 to 60000" in line.run("configs", *one, "--add-config", "consumer.session.timeout.ms=6000", refused=True)
     line.run("configs", *one, "--delete-config", "consumer.session.timeout.ms")
-    until(20, "what was taken back is gone", lambda: line.configured("groups", "configured") == {})
+    until(DEADLINE, "what was taken back is gone", lambda: line.configured("groups", "configured") == {})
 
 
 def offsets(line):
@@ -230,13 +230,13 @@ def throttled_move(line):
     told = line.run("reassign", "--reassignment-json-file", plan, "--execute", "--throttle", "1000")
     assert "The inter-broker throttle limit was set to 1000 B/s" in told and "Successfully started" in told, told
     rates = {f"{who}.replication.throttled.rate": "1000" for who in ("leader", "follower")}
-    until(20, "the rate is set where it moves", lambda: all(line.configured("brokers", str(node)) == rates for node in {here, there}))
+    until(DEADLINE, "the rate is set where it moves", lambda: all(line.configured("brokers", str(node)) == rates for node in {here, there}))
     if here != there:
         assert line.configured("topics", "slowly").keys() == {f"{who}.replication.throttled.replicas" for who in ("leader", "follower")}
         assert "still in progress" in line.run("reassign", "--reassignment-json-file", plan, "--verify"), "four megabytes at a thousand bytes per second"
         line.run("reassign", "--reassignment-json-file", plan, "--execute", "--additional", "--throttle", "100000000")
     until(60, "the move is over", lambda: "Reassignment of partition slowly-0 is completed" in line.run("reassign", "--reassignment-json-file", plan, "--verify"))
-    until(20, "the throttle is gone", lambda: all(line.configured("brokers", str(node)) == {} for node in nodes))
+    until(DEADLINE, "the throttle is gone", lambda: all(line.configured("brokers", str(node)) == {} for node in nodes))
     assert line.configured("topics", "slowly") == {}
     assert line.offsets("slowly") == {0: 4000}, "records were lost on the way"
 
@@ -313,13 +313,13 @@ def one_broker_down(line):
             return False
 
     try:
-        until(20, "its groups are another's", listed)
+        until(DEADLINE, "its groups are another's", listed)
         assert "group stayers" in line.run("configs", "--entity-type", "groups", "--describe")
         assert re.search(r"Topic: away\s+Partition: 0\s+Leader: none", line.run("topics", "--describe", "--unavailable-partitions"))
         assert "Topic: stays" in line.run("topics", "--describe", "--under-replicated-partitions")
     finally:
         down.start()
-    until(20, "all is as it was", lambda: line.run("topics", "--describe", "--unavailable-partitions").strip() == "")
+    until(DEADLINE, "all is as it was", lambda: line.run("topics", "--describe", "--unavailable-partitions").strip() == "")
     line.run("configs", "--entity-type", "groups", "--entity-name", "stayers", "--alter", "--delete-config", "consumer.session.timeout.ms")
 
 
@@ -343,7 +343,7 @@ def transactions(line):
             line.run("transactions", end, "--topic", "held", "--partition", "0", "--start-offset", start)
         else:
             line.run("transactions", end, "--transactionalId", "holder")
-        until(20, "nothing is open", lambda: held().split()[-1] == "None", pause=0.5)
+        until(DEADLINE, "nothing is open", lambda: held().split()[-1] == "None", pause=0.5)
         if end == "abort":
             producer.abort_transaction(30)
 

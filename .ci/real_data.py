@@ -12,7 +12,7 @@ import time
 
 from harness import broker as brokers
 from harness.agents import Tools, b64, settled
-from harness.report import Report, until
+from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 
 TOPIC, GROUP, PARTITIONS = "vega", "vega-readers", 12
@@ -94,7 +94,7 @@ def run(broker, tools, lines, members, scratch):
     with Connection(broker.port) as c:
         assert c.create_topic(TOPIC, PARTITIONS) == 0
     members += [tools.member(name, broker.bootstrap, GROUP, TOPIC, STRATEGY, f"real-data-{name}") for name in READERS]
-    settled(members, PARTITIONS, 40, "three different clients share the topic")
+    settled(members, PARTITIONS, DEADLINE, "three different clients share the topic")
 
     kills = [len(lines) // 3, 2 * len(lines) // 3]
     for sent in send(broker, lines, scratch):

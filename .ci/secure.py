@@ -16,7 +16,7 @@ from closed import commands, long, secrets_kept
 from closed.cluster import CERTIFICATE, MECHANISMS, Closed
 from harness import broker as brokers
 from harness.agents import NAMES, Refused, Tools, b64, refused
-from harness.report import Report, until
+from harness.report import DEADLINE, Report, until
 from kafka_tools import CommandLine
 
 PARTITIONS = 2
@@ -69,7 +69,7 @@ class Clients:
             with self.report.test(f"{name}/{way}: may not read any more"):
                 self.cluster.revoke(principal, AclOperation.READ, topic)
                 # A change is everywhere a moment after its answer.
-                told = until(10, "reading is refused", lambda: refusal(lambda: client.read({topic: {"0": 50}})))
+                told = until(DEADLINE, "reading is refused", lambda: refusal(lambda: client.read({topic: {"0": 50}})))
                 assert NOT_ALLOWED.search(told), told
         finally:
             client.close()
@@ -78,7 +78,7 @@ class Clients:
         group = f"{name}.{topic}"
         member = tools.member(name, self.cluster.broker.bootstrap, group, topic, "roundrobin" if name in ("kafkajs", "aiokafka") else "range", topic)
         try:
-            until(30, lambda: f"a member reads all; {len(member.records)} so far", lambda: len(member.records) == 100)
+            until(DEADLINE, lambda: f"a member reads all; {len(member.records)} so far", lambda: len(member.records) == 100)
             member.stop()
         finally:
             member.process.kill()

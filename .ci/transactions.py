@@ -17,7 +17,7 @@ from typing import Callable
 
 from harness import broker as brokers
 from harness.agents import b64
-from harness.report import Report, until
+from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 from kafka_tools import CommandLine
 
@@ -57,6 +57,9 @@ class Trouble(threading.Thread):
             self.broker.restart_after_kill()
             self.kills += 1
 
+    def wait_for_kills(self, count: int) -> None:
+        until(DEADLINE, f"brokers were killed {count} times", lambda: self.kills >= count)
+
     def __enter__(self) -> "Trouble":
         self.start()
         return self
@@ -84,6 +87,18 @@ def committed(line: CommandLine, topic: str, *more: str) -> list[str]:
     return [line for line in done.stdout.splitlines() if not re.search(logged, line)]
 
 
+def read_at_least(line: CommandLine, topic: str, count: int, log_tail: Callable[[], str]) -> list[str]:
+    """Repeats the read while it is short: the console consumer's idle timeout may end it early."""
+    found: list[str] = []
+
+    def complete() -> bool:
+        found[:] = committed(line, topic)
+        return len(found) >= count
+
+    until(2 * DEADLINE, lambda: f"{topic} has {count} committed records; it has {len(found)}\n{log_tail()}", complete, pause=2)
+    return found
+
+
 def once_each(found: list[str], wanted: list[bytes]) -> None:
     difference = collections.Counter(found)
     difference.subtract(map(bytes.decode, wanted))
@@ -106,13 +121,13 @@ def copier(line: CommandLine) -> None:
         until(60, "the copiers work", lambda: committed(line, "copy", "--max-messages", "1"))
         # Without another broker nothing goes on, and consumers take some seconds to come back.
         with Trouble(line.broker, 4 if line.options.brokers > 1 else 8) as trouble:
-            time.sleep(25)
-        assert trouble.kills >= 2 and not all(each.ended() for each in copiers), "the copy was over before brokers died"
+            trouble.wait_for_kills(3)
+        assert not all(each.ended() for each in copiers), "the copy was over before brokers died"
         until(120, lambda: f"everything is copied\n{copiers[0].tail()}\n{copiers[1].tail()}", lambda: lags() == ["0"] * PARTITIONS, pause=2)
     finally:
         for each in copiers:
             each.process.kill()
-    once_each(committed(line, "copy"), values)
+    once_each(read_at_least(line, "copy", len(values), copiers[0].tail), values)
 
 
 def word_count(line: CommandLine) -> None:
@@ -128,11 +143,11 @@ def word_count(line: CommandLine) -> None:
     app = start()
     try:
         until(90, "the application counts", lambda: committed(line, "counts", "--max-messages", "1"))
-        with Trouble(line.broker, 4 if line.options.brokers > 1 else 10):
-            time.sleep(6)
+        with Trouble(line.broker, 4 if line.options.brokers > 1 else 10) as trouble:
+            trouble.wait_for_kills(1)
             app.process.kill()
             app = start()
-            time.sleep(15)
+            trouble.wait_for_kills(3)
         seen = collections.Counter[bytes]()
         expected = []
         for word in words:
@@ -141,7 +156,7 @@ def word_count(line: CommandLine) -> None:
         until(120, lambda: f"everything is counted\n{app.tail()}", lambda: len(committed(line, "counts")) >= len(expected), pause=2)
     finally:
         app.process.kill()
-    once_each(committed(line, "counts"), expected)
+    once_each(read_at_least(line, "counts", len(expected), app.tail), expected)
 
 
 def source(line: CommandLine) -> None:
@@ -177,7 +192,7 @@ def source(line: CommandLine) -> None:
         until(150, lambda: f"every line is there\n{worker.tail()}", lambda: len(committed(line, "lines")) >= len(lines), pause=2)
     finally:
         worker.process.kill()
-    once_each(committed(line, "lines"), lines)
+    once_each(read_at_least(line, "lines", len(lines), worker.tail), lines)
 
 
 def put(port: int, path: str, what: dict[str, str | int]) -> bool:

@@ -3,6 +3,7 @@
 import gzip
 import time
 
+from harness.report import DEADLINE, until
 from harness.wire import Connection, batch, record, values_in
 
 CORRUPT_MESSAGE, UNKNOWN_TOPIC, OFFSET_OUT_OF_RANGE, MESSAGE_TOO_LARGE = 2, 3, 1, 10
@@ -110,10 +111,7 @@ def acks_of_zero(broker):
     with Connection(broker.port) as c:
         served_topic(c, "silent")
         c.send_produce("silent", good(), acks=0)
-        deadline = time.monotonic() + 10
-        while c.list_offset("silent") != (0, 2):
-            assert time.monotonic() < deadline, "the record does not arrive"
-            time.sleep(0.02)
+        until(DEADLINE, "the record arrives", lambda: c.list_offset("silent") == (0, 2))
         c.send_produce("silent", good(crc=1), acks=0)
         assert c.closes(10), "a refused acks=0 produce does not close the connection"
 
@@ -156,10 +154,7 @@ def creations_that_make_no_sense(broker):
 
 def served_topic(c, name):
     assert c.create_topic(name) == 0
-    deadline = time.monotonic() + 5  # Kafka announces before it serves
-    while c.list_offset(name) != (0, 0):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    until(DEADLINE, f"{name} is served", lambda: c.list_offset(name) == (0, 0))  # Kafka announces before it serves
 
 
 CASES = {

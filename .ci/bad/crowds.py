@@ -9,7 +9,7 @@ import time
 import urllib.request
 
 from harness import broker as brokers
-from harness.report import until
+from harness.report import DEADLINE, until
 from harness.wire import METADATA, Connection, Closed, array, batch, string
 
 IDLE = 10_000
@@ -28,11 +28,11 @@ def connect(broker, number):
 def counts(broker, reason, closed):
     """A client sees the end of its connection a moment before that is counted."""
     series = f'logd_kafka_connections_closed_total{{reason="{reason}"}}'
-    until(10, f"{closed} connections count as closed for {reason}", lambda: metric(broker, series) == closed)
+    until(DEADLINE, f"{closed} connections count as closed for {reason}", lambda: metric(broker, series) == closed)
 
 
 def metric(broker, series):
-    admin = until(10, "the broker says where its admin port is", lambda: re.search(r"http://(\S+) \(/livez", broker.log_text()))[1]
+    admin = until(DEADLINE, "the broker says where its admin port is", lambda: re.search(r"http://(\S+) \(/livez", broker.log_text()))[1]
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{admin}/metrics", timeout=30) as answer:
         lines = answer.read().decode().splitlines()
     return next((float(line.rsplit(" ", 1)[1]) for line in lines if line.startswith(series)), 0.0)

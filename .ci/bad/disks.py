@@ -7,7 +7,7 @@ import time
 from harness import broker as brokers
 from harness.disk import small_disk
 from harness.load import Load, check_partition, read_all
-from harness.report import until
+from harness.report import DEADLINE, until
 from harness.wire import Connection, batch
 
 RETRIABLE = {5, 6, 7, 9, 19, 20, 56}  # clients retry after these; after any other code the record would be lost
@@ -38,7 +38,7 @@ def full_disk(options):
                 load.check()
                 before = load.acked()
                 disk.give_back()
-                until(30, "produces are accepted again", lambda: refused() == 0, pause=0.3)
+                until(DEADLINE, "produces are accepted again", lambda: refused() == 0, pause=0.3)
                 load.wait_for(50)
                 assert load.acked() > before
             assert not set().union(*(w.codes for w in load.writers)) - RETRIABLE, [w.codes for w in load.writers]
@@ -107,7 +107,7 @@ class Damage:
         broker, path = self.damaged(damage)
         try:
             broker.start(wait=False)
-            until(30, "the broker serves or ends", lambda: not broker.alive() or broker.answers())
+            until(DEADLINE, "the broker serves or ends", lambda: not broker.alive() or broker.answers())
             assert "panicked" not in broker.log_text(), broker.log_tail(10)
             if not broker.alive():
                 assert not others_serve, f"damage to {path.name} keeps everyone out:\n{broker.log_tail(10)}"

@@ -5,6 +5,7 @@ import socket
 import struct
 import time
 
+from harness.report import DEADLINE, until
 from harness.wire import (API_VERSIONS, CREATE_TOPICS, METADATA, PRODUCE, Closed, Connection, Reader, array, batch, string)
 
 GROWTH_MB = 64  # what any one of these clients may cost, far below what it asks for
@@ -120,7 +121,7 @@ def never_reads(broker):
     """A client that asks for a megabyte again and again and never reads the answers holds bounded memory."""
     with Connection(broker.port) as c:
         assert c.create_topic("big") == 0
-        time.sleep(1 if broker.kind == "kafka" else 0)
+        until(DEADLINE, "the topic is served", lambda: c.list_offset("big") == (0, 0))
         for _ in range(8):
             code, _ = c.produce("big", batch([bytes(500_000), bytes(400_000)]))
             assert code == 0, f"produce answered {code}"
@@ -208,10 +209,7 @@ def many_idle_connections(broker):
     finally:
         for c in clients:
             c.socket.close()
-    deadline = time.monotonic() + 10
-    while broker.open_files() > files + 20 and time.monotonic() < deadline:
-        time.sleep(0.1)
-    assert broker.open_files() <= files + 20, "closed connections leave descriptors behind"
+    until(DEADLINE, "closed connections have released their descriptors", lambda: broker.open_files() <= files + 20)
 
 
 def random_bytes(broker):

@@ -5,10 +5,11 @@ import time
 
 from harness import broker as brokers
 from harness.disk import small_disk
+from harness.report import DEADLINE, until
 from harness.wire import Connection, batch
 
 
-def fails_to_start(broker, *words, within=25):
+def fails_to_start(broker, *words, within=DEADLINE):
     """The process ends by itself, not with success, and its output has each of the words."""
     broker.start(wait=False)
     deadline = time.monotonic() + within
@@ -32,7 +33,7 @@ def with_one_running(options):
     first = brokers.make(options).start()
     with Connection(first.port) as c:
         assert c.create_topic("kept") == 0
-    time.sleep(1 if options.kafka else 0)
+        until(DEADLINE, "the topic is served", lambda: c.list_offset("kept") == (0, 0))
     still_serves(first)
     return first
 
@@ -110,7 +111,7 @@ def someone_elses_directory(options):
         broker.data.mkdir()
         (broker.data / "thesis.doc").write_text("years of work")
         broker.start(wait=False)
-        time.sleep(3)
+        until(DEADLINE, "the broker has exited or serves", lambda: not broker.alive() or broker.answers())
         assert (broker.data / "thesis.doc").read_text() == "years of work"
     finally:
         broker.discard()

@@ -5,7 +5,7 @@ import pathlib
 import secrets
 
 from closed.cluster import Closed
-from harness.report import until
+from harness.report import DEADLINE, until
 from kafka_tools import CommandLine
 
 
@@ -32,18 +32,18 @@ def by(line: CommandLine, cluster: Closed, name: str, security: dict[str, str]) 
 def acls(line: CommandLine, _: Closed) -> None:
     about = ("--allow-principal", "User:ruled", "--topic", "ruled", "--resource-pattern-type", "prefixed")
     line.run("acls", "--add", *about, "--operation", "Read", "--operation", "Write")
-    told = until(20, "every broker lists them", lambda: (t := line.run("acls", "--list", "--topic", "ruled-by", "--resource-pattern-type", "match")).count("User:ruled") == 2 and t)
+    told = until(DEADLINE, "every broker lists them", lambda: (t := line.run("acls", "--list", "--topic", "ruled-by", "--resource-pattern-type", "match")).count("User:ruled") == 2 and t)
     assert "patternType=PREFIXED" in told and "operation=READ" in told and "operation=WRITE" in told, told
     line.run("acls", "--remove", "--force", *about, "--operation", "Read")
-    until(20, "one is gone", lambda: "operation=READ" not in (t := line.run("acls", "--list", "--principal", "User:ruled")) and "operation=WRITE" in t)
+    until(DEADLINE, "one is gone", lambda: "operation=READ" not in (t := line.run("acls", "--list", "--principal", "User:ruled")) and "operation=WRITE" in t)
 
 
 def quotas(line: CommandLine, _: Closed) -> None:
     about = ("--entity-type", "users", "--entity-name", "held", "--entity-type", "clients", "--entity-name", "app")
     line.run("configs", *about, "--alter", "--add-config", "producer_byte_rate=1048576,consumer_byte_rate=2097152")
-    until(20, "both show", lambda: "consumer_byte_rate=2097152.0, producer_byte_rate=1048576.0" in line.run("configs", *about, "--describe"))
+    until(DEADLINE, "both show", lambda: "consumer_byte_rate=2097152.0, producer_byte_rate=1048576.0" in line.run("configs", *about, "--describe"))
     line.run("configs", *about, "--alter", "--delete-config", "producer_byte_rate")
-    until(20, "one is gone", lambda: line.run("configs", *about, "--describe").strip().endswith("are consumer_byte_rate=2097152.0"))
+    until(DEADLINE, "one is gone", lambda: line.run("configs", *about, "--describe").strip().endswith("are consumer_byte_rate=2097152.0"))
 
 
 def users(line: CommandLine, cluster: Closed) -> None:
@@ -52,7 +52,7 @@ def users(line: CommandLine, cluster: Closed) -> None:
     cluster.secrets["the password that Kafka's command sets"] = password.encode()
     about = ("--entity-type", "users", "--entity-name", "typist")
     line.run("configs", *about, "--alter", "--add-config", f"SCRAM-SHA-512=[iterations=8192,password={password}]")
-    until(20, "the user is listed", lambda: "'typist' are SCRAM-SHA-512=iterations=8192" in line.run("configs", *about, "--describe"))
+    until(DEADLINE, "the user is listed", lambda: "'typist' are SCRAM-SHA-512=iterations=8192" in line.run("configs", *about, "--describe"))
     cluster.create("typed", 1)
     line.run("acls", "--add", "--allow-principal", "User:typist", "--producer", "--consumer", "--topic", "typed", "--group", "*")
     typist = by(line, cluster, "typist", {"ca": cluster.operator["ca"], "user": "typist", "password": password, "mechanism": "SCRAM-SHA-512"})

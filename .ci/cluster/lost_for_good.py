@@ -5,7 +5,7 @@ import shutil
 import faults
 import recovery
 from catalogue import scenario
-from harness.report import until
+from harness.report import DEADLINE, until
 from workload import TOPIC
 
 
@@ -25,7 +25,7 @@ def lose(day, lost, third):
 def goes_on(day, lost, nodes):
     """An operator has what the lost brokers held go on without them; then they come back, empty."""
     day.workload.loss_accepted(recovery.by_force(day, nodes))
-    until(20, "what was recovered is led", lambda: all(p["leader"] for p in recovery.partitions(day)))
+    until(DEADLINE, "what was recovered is led", lambda: all(p["leader"] for p in recovery.partitions(day)))
     day.wait(4)
     for broker in lost:
         day.restart(broker)
@@ -60,7 +60,7 @@ def metadata_lost_for_good(day):
     day.workload.loss_begins()
     recovery.of_metadata(day, third)
     day.restart(third)
-    until(30, f"{third.name} is ready", third.ready, pause=0.2)
+    until(DEADLINE, f"{third.name} is ready", third.ready, pause=0.2)
     goes_on(day, lost, nodes)
 
 

@@ -12,7 +12,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 import recovery
 from catalogue import scenario
-from harness.report import until
+from harness.report import DEADLINE, until
 from workload import CONSUMER, PRODUCER, QUIET, TOPIC, payload, value_of
 
 COMPACTED, PARTITIONS, KEYS = "newest", 4, 30
@@ -76,7 +76,7 @@ class Newest:
                 else:
                     found[message.partition(), message.key()] = value_of(message.value())
             return len(read) == PARTITIONS
-        until(40, f"{COMPACTED} is read", all_read)
+        until(DEADLINE, f"{COMPACTED} is read", all_read)
         consumer.close()
         lost = {place: (number, found.get(place)) for place, number in self.acknowledged.items() if found.get(place) != number}
         assert not lost, f"{len(lost)} keys have another value than the last one acknowledged: {list(lost.items())[:5]}"
@@ -92,7 +92,7 @@ def move(day, wanted):
     """Has these brokers hold these partitions, {name: [node id, ...]}, and waits until they do."""
     for which, nodes in wanted.items():
         order = ("partition", "move", which, "--to", ",".join(map(str, nodes)))
-        until(20, f"{which} begins to move", lambda: day.logctl(*order, refused=True), pause=0.2)
+        until(DEADLINE, f"{which} begins to move", lambda: day.logctl(*order, refused=True), pause=0.2)
 
     def under_way():
         return [p for p in recovery.partitions(day) if name(p) in wanted and (p["moving_from"] or set(p["voters"]) != set(wanted[name(p)]))]

@@ -13,7 +13,7 @@ import subprocess
 import urllib.error
 import urllib.request
 
-from harness.report import until
+from harness.report import DEADLINE, until
 from harness.wire import Connection
 
 READY_WITHIN = 60
@@ -177,7 +177,7 @@ class Cluster:
         def found():
             leaders = list(self.leaders(topic).values())
             return max(set(leaders), key=leaders.count) if leaders else None
-        return until(30, f"somebody leads {topic}", found, pause=0.2)
+        return until(DEADLINE, f"somebody leads {topic}", found, pause=0.2)
 
     def unexpected_ends(self):
         return [f"{b.name} ended by itself with status {b.process.returncode}:\n{b.log_tail(15)}" for b in self.brokers

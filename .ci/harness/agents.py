@@ -17,7 +17,7 @@ import subprocess
 import threading
 import time
 
-from harness.report import until
+from harness.report import DEADLINE, until
 
 CLIENTS = pathlib.Path(__file__).resolve().parent.parent / "clients"
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
@@ -307,11 +307,11 @@ class Kcat:
         leaving, staying = join("leaving"), join("staying")
         members = [leaving, staying]
         try:
-            settled([leaving, staying], partitions, 25, "static members share")
+            settled([leaving, staying], partitions, DEADLINE, "static members share")
             before, assignments = held(), staying.assignments
             leaving.stop()
             members.append(leaving := join("leaving"))
-            settled([leaving, staying], partitions, 25, "the one that left is back")
+            settled([leaving, staying], partitions, DEADLINE, "the one that left is back")
             time.sleep(1)  # a rebalance would be told with a heartbeat's answer
             return {"before": before, "after": held(), "disturbed": staying.assignments - assignments}
         finally:
@@ -447,7 +447,7 @@ def once_loaded(action):
             if not any(words in str(problem) for words in LOADING):
                 raise
             return None
-    return until(15, "the group's coordinator is loaded", attempt)[0]
+    return until(DEADLINE, "the group's coordinator is loaded", attempt)[0]
 
 
 def settled(members, partitions, within, what):

@@ -15,7 +15,7 @@ import subprocess
 import tempfile
 import time
 
-from harness.report import until
+from harness.report import DEADLINE, until
 from harness.wire import Connection
 
 HOST = "127.0.0.1"
@@ -41,7 +41,7 @@ def free_port():
 class Broker:
     """The life of one broker process on one data directory. Subclasses say how it is configured and started."""
 
-    ready_within = 30
+    ready_within = DEADLINE
 
     def __init__(self, scratch, auto_create=True, data=None, tls=None):
         self.home = pathlib.Path(tempfile.mkdtemp(prefix=f"{self.kind}-", dir=scratch))
@@ -89,7 +89,7 @@ class Broker:
         self.process.kill()
         self.process.wait()
 
-    def stop(self, within=40):
+    def stop(self, within=DEADLINE):
         if not self.alive():
             return self.process.returncode if self.process else None
         self.process.send_signal(signal.SIGTERM)
@@ -199,7 +199,6 @@ class Cluster:
 
 class Kafka(Broker):
     kind = "kafka"
-    ready_within = 60
 
     def __init__(self, jars, scratch, settings=None, **options):
         super().__init__(scratch, **options)

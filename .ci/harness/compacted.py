@@ -7,7 +7,7 @@ that has ended, so all of them have to go.
 import random
 
 from harness.agents import CODECS, INVALID_RECORD, b64, refused
-from harness.report import until
+from harness.report import DEADLINE, until
 from harness.wire import Connection, batches_in
 
 KEYS = 40
@@ -78,7 +78,7 @@ class CompactedTopics:
             except OSError:
                 return None
 
-        until(30, lambda: f"{topic}'s {len(written)} records are {len(stay)}; there are {stored()}", lambda: stored() == len(stay))
+        until(DEADLINE, lambda: f"{topic}'s {len(written)} records are {len(stay)}; there are {stored()}", lambda: stored() == len(stay))
         return stay
 
     def survive_a_kill(self):

@@ -7,7 +7,7 @@ the acknowledgement said, no value appears twice, and the offsets have no gap. A
 import time
 
 from harness.background import Background
-from harness.report import until
+from harness.report import DEADLINE, until
 from harness.wire import Connection, batch, values_in
 
 
@@ -76,7 +76,7 @@ def read_all(broker, topic, partition=0):
         def end_known():
             code, end = c.list_offset(topic, -1, partition)
             return (code, end) if code not in (5, 6, 14, 15) else None
-        code, end = until(20, f"{topic}/{partition} has a leader", end_known)
+        code, end = until(DEADLINE, f"{topic}/{partition} has a leader", end_known)
         if code:
             return code, {}
         found, offset = {}, c.list_offset(topic, -2, partition)[1]

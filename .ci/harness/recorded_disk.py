@@ -18,7 +18,7 @@ import tempfile
 from collections.abc import Iterator
 
 from harness.disk import run
-from harness.report import until
+from harness.report import DEADLINE, until
 
 MAKE = {"ext4": ["mkfs.ext4", "-q", "-F", "-m", "0", "-E", "nodiscard"], "xfs": ["mkfs.xfs", "-q", "-f", "-K"]}
 SECTOR = 512
@@ -50,7 +50,7 @@ class RecordedDisk:
             "qemu-storage-daemon", "--blockdev", f"{file}{self.plain},node-name=plain", "--blockdev", f"{file}{self.writes},node-name=writes",
             "--blockdev", "driver=blklogwrites,node-name=recorded,file=plain,log=writes",
             "--export", f"type=fuse,id=disk,node-name=recorded,mountpoint={self.served},writable=on"])
-        until(10, "the recorded disk is served", lambda: self.served.stat().st_size == self.bytes)
+        until(DEADLINE, "the recorded disk is served", lambda: self.served.stat().st_size == self.bytes)
         run(*MAKE[file_system], str(self.served))
         run("mount", "-o", "loop", str(self.served), str(self.mountpoint))
         self.mounted = True
