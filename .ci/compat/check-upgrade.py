@@ -19,15 +19,21 @@ from collections import defaultdict
 from pathlib import Path
 
 sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parent.parent))
 
+import access  # noqa: E402
 import kit  # noqa: E402
 from kit import check, tried  # noqa: E402
+from upgrade_clients import AuthenticatedTransactions  # noqa: E402
 
 ENV = {  # so that groups start at once, and compaction happens while we look
     "LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0",
     "LOGD_STORAGE__COMPACTION_CHECK_INTERVAL_MS": "1000",
     "LOGD_TOPICS__OFFSETS_PARTITIONS": "6",
 }
+WITHOUT_TRANSACTIONS_AND_LOGINS = {"logd-9b1067b"}
+# One partition, so that the transaction coordinator can be moved to the broker under test.
+TRANSACTIONS_ENV = access.ENV | {"LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "1"}
 ORDERS, LATEST, GROUP = "orders", "latest", "billing"
 TOPICS = {
     ORDERS: (6, {}),
@@ -49,7 +55,9 @@ class Cluster:
 
     def __init__(self, folder, old, logctl):
         self.logctl, self.rpc = logctl, [f"127.0.0.1:{kit.free_port()}" for _ in range(3)]
-        self.brokers = [kit.Broker(old, Path(folder) / f"broker-{n + 1}", rpc, self.rpc, ENV) for n, rpc in enumerate(self.rpc)]
+        self.has_transactions = old.name not in WITHOUT_TRANSACTIONS_AND_LOGINS
+        env = ENV | TRANSACTIONS_ENV if self.has_transactions else ENV
+        self.brokers = [kit.Broker(old, Path(folder) / f"broker-{n + 1}", rpc, self.rpc, env) for n, rpc in enumerate(self.rpc)]
         self.bootstrap = ",".join(broker.kafka for broker in self.brokers)
 
     def found(self):
@@ -99,6 +107,9 @@ class Cluster:
             return any(kit.leader_of(self.admin, ORDERS, p) == broker.kafka for p in partitions)
 
         wait("it leads again", leads)
+        if self.has_transactions:
+            node = self.each("node_id")[self.brokers.index(broker)]
+            wait("it coordinates transactions", lambda: self.tell(f"partition transfer-leader __transaction_state/0 --to {node}"))
 
     def start(self, broker, logd):
         """The given build on the directory that is there. What is wrong then, with the last line of its log."""
@@ -155,6 +166,7 @@ class Clients:
         topics = [NewTopic(name, partitions, 3, config=config) for name, (partitions, config) in TOPICS.items()]
         for future in self.admin.create_topics(topics, request_timeout=30).values():
             future.result(60)
+        self.transactions = AuthenticatedTransactions(self.bootstrap) if cluster.has_transactions else None
         self.sent, self.failed, self.slowest = 0, [], 0
         self.stored = defaultdict(dict)  # by topic and partition: number of the record -> offset
         self.seen = defaultdict(list)  # by topic and partition: offsets as the group read them
@@ -241,9 +253,18 @@ class Clients:
             return now[0] >= stored + RATE and now[1] >= committed + RATE
 
         wait("clients go on", more)
+        if self.transactions:
+            self.transactions.load.wait_for_progress()
+
+    def check_restarted(self, broker):
+        if self.transactions:
+            self.transactions.check_logins(broker.kafka)
+            self.transactions.check_transactional_offsets()
 
     def finish(self):
         """Ends their work, and looks for what they were told is kept."""
+        if self.transactions:
+            self.transactions.finish()
         self.over.set()
         self.threads[0].join()
         ends = {where: max(offsets.values()) + 1 for where, offsets in self.stored.items()}
@@ -299,7 +320,7 @@ def one_by_one(cluster, clients, level, old, new):
     for broker, logd, what in steps:
         if failed and what != back:  # which is tried all the same
             return
-        wrong = cluster.restart(broker, logd) or tried(lambda: (cluster.lead(broker), clients.go_on()))[1]
+        wrong = cluster.restart(broker, logd) or tried(lambda: (cluster.lead(broker), clients.go_on(), clients.check_restarted(broker)))[1]
         if not wrong and what != last and (now := cluster.level()) != level:
             wrong = f"the feature level is {now} already, was {level}: there is no way back"
         check(what, wrong, "the cluster is well, it leads, clients go on")
@@ -342,6 +363,7 @@ def lose(cluster, clients, broker):
     clients.go_on()
     if wrong := cluster.start(broker, broker.logd):
         raise RuntimeError(wrong)
+    clients.check_restarted(broker)
 
 
 def run(act, old, new, logctl):
@@ -366,6 +388,8 @@ def main():
         sys.exit(__doc__)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # not without ending the brokers
     new, archives = Path(sys.argv[1]).resolve(), sorted(Path(sys.argv[2]).glob("logd-*.xz"))
+    if not archives:
+        sys.exit(f"no logd-*.xz in {sys.argv[2]}: .ci/compat/old-builds provides them")
     for archive in archives:
         release = archive.stem.removeprefix("logd-")
         with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
@@ -375,7 +399,7 @@ def main():
             print(f"== one broker of {release}, two new ones")
             run(mixed, old, new, logctl)
     print(f"{kit.failures} of the checks failed" if kit.failures else "it can be upgraded")
-    sys.exit(1 if kit.failures or not archives else 0)
+    sys.exit(1 if kit.failures else 0)
 
 
 if __name__ == "__main__":

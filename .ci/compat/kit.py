@@ -3,7 +3,6 @@
 import hashlib
 import json
 import os
-import random
 import shutil
 import signal
 import socket
@@ -33,9 +32,12 @@ def is_free(port):
     return True
 
 
+# Below the ephemeral range and the recorded clusters' ports. Counting up never returns a port twice, as random draws can.
+PORTS = iter(range(11000 + os.getpid() % 40 * 250, 23000))
+
+
 def free_port():
-    """Below what systems give to outgoing connections."""
-    return next(port for port in iter(lambda: random.randint(11000, 31999), None) if is_free(port))
+    return next(port for port in PORTS if is_free(port))
 
 
 def get(url, timeout=5):
