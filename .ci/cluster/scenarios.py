@@ -1,6 +1,6 @@
 """Bad days for a cluster, one function each, and the command line that runs them.
 
-Usage: scenarios.py --logd BINARY [--brokers 1|3] (--list | --only NAME | --all | --rotate N)
+Usage: scenarios.py --logd BINARY [--brokers 1|3] (--list | --only NAME | --all)
 
 A scenario gets a `Day` whose workload is warm; it does its fault, heals what `Day.heal` cannot know of, and returns.
 Each prints one line: the longest gaps between acknowledgements, how sends ended, the anomalies.
@@ -24,7 +24,7 @@ import moves  # noqa: E402, F401: these too
 import tellers  # noqa: E402, F401: and these
 from catalogue import CATALOGUE, scenario, with_bank  # noqa: E402
 from day import Day  # noqa: E402
-from harness.report import until  # noqa: E402
+from harness.report import DEADLINE, until  # noqa: E402
 from network import both_ways, enter_private_network  # noqa: E402
 from workload import TOPIC  # noqa: E402
 
@@ -286,8 +286,8 @@ def sync_fails(day):
     broker.expected_end = True
     faults.fail_one_sync(broker)
     day.note(f"one sync of {broker.name} fails")
-    until(10, "a sync was made, and failed", lambda: faults.failed_a_sync(broker))
-    until(15, f"{broker.name} has stopped after a sync that failed", lambda: not broker.alive())
+    until(DEADLINE, "a sync was made, and failed", lambda: faults.failed_a_sync(broker))
+    until(DEADLINE, f"{broker.name} has stopped after a sync that failed", lambda: not broker.alive())
     day.note(f"{broker.name} ended with status {broker.process.returncode}")
     day.wait(5)
 
@@ -394,20 +394,12 @@ with_bank("quiet", "kill-any", "kill-all", "rolling-restart", "pause", "isolate-
 # --- the command line ------------------------------------------------------------------------------------------
 
 
-def rotated(names, count):
-    """`count` of the names, others with every commit."""
-    commit = subprocess.run(["git", "-C", str(HERE), "rev-parse", "HEAD"], capture_output=True, text=True, check=True).stdout.strip()
-    first = int(commit, 16) % len(names)
-    return (names * 2)[first:first + min(count, len(names))]
-
-
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     what = parser.add_mutually_exclusive_group(required=True)
     what.add_argument("--list", action="store_true", help="name the scenarios")
     what.add_argument("--only", action="append", metavar="NAME", help="this scenario; may be repeated")
     what.add_argument("--all", action="store_true")
-    what.add_argument("--rotate", type=int, metavar="N", help="N scenarios, others with every commit")
     parser.add_argument("--logd", help="the broker's binary; logctl is beside it")
     parser.add_argument("--brokers", type=int, default=3, choices=(1, 3))
     parser.add_argument("--place", default="loopback", choices=("loopback", "netns"), help="where brokers live unless a scenario needs namespaces")
@@ -432,7 +424,7 @@ def main():
     if options.list:
         print("\n".join(f"{name:28} {s.fault.__doc__}" + ("" if 1 in s.brokers else " [3 brokers]") for name, s in CATALOGUE.items()))
         return
-    chosen = fitting if options.all else options.only if options.only else rotated(fitting, options.rotate)
+    chosen = fitting if options.all else options.only
     wrong = [name for name in chosen if name not in fitting]
     if wrong:
         sys.exit(f"not a scenario for {options.brokers} brokers: {', '.join(wrong)}; see --list")

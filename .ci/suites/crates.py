@@ -30,7 +30,7 @@ class Crate(Suite):
         home = self.home(unit)
         program, test = unit.key.split("::", 1)
         command = [self.source / "bin" / program, "--exact", test, "--nocapture"]
-        ended = run_limited(command, home, {**os.environ, **self.environment(broker), "RUST_BACKTRACE": "0"}, self.limit(unit))
+        ended = run_limited(command, home, {**os.environ, **self.environment(broker), "RUST_BACKTRACE": "0"}, runner.LIMIT_SECONDS)
         return {unit.key: judged((home / "output").read_text(errors="replace"), ended)}
 
 class Rdkafka(Crate):

@@ -136,7 +136,7 @@ class Librdkafka(Suite):
         if java:
             (home / "client.properties").write_text(java)
         program = [self.source / "tests/test-runner", "-p1", "-L", "-s", unit.scenario.removesuffix(ACLS)]
-        return judged(unit, home, run_limited(program, home, self.environment(unit, broker), self.limit(unit)))
+        return judged(unit, home, run_limited(program, home, self.environment(unit, broker), runner.LIMIT_SECONDS))
 
     def environment(self, unit, broker):
         kept = {k: v for k, v in os.environ.items() if k != "CI" and not k.startswith("TEST")}

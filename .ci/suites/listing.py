@@ -7,7 +7,6 @@ has to log in. Whatever is in no listing has its reason in README.md. Not here: 
 
 import dataclasses
 import pathlib
-import subprocess
 
 MARKS = {"alone", "open"}
 HERE = pathlib.Path(__file__).resolve().parent
@@ -56,17 +55,6 @@ def written(outcomes, before, brokers):
         if on:
             lines.append(f"{name:52} {','.join(map(str, sorted(on))):4} {seconds:4} {' '.join(was.marks)}".rstrip())
     return "\n".join(lines) + "\n"
-
-
-def rotated(names, part):
-    """Every fourth name; `part` chooses which fourth."""
-    return sorted(names)[part % 4::4]
-
-
-def part_of_commit():
-    """Another part with every third commit: each suite has its turn before."""
-    count = subprocess.run(["git", "-C", str(HERE), "rev-list", "--count", "HEAD"], capture_output=True, text=True, check=True)
-    return int(count.stdout) // 3
 
 
 def verdict(listed, outcomes, brokers):

@@ -38,7 +38,7 @@ class Module(Suite):
         home = self.home(unit)
         program, test = unit.key.split("::")
         command = [self.source / "bin" / program, "-test.v", "-test.run", f"^{test}$"]
-        ended = run_limited(command, home, {**os.environ, **self.environment(broker)}, self.limit(unit))
+        ended = run_limited(command, home, {**os.environ, **self.environment(broker)}, runner.LIMIT_SECONDS)
         return {unit.key: judged((home / "output").read_text(errors="replace"), ended)}
 
     def environment(self, broker: object) -> dict[str, str]:

@@ -25,7 +25,6 @@ from harness import broker as brokers
 from listing import Outcome
 
 LIMIT_SECONDS = 300  # for one unit: the slowest that passes takes a third of it
-SURPRISE_SECONDS = 30  # in a run of a part, for a unit that nobody expects to pass: enough to notice most that begin to
 
 
 @dataclasses.dataclass(frozen=True)
@@ -118,20 +117,12 @@ class Suite:
     def seconds(self, unit):
         return sum(self.listed[n].seconds for n in unit.names if n in self.listed)
 
-    def limit(self, unit):
-        expected = any(self.options.brokers in self.listed[n].brokers for n in unit.names if n in self.listed)
-        return LIMIT_SECONDS if expected or not self.options.rotate else SURPRISE_SECONDS
-
     def chosen(self):
         every = self.units()
         if gone := {name for name, e in self.listed.items() if "open" not in e.marks} - {name for unit in every for name in unit.names}:
             sys.exit(f"{self.name}: listed, and not in the suite that was built: {', '.join(sorted(gone))}")
         if self.options.only:
             return [u for u in every if any(self.options.only in name for name in u.names)]
-        if self.options.rotate:
-            part = listing.part_of_commit() if self.options.part is None else self.options.part
-            keys = listing.rotated([u.key for u in every], part)
-            return [u for u in every if u.key in keys]
         return every
 
     def run(self):
@@ -215,8 +206,6 @@ def arguments(description, workers):
     parser.add_argument("--scratch", help="where data and logs go")
     parser.add_argument("--workers", type=int, default=workers, help="tests that run at a time")
     parser.add_argument("--only", default="", help="tests whose name contains this")
-    parser.add_argument("--rotate", action="store_true", help="a quarter of the tests, another one with every third commit")
-    parser.add_argument("--part", type=int, help="with --rotate: this quarter, by its number")
     parser.add_argument("--relist", action="store_true", help="write the listing anew from what passed")
     return parser
 
