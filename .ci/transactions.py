@@ -15,6 +15,8 @@ import time
 import urllib.request
 from typing import Callable
 
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
+
 from harness import broker as brokers
 from harness.agents import b64
 from harness.report import DEADLINE, Report, until
@@ -77,26 +79,35 @@ def fill(line: CommandLine, topic: str, values: list[bytes]) -> None:
         line.client.produce(topic, "none", [{"p": partition, "k": b64(b"k"), "v": b64(v), "ts": 1_700_000_000_000} for v in mine])
 
 
-def committed(line: CommandLine, topic: str, *more: str) -> list[str]:
-    """What a reader of committed data gets until nothing more comes."""
-    options = ["--topic", topic, "--from-beginning", "--timeout-ms", "8000", "--isolation-level", "read_committed", *more]
-    java = ["java", "-Xmx256m", "-cp", line.jars, "org.apache.kafka.tools.consumer.ConsoleConsumer"]
-    done = subprocess.run([*java, "--bootstrap-server", line.broker.bootstrap, *options], capture_output=True, text=True, timeout=120)
-    # It logs beside what it has read: how it has ended, and whom its group has lost.
-    logged = r"^Processed a total of|^\d\d:\d\d:\d\d\.\d+ \[|ConsoleConsumer|TimeoutException"
-    return [line for line in done.stdout.splitlines() if not re.search(logged, line)]
+def committed(line: CommandLine, topic: str) -> list[str]:
+    """The values that a read_committed consumer gets, up to the last stable offset of every partition."""
+    consumer = Consumer({"bootstrap.servers": line.broker.bootstrap, "group.id": "reader", "isolation.level": "read_committed", "log_level": 2,
+                         "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10})
+    values, ended = [], set()
+
+    def reached_end() -> bool:
+        for record in consumer.consume(RECORDS, 0.1):
+            if not record.error():
+                values.append(record.value().decode())
+            elif record.error().code() == KafkaError._PARTITION_EOF:
+                ended.add(record.partition())
+        return len(ended) == PARTITIONS
+
+    try:
+        consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
+        until(DEADLINE, f"{topic} is read to its end", reached_end, pause=0)
+    finally:
+        consumer.close()
+    return values
 
 
-def read_at_least(line: CommandLine, topic: str, count: int, log_tail: Callable[[], str]) -> list[str]:
-    """Repeats the read while it is short: the console consumer's idle timeout may end it early."""
-    found: list[str] = []
-
-    def complete() -> bool:
-        found[:] = committed(line, topic)
-        return len(found) >= count
-
-    until(2 * DEADLINE, lambda: f"{topic} has {count} committed records; it has {len(found)}\n{log_tail()}", complete, pause=2)
-    return found
+def wait_for_records(line: CommandLine, topic: str, count: int, writer: Program) -> None:
+    """Waits for `count` committed records. The deadline restarts whenever their number grows."""
+    seen = 0
+    while seen < count:
+        seen = until(DEADLINE, lambda: f"{topic} has more than {seen} of {count} records\n{writer.tail()}",
+                     lambda: (now := len(committed(line, topic))) > seen and now, pause=1)
+        time.sleep(1)  # every poll reads the whole topic
 
 
 def once_each(found: list[str], wanted: list[bytes]) -> None:
@@ -118,16 +129,17 @@ def copier(line: CommandLine) -> None:
                        "--enable-random-aborts", "--group-mode", "--use-group-metadata") for n in range(2)]
     lags = lambda: re.findall(r"^copiers +original +\d+ +\d+ +\d+ +(\d+)", line.run("groups", "--describe", "--group", "copiers"), re.MULTILINE)
     try:
-        until(60, "the copiers work", lambda: committed(line, "copy", "--max-messages", "1"))
+        wait_for_records(line, "copy", 1, copiers[0])
         # Without another broker nothing goes on, and consumers take some seconds to come back.
         with Trouble(line.broker, 4 if line.options.brokers > 1 else 8) as trouble:
             trouble.wait_for_kills(3)
         assert not all(each.ended() for each in copiers), "the copy was over before brokers died"
-        until(120, lambda: f"everything is copied\n{copiers[0].tail()}\n{copiers[1].tail()}", lambda: lags() == ["0"] * PARTITIONS, pause=2)
+        wait_for_records(line, "copy", len(values), copiers[0])
+        until(DEADLINE, lambda: f"everything is copied\n{copiers[0].tail()}\n{copiers[1].tail()}", lambda: lags() == ["0"] * PARTITIONS, pause=2)
     finally:
         for each in copiers:
             each.process.kill()
-    once_each(read_at_least(line, "copy", len(values), copiers[0].tail), values)
+    once_each(committed(line, "copy"), values)
 
 
 def word_count(line: CommandLine) -> None:
@@ -142,7 +154,7 @@ def word_count(line: CommandLine) -> None:
     start = lambda: Program(line, "word-count", "WordCount", line.broker.bootstrap, "words", "counts", str(line.folder / "streams"), classes=str(classes))
     app = start()
     try:
-        until(90, "the application counts", lambda: committed(line, "counts", "--max-messages", "1"))
+        wait_for_records(line, "counts", 1, app)
         with Trouble(line.broker, 4 if line.options.brokers > 1 else 10) as trouble:
             trouble.wait_for_kills(1)
             app.process.kill()
@@ -153,10 +165,10 @@ def word_count(line: CommandLine) -> None:
         for word in words:
             seen[word] += 1
             expected.append(b"%s %d" % (word, seen[word]))
-        until(120, lambda: f"everything is counted\n{app.tail()}", lambda: len(committed(line, "counts")) >= len(expected), pause=2)
+        wait_for_records(line, "counts", len(expected), app)
     finally:
         app.process.kill()
-    once_each(read_at_least(line, "counts", len(expected), app.tail), expected)
+    once_each(committed(line, "counts"), expected)
 
 
 def source(line: CommandLine) -> None:
@@ -189,10 +201,10 @@ def source(line: CommandLine) -> None:
                 if part == 4:
                     worker.process.kill()
                     worker = start()
-        until(150, lambda: f"every line is there\n{worker.tail()}", lambda: len(committed(line, "lines")) >= len(lines), pause=2)
+        wait_for_records(line, "lines", len(lines), worker)
     finally:
         worker.process.kill()
-    once_each(read_at_least(line, "lines", len(lines), worker.tail), lines)
+    once_each(committed(line, "lines"), lines)
 
 
 def put(port: int, path: str, what: dict[str, str | int]) -> bool:
