@@ -130,7 +130,7 @@ fn last_words(log: &Path, from: u64) -> io::Result<String> {
         .join("\n"))
 }
 
-/// A broker's arguments. With `bootstrap` it gets no seeds, and so creates the cluster without waiting for the others.
+/// A broker's arguments. With `bootstrap` it is its own only seed, and so creates the cluster without waiting for the others.
 fn arguments(home: &Path, cluster: &Cluster, node: &Node, bootstrap: bool) -> Vec<String> {
     let mut arguments = vec![
         "--data-dir".to_owned(),
@@ -142,8 +142,12 @@ fn arguments(home: &Path, cluster: &Cluster, node: &Node, bootstrap: bool) -> Ve
         "--rpc-addr".to_owned(),
         local(node.ports.rpc),
     ];
-    if cluster.nodes.len() > 1 && !bootstrap {
-        arguments.extend(["--seed".to_owned(), cluster.seeds()]);
+    if cluster.nodes.len() > 1 {
+        let seeds = match bootstrap {
+            true => local(node.ports.rpc),
+            false => cluster.seeds(),
+        };
+        arguments.extend(["--seed".to_owned(), seeds]);
     }
     arguments
 }
