@@ -31,7 +31,7 @@ const AUTHORITIES: &str = "ca.crt";
 const CERTIFICATE: &str = "tls.crt";
 const KEY: &str = "tls.key";
 
-/// How a client speaks TLS. Cheap to clone; clones resume each other's sessions.
+/// A client's TLS configuration. Cheap to clone; clones resume each other's sessions.
 ///
 /// ```no_run
 /// use logd_client::{Client, Tls};
@@ -71,11 +71,11 @@ pub(crate) fn cryptography() -> CryptoProvider {
 }
 
 impl Tls {
-    /// Reads a folder with `ca.crt` and, if brokers want one, the client's `tls.crt` and `tls.key`, as `logctl ca issue`
-    /// writes them; or one PEM file with authorities.
+    /// Loads a PEM file of CA certificates, or a directory as written by `logctl ca issue`: `ca.crt` and, for mTLS,
+    /// the client's `tls.crt` and `tls.key`.
     ///
     /// # Errors
-    /// With the file that is missing or cannot be used.
+    /// Fails with the path of the file that is missing or unusable.
     pub fn read(path: impl AsRef<Path>) -> Result<Tls, TlsFileError> {
         let path = path.as_ref();
         if !path.is_dir() {
@@ -96,11 +96,11 @@ impl Tls {
         })
     }
 
-    /// Trusts brokers whose certificates come from these authorities, which are PEM. `/etc/ssl/certs/ca-certificates.crt`
-    /// has those that browsers trust.
+    /// Trusts these PEM-encoded certificate authorities (`ssl.truststore.certificates`).
+    /// `/etc/ssl/certs/ca-certificates.crt` holds the public ones.
     ///
     /// # Errors
-    /// If there is none in it.
+    /// Fails if the input contains no certificate.
     pub fn new(authorities: &[u8]) -> Result<Tls, TlsFileError> {
         let found = pem::certificates(authorities).map_err(TlsFileError::Certificate)?;
         let mut trusted = RootCertStore::empty();
@@ -126,11 +126,11 @@ impl Tls {
         })
     }
 
-    /// Shows a certificate to brokers that ask for one. Both are PEM; certificates between it and its authority follow
-    /// it.
+    /// Sets the client certificate and key for mTLS (`ssl.keystore.certificate.chain`, `ssl.keystore.key`). Both are
+    /// PEM; intermediate certificates follow the client's own.
     ///
     /// # Errors
-    /// If one of them cannot be read, or they do not belong together.
+    /// Fails if either cannot be parsed or the key does not match the certificate.
     pub fn certificate(self, certificate: &[u8], key: &[u8]) -> Result<Tls, TlsFileError> {
         let chain = pem::certificates(certificate).map_err(TlsFileError::Certificate)?;
         let key = pem::private_key(key).map_err(TlsFileError::Key)?;
@@ -153,10 +153,10 @@ impl Tls {
         })
     }
 
-    /// A connection for another protocol than Kafka's, such as `h2` for gRPC.
+    /// Opens a TLS connection for another ALPN protocol, such as `h2` for gRPC.
     ///
     /// # Errors
-    /// If nobody listens at `addr` (`host:port`), or not with TLS that can be trusted.
+    /// Fails if `addr` (`host:port`) is unreachable, or if the handshake or certificate verification fails.
     pub async fn connect(
         &self,
         addr: &str,
