@@ -27,7 +27,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tracing::warn;
 
 /// How long a start waits for the metadata group, and a proposal for its answer.
@@ -71,6 +71,8 @@ pub struct Cluster {
     refill: Arc<tokio::sync::Mutex<()>>,
     /// A peer has said that this broker was decommissioned.
     pub(super) dismissed: watch::Sender<bool>,
+    /// Wakes the scan for leaderless partitions.
+    pub(super) leaderless_reported: Notify,
     /// Certificates of other brokers.
     pub(super) seen: Seen,
     /// Counts the reconciler's rounds.
@@ -124,6 +126,7 @@ impl Cluster {
             producer_ids: Mutex::new(0..0),
             refill: Arc::default(),
             dismissed: watch::channel(false).0,
+            leaderless_reported: Notify::new(),
             seen: Seen::default(),
             reconciled: around.reconciled.clone(),
         }

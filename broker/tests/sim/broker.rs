@@ -493,7 +493,7 @@ impl Up {
             }
             Body::Orphans(orphans) => {
                 let hears = |disk| hearing.hears(disk);
-                Body::Outlooks(outlooks(&self.registry, hears, true, &orphans))
+                Body::Outlooks(outlooks(&self.registry, hears, &self.links, &orphans))
             }
             other => other,
         };

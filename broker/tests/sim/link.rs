@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 const PING_EVERY: Duration = Duration::from_millis(200);
@@ -31,6 +31,7 @@ pub struct Links {
     pub hearing: Hearing,
     pub standings: watch::Sender<Standings>,
     connected: Arc<Mutex<BTreeSet<DiskId>>>,
+    leaderless_reported: Arc<Notify>,
 }
 
 impl Links {
@@ -42,6 +43,7 @@ impl Links {
             hearing: Hearing::default(),
             standings: watch::channel(Standings::new()).0,
             connected: Arc::default(),
+            leaderless_reported: Arc::default(),
         }
     }
 
@@ -183,6 +185,10 @@ impl Neighbours for Links {
 
     fn standings(&self) -> watch::Receiver<Standings> {
         self.standings.subscribe()
+    }
+
+    fn leaderless_reported(&self) -> &Notify {
+        &self.leaderless_reported
     }
 
     fn outlooks(

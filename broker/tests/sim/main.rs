@@ -23,6 +23,7 @@ mod net;
 
 mod keyed;
 mod moved;
+mod network_partitions;
 mod operator;
 mod past;
 mod producer;

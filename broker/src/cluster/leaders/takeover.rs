@@ -5,7 +5,9 @@
 //! after a full restart. Those who vote in an orphan tell each other how long their logs are, in one
 //! message per pair of brokers, and the one with the longest log asks for the votes.
 //! Invariant: this only ever starts elections. Raft decides who wins, and that acknowledged entries
-//! survive. The exchange sees to it that a leader that others still hear is not deposed.
+//! survive. The exchange is Raft's pre-vote: a replica raises its term only if a majority of the
+//! voters has answered and none of them has a leader. An isolated broker therefore keeps its terms,
+//! and deposes no leader when it returns.
 //! A replica that is written again after damage asks in the same way, so that its leader notices.
 //! Not here: who is dead (`peers`), the metadata group (it has timers).
 
@@ -18,10 +20,10 @@ use futures_util::future::{BoxFuture, join_all};
 use logd_proto::Uuid;
 use logd_proto::rpc::v1 as rpc;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -43,6 +45,10 @@ const LOOK_ROUND: Duration = Duration::from_secs(2);
 /// The longest pause, however many partitions there are: nobody can write to a group without a
 /// leader.
 const LOOK_ROUND_MAX: Duration = Duration::from_secs(4);
+
+/// The delay between a peer's report of a leaderless group and the next scan. An election that is
+/// already under way usually ends within it.
+const REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// A group that nobody has founded is left to its founder for this long.
 const FOUNDER_FIRST: Duration = Duration::from_secs(3);
@@ -68,13 +74,32 @@ fn choose(candidates: &[(DiskId, Outlook, usize)], led: bool) -> Option<DiskId> 
     (!led).then_some(best.0)
 }
 
+/// Whether `granting` holds a majority of each voter set. There are two sets during joint consensus.
+fn is_quorum(voter_sets: &[BTreeSet<DiskId>], granting: &BTreeSet<DiskId>) -> bool {
+    let has_majority = |set: &BTreeSet<DiskId>| 2 * set.intersection(granting).count() > set.len();
+    voter_sets.iter().all(has_majority)
+}
+
+/// Whether the sender of `answer` would take part in an election. A broker answers with the default
+/// if its replica is not open or must not vote. The field `votes` cannot decide this: a learner
+/// that has not yet received its promotion also grants votes.
+fn grants_pre_vote(answer: &rpc::Outlook) -> bool {
+    !answer.led && *answer != rpc::Outlook::default()
+}
+
+/// Whether another election began or ended between two observations of one replica.
+fn election_intervened(before: &Outlook, now: &Outlook) -> bool {
+    now.leads || now.term != before.term || (now.leader.is_some() && now.leader != before.leader)
+}
+
 /// What this broker knows of groups for which another broker sees no leader.
 pub fn outlooks(
     registry: &Registry,
     hears: impl Fn(DiskId) -> bool,
-    vetted: bool,
+    neighbours: &dyn Neighbours,
     orphans: &rpc::Orphans,
 ) -> rpc::Outlooks {
+    let vetted = neighbours.vetted();
     let one = |group: &rpc::GroupId| {
         let topic = <[u8; 16]>::try_from(&group.topic_id[..]).ok()?;
         let index = group.partition as i32;
@@ -108,13 +133,21 @@ pub fn outlooks(
                 ..rpc::Outlook::default()
             });
         }
-        let last = (outlook.last != (0, 0)).then_some(rpc::LogId {
+        let led = outlook.leader.is_some_and(&hears);
+        if !led {
+            if !vetted || partition.misses_entries() || partition.failure().is_some() {
+                return None;
+            }
+            neighbours.leaderless_reported().notify_one();
+        }
+        // Set for an empty log too, to distinguish this answer from the default.
+        let last = Some(rpc::LogId {
             term: outlook.last.0,
             index: outlook.last.1,
         });
         Some(rpc::Outlook {
             votes: vetted && (outlook.votes || partition.may_found()),
-            led: outlook.leader.is_some_and(&hears),
+            led,
             term: outlook.term,
             last,
             fresh: outlook.fresh,
@@ -147,6 +180,9 @@ pub trait Neighbours: Send + Sync + 'static {
 
     fn standings(&self) -> watch::Receiver<Standings>;
 
+    /// Notified when a peer asks about a group that has no leader on this broker either.
+    fn leaderless_reported(&self) -> &Notify;
+
     /// Asks another broker about groups that seem to have no leader.
     fn outlooks(
         &self,
@@ -170,6 +206,10 @@ impl Neighbours for Cluster {
 
     fn standings(&self) -> watch::Receiver<Standings> {
         self.peers.standings()
+    }
+
+    fn leaderless_reported(&self) -> &Notify {
+        &self.leaderless_reported
     }
 
     fn outlooks(
@@ -197,6 +237,7 @@ pub struct Takeover {
     pub registry: Arc<Registry>,
 }
 
+#[derive(Clone)]
 struct Orphan {
     partition: Arc<Partition>,
     own: Outlook,
@@ -208,6 +249,7 @@ impl Takeover {
         let mut starts: BTreeMap<DiskId, u64> = BTreeMap::new();
         let mut since: BTreeMap<(Uuid, i32), Instant> = BTreeMap::new();
         let room = Arc::new(Semaphore::new(AT_ONCE));
+        let mut peers_changed = false;
         loop {
             let now = standings.borrow_and_update().clone();
             self.note_restarts(&now, &mut starts);
@@ -223,13 +265,25 @@ impl Takeover {
                     self.settle(part, &now, &since, &room).await;
                 }
             }
-            let again = if any {
+            // A returning peer of an older build may depose leaders just after it reconnects.
+            let again = if any || std::mem::take(&mut peers_changed) {
                 LOOK_AGAIN
             } else {
                 self.registry.pause(LOOK_ROUND).min(LOOK_ROUND_MAX)
             };
-            if let Ok(Err(_)) = tokio::time::timeout(again, standings.changed()).await {
-                return;
+            let reported = async {
+                self.neighbours.leaderless_reported().notified().await;
+                tokio::time::sleep(REPORT_DELAY).await;
+            };
+            tokio::select! {
+                biased;
+                changed = standings.changed() => match changed {
+                    Ok(()) => peers_changed = true,
+                    Err(_) => return,
+                },
+                // Only while idle: two brokers with orphans would otherwise keep waking each other.
+                () = reported, if !any => {}
+                () = tokio::time::sleep(again) => {}
             }
         }
     }
@@ -291,6 +345,7 @@ impl Takeover {
             let rank = |disk| order.iter().position(|d| *d == disk).unwrap_or(order.len());
             let mut candidates = vec![(me, orphan.own, rank(me))];
             let mut led = false;
+            let mut granting = BTreeSet::from([me]);
             for (disk, outlooks) in &answers {
                 if let Some(said) = outlooks.outlooks.get(n) {
                     led |= said.led;
@@ -299,22 +354,22 @@ impl Takeover {
                         // itself that it leads.
                         orphan.partition.leads_after_all(*disk, said.term);
                     }
+                    if grants_pre_vote(said) {
+                        granting.insert(*disk);
+                    }
                     candidates.push((*disk, outlook_of(said), rank(*disk)));
                 }
             }
             let Some(chosen) = choose(&candidates, led) else {
                 continue;
             };
+            if chosen == me && !is_quorum(&orphan.partition.electorates(), &granting) {
+                continue;
+            }
             let patient = since
                 .get(&orphan.key())
                 .is_some_and(|s| s.elapsed() < FOUNDER_FIRST);
-            tokio::spawn(act(
-                orphan.partition.clone(),
-                me,
-                chosen,
-                patient,
-                room.clone(),
-            ));
+            tokio::spawn(act(orphan.clone(), me, chosen, patient, room.clone()));
         }
     }
 }
@@ -384,16 +439,15 @@ async fn ask(
 }
 
 /// Asks for the votes, or makes way for the candidate that was chosen.
-async fn act(
-    partition: Arc<Partition>,
-    me: DiskId,
-    chosen: DiskId,
-    patient: bool,
-    room: Arc<Semaphore>,
-) {
+async fn act(orphan: Orphan, me: DiskId, chosen: DiskId, patient: bool, room: Arc<Semaphore>) {
     let Ok(_one) = room.acquire_owned().await else {
         return;
     };
+    let Orphan { partition, own } = orphan;
+    // A leader may have been elected while a slow peer delayed the answers.
+    if election_intervened(&own, &partition.outlook()) {
+        return;
+    }
     let done = if chosen != me {
         partition.make_way(chosen).await
     } else if partition.outlook().votes {
@@ -464,9 +518,49 @@ mod tests {
         assert_eq!(choose(&all, false), Some(2));
     }
 
+    #[test]
+    fn a_pre_vote_needs_a_majority_of_each_voter_set() {
+        let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 4, 5]));
+        let (single, joint) = ([old.clone()], [old, new]);
+        assert!(!is_quorum(&single, &[1].into()));
+        assert!(!is_quorum(&single, &[1, 4, 5].into()), "non-voters");
+        assert!(is_quorum(&single, &[1, 3].into()));
+        assert!(!is_quorum(&joint, &[1, 2, 3].into()));
+        assert!(is_quorum(&joint, &[1, 2, 5].into()));
+        assert!(!is_quorum(&[[1, 2].into()], &[1].into()), "half");
+    }
+
+    #[test]
+    fn a_learner_grants_a_pre_vote_and_a_broker_without_the_replica_does_not() {
+        let absent = rpc::Outlook::default();
+        assert!(!grants_pre_vote(&absent));
+        assert!(grants_pre_vote(&rpc::Outlook { term: 3, ..absent }));
+        assert!(grants_pre_vote(&rpc::Outlook {
+            last: Some(rpc::LogId::default()),
+            ..absent
+        }));
+        assert!(!grants_pre_vote(&rpc::Outlook {
+            led: true,
+            ..absent
+        }));
+    }
+
+    #[test]
+    fn a_pre_vote_is_void_after_another_election() {
+        let at = |term, leader| Outlook {
+            term,
+            leader,
+            ..Outlook::default()
+        };
+        assert!(!election_intervened(&at(3, Some(2)), &at(3, Some(2))));
+        assert!(!election_intervened(&at(3, Some(2)), &at(3, None)));
+        assert!(election_intervened(&at(3, Some(2)), &at(4, None)));
+        assert!(election_intervened(&at(4, None), &at(4, Some(3))));
+    }
+
     /// Disk 1 among others, of which 3 is dead. Notes what they are asked.
     #[derive(Default)]
-    struct Asked(parking_lot::Mutex<Vec<(DiskId, rpc::Orphans)>>);
+    struct Asked(parking_lot::Mutex<Vec<(DiskId, rpc::Orphans)>>, Notify);
 
     impl Neighbours for Asked {
         fn disk(&self) -> DiskId {
@@ -488,6 +582,10 @@ mod tests {
             let dead = Standing::Dead { why };
             let all = Standings::from([(2, alive.clone()), (3, dead), (4, alive)]);
             watch::channel(all).1
+        }
+
+        fn leaderless_reported(&self) -> &Notify {
+            &self.1
         }
 
         fn outlooks(

@@ -218,11 +218,10 @@ impl Household for PeerRequests {
         match self.cluster() {
             Some(cluster) => {
                 let hears = |leader| cluster.peers.hearing().hears(leader);
-                let vetted = cluster.vetting.is_done();
                 crate::cluster::leaders::takeover::outlooks(
                     &cluster.registry,
                     hears,
-                    vetted,
+                    &*cluster,
                     &orphans,
                 )
             }

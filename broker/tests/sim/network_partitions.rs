@@ -1,0 +1,85 @@
+//! Network partitions between brokers, and what happens to leaders when they heal.
+
+use crate::lies::Lie;
+use crate::net::BROKERS;
+use crate::world::World;
+use crate::{PARTITIONS, each_seed};
+
+/// A healthy cluster without random faults.
+fn start(seed: u64) -> World {
+    logd::raft::seed_randomness(seed);
+    let mut world = World::new(seed, Lie::None, false);
+    world.fair_weather = true;
+    world.begin().expect("three brokers start");
+    advance(&mut world, 2_500);
+    world
+}
+
+fn stop(mut world: World) {
+    world.brokers.iter_mut().for_each(|b| b.switch_off());
+}
+
+fn advance(world: &mut World, ms: u64) {
+    for _ in 0..ms {
+        world.step().expect("the invariants hold");
+    }
+}
+
+/// The term and broker of the partition's newest serving leader.
+fn leader(world: &World, partition: u32) -> Option<(u64, usize)> {
+    let serving = (0..BROKERS).filter_map(|broker| {
+        let leadership = world.brokers[broker].partition(partition)?.leadership();
+        leadership.serving.then_some((leadership.term, broker))
+    });
+    serving.max()
+}
+
+fn leaders(world: &World) -> Vec<(u64, usize)> {
+    let leaders = (0..PARTITIONS).map(|partition| leader(world, partition).expect("a leader"));
+    leaders.collect()
+}
+
+/// Drops the traffic of each `(from, to)` for some seconds, restores it, and compares the leaders.
+fn assert_leaders_survive(cuts: &[(usize, usize)], restarted: Option<usize>) {
+    each_seed(1..4, |seed| {
+        let mut world = start(seed);
+        for (from, to) in cuts {
+            world.net.cut[*from][*to] = true;
+        }
+        if let Some(broker) = restarted {
+            world.brokers[broker].switch_off();
+            world.break_calls(broker, false);
+            world.restart(broker).expect("the disk opens");
+        }
+        advance(&mut world, 3_000 + seed * 1_000);
+        let before = leaders(&world);
+        world.net.heal();
+        advance(&mut world, 7_000);
+        assert_eq!(leaders(&world), before, "seed {seed}, cuts {cuts:?}");
+        for (partition, (term, _)) in (0..).zip(before) {
+            for broker in &world.brokers {
+                let replica = broker.partition(partition).expect("an open replica");
+                assert_eq!(replica.leadership().term, term, "seed {seed}");
+            }
+        }
+        stop(world);
+    });
+}
+
+const ISOLATE_BROKER_0: [(usize, usize); 4] = [(0, 1), (0, 2), (1, 0), (2, 0)];
+
+#[test]
+fn an_isolated_broker_deposes_no_leader_when_it_returns() {
+    assert_leaders_survive(&ISOLATE_BROKER_0, None);
+}
+
+#[test]
+fn a_broker_that_restarted_in_isolation_deposes_no_leader() {
+    assert_leaders_survive(&ISOLATE_BROKER_0, Some(0));
+}
+
+#[test]
+fn a_partial_partition_deposes_no_leader_when_it_heals() {
+    assert_leaders_survive(&[(0, 1), (0, 2)], None);
+    assert_leaders_survive(&[(0, 1), (1, 0)], None);
+}
