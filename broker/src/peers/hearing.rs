@@ -108,6 +108,12 @@ impl Hearing {
         recent(self.peers.read().get(&disk).and_then(|t| t.heard))
     }
 
+    /// Whether the peer's last ping arrived less than `age` ago.
+    pub fn pinged_within(&self, disk: DiskId, age: Duration) -> bool {
+        let pinged = self.peers.read().get(&disk).and_then(|t| t.heard);
+        pinged.is_some_and(|at| at.elapsed() < age)
+    }
+
     /// It has heard us within `SILENCE`, and we know.
     pub fn is_heard_by(&self, disk: DiskId) -> bool {
         recent(self.peers.read().get(&disk).and_then(|t| t.answered))

@@ -128,6 +128,11 @@ async fn partitions_that_are_handed_to_a_broker_that_hangs_are_led_again() {
         |all| all.len() == 6 && all.iter().all(|p| p.high_watermark > Some(0)),
     )
     .await;
+    let epochs = async || {
+        let all = partitions(&members[0], "kept").await;
+        all.iter().map(|p| p.epoch).collect::<Vec<_>>()
+    };
+    let before = epochs().await;
     members[1].signal("STOP");
     let transfers = (0..6).map(|partition| {
         let to = TransferLeaderRequest {
@@ -140,6 +145,7 @@ async fn partitions_that_are_handed_to_a_broker_that_hangs_are_led_again() {
     for refused in join_all(transfers).await {
         refused.expect_err("it does not answer");
     }
+    assert_eq!(epochs().await, before, "no leader stepped down");
     consuming.end(producing.end());
     members[1].signal("CONT");
 }

@@ -238,8 +238,7 @@ impl Cluster {
         let index = wanted.partition as i32;
         let partition = self.registry.get(&Uuid::from_bytes(topic), index);
         let partition = partition.ok_or("this broker has no replica of it")?;
-        let heir = wanted.to;
-        let handed = partition.hand_over(|disk| disk == heir);
+        let handed = self.transfer_when_ready(&partition, wanted.to);
         match tokio::time::timeout(HAND_OVER_PATIENCE, handed).await {
             Ok(handed) => handed.map_err(|e| e.to_string()),
             Err(_) => Err(format!("not within {HAND_OVER_PATIENCE:?}")),

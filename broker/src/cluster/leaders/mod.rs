@@ -8,3 +8,4 @@ pub(super) mod claims;
 pub(super) mod slow_disk;
 pub(super) mod table;
 pub(super) mod takeover;
+pub(super) mod transfer;

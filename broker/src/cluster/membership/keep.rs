@@ -66,8 +66,9 @@ pub async fn follow_brokers(cluster: Arc<Cluster>, data_dir: PathBuf) {
 /// handed over in time is taken over when this broker is gone.
 pub async fn hand_over_all(cluster: &Cluster, patience: Duration) {
     let hearing = cluster.peers.hearing().clone();
-    // At a stop a slow leader is better than none.
-    let there = |disk: DiskId| hearing.is_heard_by(disk);
+    // At a stop a slow leader is better than none. The target requests votes over its own
+    // connection, so both directions must work.
+    let there = |disk: DiskId| hearing.is_heard_by(disk) && hearing.hears(disk);
     let led: Vec<_> = cluster
         .registry
         .all()

@@ -151,7 +151,7 @@ impl Moves {
 
     async fn take(&self, steps: Vec<Due>, failed: &mut BTreeMap<Key, i32>) {
         let taken = steps.into_iter().map(|due| async move {
-            let done = take(&due).await;
+            let done = take(&self.cluster, &due).await;
             (due, done)
         });
         for (due, done) in join_all(taken).await {
@@ -216,14 +216,14 @@ fn rescue(partition: &Arc<Partition>, standings: &Standings, me: DiskId) -> Opti
     })
 }
 
-async fn take(due: &Due) -> Result<(), ProposeError> {
+async fn take(cluster: &Cluster, due: &Due) -> Result<(), ProposeError> {
     let partition = &due.partition;
     let step = async {
         match due.step.clone() {
             Step::AddLearner(disk) => partition.add_learner(disk).await,
             Step::SetVoters(voters) => partition.set_voters(voters).await,
             Step::RemoveLearner(disk) => partition.remove_learner(disk).await,
-            Step::HandOver(heir) => partition.hand_over(|r| r == heir).await,
+            Step::HandOver(heir) => cluster.transfer_when_ready(partition, heir).await,
         }
     };
     tokio::time::timeout(STEP_DEADLINE, step)

@@ -61,8 +61,16 @@ pub async fn keep_preferred_leaders(cluster: Arc<Cluster>, registry: Arc<Registr
         let all = registry.all().into_iter();
         let due = all.filter_map(|p| Some((heir(&state, &p, stayed)?, p)));
         for (heir, partition) in due.take(AT_ONCE).collect::<Vec<_>>() {
+            // An earlier transfer of this round may have waited through a network partition.
+            let connection = match cluster.peers.standings().borrow().get(&heir) {
+                Some(Standing::Alive { connection, .. }) => Some(*connection),
+                _ => None,
+            };
+            if connection != there.get(&heir).map(|(stable, _)| *stable) {
+                continue;
+            }
             let (topic, index) = (partition.topic(), partition.index());
-            match partition.hand_over(|disk| disk == heir).await {
+            match cluster.transfer_when_ready(&partition, heir).await {
                 Ok(()) => info!(
                     topic,
                     partition = index,
