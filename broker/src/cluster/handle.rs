@@ -258,9 +258,10 @@ impl Cluster {
         let not_leader = ProposeError::NotLeader {
             leader: Some(leader),
         };
-        let address = self.peer_addresses().remove(&leader);
+        let registered = self.peer_addresses().remove(&leader);
+        let address = self.peers.resolve(leader, registered);
         let address = address.ok_or(not_leader.clone())?;
-        let Ok(client) = Client::connect(&address.rpc, self.peers.connector()).await else {
+        let Ok(client) = Client::connect(&address, self.peers.connector()).await else {
             return Err(not_leader);
         };
         let command = encode(command).map_err(stopped)?;

@@ -1,6 +1,7 @@
 //! Single calls to a broker of which only the address is known: introductions, joins, proposals.
 
 use super::MESSAGE_BYTES_MAX;
+use super::address_book::{ADDRESS_HEADER, REFERRALS_HEADER};
 use super::connector::Connector;
 use super::endpoint::RpcError;
 use logd_proto::rpc::v1::broker_client::BrokerClient;
@@ -10,7 +11,7 @@ use logd_proto::rpc::v1::{
 use std::future::Future;
 use std::time::Duration;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
 /// A connection for single calls.
 #[derive(Debug, Clone)]
@@ -56,6 +57,29 @@ impl Client {
     ) -> Result<IdentifyResponse, RpcError> {
         self.answer(patience, self.broker.clone().identify(request))
             .await
+    }
+
+    /// As [`Client::identify`], and announces `own_address`. Also returns the broker's referrals.
+    pub(super) async fn announce(
+        &self,
+        request: IdentifyRequest,
+        own_address: Option<&str>,
+        timeout: Duration,
+    ) -> Result<(IdentifyResponse, Vec<String>), RpcError> {
+        let mut request = Request::new(request);
+        if let Some(address) = own_address.and_then(|address| address.parse().ok()) {
+            request.metadata_mut().insert(ADDRESS_HEADER, address);
+        }
+        let call = async {
+            let response = self.broker.clone().identify(request).await?;
+            let header = response.metadata().get(REFERRALS_HEADER);
+            let list = header
+                .and_then(|value| value.to_str().ok())
+                .unwrap_or_default();
+            let referrals = list.split_terminator(',').map(str::to_owned).collect();
+            Ok(response.map(|identified| (identified, referrals)))
+        };
+        self.answer(timeout, call).await
     }
 
     /// # Errors

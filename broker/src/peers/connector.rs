@@ -40,6 +40,10 @@ impl Connector {
         self.0.as_ref().map_or(TlsMode::Off, |s| *s.mode.borrow())
     }
 
+    pub(super) fn requires_tls(&self) -> bool {
+        self.mode() == TlsMode::On
+    }
+
     /// Returns when a connection of this kind is not good enough any more.
     pub(super) async fn wants_better_than(&self, encrypted: bool) {
         let Some(security) = self.0.as_ref().filter(|_| !encrypted) else {

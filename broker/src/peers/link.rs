@@ -5,6 +5,7 @@
 //! A peer is dead when its connection ended and nobody accepts a new one, or when it has been silent
 //! for [`SILENCE`]; it is alive again when it has answered a ping.
 
+use super::address_book::AddressBook;
 use super::body::{Calls, Passed, Sending};
 use super::call::Client;
 use super::connector::Connector;
@@ -19,7 +20,7 @@ use futures_util::stream;
 use logd_proto::rpc::v1::broker_client::BrokerClient;
 use logd_proto::rpc::v1::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
-use logd_proto::rpc::v1::{Envelope, IdentifyRequest, Ping};
+use logd_proto::rpc::v1::{Envelope, IdentifyRequest, IdentifyResponse, Ping};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -45,6 +46,9 @@ const INTRODUCTION: Duration = Duration::from_secs(2);
 
 /// Calls that wait to be written.
 const CALLS: usize = 1_024;
+
+/// Numbers connections across links, because a peer that changes its address gets a new link.
+static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 
 /// The state of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,7 +124,9 @@ impl Link {
         household: Arc<dyn Household>,
         standings: watch::Sender<Standings>,
         hearing: Hearing,
+        address_book: Arc<AddressBook>,
     ) -> Self {
+        address_book.set_verified(to, None);
         let caller = Arc::new(Caller {
             to,
             next: AtomicU64::new(1),
@@ -136,6 +142,7 @@ impl Link {
             household,
             standings,
             hearing,
+            address_book,
         };
         Self {
             address,
@@ -227,6 +234,7 @@ struct Dialler {
     household: Arc<dyn Household>,
     standings: watch::Sender<Standings>,
     hearing: Hearing,
+    address_book: Arc<AddressBook>,
 }
 
 /// An open connection to a peer.
@@ -239,13 +247,19 @@ struct Opened {
     encrypted: bool,
 }
 
+fn refused(address: &str, why: String) -> RpcError {
+    let address = address.to_owned();
+    RpcError::Refused { address, why }
+}
+
 impl Dialler {
     async fn run(self) {
         let mut pause = REDIAL_MIN;
-        for connection in 1.. {
+        loop {
             let error = match self.dial().await {
                 Ok(opened) => {
                     pause = REDIAL_MIN;
+                    let connection = NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed);
                     let why = self.keep(connection, opened).await;
                     info!(
                         node = self.address.node_id,
@@ -316,9 +330,13 @@ impl Dialler {
 
     /// Connects, sees who is there, and opens both lanes.
     async fn dial(&self) -> Result<Opened, RpcError> {
-        let (start, features) = self.introduce().await?;
-        let address = &self.address.rpc;
-        let (channel, encrypted) = self.connector.channel(address).await?;
+        let located = self.locate().await;
+        let verified = located.as_ref().ok().map(|(address, _)| address.clone());
+        self.address_book.set_verified(self.caller.to, verified);
+        let (address, identified) = located?;
+        let checked = self.check_compatible(identified);
+        let (start, features) = checked.map_err(|why| refused(&address, why))?;
+        let (channel, encrypted) = self.connector.channel(&address).await?;
         let (urgent, to_urgent) = mpsc::channel(CALLS);
         let (bulk, to_bulk) = mpsc::channel(CALLS);
         let opened = async {
@@ -331,7 +349,14 @@ impl Dialler {
             address: address.clone(),
             patience: INTRODUCTION,
         })?;
-        let answers = answers.map_err(|why| self.unfit(why))?;
+        let answers = answers.map_err(|why| refused(&address, why))?;
+        if address != self.address.rpc {
+            let (node, registered) = (self.address.node_id, &self.address.rpc);
+            info!(
+                node,
+                address, registered, "connected to a peer at its new address"
+            );
+        }
         let lanes = Lanes {
             urgent,
             bulk,
@@ -346,40 +371,67 @@ impl Dialler {
         })
     }
 
-    fn unfit(&self, why: String) -> RpcError {
-        let address = self.address.rpc.clone();
-        RpcError::Refused { address, why }
+    /// Finds the peer at its registered address, or else at the address that it announced.
+    async fn locate(&self) -> Result<(String, IdentifyResponse), RpcError> {
+        let error = match self.identify_at(&self.address.rpc).await {
+            Ok(identified) => return Ok((self.address.rpc.clone(), identified)),
+            Err(error) => error,
+        };
+        let address = self.announced_address().ok_or(error)?;
+        let identified = self.identify_at(&address).await?;
+        Ok((address, identified))
     }
 
-    /// Checks that the peer is the expected disk, belongs to our cluster, and that we understand
-    /// each other. Returns its start, and the feature level that its build understands.
-    async fn introduce(&self) -> Result<(u64, u32), RpcError> {
+    /// The peer's announced address, if it differs from the registered one. The sender is checked
+    /// again, because the metadata or `rpc.tls` may have changed since the announcement.
+    fn announced_address(&self) -> Option<String> {
+        let announced = self.address_book.announced(self.caller.to)?;
+        let trusted = || match &announced.certificate_names {
+            Some(names) => self.household.vouch(names, self.caller.to, None).is_ok(),
+            None => !self.connector.requires_tls(),
+        };
+        (announced.address != self.address.rpc && trusted()).then_some(announced.address)
+    }
+
+    /// Checks that the broker at `address` belongs to our cluster and has the expected disk.
+    async fn identify_at(&self, address: &str) -> Result<IdentifyResponse, RpcError> {
         let us = self.household.identity();
-        let client = Client::connect(&self.address.rpc, &self.connector).await?;
+        let client = Client::connect(address, &self.connector).await?;
         let request = IdentifyRequest {
             caller: Some(us.clone()),
         };
-        let answer = client.identify(request, INTRODUCTION).await?;
-        let them = answer.broker.unwrap_or_default();
-        if them.cluster_id.is_empty() {
-            let address = self.address.rpc.clone();
+        let own = self.address_book.own_address();
+        let (answer, _) = client.announce(request, own, INTRODUCTION).await?;
+        let Some(them) = answer.broker.as_ref().filter(|b| !b.cluster_id.is_empty()) else {
+            let address = address.to_owned();
             return Err(RpcError::OfNoCluster { address });
-        }
+        };
         if them.cluster_id != us.cluster_id {
-            let (theirs, ours) = (them.cluster_id, us.cluster_id);
-            return Err(self.unfit(format!("it belongs to cluster `{theirs}`, we to `{ours}`")));
+            let (theirs, ours) = (&them.cluster_id, us.cluster_id);
+            let why = format!("it belongs to cluster `{theirs}`, we to `{ours}`");
+            return Err(refused(address, why));
         }
-        if disk_of(&them) != Some(self.caller.to) {
-            return Err(self.unfit("another disk answers at its address".into()));
+        if disk_of(them) != Some(self.caller.to) {
+            return Err(refused(
+                address,
+                "another disk answers at its address".into(),
+            ));
         }
+        Ok(answer)
+    }
+
+    /// Checks that the peer's build, metadata and disk are compatible with ours. Returns its start,
+    /// and the feature level that its build understands.
+    fn check_compatible(&self, answer: IdentifyResponse) -> Result<(u64, u32), String> {
+        let (us, them) = (self.household.identity(), answer.broker.unwrap_or_default());
         if let Err(misfit) = fit(&us, &them) {
             if let Misfit::OurMetadata { theirs, .. } = misfit {
                 self.household.surpassed_by(theirs);
             }
-            return Err(self.unfit(misfit.to_string()));
+            return Err(misfit.to_string());
         }
         if them.start < self.household.known_start(self.caller.to) {
-            return Err(self.unfit("its disk is an older copy of the one we know".into()));
+            return Err("its disk is an older copy of the one we know".into());
         }
         self.household.known_of_us(answer.known_start);
         Ok((them.start, them.feature_version))

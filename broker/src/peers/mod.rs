@@ -5,6 +5,7 @@
 //! Invariant: one `link` per peer, dialled by us; what a peer asks comes over the one it dialled.
 //! Not here: what messages mean (`raft`, `cluster`), and what a death leads to.
 
+mod address_book;
 mod body;
 mod call;
 mod connector;
@@ -16,6 +17,7 @@ mod link;
 mod listener;
 mod server;
 
+pub use address_book::AddressBook;
 pub use call::Client;
 pub use connector::{Connector, Security};
 pub use endpoint::RpcError;
@@ -31,8 +33,8 @@ use link::Link;
 use logd_proto::rpc::v1::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{
-    Acknowledged, GroupMessage, Identity, JoinRequest, JoinResponse, Leaders, Orphans, Outlooks,
-    ProposeRequest, ProposeResponse,
+    Acknowledged, GroupMessage, IdentifyRequest, Identity, JoinRequest, JoinResponse, Leaders,
+    Orphans, Outlooks, ProposeRequest, ProposeResponse,
 };
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
@@ -62,6 +64,11 @@ pub trait Household: Send + Sync + 'static {
     /// # Errors
     /// Whose it is.
     fn vouch(&self, names: &[String], disk: DiskId, address: Option<&str>) -> Result<(), String>;
+
+    /// Where peers' announced addresses are recorded. `None` while this broker accepts none.
+    fn address_book(&self) -> Option<Arc<AddressBook>> {
+        None
+    }
 
     /// A peer says that it knows this start of our own disk.
     fn known_of_us(&self, start: u64);
@@ -104,6 +111,7 @@ struct Inner {
     household: Arc<dyn Household>,
     hearing: Hearing,
     connector: Connector,
+    address_book: Arc<AddressBook>,
     links: RwLock<BTreeMap<DiskId, Link>>,
     standings: watch::Sender<Standings>,
 }
@@ -127,6 +135,7 @@ impl Peers {
             household,
             hearing,
             connector,
+            address_book: Arc::default(),
             links: RwLock::default(),
             standings: watch::channel(Standings::new()).0,
         }))
@@ -136,12 +145,14 @@ impl Peers {
     pub fn set(&self, wanted: &BTreeMap<DiskId, Address>) {
         let mut links = self.0.links.write();
         links.retain(|disk, link| wanted.get(disk) == Some(link.address()));
+        self.0.address_book.track(wanted.keys().copied());
         for (disk, address) in wanted {
             links.entry(*disk).or_insert_with(|| {
                 let (household, standings) = (self.0.household.clone(), self.0.standings.clone());
                 let hearing = self.0.hearing.clone();
                 let ways = (self.0.connector.clone(), address.clone());
-                Link::open(*disk, ways, household, standings, hearing)
+                let book = self.0.address_book.clone();
+                Link::open(*disk, ways, household, standings, hearing, book)
             });
         }
         self.0.standings.send_if_modified(|standings| {
@@ -149,6 +160,46 @@ impl Peers {
             standings.retain(|disk, _| links.contains_key(disk));
             standings.len() != before
         });
+    }
+
+    pub fn address_book(&self) -> &Arc<AddressBook> {
+        &self.0.address_book
+    }
+
+    /// The address for a single call to a peer, given the one in the metadata. `None` while the
+    /// peer's link does not find it there: the address may belong to another broker by now.
+    pub fn resolve(&self, disk: DiskId, registered: Option<Address>) -> Option<String> {
+        self.0.address_book.verified(disk).or_else(|| {
+            let links = self.0.links.read();
+            let dialled = links.get(&disk).map(|link| &link.address().rpc);
+            registered.map(|a| a.rpc).filter(|rpc| Some(rpc) != dialled)
+        })
+    }
+
+    /// The registered addresses of all peers, and the addresses where peers were found.
+    pub fn addresses(&self) -> Vec<String> {
+        let links = self.0.links.read();
+        let registered = links.values().map(|link| link.address().rpc.clone());
+        registered
+            .chain(self.0.address_book.verified_addresses())
+            .collect()
+    }
+
+    /// Announces this broker's address to the broker at `address`. Returns the addresses of that
+    /// broker's peers, if it belongs to this cluster.
+    ///
+    /// # Errors
+    /// If no broker answers in time.
+    pub async fn announce(
+        &self,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<Vec<String>, RpcError> {
+        let client = Client::connect(address, self.connector()).await?;
+        let caller = Some(self.0.household.identity());
+        let own = self.0.address_book.own_address();
+        let answer = client.announce(IdentifyRequest { caller }, own, timeout);
+        Ok(answer.await?.1)
     }
 
     /// How brokers are reached that there is no link to.

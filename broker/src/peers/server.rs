@@ -3,6 +3,7 @@
 //! Invariant: an exchange is opened only to a broker of our own cluster that understands us, and whose disk is
 //! not an older copy of one we know.
 
+use super::address_book::{ADDRESS_HEADER, Announcement, REFERRALS_HEADER};
 use super::body::{Messages, Passed};
 use super::fit::{Misfit, fit};
 use super::incoming::Caller;
@@ -94,6 +95,28 @@ impl Service {
         vouched.map_err(Status::permission_denied)
     }
 
+    /// Records the address that a member of this cluster announces, and returns referrals for it.
+    fn accept_announcement(&self, request: &Request<IdentifyRequest>) -> Option<String> {
+        let household = &self.0.household;
+        let address = request.metadata().get(ADDRESS_HEADER)?.to_str().ok()?;
+        let identity = request.get_ref().caller.as_ref()?;
+        let (disk, book) = (disk_of(identity)?, household.address_book()?);
+        if identity.cluster_id != household.identity().cluster_id
+            || identity.start < household.known_start(disk)
+        {
+            return None;
+        }
+        // The caller learns the reason for a refusal when it opens an exchange.
+        self.vouch(request, disk, None).ok()?;
+        let caller = request.extensions().get::<Caller>();
+        let announcement = Announcement {
+            address: address.to_owned(),
+            certificate_names: caller.and_then(Caller::bound_to).cloned(),
+        };
+        book.record(disk, announcement);
+        Some(book.referrals())
+    }
+
     fn admit(&self, headers: &MetadataMap) -> Result<DiskId, Status> {
         let text = |name: &str| headers.get(name).and_then(|v| v.to_str().ok());
         let number = |name: &str| text(name).and_then(|v| v.parse::<u64>().ok());
@@ -155,13 +178,18 @@ impl Broker for Service {
         request: Request<IdentifyRequest>,
     ) -> Result<Response<IdentifyResponse>, Status> {
         Self::only_brokers(&request)?;
+        let referrals = self.accept_announcement(&request);
         let caller = request.into_inner().caller;
         let disk = caller.as_ref().and_then(disk_of);
         let known_start = disk.map_or(0, |disk| self.0.household.known_start(disk));
-        Ok(Response::new(IdentifyResponse {
+        let mut response = Response::new(IdentifyResponse {
             broker: Some(self.0.household.identity()),
             known_start,
-        }))
+        });
+        if let Some(referrals) = referrals.and_then(|list| list.parse().ok()) {
+            response.metadata_mut().insert(REFERRALS_HEADER, referrals);
+        }
+        Ok(response)
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {

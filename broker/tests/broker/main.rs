@@ -11,6 +11,7 @@
 mod common;
 
 mod acls_and_users;
+mod addresses;
 mod admin;
 mod audit_log;
 mod bad_days;

@@ -2,6 +2,7 @@
 //!
 //! Not here: what a broker does for its cluster (`leaders`, `replicas`, `moving`).
 
+pub(super) mod announce;
 pub(super) mod card;
 pub(super) mod certificates;
 pub(super) mod formation;

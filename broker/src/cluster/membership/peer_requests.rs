@@ -9,7 +9,7 @@ use crate::cluster::leaders::table::Leaders;
 use crate::cluster::metadata::command::{Answer, BrokerInfo, Command, UNASSIGNED};
 use crate::cluster::metadata::level::FeatureLevel;
 use crate::cluster::replicas::vetting::Vetting;
-use crate::peers::{Household, disk_id, fit};
+use crate::peers::{AddressBook, Household, disk_id, fit};
 use crate::raft::DiskId;
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::v1::envelope::Body;
@@ -154,6 +154,10 @@ impl Household for PeerRequests {
             cluster.seen.note(disk, name);
         }
         Ok(())
+    }
+
+    fn address_book(&self) -> Option<Arc<AddressBook>> {
+        Some(self.cluster()?.peers.address_book().clone())
     }
 
     fn known_of_us(&self, start: u64) {

@@ -4,6 +4,7 @@
 //! goes back to that cluster and to no other; an older copy of a disk never takes part.
 //! Not here: what a member does from then on.
 
+use super::announce::announce_address;
 use super::card::Card;
 use super::formation::{Answers, Own, Party, Search, Verdict, decide, known, older, party};
 use super::introductions::{
@@ -51,6 +52,7 @@ pub async fn start(
 ) -> Result<Arc<Cluster>, StartError> {
     let card = Card::read(&around.data_dir)?;
     let me = around.identity.disk();
+    around.peers.address_book().advertise(&spec.rpc_addr);
     let way = match card {
         Some(card) => back(&spec, &around, card).await?,
         None => first(&spec, &around, search).await?,
@@ -114,6 +116,7 @@ pub async fn start(
         registered = register(&cluster, &spec, &around, way) => registered?,
         start = around.identity.overtaken() => return Err(old_disk(&around, start)),
         surpassed = around.identity.surpassed() => return Err(surpassed.into()),
+        never = announce_address(&around.peers, &spec.seeds) => match never {},
         // After a restart of all brokers, none votes before the others have told it what it had
         // acknowledged.
         () = tell_acknowledged(cluster.clone(), around.registry.clone()) => {

@@ -21,8 +21,8 @@ pub struct OtherCertificate {
 }
 
 impl ClusterState {
-    /// Whether who shows a certificate with these names may speak for a disk, and register at an address: the broker that
-    /// has it now would be replaced.
+    /// Whether who shows a certificate with these names may speak for a disk, and register at an address. A new disk
+    /// replaces the broker at that address. A registered disk replaces none, so brokers may swap addresses.
     ///
     /// # Errors
     /// If the broker there is known by another name.
@@ -32,6 +32,7 @@ impl ClusterState {
         disk: DiskId,
         address: Option<&str>,
     ) -> Result<(), OtherCertificate> {
+        let address = address.filter(|_| self.node_of(disk).is_none());
         let at = |rpc: &str| !rpc.is_empty() && address == Some(rpc);
         let meant = self.brokers.values();
         let mut meant = meant.filter(|b| b.replica == disk || at(&b.rpc));
@@ -102,6 +103,19 @@ mod tests {
         assert_eq!(s.vouch(&names(&["b"]), 7, None), Ok(()));
         trust(&mut s, None, false);
         assert_eq!(s.vouch(&names(&["c"]), 7, None), Ok(()));
+    }
+
+    #[test]
+    fn a_registered_broker_may_move_to_the_former_address_of_another() {
+        let mut s = ClusterState::default();
+        s.apply(Command::RegisterBroker(broker(7, 1, "a:1")));
+        s.apply(Command::RegisterBroker(broker(8, 1, "b:1")));
+        trust(&mut s, Some("a"), true);
+        assert_eq!(s.vouch(&names(&["b"]), 8, Some("a:1")), Ok(()));
+        s.apply(Command::RegisterBroker(broker(8, 2, "a:1")));
+        assert_eq!(s.node_of(7), Some(1), "the other broker is not replaced");
+        assert!(s.vouch(&names(&["b"]), 7, Some("a:1")).is_err());
+        assert!(s.vouch(&names(&["b"]), 9, Some("a:1")).is_err());
     }
 
     #[test]

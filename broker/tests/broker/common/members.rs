@@ -150,6 +150,13 @@ impl Member {
         self.process = spawn(ports, &self.seeds, &self.rack, data, &self.environment);
     }
 
+    /// Starts a stopped broker at other addresses, with other seeds.
+    pub fn begin_at(&mut self, place: Place, seeds: &str) {
+        [self.kafka, self.admin, self.rpc] = place;
+        seeds.clone_into(&mut self.seeds);
+        self.begin_again();
+    }
+
     /// Settings from the next start on: variables, or flags such as `--rpc-tls`.
     pub fn set<V: AsRef<str>>(&mut self, environment: &[(&str, V)]) {
         self.environment.extend(owned(environment));

@@ -1,0 +1,101 @@
+//! Brokers whose addresses changed while they were down.
+
+use crate::common::PATIENCE;
+use crate::common::members::{Member, Place, consume_all, place, produce_all, until, until_seen};
+use crate::common::pki::{ADMIN, Pki, tls};
+use logd_client::{Client, RetryPolicy};
+use std::collections::BTreeSet;
+
+fn seeds(places: &[Place]) -> String {
+    let all: Vec<String> = places.iter().map(|p| p[2].to_string()).collect();
+    all.join(",")
+}
+
+fn place_of(member: &Member) -> Place {
+    [member.kafka, member.admin, member.rpc]
+}
+
+/// Kills all brokers, starts them at `places`, and waits until they serve.
+fn relocate(members: &mut [Member], places: &[Place], seeds: &str) {
+    members.iter_mut().for_each(Member::kill);
+    for (member, place) in members.iter_mut().zip(places) {
+        member.begin_at(*place, seeds);
+    }
+    members.iter().for_each(Member::wait);
+}
+
+/// Waits until the metadata has three voters and every broker has stored the addresses of all others.
+async fn wait_until_formed(members: &[Member]) {
+    let voters = async || members[0].quorum().await.0.len();
+    until_seen("three brokers vote", voters, |count| *count >= 3).await;
+    wait_until_addresses_are_stored(members);
+}
+
+fn wait_until_addresses_are_stored(members: &[Member]) {
+    for member in members {
+        for peer in members.iter().filter(|peer| peer.rpc != member.rpc) {
+            until("a peer's address is stored", || {
+                member.card().contains(&peer.rpc.to_string())
+            });
+        }
+    }
+}
+
+async fn assert_records_survive(mut members: Vec<Member>, places: &[Place], seeds: &str) {
+    wait_until_formed(&members).await;
+    members[0].create("kept", &[&[1, 2, 3]]).await;
+    produce_all(&[members[0].kafka], "kept", 0..10);
+    relocate(&mut members, places, seeds);
+    wait_until_formed(&members).await;
+    let bootstrap = [members[0].kafka];
+    produce_all(&bootstrap, "kept", 10..20);
+    assert_eq!(consume_all(&bootstrap, "kept"), Vec::from_iter(0..20));
+}
+
+/// Waits until the client is told exactly these addresses.
+async fn wait_until_advertised(client: &Client, places: &[Place]) {
+    let expected: BTreeSet<String> = places.iter().map(|p| p[0].to_string()).collect();
+    let look = async || {
+        let brokers = client.admin().describe_cluster().await.ok()?.brokers;
+        Some(brokers.into_iter().map(|b| b.addr).collect::<BTreeSet<_>>())
+    };
+    until_seen("the addresses are advertised", look, |seen| {
+        seen.as_ref() == Some(&expected)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn five_moved_brokers_find_each_other_through_one_seed() {
+    let places = [(); 5].map(|()| place());
+    assert_records_survive(Member::found(5).await, &places, &seeds(&places[4..])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_broker_rejoins_a_full_restart_without_seeds() {
+    let members = Member::found(3).await;
+    let places = [place(), place_of(&members[1]), place_of(&members[2])];
+    assert_records_survive(members, &places, "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn brokers_of_a_secured_cluster_swap_addresses_and_move() {
+    let (pki, first) = (Pki::new(), [place(), place(), place()]);
+    let begin = |number: usize| {
+        let settings = pki.closed(&pki.broker(&format!("kafka-{number}")));
+        Member::begin_set(first[number], &seeds(&first), "", &settings)
+    };
+    let mut members = [0, 1, 2].map(begin);
+    members.iter().for_each(Member::wait);
+    for number in 0..3 {
+        pki.until_said(&format!("identity=\"logd://broker/kafka-{number}\""));
+    }
+    let admin = pki.user(ADMIN);
+    for places in [[first[1], first[2], first[0]], [place(), place(), place()]] {
+        wait_until_addresses_are_stored(&members);
+        relocate(&mut members, &places, &seeds(&places));
+        let client = Client::builder([places[0][0].to_string()]).tls(tls(&admin));
+        let client = client.retry(RetryPolicy::until(PATIENCE)).build();
+        wait_until_advertised(&client, &places).await;
+    }
+}
