@@ -350,7 +350,7 @@ impl Cluster {
         let mut state = self.lock();
         let state = &mut *state;
         let brokers = response.brokers.iter().map(|broker| {
-            let addr = format!("{}:{}", broker.host, broker.port);
+            let addr = join_host_port(&broker.host, broker.port);
             let id = broker.node_id;
             (id, BrokerInfo { id, addr })
         });
@@ -457,7 +457,7 @@ impl Cluster {
         let asked = self.ask_whoever(&request, cap::FIND_COORDINATOR);
         let (connection, response) = asked.await?;
         match ErrorCode::from_code(response.error_code) {
-            ErrorCode::None => Ok(format!("{}:{}", response.host, response.port)),
+            ErrorCode::None => Ok(join_host_port(&response.host, response.port)),
             code => Err(connection.refused("FindCoordinator", code)),
         }
     }
@@ -554,6 +554,15 @@ pub(crate) fn topic_info(topic: &MetadataResponseTopic) -> TopicInfo {
         id: topic.topic_id.to_bytes(),
         internal: topic.is_internal,
         partitions,
+    }
+}
+
+/// Joins the host and port of a response. Kafka's responses carry IPv6 hosts without brackets.
+fn join_host_port(host: &str, port: i32) -> String {
+    if host.contains(':') && !host.starts_with('[') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
     }
 }
 

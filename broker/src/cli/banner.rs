@@ -1,6 +1,7 @@
 //! What a person sees when the broker serves: where it listens, where data is, what an
 //! acknowledgement means, and what to try.
 
+use crate::config::address::join_host_port;
 use crate::config::start::TlsMode;
 use crate::node::Bound;
 use std::fmt::Write as _;
@@ -30,9 +31,10 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
         line(
             "kafka",
             format!(
-                "{} (listener {}), clients are told {host}:{port}{}",
+                "{} (listener {}), clients are told {}{}",
                 l.address,
                 l.name,
+                join_host_port(host, *port),
                 l.terms.told()
             ),
         );
@@ -56,7 +58,7 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
     );
     let first = facts.bound.kafka.first();
     let bootstrap = first.map_or_else(String::new, |l| {
-        format!("{}:{}", l.advertised.0, l.advertised.1)
+        join_host_port(&l.advertised.0, l.advertised.1)
     });
     let version = env!("CARGO_PKG_VERSION");
     if first.is_some_and(|l| l.terms.required || l.terms.tls == TlsMode::On) {

@@ -3,6 +3,7 @@
 //!
 //! Not here: who may change them, and how that reaches all brokers (`cluster::changes`).
 
+pub mod address;
 pub mod group;
 pub mod live;
 pub mod start;

@@ -2,6 +2,7 @@
 
 use super::{Bound, wiring};
 use crate::api::Services;
+use crate::config::address::join_host_port;
 use crate::config::start::{Acls, TlsMode};
 use crate::operator::Doorkeeper;
 use crate::server::Limits;
@@ -51,7 +52,7 @@ fn ports(services: &Services, bound: &Bound) -> Vec<api::Port> {
         .map(|(bound, listener)| api::Port {
             kind: "kafka".into(),
             name: bound.name.clone(),
-            address: format!("{}:{}", bound.advertised.0, bound.advertised.1),
+            address: join_host_port(&bound.advertised.0, bound.advertised.1),
             tls: tls(listener.terms.tls),
             closed: listener.terms.required,
         })

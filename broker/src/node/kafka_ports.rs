@@ -6,6 +6,7 @@ use super::dials::{self, Dials};
 use super::{Bound, BoundListener, StartError};
 use crate::api::{Api, FetchSessions, Identity, Refusals, Repacking, Services, Throttles};
 use crate::cluster::Cluster;
+use crate::config::address::join_host_port;
 use crate::config::live::{FIXED, Live};
 use crate::config::start::{Config, ListenerConfig, TlsMode};
 use crate::config::topic::{Described, Kind, Layer, Source};
@@ -102,7 +103,7 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
         let each = all.map(|l| format!("{}://{}", l.name, address(l)));
         each.collect::<Vec<_>>().join(",")
     };
-    let advertised = |l: &BoundListener| format!("{}:{}", l.advertised.0, l.advertised.1);
+    let advertised = |l: &BoundListener| join_host_port(&l.advertised.0, l.advertised.1);
     let given = |name: &str, kind, value: String, meaning: &str| Described {
         name: name.to_owned(),
         kind,

@@ -4,6 +4,7 @@ use super::member::Member;
 use super::{Bound, now_ms};
 use crate::access::{Asker, Operation, Resource};
 use crate::cluster::{BrokerSpec, Claims, Cluster, SpecOf, Topic};
+use crate::config::address::join_host_port;
 use crate::config::live::Live;
 use crate::config::start::{Acls, Config, GroupConfig};
 use crate::consumer_groups::{self, Coordinator};
@@ -33,11 +34,11 @@ pub(super) fn broker_spec(config: &Config, disk: &Disk, bound: &Bound) -> Broker
 /// Where others reach this broker: an advertised port 0 means the port that was bound.
 pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
     if let (None, Some(host)) = (&config.rpc_advertise, &bound.rpc_host) {
-        return format!("{host}:{}", bound.rpc.port());
+        return join_host_port(host, bound.rpc.port());
     }
     match &config.rpc_advertise {
-        Some((host, 0)) => format!("{host}:{}", bound.rpc.port()),
-        Some((host, port)) => format!("{host}:{port}"),
+        Some((host, 0)) => join_host_port(host, bound.rpc.port()),
+        Some((host, port)) => join_host_port(host, *port),
         None => bound.rpc.to_string(),
     }
 }

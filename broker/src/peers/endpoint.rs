@@ -1,5 +1,6 @@
 //! Addresses of brokers: how they are dialled, and why nobody answers.
 
+use crate::config::address::{join_host_port, split_host_port};
 use std::time::Duration;
 use tonic::transport::Endpoint;
 
@@ -28,8 +29,10 @@ pub enum RpcError {
 }
 
 pub(super) fn endpoint(address: &str) -> Result<Endpoint, RpcError> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|_| RpcError::Address(address.to_owned()))?;
+    let invalid = || RpcError::Address(address.to_owned());
+    let (host, port) = split_host_port(address).ok_or_else(invalid)?;
+    let uri = format!("http://{}", join_host_port(host, port));
+    let endpoint = Endpoint::from_shared(uri).map_err(|_| invalid())?;
     Ok(endpoint
         .connect_timeout(CONNECT_DEADLINE)
         .tcp_nodelay(true)

@@ -167,7 +167,7 @@ async fn accept<H: Handler>(mut at: Accepting<H>) {
                 error!(%error, "a connection's task panicked; the connection is gone, the broker goes on");
             },
             accepted = at.listener.socket.accept() => match accepted {
-                Ok((socket, peer)) => match at.limits.enter(peer.ip()) {
+                Ok((socket, peer)) => match at.limits.enter(peer.ip().to_canonical()) {
                     Ok(place) => {
                         let served = serve(&at, socket, peer);
                         let open = metrics::connection_opened();

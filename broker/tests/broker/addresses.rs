@@ -1,10 +1,12 @@
-//! Brokers whose addresses changed while they were down.
+//! Brokers whose addresses changed while they were down, and brokers on IPv6.
 
 use crate::common::PATIENCE;
 use crate::common::members::{Member, Place, consume_all, place, produce_all, until, until_seen};
 use crate::common::pki::{ADMIN, Pki, tls};
 use logd_client::{Client, RetryPolicy};
+use rcgen::SanType;
 use std::collections::BTreeSet;
+use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 
 fn seeds(places: &[Place]) -> String {
     let all: Vec<String> = places.iter().map(|p| p[2].to_string()).collect();
@@ -98,4 +100,44 @@ async fn brokers_of_a_secured_cluster_swap_addresses_and_move() {
         let client = client.retry(RetryPolicy::until(PATIENCE)).build();
         wait_until_advertised(&client, &places).await;
     }
+}
+
+/// Places for three brokers on `::1`; `None` if IPv6 is disabled, as in many containers.
+fn ipv6_places() -> Option<[Place; 3]> {
+    if let Err(error) = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)) {
+        eprintln!("skipped: this machine has no IPv6 loopback address: {error}");
+        return None;
+    }
+    let on_ipv6 = |free: SocketAddr| SocketAddr::from((Ipv6Addr::LOCALHOST, free.port()));
+    Some([(); 3].map(|()| place().map(on_ipv6)))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_moves_to_advertised_ipv6_addresses() {
+    let Some(places) = ipv6_places() else { return };
+    let mut members = Member::found(3).await;
+    for member in &mut members {
+        member.set(&[("LOGD_RPC__ADVERTISE", "[::1]:0")]);
+    }
+    assert_records_survive(members, &places, &seeds(&places)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_cluster_advertises_the_ipv6_addresses_of_its_certificates() {
+    let Some(places) = ipv6_places() else { return };
+    let pki = Pki::new();
+    let members = [0, 1, 2].map(|number| {
+        let name = format!("kafka-{number}");
+        let identity = format!("logd://broker/{name}").try_into().expect("a URI");
+        let names = [
+            SanType::IpAddress(Ipv6Addr::LOCALHOST.into()),
+            SanType::URI(identity),
+        ];
+        let settings = pki.closed(&pki.issue(&name, &name, &names));
+        Member::begin_set(places[number], &seeds(&places), "", &settings)
+    });
+    members.iter().for_each(Member::wait);
+    let client = Client::builder([places[0][0].to_string()]).tls(tls(&pki.user(ADMIN)));
+    let client = client.retry(RetryPolicy::until(PATIENCE)).build();
+    wait_until_advertised(&client, &places).await;
 }

@@ -86,7 +86,7 @@ fn join_event(groups: &Coordinator, context: &Context, request: &JoinGroupReques
         fresh_member_id: groups.fresh_member_id(instance_id.as_ref().unwrap_or(&client_id)),
         instance_id,
         client_id,
-        client_host: format!("/{}", context.peer.ip()).into(),
+        client_host: format!("/{}", context.peer.ip().to_canonical()).into(),
         session_timeout,
         rebalance_timeout,
         protocol_type: name(&request.protocol_type),

@@ -4,6 +4,7 @@ use super::error::ConfigError;
 use super::ranges::check_ranges;
 use super::raw::{self, Listener, Raw, Topics};
 use super::security::{self, AuthConfig, RpcSecurity, Terms, TlsFiles, TlsMode};
+use crate::config::address::split_host_port;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -451,14 +452,8 @@ fn host_port(key: &str, text: &str) -> Result<(String, u16), ConfigError> {
         key: key.to_owned(),
         value: text.to_owned(),
     };
-    let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
-    let port = port.parse().map_err(|_| wrong())?;
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    if host.is_empty() {
-        Err(wrong())
-    } else {
-        Ok((host.to_owned(), port))
-    }
+    let (host, port) = split_host_port(text).ok_or_else(wrong)?;
+    Ok((host.to_owned(), port))
 }
 
 fn guarded(key: &str, text: &str, safe: bool) -> Result<SocketAddr, ConfigError> {

@@ -59,8 +59,10 @@ impl Holder {
 /// A host or an address that a certificate can name, in small letters.
 pub fn host(text: &str) -> Result<String, String> {
     let text = text.trim().to_ascii_lowercase();
-    if text.parse::<IpAddr>().is_ok() {
-        return Ok(text);
+    let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']'));
+    let bare = bare.unwrap_or(&text);
+    if bare.parse::<IpAddr>().is_ok() {
+        return Ok(bare.to_owned());
     }
     let is_name = DnsName::try_from(text.as_str()).is_ok();
     match text.rsplit_once(':') {
@@ -157,6 +159,7 @@ mod tests {
         for (text, host_seen) in [("Kafka-1", "kafka-1"), ("::1", "::1"), ("a_b.c", "a_b.c")] {
             assert_eq!(host(text).as_deref(), Ok(host_seen));
         }
+        assert_eq!(host("[::1]").as_deref(), Ok("::1"));
         assert!(host("kafka-1:9092").unwrap_err().contains("write kafka-1"));
         for wrong in ["", "a b", "a/b", "../a", "*.a", "kafka-ö"] {
             assert!(host(wrong).is_err(), "{wrong:?}");

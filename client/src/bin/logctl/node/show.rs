@@ -130,7 +130,10 @@ impl Shown for Node {
         row("version", or_dash(self.version.as_ref()));
         row("rpc", self.rpc_address.clone());
         for listener in &self.listeners {
-            let address = format!("{}:{}", listener.host, listener.port);
+            let address = match listener.host.contains(':') {
+                true => format!("[{}]:{}", listener.host, listener.port),
+                false => format!("{}:{}", listener.host, listener.port),
+            };
             row(&format!("listener {}", listener.name), address);
         }
         row("disk", format!("{:016x}", self.disk));
