@@ -81,7 +81,7 @@ pub struct Groups {
 
 /// A broker that runs.
 pub struct Up {
-    runtime: Runtime,
+    pub runtime: Runtime,
     pub disk: Disk,
     exchange: Exchange,
     links: Links,

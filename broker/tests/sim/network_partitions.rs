@@ -83,3 +83,31 @@ fn a_partial_partition_deposes_no_leader_when_it_heals() {
     assert_leaders_survive(&[(0, 1), (0, 2)], None);
     assert_leaders_survive(&[(0, 1), (1, 0)], None);
 }
+
+/// Older builds raise their terms in isolation, so a rolling upgrade can still depose a leader.
+#[test]
+fn a_leader_deposed_by_a_higher_term_is_replaced_within_a_second() {
+    each_seed(1..5, |seed| {
+        let mut world = start(seed);
+        for (from, to) in ISOLATE_BROKER_0 {
+            world.net.cut[from][to] = true;
+        }
+        advance(&mut world, 4_000);
+        let (term, _) = leader(&world, 1).expect("a leader");
+        let replica = world.brokers[0].partition(1).expect("an open replica");
+        let up = world.brokers[0].up.as_ref().expect("a running broker");
+        up.runtime.spawn(async move { replica.take_over().await });
+        advance(&mut world, 500);
+        world.net.heal();
+        let mut leaderless_ms = 0;
+        let replaced = (0..20_000).any(|_| {
+            advance(&mut world, 1);
+            let now = leader(&world, 1);
+            leaderless_ms += u64::from(now.is_none());
+            now.is_some_and(|(new_term, _)| new_term > term)
+        });
+        assert!(replaced, "seed {seed}");
+        assert!(leaderless_ms < 1_000, "seed {seed}: {leaderless_ms} ms");
+        stop(world);
+    });
+}
