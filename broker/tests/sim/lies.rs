@@ -6,7 +6,7 @@ use crate::net::BROKERS;
 use logd_proto::rpc::v1::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{
-    AppendResponse, GroupMessage, LogId, VoteResponse, append_response::Outcome,
+    AppendResponse, GroupMessage, LogId, Outlook, Outlooks, VoteResponse, append_response::Outcome,
 };
 use logd_storage::vfs::{Mapped, Open, SimFs, Vfs, VfsFile};
 use std::any::Any;
@@ -24,7 +24,7 @@ pub enum Lie {
     StoresNothing,
     /// Followers are told that everything sent to them is committed: high watermarks too early.
     EarlyCommit,
-    /// Every vote is granted, whoever asks, and not remembered.
+    /// Every vote and pre-vote is granted, whoever asks, and not remembered.
     VotesForAll,
     /// A leader that has restarted goes on in its old term.
     #[cfg(feature = "mutants")]
@@ -72,6 +72,14 @@ impl Lie {
 
     /// What arrives instead of a message, or is answered instead.
     pub fn intercept(self, to: usize, mut body: Body) -> Delivery {
+        if let (Body::Orphans(pre_vote), Lie::VotesForAll) = (&body, self) {
+            let granted = Outlook {
+                last: Some(LogId::default()),
+                ..Outlook::default()
+            };
+            let outlooks = vec![granted; pre_vote.groups.len()];
+            return Delivery::Answered(Body::Outlooks(Outlooks { outlooks }));
+        }
         let Body::Group(message) = &mut body else {
             return Delivery::Arrives(body);
         };
