@@ -5,6 +5,7 @@
 mod again;
 mod audit;
 mod certificate_check;
+mod coordinators;
 mod dials;
 mod disk;
 mod doorkeeper;
@@ -71,6 +72,8 @@ pub enum StartError {
     Tls(#[from] crate::tls::TlsError),
     #[error("this broker cannot join its cluster: {0}")]
     Cluster(#[from] cluster::StartError),
+    #[error("a coordinator service cannot start: {0}")]
+    Service(#[from] crate::coordinators::RegistrationError),
     #[error("a task of the start ended badly: {0}")]
     Task(#[from] tokio::task::JoinError),
 }
@@ -86,6 +89,7 @@ impl StartError {
                 matches!(**source, logd_storage::OpenError::Locked { .. })
             }
             StartError::Cluster(_)
+            | StartError::Service(_)
             | StartError::Task(_)
             | StartError::Token { .. }
             | StartError::Tls(_) => false,
@@ -120,6 +124,7 @@ pub struct Node {
     bound: Bound,
     health: Health,
     server: Server,
+    coordinators: Arc<crate::coordinators::Runtime>,
     cluster: Arc<Cluster>,
     registry: Arc<Registry>,
     disk: Disk,
@@ -181,6 +186,11 @@ impl Node {
 
     pub fn bound(&self) -> &Bound {
         &self.bound
+    }
+
+    /// The coordinator runtime, with which further services can register.
+    pub fn coordinators(&self) -> &crate::coordinators::Runtime {
+        &self.coordinators
     }
 
     pub fn cluster_id(&self) -> &str {

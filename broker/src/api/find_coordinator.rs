@@ -3,15 +3,11 @@
 use super::level::admitted;
 use super::{Context, Services, errors};
 use crate::access::{Operation, Resource};
-use crate::cluster::{CreateTopicError, NewTopic, Topic};
-use crate::consumer_groups::OFFSETS_TOPIC;
-use crate::transactions::TRANSACTIONS_TOPIC;
+use crate::coordinators::TopicInfo;
 use logd_proto::messages::find_coordinator_response::Coordinator;
 use logd_proto::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use logd_proto::{ErrorCode, StrBytes, message};
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// From here on one request asks for several (KIP-699).
@@ -21,10 +17,6 @@ const SEVERAL: i16 = 4;
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE_GROUP: i8 = 2;
-
-/// A coordinator's fifty partitions start in less time than this. If they do not, the client asks
-/// again.
-const CREATE_DEADLINE: Duration = Duration::from_secs(10);
 
 pub async fn answer(
     services: Arc<Services>,
@@ -98,23 +90,9 @@ async fn locate(
         let why = format!("this needs {operation:?} on it, which you do not have");
         return Err((errors::denied(resource.kind), why));
     }
-    let kept_in = match key_type {
-        GROUP => OFFSETS_TOPIC,
-        TRANSACTION => {
-            admitted(services)?;
-            TRANSACTIONS_TOPIC
-        }
-        _ => {
-            return Err((
-                ErrorCode::InvalidRequest,
-                format!("there is no coordinator of type {key_type} yet"),
-            ));
-        }
-    };
-    let looked_for = topic.get_or_init(|| state_topic(services, kept_in));
+    let looked_for = topic.get_or_init(|| state_topic(services, key_type));
     let topic = looked_for.await.clone()?;
-    let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-    let index = logd_proto::offsets_topic::partition_of(key, partitions);
+    let index = logd_proto::offsets_topic::partition_of(key, topic.partitions);
     let unavailable = || {
         (
             ErrorCode::CoordinatorNotAvailable,
@@ -136,55 +114,20 @@ async fn locate(
     Ok((leader, host, port))
 }
 
-/// Whether a coordinator keeps its state in a topic.
-pub(super) fn keeps_state(topic: &str) -> bool {
-    [OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(&topic)
-}
+type StateTopic = Result<TopicInfo, (ErrorCode, String)>;
 
-/// The settings of a new topic of a coordinator, whichever request creates it.
-pub(super) fn new_state_topic(services: &Services, name: &str) -> NewTopic {
-    let now = services.settings.now();
-    let topics = &now.config.topics;
-    let partitions = match name {
-        TRANSACTIONS_TOPIC => topics.transactions_partitions,
-        _ => topics.offsets_partitions,
+/// The internal topic of a coordinator type, created when the first client asks for it.
+async fn state_topic(services: &Services, key_type: i8) -> StateTopic {
+    let topic = match key_type {
+        GROUP => services.groups.ensure_topic().await,
+        TRANSACTION => {
+            admitted(services)?;
+            services.transactions.ensure_topic().await
+        }
+        _ => {
+            let why = format!("there is no coordinator of type {key_type} yet");
+            return Err((ErrorCode::InvalidRequest, why));
+        }
     };
-    NewTopic {
-        name: name.into(),
-        partitions: Some(partitions),
-        replication: Some(topics.default_replication_factor).filter(|r| *r > 0),
-        config: BTreeMap::from([("cleanup.policy".to_owned(), Some("compact".to_owned()))]),
-        ..NewTopic::default()
-    }
-}
-
-type StateTopic = Result<Arc<Topic>, (ErrorCode, String)>;
-
-/// A coordinator's topic, created when the first client asks for it.
-pub(super) async fn state_topic(services: &Services, name: &str) -> StateTopic {
-    if let Some(topic) = services.cluster.view().topic(name) {
-        return Ok(topic.clone());
-    }
-    let new = new_state_topic(services, name);
-    let creating = services
-        .cluster
-        .create_topics(vec![new], false, CREATE_DEADLINE);
-    let Ok(created) = tokio::time::timeout(CREATE_DEADLINE, creating).await else {
-        let why = format!(
-            "{name} could not be created in time: does somebody lead the metadata, and has every broker room?"
-        );
-        return Err((ErrorCode::CoordinatorNotAvailable, why));
-    };
-    match created.into_iter().next() {
-        Some(Ok(_) | Err(CreateTopicError::Exists(_))) | None => {}
-        Some(Err(error)) => return Err((ErrorCode::CoordinatorNotAvailable, error.to_string())),
-    }
-    let state = services.cluster.view();
-    let topic = state.topic(name).cloned();
-    topic.ok_or_else(|| {
-        (
-            ErrorCode::CoordinatorNotAvailable,
-            format!("{name} was just deleted"),
-        )
-    })
+    topic.map_err(|why| (ErrorCode::CoordinatorNotAvailable, why))
 }

@@ -65,15 +65,6 @@ pub async fn take(services: Arc<Services>, context: Context, request: Request) -
 }
 
 impl Services {
-    /// Whether this broker still coordinates a group. Asked after the group's state was read: a broker that was cut off
-    /// for a while must not return offsets that its successor has replaced.
-    async fn coordinates(&self, group: &str) -> bool {
-        match self.partition_of_group(group) {
-            Some(partition) => partition.is_current().await,
-            None => false,
-        }
-    }
-
     /// The partition that a group's state is kept in, if this broker has a replica of it.
     fn partition_of_group(&self, group: &str) -> Option<Arc<Partition>> {
         let index = self.groups.partition_of(group)?;

@@ -1,7 +1,6 @@
 //! Metadata: brokers, topics and leaders, with the addresses advertised for the listener that was
 //! asked.
 
-use super::find_coordinator::{keeps_state, new_state_topic};
 use super::{Context, Services, errors, operations};
 use crate::access::{Operation, Resource};
 use crate::cluster::{ClusterState, CreateTopicError, NewTopic, Topic};
@@ -188,10 +187,10 @@ async fn create(
     names: Vec<StrBytes>,
     away: &BTreeSet<i32>,
 ) -> Vec<MetadataResponseTopic> {
-    let new = |name: &StrBytes| match keeps_state(name) {
+    let new = |name: &StrBytes| match services.coordinators.spec_of(name) {
         // A Metadata request for a coordinator's topic must not create it with other settings.
-        true => new_state_topic(services, name),
-        false => NewTopic {
+        Some(spec) => spec.new_topic(&services.settings.now().config),
+        None => NewTopic {
             name: name.to_string(),
             ..NewTopic::default()
         },

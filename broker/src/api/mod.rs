@@ -114,7 +114,8 @@ pub struct Services {
     pub partitions: Arc<Registry>,
     pub disk: Disk,
     pub groups: Arc<crate::consumer_groups::Coordinator>,
-    pub transactions: Arc<crate::transactions::Transactions>,
+    pub transactions: Arc<crate::transactions::TransactionCoordinator>,
+    pub coordinators: Arc<crate::coordinators::Runtime>,
     pub fetch_sessions: FetchSessions,
     pub repacking: Repacking,
     /// What clients were refused lately.

@@ -10,7 +10,7 @@ use crate::access::{Kind, Operation, Resource};
 use crate::coordinators::Producer;
 use crate::metrics::{self, Stage};
 use crate::partition::{AppendError, Appended, Appending, Client, InTransaction, Partition};
-use crate::transactions::Question;
+use crate::transactions::VerifyPartition;
 use check::{check, explained};
 use futures_util::future::join_all;
 use logd_proto::api::ApiKey;
@@ -284,7 +284,7 @@ fn in_transaction(
     version: i16,
 ) -> InTransaction {
     let adds = version >= ADDS_SINCE;
-    let question = Arc::new(Question {
+    let verify = Arc::new(VerifyPartition {
         id: (&**id).into(),
         producer,
         topic: partition.topic().into(),
@@ -294,8 +294,8 @@ fn in_transaction(
     let transactions = services.transactions.clone();
     InTransaction {
         ask: Arc::new(move || {
-            let (transactions, question) = (transactions.clone(), question.clone());
-            Box::pin(async move { transactions.ask(&question).await })
+            let (transactions, verify) = (transactions.clone(), verify.clone());
+            Box::pin(async move { transactions.verify_partition(&verify).await })
         }),
         new_epochs: adds,
     }

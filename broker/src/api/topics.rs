@@ -37,7 +37,9 @@ pub async fn create(
     let names: Vec<_> = names.map(|n| (creatable.check(&n), n)).collect();
     let allowed = request.topics.into_iter().zip(&names);
     let allowed = allowed.filter(|(_, (allowed, _))| allowed.is_ok());
-    let wanted = allowed.map(|(topic, _)| new_topic(topic)).collect();
+    let wanted = allowed
+        .map(|(topic, _)| new_topic(&services, topic))
+        .collect();
     let created = services
         .cluster
         .create_topics(wanted, request.validate_only, deadline)
@@ -64,8 +66,10 @@ pub async fn create(
     message!(CreateTopicsResponse { topics })
 }
 
-fn new_topic(topic: CreatableTopic) -> NewTopic {
+fn new_topic(services: &Services, topic: CreatableTopic) -> NewTopic {
     NewTopic {
+        // As in Kafka, the name decides, whoever creates the topic.
+        internal: services.coordinators.spec_of(&topic.name).is_some(),
         name: topic.name.to_string(),
         partitions: (topic.num_partitions != DEFAULT).then_some(topic.num_partitions),
         replication: (i32::from(topic.replication_factor) != DEFAULT)

@@ -18,7 +18,7 @@ use super::level::admitted;
 use super::{Context, Services};
 use crate::access::{Operation, Resource};
 use crate::coordinators::Producer;
-use crate::transactions::{End, Init, Refusal};
+use crate::transactions::{EndTransaction, InitProducer, TxnError};
 use logd_proto::api::ApiKey;
 use logd_proto::messages::{EndTxnRequest, EndTxnResponse, InitProducerIdRequest};
 use logd_proto::{ErrorCode, message};
@@ -42,30 +42,21 @@ fn allowed(services: &Services, context: &Context, id: &str) -> Result<(), Error
     }
 }
 
-/// What the coordinator says, if this broker still is the coordinator: one that was replaced without knowing it may call a
-/// transaction committed that is open.
-async fn certain<T>(services: &Services, id: &str, said: Result<T, Refusal>) -> Result<T, Refusal> {
-    match services.transactions.coordinates(id).await {
-        true => said,
-        false => Err(Refusal::NotCoordinator),
-    }
-}
-
 /// The one table from a coordinator's refusals to Kafka's codes.
-fn code(refusal: Refusal, context: &Context) -> ErrorCode {
+fn code(refusal: TxnError, context: &Context) -> ErrorCode {
     match refusal {
-        Refusal::OtherProducer => ErrorCode::InvalidProducerIdMapping,
-        Refusal::Fenced if !knows_fenced(context) => ErrorCode::InvalidProducerEpoch,
-        Refusal::Fenced => ErrorCode::ProducerFenced,
-        Refusal::WrongState => ErrorCode::InvalidTxnState,
-        Refusal::NotAdded => ErrorCode::TransactionAbortable,
-        Refusal::StillEnds => ErrorCode::ConcurrentTransactions,
-        Refusal::InvalidTimeout => ErrorCode::InvalidTransactionTimeout,
-        Refusal::NotFound => ErrorCode::TransactionalIdNotFound,
-        Refusal::TooLarge => ErrorCode::PolicyViolation,
-        Refusal::NotAvailable => ErrorCode::CoordinatorNotAvailable,
-        Refusal::NotCoordinator => ErrorCode::NotCoordinator,
-        Refusal::Loading => ErrorCode::CoordinatorLoadInProgress,
+        TxnError::ProducerIdMismatch => ErrorCode::InvalidProducerIdMapping,
+        TxnError::Fenced if !knows_fenced(context) => ErrorCode::InvalidProducerEpoch,
+        TxnError::Fenced => ErrorCode::ProducerFenced,
+        TxnError::InvalidState => ErrorCode::InvalidTxnState,
+        TxnError::NotAdded => ErrorCode::TransactionAbortable,
+        TxnError::ConcurrentTransactions => ErrorCode::ConcurrentTransactions,
+        TxnError::InvalidTimeout => ErrorCode::InvalidTransactionTimeout,
+        TxnError::NotFound => ErrorCode::TransactionalIdNotFound,
+        TxnError::TooLarge => ErrorCode::PolicyViolation,
+        TxnError::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+        TxnError::NotCoordinator => ErrorCode::NotCoordinator,
+        TxnError::Loading => ErrorCode::CoordinatorLoadInProgress,
     }
 }
 
@@ -92,12 +83,12 @@ pub(super) async fn begin(
     if says_who && (known < 0 || epoch < 0) {
         return Err(ErrorCode::InvalidRequest);
     }
-    let init = Init {
+    let init = InitProducer {
         timeout: request.transaction_timeout_ms.into(),
         expected: says_who.then_some((known, epoch)),
         fresh_id: None,
     };
-    let begun = services.transactions.coordinator().init(id, init).await;
+    let begun = services.transactions.init(id, init).await;
     begun.map_err(|refusal| code(refusal, context))
 }
 
@@ -109,14 +100,13 @@ pub async fn end(
     let id = &*request.transactional_id;
     let ended = match allowed(&services, &context, id) {
         Ok(()) => {
-            let end = End {
+            let end = EndTransaction {
                 producer: (request.producer_id, request.producer_epoch),
                 commits: request.committed,
                 new_epochs: context.version >= NEW_EPOCHS_SINCE,
                 fresh_id: None,
             };
-            let ended = services.transactions.coordinator().end(id, end).await;
-            let ended = certain(&services, id, ended).await;
+            let ended = services.transactions.end(id, end).await;
             ended.map_err(|refusal| code(refusal, &context))
         }
         Err(code) => Err(code),

@@ -8,18 +8,28 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logd_proto::offsets_topic::partition_of;
-use tokio::sync::oneshot;
-
-use crate::coordinators::{Full, Mailboxes, Millis, StateTopic};
+use crate::cluster::FeatureLevel;
+use crate::coordinators::{
+    CoordinatorError, CorruptionPolicy, Millis, PendingResponse, RefusalPolicy, RegistrationError,
+    Runtime, Service, ServiceSpec, TopicInfo,
+};
 use crate::metrics;
-use crate::partition::{Ending, Partition};
+use crate::partition::Ending;
 
 use super::event::{CommitReply, Event, Name, Refusal, Ticket};
-use super::groups::{GroupsKeeper, Listed, Message, Staged};
+use super::groups::{GroupShardFactory, Listed, Message, Staged};
 use super::lag::Looked;
 use super::record::TopicId;
 use super::state::{Group, Limits};
+
+const SPEC: ServiceSpec = ServiceSpec {
+    topic: super::OFFSETS_TOPIC,
+    partitions: |config| config.topics.offsets_partitions,
+    feature_level: FeatureLevel::FIRST,
+    on_corrupt_record: CorruptionPolicy::Skip,
+    on_refused_write: RefusalPolicy::FailBatch,
+    backlog_max: 65_536,
+};
 
 /// How often groups are counted for metrics: their owners are tasks, which a scrape must not wait for.
 const COUNT_EVERY: Duration = Duration::from_secs(10);
@@ -75,25 +85,31 @@ fn steady_clock() -> Arc<dyn Fn() -> Millis + Send + Sync> {
 #[derive(Debug)]
 pub struct Coordinator {
     settings: Settings,
-    mailboxes: Mailboxes<GroupsKeeper>,
+    service: Arc<Service<Message>>,
 }
 
 impl Coordinator {
-    /// Must be called, and used, within a tokio runtime: workers are its tasks.
-    pub fn new(settings: Settings, topic: Arc<dyn StateTopic>) -> Coordinator {
-        let of_groups = settings.clone();
-        let keeper = move |index| GroupsKeeper::new(index, of_groups.clone());
-        Coordinator {
-            settings,
-            mailboxes: Mailboxes::new(topic, keeper),
-        }
+    /// # Errors
+    /// If the service is already registered.
+    pub fn register(runtime: &Runtime, settings: Settings) -> Result<Self, RegistrationError> {
+        let shared = settings.clone();
+        let factory = move |partition| GroupShardFactory::new(partition, shared.clone());
+        let service = runtime.register(SPEC, factory)?;
+        Ok(Self { settings, service })
+    }
+
+    /// `__consumer_offsets`, created if necessary.
+    ///
+    /// # Errors
+    /// A message for the client, if the topic cannot be created now.
+    pub async fn ensure_topic(&self) -> Result<TopicInfo, String> {
+        self.service.ensure_topic().await
     }
 
     /// The partition of `__consumer_offsets` that a group belongs to; `None` before the topic
     /// exists.
     pub fn partition_of(&self, group: &str) -> Option<i32> {
-        let partitions = self.mailboxes.partitions();
-        (partitions > 0).then(|| partition_of(group, partitions))
+        self.service.partition_of(group)
     }
 
     /// A member id for somebody who has none.
@@ -110,8 +126,8 @@ impl Coordinator {
         group: &str,
         event: impl FnOnce(Ticket<T>) -> Event,
     ) -> Result<Answer<T>, Refusal> {
-        let message = |ticket| Message::Group(group.into(), event(ticket));
-        self.post(group, message).await
+        let message = |responder| Message::Group(group.into(), event(Ticket(responder)));
+        Ok(Answer(self.service.submit(group, message).await?))
     }
 
     /// Queues offsets for a group that count when a producer's transaction is committed.
@@ -119,22 +135,8 @@ impl Coordinator {
     /// # Errors
     /// As [`Coordinator::submit`].
     pub async fn stage(&self, group: &str, staged: Staged) -> Result<Answer<CommitReply>, Refusal> {
-        let message = |ticket| Message::Stage(group.into(), staged, ticket);
-        self.post(group, message).await
-    }
-
-    /// Queues a message for the partition of a group.
-    async fn post<T: Send + 'static>(
-        &self,
-        group: &str,
-        message: impl FnOnce(Ticket<T>) -> Message,
-    ) -> Result<Answer<T>, Refusal> {
-        let index = self.partition_of(group).ok_or(Refusal::NotAvailable)?;
-        let mailbox = self.mailboxes.of(index).ok_or(Refusal::NotCoordinator)?;
-        let (ticket, answer) = Ticket::new();
-        let posted = mailbox.post(message(ticket)).await;
-        posted.map_err(no_room)?;
-        Ok(Answer(answer))
+        let message = |responder| Message::Stage(group.into(), staged, Ticket(responder));
+        Ok(Answer(self.service.submit(group, message).await?))
     }
 
     /// Ends a producer's transaction in the groups of a partition. Returns when that is committed. `epoch`: of the leader that is
@@ -144,21 +146,16 @@ impl Coordinator {
     /// If this broker does not coordinate them, or the log did not take it.
     pub async fn end_transaction(
         &self,
-        partition: &Partition,
+        partition: i32,
         ending: Ending,
         epoch: Option<i32>,
     ) -> Result<(), Refusal> {
-        let mailbox = self.mailboxes.of(partition.index());
-        let mailbox = mailbox.ok_or(Refusal::NotCoordinator)?;
-        let (ticket, answer) = Ticket::new();
-        let message = Message::End(ending, epoch, ticket);
-        mailbox.post(message).await.map_err(no_room)?;
-        Answer(answer).wait().await??;
-        // A leader of the past does not know of offsets that were committed in transactions since.
-        match partition.is_current().await {
-            true => Ok(()),
-            false => Err(Refusal::NotCoordinator),
-        }
+        let message = |responder| Message::End(ending, epoch, Ticket(responder));
+        self.service
+            .submit_to(partition, message)
+            .await?
+            .wait()
+            .await?
     }
 
     /// The groups of all partitions that this broker leads.
@@ -166,32 +163,8 @@ impl Coordinator {
     /// # Errors
     /// [`Refusal::Loading`] while one of them is still being read.
     pub async fn list(&self) -> Result<Vec<Listed>, Refusal> {
-        let listed = self.ask_all(Message::List).await?;
-        Ok(listed.into_iter().flatten().collect())
-    }
-
-    /// Asks all partitions that this broker leads.
-    async fn ask_all<T: Send + 'static>(
-        &self,
-        question: impl Fn(Ticket<Result<T, Refusal>>) -> Message,
-    ) -> Result<Vec<T>, Refusal> {
-        let mut asked = Vec::new();
-        for mailbox in self.mailboxes.led() {
-            let (ticket, answer) = Ticket::new();
-            let posted = mailbox.post(question(ticket)).await;
-            posted.map_err(no_room)?;
-            asked.push(Answer(answer));
-        }
-        let mut answers = Vec::new();
-        for answer in asked {
-            match answer.wait().await.and_then(|answer| answer) {
-                Ok(answer) => answers.push(answer),
-                // Its partition has another leader now, which answers for it.
-                Err(Refusal::NotCoordinator) => {}
-                Err(refusal) => return Err(refusal),
-            }
-        }
-        Ok(answers)
+        let listed = self.service.query_all(Message::List).await?;
+        Ok(listed.into_values().flatten().collect())
     }
 
     /// What the groups of all partitions that this broker leads have committed, up to so many offsets.
@@ -200,18 +173,12 @@ impl Coordinator {
     /// As [`Coordinator::list`].
     pub(super) async fn committed(&self, at_most: usize) -> Result<Looked, Refusal> {
         let mut all = Looked::default();
-        for mailbox in self.mailboxes.led() {
-            let (ticket, answer) = Ticket::new();
-            let room = at_most.saturating_sub(all.committed.len());
-            let posted = mailbox.post(Message::Committed(room, ticket)).await;
-            posted.map_err(no_room)?;
-            match Answer(answer).wait().await.and_then(|looked| looked) {
-                Ok(looked) => {
-                    all.committed.extend(looked.committed);
-                    all.more += looked.more;
-                }
-                Err(Refusal::NotCoordinator) => {}
-                Err(refusal) => return Err(refusal),
+        for partition in self.service.led_partitions() {
+            let limit = at_most.saturating_sub(all.committed.len());
+            let message = |responder| Message::Committed(limit, responder);
+            if let Some(page) = self.service.query(partition, message).await? {
+                all.committed.extend(page.committed);
+                all.more += page.more;
             }
         }
         Ok(all)
@@ -219,9 +186,14 @@ impl Coordinator {
 
     /// Forgets the offsets of deleted topics.
     pub async fn topics_deleted(&self, topics: BTreeSet<TopicId>) {
-        for mailbox in self.mailboxes.led() {
-            let deleted = Message::TopicsDeleted(topics.clone());
-            if mailbox.post(deleted).await.is_err() {
+        for partition in self.service.led_partitions() {
+            let deleted = |_| Message::TopicsDeleted(topics.clone());
+            if self
+                .service
+                .submit_to::<()>(partition, deleted)
+                .await
+                .is_err()
+            {
                 // Their ids no longer match, so they are not served; retention removes them.
                 tracing::warn!("offsets of deleted topics stay until they expire");
             }
@@ -233,29 +205,38 @@ impl Coordinator {
         loop {
             tokio::time::sleep(COUNT_EVERY).await;
             // While groups are loaded, the last count stands.
-            if let Ok(counted) = self.ask_all(Message::Count).await {
-                let of_state = |state| counted.iter().filter_map(|c| c.by_state.get(state)).sum();
+            if let Ok(counted) = self.service.query_all(Message::Count).await {
+                let of_state = |state| counted.values().filter_map(|c| c.by_state.get(state)).sum();
                 let by_state = Group::STATE_NAMES.map(|state| (state, of_state(state)));
-                metrics::set_groups(&by_state, counted.iter().map(|c| c.members).sum());
+                metrics::set_groups(&by_state, counted.values().map(|c| c.members).sum());
             }
         }
     }
 }
 
-fn no_room(Full: Full) -> Refusal {
-    Refusal::NotAvailable
+impl From<CoordinatorError> for Refusal {
+    fn from(error: CoordinatorError) -> Self {
+        use CoordinatorError as Error;
+        match error {
+            Error::NotCoordinator | Error::OutcomeUnknown => Self::NotCoordinator,
+            Error::Loading | Error::CorruptLog => Self::Loading,
+            Error::NoTopic | Error::Overloaded | Error::Unsupported | Error::TooLarge => {
+                Self::NotAvailable
+            }
+        }
+    }
 }
 
 /// An answer to come.
 #[derive(Debug)]
-pub struct Answer<T>(oneshot::Receiver<T>);
+pub struct Answer<T>(PendingResponse<T>);
 
 impl<T> Answer<T> {
     /// Waits for it.
     ///
     /// # Errors
-    /// [`Refusal::NotCoordinator`] when the group was unloaded meanwhile.
+    /// If the group is loading, or this broker is not, or no longer, its coordinator.
     pub async fn wait(self) -> Result<T, Refusal> {
-        self.0.await.map_err(|_| Refusal::NotCoordinator)
+        Ok(self.0.wait().await?)
     }
 }

@@ -83,7 +83,7 @@ pub enum Refusal {
 
 /// A way to answer one request, once.
 #[derive(Debug)]
-pub struct Ticket<T>(oneshot::Sender<T>);
+pub struct Ticket<T>(pub(super) oneshot::Sender<T>);
 
 impl<T: Send + 'static> Ticket<T> {
     /// A ticket, and where its answer will arrive.

@@ -11,7 +11,8 @@ use super::record::TopicId;
 use super::staging::Staging;
 use super::state::{Group, Limits};
 use crate::coordinators::{
-    Away, Content, Encoded, Keeper, Millis, Producer, State, Timers, Write, WriteError,
+    Content, LogPosition, LogRecord, Millis, Producer, Responder, Shard, ShardFactory, Timers,
+    Write, WriteClass, WriteError,
 };
 use crate::metrics;
 use crate::partition::{Ending, Rounds};
@@ -60,17 +61,17 @@ pub enum Message {
     /// A producer's transaction ends, for all groups. Meant for one epoch of this partition's leader, if it names one.
     End(Ending, Option<i32>, Ticket<Result<(), Refusal>>),
     /// Which groups are there?
-    List(Ticket<Result<Vec<Listed>, Refusal>>),
+    List(Responder<Vec<Listed>>),
     /// How many are there?
-    Count(Ticket<Result<Counted, Refusal>>),
+    Count(Responder<Counted>),
     /// What have they committed, up to so many offsets?
-    Committed(usize, Ticket<Result<Looked, Refusal>>),
+    Committed(usize, Responder<Looked>),
     /// These topics are gone.
     TopicsDeleted(BTreeSet<TopicId>),
 }
 
 /// Keeps the groups of a partition from one leadership of this broker to the next.
-pub struct GroupsKeeper {
+pub struct GroupShardFactory {
     index: i32,
     settings: Settings,
     /// Topics deleted while the groups were not here to hear it.
@@ -79,7 +80,7 @@ pub struct GroupsKeeper {
     rounds: Arc<Mutex<Rounds>>,
 }
 
-impl GroupsKeeper {
+impl GroupShardFactory {
     pub(super) fn new(index: i32, settings: Settings) -> Self {
         Self {
             index,
@@ -90,15 +91,11 @@ impl GroupsKeeper {
     }
 }
 
-impl Keeper for GroupsKeeper {
-    type State = Groups;
+impl ShardFactory for GroupShardFactory {
+    type Shard = GroupShard;
 
-    fn now(&self) -> Millis {
-        (self.settings.clock)()
-    }
-
-    fn empty(&self) -> Groups {
-        Groups {
+    fn create(&self) -> GroupShard {
+        GroupShard {
             index: self.index,
             limits: (self.settings.limits)(),
             settings: self.settings.clone(),
@@ -111,7 +108,7 @@ impl Keeper for GroupsKeeper {
         }
     }
 
-    fn opened(&mut self, groups: &mut Groups, epoch: i32) {
+    fn activate(&mut self, groups: &mut GroupShard, epoch: i32) {
         groups.wake();
         groups.epoch = epoch;
         self.rounds.lock().enter(u64::from(epoch.unsigned_abs()));
@@ -126,30 +123,14 @@ impl Keeper for GroupsKeeper {
         groups.for_all(|| Event::TopicsDeleted(gone.clone()));
     }
 
-    fn refuse(&mut self, message: Message, why: Away) {
-        let refusal = match why {
-            Away::Elsewhere => Refusal::NotCoordinator,
-            Away::Loading => Refusal::Loading,
-        };
-        let reply = match message {
-            Message::Group(_, event) => event.refuse(refusal),
-            Message::Stage(_, _, ticket) => Some(ticket.accept(Err(refusal))),
-            Message::End(_, _, ticket) => Some(ticket.accept(Err(refusal))),
-            Message::List(ticket) => Some(ticket.accept(Err(refusal))),
-            Message::Count(ticket) => Some(ticket.accept(Err(refusal))),
-            Message::Committed(_, ticket) => Some(ticket.accept(Err(refusal))),
-            Message::TopicsDeleted(topics) => {
-                self.gone.extend(topics);
-                None
-            }
-        };
-        if let Some(reply) = reply {
-            reply.send();
+    fn on_rejected(&mut self, message: Message) {
+        if let Message::TopicsDeleted(topics) = message {
+            self.gone.extend(topics);
         }
     }
 }
 
-pub struct Groups {
+pub struct GroupShard {
     index: i32,
     settings: Settings,
     /// As they were when the log began to be read.
@@ -173,15 +154,12 @@ pub enum Written {
     },
 }
 
-impl State for Groups {
+impl Shard for GroupShard {
     type Message = Message;
     type Token = Written;
 
-    fn restore(
-        &mut self,
-        (key, value): Encoded,
-        staged_by: Option<Producer>,
-    ) -> Result<(), String> {
+    fn replay(&mut self, record: LogRecord) -> Result<(), String> {
+        let (key, value, staged_by) = (record.key, record.value, record.transaction);
         // Other kinds of records are ignored.
         if let Some((id, record)) = codec::decode(key, value).map_err(|why| why.to_string())? {
             let (now, limits) = (self.now(), self.limits);
@@ -197,19 +175,19 @@ impl State for Groups {
         Ok(())
     }
 
-    fn restore_end(&mut self, producer_id: i64, commits: bool) {
+    fn replay_marker(&mut self, producer_id: i64, commits: bool) {
         self.transaction_ended(producer_id, commits);
     }
 
-    fn take(&mut self, message: Message) {
+    fn handle(&mut self, message: Message) {
         match message {
             Message::Group(id, event) => self.step(&id, event),
             Message::Stage(id, staged, ticket) => self.stage(&id, staged, ticket),
             Message::End(ending, epoch, ticket) => self.end(&ending, epoch, ticket),
-            Message::List(ticket) => ticket.accept(Ok(self.list())).send(),
-            Message::Count(ticket) => ticket.accept(Ok(self.count())).send(),
-            Message::Committed(at_most, ticket) => {
-                ticket.accept(Ok(self.committed(at_most))).send();
+            Message::List(responder) => drop(responder.send(self.list())),
+            Message::Count(responder) => drop(responder.send(self.count())),
+            Message::Committed(at_most, responder) => {
+                drop(responder.send(self.committed(at_most)));
             }
             Message::TopicsDeleted(topics) => {
                 self.for_all(|| Event::TopicsDeleted(topics.clone()));
@@ -217,8 +195,8 @@ impl State for Groups {
         }
     }
 
-    fn written(&mut self, written: Written, outcome: Result<(), WriteError>) {
-        match (written, outcome) {
+    fn on_written(&mut self, written: Written, outcome: Result<LogPosition, WriteError>) {
+        match (written, outcome.map(drop)) {
             (Written::Of(group, token), Ok(())) => self.step(&group, Event::Persisted(token)),
             (Written::Of(group, token), Err(why)) => {
                 self.step(&group, Event::PersistFailed(token, why));
@@ -248,11 +226,14 @@ impl State for Groups {
         }
     }
 
-    fn next_deadline(&self) -> Millis {
-        self.timers.next().min(self.next_expiry)
+    fn until_deadline(&self) -> Millis {
+        self.timers
+            .next()
+            .min(self.next_expiry)
+            .saturating_sub(self.now())
     }
 
-    fn on_time(&mut self) {
+    fn on_deadline(&mut self) {
         let now = self.now();
         while let Some(id) = self.timers.due(now) {
             if self.groups.contains_key(&id) {
@@ -265,12 +246,12 @@ impl State for Groups {
         }
     }
 
-    fn writes(&mut self) -> Vec<Write<Written>> {
+    fn take_writes(&mut self) -> Vec<Write<Written>> {
         std::mem::take(&mut self.writes)
     }
 }
 
-impl Groups {
+impl GroupShard {
     fn now(&self) -> Millis {
         (self.settings.clock)()
     }
@@ -304,12 +285,13 @@ impl Groups {
             coordinator_epoch: ending.coordinator_epoch,
         };
         self.writes.push(Write {
+            class: WriteClass::Essential,
             token: Written::End {
                 producer_id,
                 commits,
                 ticket,
             },
-            content: Content::End((producer_id, ending.epoch), marker),
+            content: Content::Marker((producer_id, ending.epoch), marker),
         });
     }
 
@@ -398,9 +380,10 @@ impl Groups {
                 } => {
                     let records = records.iter().map(|record| codec::encode(id, record));
                     self.writes.push(Write {
+                        class: WriteClass::Essential,
                         token: Written::Of(id.clone(), token),
                         content: match staged_by {
-                            Some(producer) => Content::Staged(producer, records.collect()),
+                            Some(producer) => Content::Transactional(producer, records.collect()),
                             None => Content::Plain(records.collect()),
                         },
                     });

@@ -2,163 +2,32 @@
 //! slow, or have an unknown outcome.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, FutureExt};
-use logd_proto::record_batch::{BatchHeader, patch};
-use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use super::tests::{TOPIC_ID, commit, old_client};
 use super::*;
-use crate::coordinators::{
-    AppendError, LogChunk, ReadError, ReplicatedTopic, StateLog, StateTopic,
-};
+use crate::coordinators::test_log::{LogFault, MemoryLog, real_log, runtime_over};
 
-/// How the next append ends.
-#[derive(Clone, Copy, PartialEq)]
-enum Mood {
-    Prompt,
-    Refusing,
-    /// The batch is kept, and nobody is told.
-    Silent,
-    /// No majority hears this broker, which still believes that it leads.
-    CutOff,
-}
-
-struct ListLog {
-    batches: Mutex<Vec<Bytes>>,
-    end: Mutex<i64>,
-    epoch: AtomicI32,
-    changed: watch::Sender<()>,
-    mood: Mutex<Mood>,
-    appends: AtomicUsize,
-    read_delay: Mutex<Duration>,
-}
-
-impl ListLog {
-    fn lead(&self, epoch: i32) {
-        self.epoch.store(epoch, Ordering::SeqCst);
-        self.changed.send_replace(());
-    }
-
-    fn keep(&self, batch: &Bytes) {
-        let mut end = self.end.lock();
-        let mut bytes = batch.to_vec();
-        patch(&mut bytes, *end, 1);
-        *end = BatchHeader::parse(&bytes).unwrap().next_offset();
-        self.batches.lock().push(bytes.into());
-    }
-}
-
-/// The one partition of a small topic.
-#[derive(Clone)]
-struct Shelf(Arc<ListLog>);
-
-impl StateTopic for Shelf {
-    fn partitions(&self) -> i32 {
-        1
-    }
-
-    fn partition(&self, _index: i32) -> Option<Arc<dyn StateLog>> {
-        Some(Arc::new(self.clone()))
-    }
-}
-
-impl StateLog for Shelf {
-    fn settled(&self) -> BoxFuture<'static, bool> {
-        async { true }.boxed()
-    }
-
-    fn leading(&self) -> Option<i32> {
-        let epoch = self.0.epoch.load(Ordering::SeqCst);
-        (epoch > 0).then_some(epoch)
-    }
-
-    fn leading_changes(&self) -> watch::Receiver<()> {
-        self.0.changed.subscribe()
-    }
-
-    fn start(&self) -> i64 {
-        0
-    }
-
-    fn append(&self, batch: Bytes) -> BoxFuture<'static, Result<(), AppendError>> {
-        let log = self.0.clone();
-        async move {
-            log.appends.fetch_add(1, Ordering::SeqCst);
-            tokio::time::sleep(Duration::from_millis(2)).await;
-            match *log.mood.lock() {
-                Mood::Refusing => return Err(AppendError::Unavailable),
-                Mood::Silent => {
-                    log.keep(&batch);
-                    return Err(AppendError::Unknown);
-                }
-                Mood::CutOff => return Err(AppendError::NotLeader),
-                Mood::Prompt => {}
-            }
-            log.keep(&batch);
-            Ok(())
-        }
-        .boxed()
-    }
-
-    fn high_watermark(&self) -> i64 {
-        *self.0.end.lock()
-    }
-
-    fn read(&self, from: i64) -> BoxFuture<'static, Result<LogChunk, ReadError>> {
-        let log = self.0.clone();
-        async move {
-            let delay = *log.read_delay.lock();
-            tokio::time::sleep(delay).await;
-            if *log.mood.lock() == Mood::CutOff {
-                return Err(ReadError::NotLeader);
-            }
-            let batches = log.batches.lock();
-            let after = |batch: &&Bytes| BatchHeader::parse(batch).unwrap().next_offset() > from;
-            let parse = |batch: &Bytes| (BatchHeader::parse(batch).unwrap(), batch.clone());
-            let batches: Vec<_> = batches.iter().filter(after).take(2).map(parse).collect();
-            let next_offset = batches
-                .last()
-                .map_or(from, |(header, _)| header.next_offset());
-            Ok(LogChunk {
-                batches,
-                next_offset,
-            })
-        }
-        .boxed()
-    }
-}
-
-fn coordinator() -> (Coordinator, Arc<ListLog>) {
-    let log = Arc::new(ListLog {
-        batches: Mutex::default(),
-        end: Mutex::default(),
-        epoch: AtomicI32::new(1),
-        changed: watch::channel(()).0,
-        mood: Mutex::new(Mood::Prompt),
-        appends: AtomicUsize::new(0),
-        read_delay: Mutex::default(),
-    });
+fn coordinator() -> (Coordinator, Arc<MemoryLog>) {
+    let log = MemoryLog::leading();
     (over(&log), log)
 }
 
 /// One whose groups are not loaded before the test is over.
 pub fn loading() -> Coordinator {
     let (groups, log) = coordinator();
-    *log.end.lock() = 1;
-    *log.read_delay.lock() = Duration::from_secs(3_600);
+    *log.load_delay.lock() = Duration::from_secs(3_600);
     groups
 }
 
-fn over(log: &Arc<ListLog>) -> Coordinator {
+fn over(log: &Arc<MemoryLog>) -> Coordinator {
     with_retention(log, Limits::default().offsets_retention_ms)
 }
 
-fn with_retention(log: &Arc<ListLog>, offsets_retention_ms: Millis) -> Coordinator {
+fn with_retention(log: &Arc<MemoryLog>, offsets_retention_ms: Millis) -> Coordinator {
     let limits = Limits {
         initial_rebalance_delay_ms: 0,
         session_timeout_ms_min: 1,
@@ -170,7 +39,7 @@ fn with_retention(log: &Arc<ListLog>, offsets_retention_ms: Millis) -> Coordinat
         expiry_interval_ms: 50,
         ..Settings::default()
     };
-    Coordinator::new(settings, Arc::new(Shelf(log.clone())))
+    Coordinator::register(&runtime_over(log.clone()), settings).unwrap()
 }
 
 async fn pause(milliseconds: u64) {
@@ -239,7 +108,7 @@ async fn beats(groups: &Coordinator, seat: &Joined) -> Result<(), Refusal> {
     groups.submit("g", event).await?.wait().await?
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_group_lives_on_after_its_broker() {
     let (groups, log) = coordinator();
     let seat = joins(&groups, old_client("a")).await;
@@ -280,7 +149,7 @@ async fn a_silent_member_is_noticed_by_the_clock_alone() {
     assert_eq!(beats(&groups, &seat).await, Err(Refusal::UnknownMember));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn commits_that_wait_together_share_an_append() {
     let (groups, log) = coordinator();
     commit_offset(&groups, "warm", 0).await.unwrap();
@@ -321,11 +190,11 @@ async fn a_broker_that_does_not_lead_says_so_and_one_that_loses_the_lead_lets_go
 async fn a_long_load_is_announced_and_a_short_one_is_waited_for() {
     let (groups, log) = coordinator();
     commit_offset(&groups, "g", 5).await.unwrap();
-    *log.read_delay.lock() = Duration::from_millis(20);
+    *log.load_delay.lock() = Duration::from_millis(20);
     log.lead(2);
     assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
 
-    *log.read_delay.lock() = Duration::from_millis(800);
+    *log.load_delay.lock() = Duration::from_millis(800);
     log.lead(3);
     assert_eq!(committed(&groups, "g").await, Err(Refusal::Loading));
     assert_eq!(groups.list().await, Err(Refusal::Loading));
@@ -337,13 +206,13 @@ async fn a_long_load_is_announced_and_a_short_one_is_waited_for() {
 async fn a_broker_that_is_cut_off_sends_its_clients_elsewhere_until_it_is_heard_again() {
     let (groups, log) = coordinator();
     commit_offset(&groups, "g", 5).await.unwrap();
-    *log.mood.lock() = Mood::CutOff;
+    *log.fault.lock() = LogFault::Isolated;
     for _ in 0..50 {
         let refused = commit_offset(&groups, "g", 6).await;
         assert_eq!(refused, Err(Refusal::NotCoordinator));
         pause(100).await;
     }
-    *log.mood.lock() = Mood::Prompt;
+    *log.fault.lock() = LogFault::None;
     pause(2_000).await;
     assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
 }
@@ -352,7 +221,7 @@ async fn a_broker_that_is_cut_off_sends_its_clients_elsewhere_until_it_is_heard_
 async fn a_load_ends_with_the_leadership() {
     let (groups, log) = coordinator();
     commit_offset(&groups, "g", 5).await.unwrap();
-    *log.read_delay.lock() = Duration::from_secs(3_600);
+    *log.load_delay.lock() = Duration::from_secs(3_600);
     log.lead(2);
     assert_eq!(committed(&groups, "g").await, Err(Refusal::Loading));
     log.lead(0);
@@ -368,35 +237,35 @@ async fn a_log_that_was_closed_without_a_word_answers_nothing_more() {
     assert_eq!(beats(&groups, &seat).await, Err(Refusal::NotCoordinator));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_append_fails_its_request_and_nothing_else() {
     let (groups, log) = coordinator();
     commit_offset(&groups, "g", 5).await.unwrap();
-    *log.mood.lock() = Mood::Refusing;
+    *log.fault.lock() = LogFault::RefuseAppends;
     assert_eq!(
         commit_offset(&groups, "g", 6).await,
         Err(Refusal::NotAvailable)
     );
     assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
-    *log.mood.lock() = Mood::Prompt;
+    *log.fault.lock() = LogFault::None;
     commit_offset(&groups, "g", 7).await.unwrap();
     assert_eq!(committed(&groups, "g").await, Ok(Some(7)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_an_append_of_unknown_outcome_the_log_is_asked_what_happened() {
     let (groups, log) = coordinator();
     commit_offset(&groups, "g", 5).await.unwrap();
-    *log.mood.lock() = Mood::Silent;
+    *log.fault.lock() = LogFault::LoseAcks;
     assert_eq!(
         commit_offset(&groups, "g", 6).await,
         Err(Refusal::NotCoordinator)
     );
-    *log.mood.lock() = Mood::Prompt;
+    *log.fault.lock() = LogFault::None;
     assert_eq!(committed(&groups, "g").await, Ok(Some(6)), "it did happen");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_commit_too_large_for_any_batch_is_refused_and_the_next_one_served() {
     let (groups, _log) = coordinator();
     let mut huge = commit("", -1, "t", 1);
@@ -502,16 +371,9 @@ async fn a_deleted_topic_takes_its_offsets_along() {
 #[tokio::test(start_paused = true)]
 async fn a_new_coordinator_loads_batches_that_are_still_in_memory() {
     let partition = crate::partition::tests::open_without_copier().await;
-    let (id, registry) = (
-        partition.topic_id(),
-        Arc::new(crate::partition::Registry::default()),
-    );
-    registry.insert(partition);
-    let topic = Arc::new(ReplicatedTopic::new(
-        registry,
-        Box::new(move || Some((id, 1))),
-    ));
-    let new_coordinator = || Coordinator::new(Settings::default(), topic.clone());
+    let (log, _) = real_log(&partition);
+    let new_coordinator =
+        || Coordinator::register(&runtime_over(log.clone()), Settings::default()).unwrap();
     for length in 1..40 {
         let group = "g".repeat(length);
         commit_offset(&new_coordinator(), &group, 7).await.unwrap();

@@ -1,44 +1,36 @@
-//! What a coordinator needs of the partitions that its state is kept in, and no more.
+//! What the runtime needs of the partition that stores a shard.
 //!
-//! Promise asked of an implementation: an append that succeeds is committed and applied; one that
-//! fails with anything but [`AppendError::Unknown`] will never appear; appends keep their order.
-//!
-//! Not here: an implementation. `replicated` is over the real partitions; tests have one over a list.
+//! `contract_tests` holds both implementations, `replicated` and `test_log`, to this contract.
 
-use std::sync::Arc;
-
+use crate::partition::WriteClass;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::record_batch::BatchHeader;
+use std::ops::Range;
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Kafka's default of `max.message.bytes`.
 pub(super) const BATCH_BYTES_MAX: usize = 1_048_588;
 
-/// Why a batch was not appended.
+/// Why an append did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// Another broker leads, or nobody.
-    #[error("this broker does not lead the partition")]
-    NotLeader,
-    /// Not now: no room, overload.
+    /// The batch will never appear: a full disk, too few in-sync replicas, or overload.
     #[error("the partition did not accept the append")]
-    Unavailable,
-    /// Larger than the partition accepts.
-    #[error("the batch is larger than the partition accepts")]
-    TooLarge,
-    /// It may be there or may yet appear.
-    #[error("the append's outcome is unknown")]
+    Refused,
+    /// If the batch was proposed before the epoch ended, the next leader may still commit it.
+    #[error("this broker does not lead the partition in that epoch")]
+    NotLeader,
+    /// The batch may be committed, now or later.
+    #[error("the outcome of an append is unknown")]
     Unknown,
 }
 
-/// Why the partition could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Another broker leads, or nobody.
     #[error("this broker does not lead the partition")]
     NotLeader,
-    /// The disk, or what is on it.
     #[error("the partition cannot be read: {0}")]
     Storage(String),
 }
@@ -52,42 +44,57 @@ pub struct LogChunk {
     pub next_offset: i64,
 }
 
-/// One partition, on this broker.
+/// One replica on this broker.
 pub trait StateLog: Send + Sync + 'static {
-    /// The epoch in which this broker leads the partition and has applied everything committed
-    /// before it; `None` while it does not.
-    fn leading(&self) -> Option<i32>;
+    /// False once the replica has been removed from this broker or replaced by another.
+    fn is_registered(&self) -> bool;
 
-    /// Wakes whenever [`StateLog::leading`] may have changed.
-    fn leading_changes(&self) -> watch::Receiver<()>;
+    /// The epoch in which this replica leads and has applied all earlier commits. An isolated
+    /// leader still has one: see [`StateLog::holds_lease`].
+    fn leader_epoch(&self) -> Option<i32>;
 
-    /// Waits until everything that was appended is committed, even if its callers gave up. False if
-    /// that takes too long, or cannot happen now.
-    fn settled(&self) -> BoxFuture<'static, bool>;
+    /// Notifies when [`StateLog::leader_epoch`] may have changed.
+    fn leadership_changes(&self) -> watch::Receiver<()>;
 
-    /// The first offset.
-    fn start(&self) -> i64;
+    /// Whether this replica leads in `epoch` and no other leader can have been elected.
+    fn holds_lease(&self, epoch: i32) -> BoxFuture<'_, bool>;
 
-    /// The size of the largest batch that it takes.
+    /// From the log start offset to the high watermark, once every earlier append is committed,
+    /// including those whose callers gave up.
+    fn settled_range(&self) -> BoxFuture<'_, Result<Range<i64>, ReadError>>;
+
+    /// The size of the largest batch that may be appended.
     fn batch_bytes_max(&self) -> usize {
         BATCH_BYTES_MAX
     }
 
-    /// Appends one record batch.
-    fn append(&self, batch: Bytes) -> BoxFuture<'static, Result<(), AppendError>>;
-
-    /// The first offset that is not committed.
-    fn high_watermark(&self) -> i64;
+    /// Appends a batch in `epoch`, never in another. Returns its base offset once it is committed.
+    fn append(
+        &self,
+        epoch: i32,
+        batch: Bytes,
+        class: WriteClass,
+    ) -> BoxFuture<'_, Result<i64, AppendError>>;
 
     /// Committed batches, beginning with the one that holds `from`.
-    fn read(&self, from: i64) -> BoxFuture<'static, Result<LogChunk, ReadError>>;
+    fn read(&self, from: i64) -> BoxFuture<'_, Result<LogChunk, ReadError>>;
 }
 
-/// The topic, as this broker sees it.
-pub trait StateTopic: Send + Sync + 'static {
-    /// How many partitions it has; 0 before it exists.
-    fn partitions(&self) -> i32;
+/// The leadership under which a shard was loaded.
+#[derive(Clone)]
+pub struct Lease {
+    pub(super) log: Arc<dyn StateLog>,
+    pub(super) epoch: i32,
+}
 
-    /// A partition, if this broker has a replica of it.
-    fn partition(&self, index: i32) -> Option<Arc<dyn StateLog>>;
+impl Lease {
+    /// Whether no other coordinator can have been elected since the shard was loaded.
+    pub async fn is_held(&self) -> bool {
+        self.log.holds_lease(self.epoch).await
+    }
+
+    /// Whether this broker already knows that the leadership is over.
+    pub(super) fn has_ended(&self) -> bool {
+        self.log.leader_epoch() != Some(self.epoch)
+    }
 }

@@ -1,371 +1,343 @@
-//! The task that owns the state of one partition.
+//! The task that owns the shard of one replica: it loads on election, serves, and unloads.
 //!
-//! Promise: messages are taken in the order they were sent; many writes that wait together share
-//! one append. When leadership ends, or an append's outcome is unknown, the state is dropped and
-//! read again from the log. Requests that still wait learn that this broker does not coordinate any
-//! more.
-//! Invariant: one append is on its way at a time, so its outcome is known before the next.
-//!
-//! Not here: what the state decides.
+//! Messages are handled in the order they were sent. Writes that queue up behind the in-flight
+//! append share the next one.
 
-use super::load::load;
-use super::{
-    AppendError, Away, Content, Encoded, Keeper, Millis, ReadError, State, StateLog, StateTopic,
-    Write, WriteError,
-};
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use logd_proto::record_batch::{BatchBuilder, BuildError};
+use super::error::CoordinatorError;
+use super::load::{LoadError, load};
+use super::log::{AppendError, Lease, ReadError, StateLog};
+use super::shard::{LogPosition, MessageOf, Shard, ShardFactory, Write, WriteError};
+use super::spec::{RefusalPolicy, ServiceSpec};
+use super::write_queue::pop_batch;
+use crate::partition::Clock;
+use futures_util::future::{BoxFuture, OptionFuture};
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// Writes share a batch up to this size, so that one append stays quick.
-const BATCH_BYTES_MAX: usize = 512 << 10;
-
-/// Lengths, deltas and flags around a record's key and value, at most.
-const RECORD_OVERHEAD: usize = 32;
-
-/// Messages taken before the log is looked after again.
+/// The messages handled in a row before writes are flushed.
 const BURST: usize = 256;
 
-/// A load shorter than this is not worth sending clients into their back-off.
+/// Requests wait this long for a load, which spares most clients their retry back-off.
 const LOAD_GRACE: Duration = Duration::from_millis(200);
 
-/// Between attempts to load, and between looks for a partition that has moved.
-const RETRY: Duration = Duration::from_secs(1);
+/// The pauses before another load: without a lease, after a failed read, after a corrupt record.
+const LEASE_RETRY: Duration = Duration::from_millis(200);
+const READ_RETRY: Duration = Duration::from_secs(1);
+const CORRUPTION_RETRY: Duration = Duration::from_secs(30);
 
-/// An append that takes longer has an unknown outcome.
-const APPEND_DEADLINE: Duration = Duration::from_secs(35);
+/// A replica that fails sends no notification, so waits for the end of a leadership also poll.
+const LEADERSHIP_POLL: Duration = Duration::from_secs(1);
 
-type Message<K> = <<K as Keeper>::State as State>::Message;
-type Token<K> = <<K as Keeper>::State as State>::Token;
+/// Requests wait this long for an append. Then their outcome is unknown.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// Why a worker stopped serving.
-enum End {
-    /// Somebody else leads, or the outcome of an append is unknown.
-    Unload(&'static str),
-    /// Nobody can send any more.
-    Closed,
+/// The leader epoch of the shard that got a message, or why no shard did. The worker sets it
+/// before the message's responder can be used or dropped.
+pub(super) type Receipt = Arc<OnceLock<Result<i32, CoordinatorError>>>;
+
+pub(super) struct Envelope<M> {
+    pub message: M,
+    pub receipt: Receipt,
 }
 
-impl Content {
-    fn records(&self) -> &[Encoded] {
-        match self {
-            Content::Plain(records) | Content::Staged(_, records) => records,
-            Content::End(..) => &[],
-        }
-    }
-
-    /// About its size in a batch.
-    fn bytes(&self) -> usize {
-        let records = self.records().iter();
-        let lengths = records
-            .map(|(key, value)| RECORD_OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len));
-        lengths.sum()
+impl<M> Envelope<M> {
+    fn open(self, delivery: Result<i32, CoordinatorError>) -> M {
+        self.receipt.get_or_init(|| delivery);
+        self.message
     }
 }
 
-/// Only plain content shares a batch.
-fn pack<T>(now: Millis, writes: &[Write<T>], bytes_max: usize) -> Result<Bytes, BuildError> {
-    let mut batch = BatchBuilder::new();
-    match writes.first().map(|write| &write.content) {
-        Some(Content::End(producer, marker)) => return marker.batch(*producer, now),
-        Some(Content::Staged((id, epoch), _)) => {
-            batch = batch.producer(*id, *epoch, -1).transactional();
-        }
-        Some(Content::Plain(_)) | None => {}
-    }
-    for (key, value) in writes.iter().flat_map(|write| write.content.records()) {
-        batch.push(now, Some(key), value.as_deref(), &[])?;
-    }
-    let bytes = batch.build()?;
-    if bytes.len() <= bytes_max {
-        Ok(bytes)
-    } else {
-        Err(BuildError::TooLarge)
-    }
+/// The service or the replica is gone, and the worker ends.
+struct MailboxClosed;
+
+pub(super) struct Worker<F: ShardFactory> {
+    pub spec: ServiceSpec,
+    pub partition: i32,
+    pub log: Arc<dyn StateLog>,
+    /// For record timestamps.
+    pub clock: Clock,
+    pub factory: F,
+    pub mailbox: mpsc::Receiver<Envelope<MessageOf<F>>>,
 }
 
-type Flight<T> = BoxFuture<'static, (Vec<T>, Result<(), AppendError>)>;
-
-pub(super) struct Worker<K: Keeper> {
-    index: i32,
-    topic: Arc<dyn StateTopic>,
-    keeper: K,
-    mailbox: mpsc::Receiver<Message<K>>,
-}
-
-impl<K: Keeper> Worker<K> {
-    pub(super) fn new(
-        index: i32,
-        topic: Arc<dyn StateTopic>,
-        keeper: K,
-        mailbox: mpsc::Receiver<Message<K>>,
-    ) -> Self {
-        Self {
-            index,
-            topic,
-            keeper,
-            mailbox,
-        }
-    }
-
+impl<F: ShardFactory> Worker<F> {
     pub(super) async fn run(mut self) {
-        let mut end = End::Unload("start");
-        while let End::Unload(_) = end {
-            end = match self.leading() {
-                Some((log, epoch)) => self.lead(log, epoch).await,
-                None => self.follow().await,
-            };
-            if let End::Unload(why) = end {
-                tracing::debug!(partition = self.index, why, "not coordinated here");
-            }
-        }
-    }
-
-    fn leading(&self) -> Option<(Arc<dyn StateLog>, i32)> {
-        let log = self.topic.partition(self.index)?;
-        let epoch = log.leading()?;
-        Some((log, epoch))
-    }
-
-    /// Refuses what comes until this broker may lead.
-    async fn follow(&mut self) -> End {
-        let changes = self
-            .topic
-            .partition(self.index)
-            .map(|log| log.leading_changes());
-        let until = async {
-            match changes {
-                Some(mut changes) => changed(&mut changes).await,
-                None => sleep(RETRY).await,
-            }
-        };
-        match self.refuse_until(Away::Elsewhere, until).await {
-            Some(()) => End::Unload("another broker leads"),
-            None => End::Closed,
-        }
-    }
-
-    /// Loads, then serves for as long as the epoch lasts.
-    async fn lead(&mut self, log: Arc<dyn StateLog>, epoch: i32) -> End {
-        let mut loading = Box::pin(load_in(epoch, log.clone(), self.keeper.empty()));
-        let early = timeout(LOAD_GRACE, &mut loading).await;
-        let loaded = match early {
-            Ok(loaded) => Some(loaded),
-            Err(_) => self.refuse_until(Away::Loading, loading).await,
-        };
-        match loaded {
-            None => End::Closed,
-            Some(Ok(mut state)) => {
-                self.keeper.opened(&mut state, epoch);
-                Desk::new(self, log, epoch, state).serve().await
-            }
-            // No majority hears this broker, so another one may lead by now: clients must look for it.
-            Some(Err(ReadError::NotLeader)) if log.leading() == Some(epoch) => self.follow().await,
-            Some(Err(ReadError::NotLeader)) => End::Unload("leadership ended"),
-            Some(Err(why)) => {
-                tracing::warn!(partition = self.index, %why, "a coordinator's log could not be read");
-                match self.refuse_until(Away::Loading, sleep(RETRY)).await {
-                    Some(()) => End::Unload("loading failed"),
-                    None => End::Closed,
+        let mut changes = self.log.leadership_changes();
+        loop {
+            changes.mark_unchanged();
+            let outcome = match self.log.leader_epoch() {
+                Some(epoch) => {
+                    let log = self.log.clone();
+                    self.lead(Lease { log, epoch }).await
                 }
+                None => {
+                    let elected = changed(&mut changes);
+                    self.reject_until(CoordinatorError::NotCoordinator, elected)
+                        .await
+                }
+            };
+            if let Err(MailboxClosed) = outcome {
+                return;
             }
         }
     }
 
-    /// `None` when nobody can send any more.
-    async fn refuse_until<F: Future>(&mut self, why: Away, until: F) -> Option<F::Output> {
+    /// Loads a shard and serves it, or waits until the next attempt is due.
+    async fn lead(&mut self, lease: Lease) -> Result<(), MailboxClosed> {
+        let (topic, partition) = (self.spec.topic, self.partition);
+        let loading = load(&lease, self.factory.create(), self.spec.on_corrupt_record);
+        let mut loading = Box::pin(while_leading(&lease, loading));
+        let loaded = match timeout(LOAD_GRACE, &mut loading).await {
+            Ok(loaded) => loaded,
+            Err(_) => {
+                self.reject_until(CoordinatorError::Loading, loading)
+                    .await?
+            }
+        };
+        let (error, pause) = match loaded {
+            None => return Ok(()),
+            Some(Ok(shard)) => return self.serve(&lease, shard).await,
+            // Another broker may lead by now, so clients must look for it.
+            Some(Err(LoadError::Read(ReadError::NotLeader))) => {
+                (CoordinatorError::NotCoordinator, LEASE_RETRY)
+            }
+            Some(Err(why @ LoadError::Corrupt { .. })) => {
+                tracing::error!(topic, partition, %why, "a coordinator refuses to load its log");
+                (CoordinatorError::CorruptLog, CORRUPTION_RETRY)
+            }
+            Some(Err(why)) => {
+                tracing::warn!(topic, partition, %why, "a coordinator's log could not be read");
+                (CoordinatorError::Loading, READ_RETRY)
+            }
+        };
+        self.reject_until(error, while_leading(&lease, sleep(pause)))
+            .await
+            .map(drop)
+    }
+
+    async fn serve(&mut self, lease: &Lease, mut shard: F::Shard) -> Result<(), MailboxClosed> {
+        self.factory.activate(&mut shard, lease.epoch);
+        let mut active = ActiveShard {
+            worker: self,
+            lease,
+            shard,
+            queue: VecDeque::new(),
+            in_flight: None,
+            unflushed_messages: 0,
+            tasks: JoinSet::new(),
+        };
+        let why = active.run().await?;
+        let unresolved = active.in_flight.take().map(|append| append.outcome);
+        drop(active);
+        tracing::debug!(topic = self.spec.topic, partition = self.partition, %why, "shard unloaded");
+        // A timed-out append must not reach the log behind a new load in the same epoch.
+        let resolved = while_leading(lease, OptionFuture::from(unresolved));
+        self.reject_until(CoordinatorError::NotCoordinator, resolved)
+            .await
+            .map(drop)
+    }
+
+    async fn reject_until<T>(
+        &mut self,
+        error: CoordinatorError,
+        until: impl Future<Output = T>,
+    ) -> Result<T, MailboxClosed> {
         let mut until = std::pin::pin!(until);
         loop {
             tokio::select! {
                 biased;
-                done = &mut until => return Some(done),
-                message = self.mailbox.recv() => self.keeper.refuse(message?, why),
+                done = &mut until => return Ok(done),
+                envelope = self.mailbox.recv() => self.reject(envelope.ok_or(MailboxClosed)?, error),
             }
         }
     }
+
+    fn reject(&mut self, envelope: Envelope<MessageOf<F>>, error: CoordinatorError) {
+        self.factory.on_rejected(envelope.open(Err(error)));
+    }
 }
 
-/// Waits until somebody else may lead. A log that is closed or replaced never tells; so it is time to look again after a
-/// while.
 async fn changed(changes: &mut watch::Receiver<()>) {
-    let told = async {
-        if changes.changed().await.is_err() {
-            // The sender is gone for good; the deadline ends the wait.
-            std::future::pending::<()>().await;
-        }
-    };
-    drop(timeout(RETRY, told).await);
+    if changes.changed().await.is_err() {
+        std::future::pending::<()>().await;
+    }
 }
 
-/// Loads for as long as this broker leads in this epoch.
-async fn load_in<S: State>(epoch: i32, log: Arc<dyn StateLog>, state: S) -> Result<S, ReadError> {
-    let mut changes = log.leading_changes();
-    let over = async {
-        while log.leading() == Some(epoch) {
-            changed(&mut changes).await;
+/// Runs `work`, unless the leadership ends first.
+async fn while_leading<T>(lease: &Lease, work: impl Future<Output = T>) -> Option<T> {
+    let mut changes = lease.log.leadership_changes();
+    let ended = async {
+        while !lease.has_ended() {
+            drop(timeout(LEADERSHIP_POLL, changed(&mut changes)).await);
         }
     };
     tokio::select! {
         biased;
-        () = over => Err(ReadError::NotLeader),
-        loaded = load(log.clone(), state) => loaded,
+        () = ended => None,
+        done = work => Some(done),
     }
 }
 
-/// The state while it is served.
-struct Desk<'a, K: Keeper> {
-    worker: &'a mut Worker<K>,
-    log: Arc<dyn StateLog>,
-    epoch: i32,
-    state: K::State,
-    waiting: VecDeque<Write<Token<K>>>,
-    flight: Option<Flight<Token<K>>>,
+type TokenOf<F> = <<F as ShardFactory>::Shard as Shard>::Token;
+
+struct InFlightAppend<'a, T> {
+    tokens: Vec<(T, i64)>,
+    outcome: BoxFuture<'a, Result<i64, AppendError>>,
+    deadline: Instant,
 }
 
-impl<'a, K: Keeper> Desk<'a, K> {
-    fn new(worker: &'a mut Worker<K>, log: Arc<dyn StateLog>, epoch: i32, state: K::State) -> Self {
-        Desk {
-            worker,
-            log,
-            epoch,
-            state,
-            waiting: VecDeque::new(),
-            flight: None,
-        }
-    }
+#[derive(Debug, thiserror::Error)]
+enum UnloadReason {
+    #[error("leadership ended")]
+    LeadershipEnded,
+    #[error("the outcome of an append is unknown")]
+    UnknownOutcome,
+    #[error("a background task failed: {0}")]
+    TaskFailed(tokio::task::JoinError),
+}
 
-    async fn serve(mut self) -> End {
-        let mut changes = self.log.leading_changes();
-        loop {
-            // Looked at each time round: a change may have come before we began to listen.
-            if !self.leads() {
-                return End::Unload("leadership ended");
+/// A loaded shard while it serves.
+struct ActiveShard<'w, 'l, F: ShardFactory> {
+    worker: &'w mut Worker<F>,
+    lease: &'l Lease,
+    shard: F::Shard,
+    queue: VecDeque<Write<TokenOf<F>>>,
+    in_flight: Option<InFlightAppend<'l, TokenOf<F>>>,
+    /// The messages handled since the shard's writes were last taken.
+    unflushed_messages: usize,
+    tasks: JoinSet<MessageOf<F>>,
+}
+
+impl<F: ShardFactory> ActiveShard<'_, '_, F> {
+    async fn run(&mut self) -> Result<UnloadReason, MailboxClosed> {
+        let mut changes = self.lease.log.leadership_changes();
+        while !self.lease.has_ended() {
+            // Checked on every round, so that a steady stream of messages cannot starve timeouts.
+            if self.shard.until_deadline() <= 0 {
+                self.shard.on_deadline();
             }
-            self.take_off();
-            let wake = self.until_next_deadline();
+            self.flush();
+            for task in self.worker.factory.take_tasks(&mut self.shard, self.lease) {
+                self.tasks.spawn(task);
+            }
+            // One more, as the shard's milliseconds and the timer's need not be aligned.
+            let idle_ms = self.shard.until_deadline().max(0).unsigned_abs() + 1;
+            let has_capacity = self.has_capacity();
+            let append = self.in_flight.as_mut();
+            let append = append.map(|append| timeout_at(append.deadline, &mut append.outcome));
             tokio::select! {
                 biased;
-                _ = changes.changed() => {}
-                (tokens, outcome) = landing(&mut self.flight) => {
-                    self.flight = None;
-                    if let Some(why) = self.landed(tokens, outcome) {
-                        return End::Unload(why);
+                () = changed(&mut changes) => {}
+                Some(outcome) = OptionFuture::from(append) => {
+                    let outcome = outcome.map_err(|_| UnloadReason::UnknownOutcome);
+                    if let Err(why) = outcome.and_then(|outcome| self.complete_append(outcome)) {
+                        return Ok(why);
                     }
                 }
-                message = self.worker.mailbox.recv() => match message {
-                    None => return End::Closed,
-                    Some(message) if self.leads() => self.take_burst(message),
-                    // A log that is closed or replaced has not told.
-                    Some(message) => self.worker.keeper.refuse(message, Away::Elsewhere),
+                Some(finished) = self.tasks.join_next() => match finished {
+                    Ok(message) => self.shard.handle(message),
+                    Err(error) => return Ok(UnloadReason::TaskFailed(error)),
                 },
-                () = sleep(wake) => if self.leads() {
-                    self.state.on_time();
-                },
+                envelope = self.worker.mailbox.recv(), if has_capacity => {
+                    self.handle_burst(envelope.ok_or(MailboxClosed)?);
+                }
+                () = sleep(Duration::from_millis(idle_ms)) => {}
             }
         }
+        Ok(UnloadReason::LeadershipEnded)
     }
 
-    fn leads(&self) -> bool {
-        self.log.leading() == Some(self.epoch)
+    fn has_capacity(&self) -> bool {
+        self.queue.len() + self.unflushed_messages < self.worker.spec.backlog_max
     }
 
-    fn take_burst(&mut self, first: Message<K>) {
-        self.state.take(first);
+    fn handle_burst(&mut self, first: Envelope<MessageOf<F>>) {
+        if self.lease.has_ended() {
+            return self.worker.reject(first, CoordinatorError::NotCoordinator);
+        }
+        self.handle(first);
         for _ in 1..BURST {
-            match self.worker.mailbox.try_recv() {
-                Ok(message) => self.state.take(message),
-                Err(_) => break,
+            if !self.has_capacity() {
+                break;
             }
+            let Ok(next) = self.worker.mailbox.try_recv() else {
+                break;
+            };
+            self.handle(next);
         }
     }
 
-    fn until_next_deadline(&self) -> Duration {
-        let span = self.state.next_deadline();
-        let span = span.saturating_sub(self.worker.keeper.now()).max(0);
-        // One more, as the clock's milliseconds and the timer's need not begin together.
-        Duration::from_millis(span.unsigned_abs().saturating_add(1))
+    fn handle(&mut self, envelope: Envelope<MessageOf<F>>) {
+        self.unflushed_messages += 1;
+        self.shard.handle(envelope.open(Ok(self.lease.epoch)));
     }
 
-    /// Sends what waits to the log, if nothing is on its way. The state is asked no sooner: it may put more together.
-    fn take_off(&mut self) {
-        if self.flight.is_none() {
-            self.waiting.extend(self.state.writes());
-        }
-        while self.flight.is_none() && !self.waiting.is_empty() {
-            let (aboard, batch) = self.board();
-            match batch {
+    /// Starts the next append if none is in flight. Writes are taken no earlier, so that the shard
+    /// can merge changes to one key.
+    fn flush(&mut self) {
+        let Lease { log, epoch } = self.lease;
+        while self.in_flight.is_none() {
+            self.queue.extend(self.shard.take_writes());
+            self.unflushed_messages = 0;
+            let now = (self.worker.clock)();
+            let Some(batch) = pop_batch(&mut self.queue, now, log.batch_bytes_max()) else {
+                return;
+            };
+            match batch.bytes {
                 Ok(bytes) => {
-                    let append = timeout(APPEND_DEADLINE, self.log.append(bytes));
-                    self.flight = Some(Box::pin(async move {
-                        let outcome = append.await.unwrap_or(Err(AppendError::Unknown));
-                        (aboard, outcome)
-                    }));
+                    self.in_flight = Some(InFlightAppend {
+                        tokens: batch.tokens,
+                        outcome: log.append(*epoch, bytes, batch.class),
+                        deadline: Instant::now() + APPEND_TIMEOUT,
+                    });
                 }
                 Err(why) => {
                     tracing::warn!(%why, "a coordinator's batch could not be built");
-                    self.tell(aboard, Err(WriteError::TooLarge));
+                    self.fail_writes(batch.tokens, WriteError::TooLarge);
                 }
             }
         }
     }
 
-    /// As many of the waiting writes as fit into one batch, in order; one at least.
-    fn board(&mut self) -> (Vec<Token<K>>, Result<Bytes, BuildError>) {
-        let mut bytes = 0;
-        let mut fits = |write: &Write<Token<K>>| {
-            let first = bytes == 0;
-            bytes += write.content.bytes();
-            first || bytes <= BATCH_BYTES_MAX
-        };
-        let shares = |write: &Write<Token<K>>| matches!(write.content, Content::Plain(_));
-        let sharing = self.waiting.iter().take_while(|write| shares(write));
-        let count = sharing.take_while(|write| fits(write)).count().max(1);
-        let aboard: Vec<_> = self.waiting.drain(..count).collect();
-        let batch = pack(
-            self.worker.keeper.now(),
-            &aboard,
-            self.log.batch_bytes_max(),
-        );
-        (aboard.into_iter().map(|write| write.token).collect(), batch)
-    }
-
-    /// Tells the state what became of its writes. What it then wants to write waits behind earlier
-    /// writes.
-    fn tell(&mut self, writes: Vec<Token<K>>, outcome: Result<(), WriteError>) {
-        for token in writes {
-            self.state.written(token, outcome);
+    fn complete_append(&mut self, outcome: Result<i64, AppendError>) -> Result<(), UnloadReason> {
+        let tokens = self.in_flight.take().map(|append| append.tokens);
+        let tokens = tokens.unwrap_or_default();
+        match outcome {
+            Ok(base_offset) => {
+                for (token, delta) in tokens {
+                    let position = LogPosition {
+                        offset: base_offset + delta,
+                        leader_epoch: self.lease.epoch,
+                    };
+                    self.shard.on_written(token, Ok(position));
+                }
+            }
+            Err(AppendError::Refused) => self.fail_writes(tokens, WriteError::Unavailable),
+            Err(AppendError::NotLeader) => return Err(UnloadReason::LeadershipEnded),
+            Err(AppendError::Unknown) => return Err(UnloadReason::UnknownOutcome),
         }
-        self.waiting.extend(self.state.writes());
+        Ok(())
     }
 
-    /// Tells the state what became of its writes. Returns why serving must end, if it must.
-    fn landed(
-        &mut self,
-        writes: Vec<Token<K>>,
-        outcome: Result<(), AppendError>,
-    ) -> Option<&'static str> {
-        let outcome = match outcome {
-            // In another epoch somebody else may have written in between.
-            Ok(()) if !self.leads() => return Some("leadership ended"),
-            Ok(()) => Ok(()),
-            Err(AppendError::Unavailable) => Err(WriteError::Unavailable),
-            Err(AppendError::TooLarge) => Err(WriteError::TooLarge),
-            Err(AppendError::NotLeader) => return Some("another broker leads"),
-            Err(AppendError::Unknown) => return Some("an append's outcome is unknown"),
+    fn fail_writes(&mut self, tokens: Vec<(TokenOf<F>, i64)>, error: WriteError) {
+        let dependent = match self.worker.spec.on_refused_write {
+            RefusalPolicy::FailBatch => Vec::new(),
+            RefusalPolicy::FailAllPending => self
+                .queue
+                .drain(..)
+                .chain(self.shard.take_writes())
+                .collect(),
         };
-        self.tell(writes, outcome);
-        None
-    }
-}
-
-async fn landing<T>(flight: &mut Option<Flight<T>>) -> (Vec<T>, Result<(), AppendError>) {
-    match flight {
-        Some(flight) => flight.await,
-        None => std::future::pending().await,
+        for (token, _) in tokens {
+            self.shard.on_written(token, Err(error));
+        }
+        for write in dependent {
+            self.shard
+                .on_written(write.token, Err(WriteError::Unavailable));
+        }
     }
 }

@@ -10,7 +10,7 @@ use super::now_ms;
 use crate::cluster::{self, Claims, Cluster, FeatureLevel, Moves};
 use crate::consumer_groups::{self, Coordinator};
 use crate::partition::{Clock, keep_compacted, keep_retention, keep_scrubbed};
-use crate::transactions::Transactions;
+use crate::transactions::TransactionCoordinator;
 use logd_storage::Disk;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -69,11 +69,10 @@ pub(super) fn of_groups(member: &Member, groups: &Arc<Coordinator>, tasks: &mut 
     ));
 }
 
-/// What it does for transactions: those that are decided end everywhere, and those that nobody knows are aborted.
-pub(super) fn of_transactions(transactions: &Arc<Transactions>, tasks: &mut JoinSet<()>) {
-    tasks.spawn(transactions.clone().keep_open());
-    tasks.spawn(transactions.clone().keep_ended());
-    tasks.spawn(transactions.clone().keep_counted());
+/// The background tasks of the transaction coordinator.
+pub(super) fn of_transactions(transactions: &Arc<TransactionCoordinator>, tasks: &mut JoinSet<()>) {
+    tasks.spawn(transactions.clone().abort_orphans());
+    tasks.spawn(transactions.clone().report_counts());
 }
 
 /// What it does for what is stored here: drop what has expired, compact, read everything again now and then.

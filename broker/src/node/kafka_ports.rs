@@ -2,6 +2,7 @@
 //!
 //! Not here: what requests mean (`api`), and what connections may cost (`server`).
 
+use super::coordinators::Coordinators;
 use super::dials::{self, Dials};
 use super::{Bound, BoundListener, StartError};
 use crate::api::{Api, FetchSessions, Identity, Refusals, Repacking, Services, Throttles};
@@ -10,11 +11,9 @@ use crate::config::address::join_host_port;
 use crate::config::live::{FIXED, Live};
 use crate::config::start::{Config, ListenerConfig, TlsMode};
 use crate::config::topic::{Described, Kind, Layer, Source};
-use crate::consumer_groups::Coordinator;
 use crate::partition::Registry;
 use crate::server::{BindError, Entrance, Limits, Listener, Server};
 use crate::tls::{Certificates, Material};
-use crate::transactions::Transactions;
 use logd_storage::Disk;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -64,8 +63,7 @@ pub(super) struct Parts<'a> {
     pub cluster: &'a Arc<Cluster>,
     pub registry: &'a Arc<Registry>,
     pub disk: &'a Disk,
-    pub groups: Arc<Coordinator>,
-    pub transactions: Arc<Transactions>,
+    pub coordinators: &'a Coordinators,
     pub settings: Live,
     pub bound: &'a Bound,
 }
@@ -83,8 +81,9 @@ pub(super) fn services(
         cluster: parts.cluster.clone(),
         partitions: parts.registry.clone(),
         disk: parts.disk.clone(),
-        groups: parts.groups,
-        transactions: parts.transactions,
+        groups: parts.coordinators.groups.clone(),
+        transactions: parts.coordinators.transactions.clone(),
+        coordinators: parts.coordinators.runtime.clone(),
         fetch_sessions,
         repacking: Repacking::new(processors),
         refusals: Refusals::default(),

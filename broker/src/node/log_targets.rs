@@ -48,6 +48,9 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("logging", &["node::logging"]),
     ("open_files", &["node::open_files"]),
     ("settings", &["config::live"]),
+    ("transactions::ids", &["transactions::shard"]),
+    ("transactions::marking", &["transactions::markers"]),
+    ("transactions::reach", &["transactions::markers"]),
 ];
 
 /// A filter with today's names.

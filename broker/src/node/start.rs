@@ -8,7 +8,9 @@ use super::disk::{Failed, open_disk, room_on, spare_on, watch_room};
 use super::member::Member;
 use super::stored_config::initial_rpc_tls;
 use super::vitals::vitals;
-use super::{Bound, Node, StartError, doorkeeper, duties, gauges, kafka_ports, seeds, wiring};
+use super::{
+    Bound, Node, StartError, coordinators, doorkeeper, duties, gauges, kafka_ports, seeds, wiring,
+};
 use crate::admin::{AdminListener, Guard, Health, Phase, read_token};
 use crate::cluster::{
     self, Claims, Identity, Leaders, PeerRequests, Reconciler, Surroundings, Syncs, Takeover,
@@ -92,18 +94,16 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let rpc = (rpc, Connector::new(security), &rpc_mode);
     let (member, owned) = join_cluster(config, &bound, rpc, storage, &stop, &mut tasks).await?;
     open_partitions(&member, owned.rounds, &mut tasks).await;
-    let groups = Arc::new(wiring::coordinator(&member));
-    duties::of_groups(&member, &groups, &mut tasks);
-    let transactions = wiring::transactions(&member, &groups);
-    duties::of_transactions(&transactions, &mut tasks);
+    let coordinators = coordinators::register(&member)?;
+    duties::of_groups(&member, &coordinators.groups, &mut tasks);
+    duties::of_transactions(&coordinators.transactions, &mut tasks);
 
     let stopping = watch::channel(false).0;
     let services = kafka_ports::Parts {
         cluster: &member.cluster,
         registry: &member.registry,
         disk: &member.disk,
-        groups,
-        transactions,
+        coordinators: &coordinators,
         settings: member.settings.clone(),
         bound: &bound,
     };
@@ -127,6 +127,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         bound,
         health,
         server,
+        coordinators: coordinators.runtime,
         cluster: member.cluster,
         registry: member.registry,
         disk: member.disk,

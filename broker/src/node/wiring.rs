@@ -6,13 +6,10 @@ use crate::access::{Asker, Operation, Resource};
 use crate::cluster::{BrokerSpec, Claims, Cluster, SpecOf, Topic};
 use crate::config::address::join_host_port;
 use crate::config::live::Live;
-use crate::config::start::{Acls, Config, GroupConfig};
-use crate::consumer_groups::{self, Coordinator};
-use crate::coordinators::ReplicatedTopic;
+use crate::config::start::{Acls, Config};
 use crate::operator::{Needed, Permit};
 use crate::partition::Spec;
 use crate::raft::Timers;
-use crate::transactions::{self, Reach, TRANSACTIONS_TOPIC, Transactions};
 use logd_storage::Disk;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -115,64 +112,3 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<Claims>) -> SpecOf {
         clock: Arc::new(now_ms),
     })
 }
-
-fn group_limits(config: &GroupConfig) -> consumer_groups::Limits {
-    consumer_groups::Limits {
-        session_timeout_ms_min: config.min_session_timeout_ms,
-        session_timeout_ms_max: config.max_session_timeout_ms,
-        initial_rebalance_delay_ms: config.initial_rebalance_delay_ms,
-        members_max: config.max_size,
-        offsets_retention_ms: config.offsets_retention_ms,
-        ..consumer_groups::Limits::default()
-    }
-}
-
-/// A coordinator's topic, as this broker's partitions.
-fn state_topic(member: &Member, name: &'static str) -> Arc<ReplicatedTopic> {
-    let metadata = member.cluster.clone();
-    let find = move || {
-        let view = metadata.view();
-        view.topic(name).map(|t| (t.id, t.partitions.len()))
-    };
-    let registry = member.registry.clone();
-    Arc::new(ReplicatedTopic::new(registry, Box::new(find)))
-}
-
-/// The coordinator of transactions, over this broker's partitions, which also answers other brokers about them.
-pub(super) fn transactions(member: &Member, groups: &Arc<Coordinator>) -> Arc<Transactions> {
-    let (timeouts, ids) = (member.settings.clone(), member.settings.clone());
-    let settings = transactions::Settings {
-        timeout_max: Arc::new(move || timeouts.now().config.transactions.max_timeout_ms),
-        expiration: Arc::new(move || ids.now().config.transactions.id_expiration_ms),
-        clock: consumer_groups::Settings::default().clock,
-    };
-    let reach = Reach {
-        cluster: member.cluster.clone(),
-        registry: member.registry.clone(),
-        peers: member.peers.clone(),
-        groups: groups.clone(),
-    };
-    let topic = state_topic(member, TRANSACTIONS_TOPIC);
-    let transactions = Transactions::new(settings, topic, reach, now_ms);
-    let answers = Arc::downgrade(&transactions);
-    let answer = move |question: &_| answers.upgrade()?.asked(question);
-    member.requests.also_answer(Box::new(answer));
-    transactions
-}
-
-/// The coordinator of consumer groups, over this broker's partitions.
-pub(super) fn coordinator(member: &Member) -> Coordinator {
-    let live = member.settings.clone();
-    let settings = consumer_groups::Settings {
-        limits: Arc::new(move || group_limits(&live.now().config.group)),
-        expiry_interval_ms: GROUP_EXPIRY_INTERVAL_MS,
-        ..consumer_groups::Settings::default()
-    };
-    Coordinator::new(
-        settings,
-        state_topic(member, consumer_groups::OFFSETS_TOPIC),
-    )
-}
-
-/// Groups are looked at for expired offsets this often.
-const GROUP_EXPIRY_INTERVAL_MS: i64 = 10 * 60 * 1000;

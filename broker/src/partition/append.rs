@@ -335,25 +335,6 @@ impl Partition {
         }
     }
 
-    /// As [`Partition::append`], also on a disk that takes no more client data: group offsets and
-    /// other internal records must go on (storage keeps a reserve for them).
-    ///
-    /// # Errors
-    /// As [`Partition::append`], except `DiskFull`.
-    pub async fn append_internal(
-        self: &Arc<Self>,
-        batch: ValidBatch,
-    ) -> Result<Appending, AppendError> {
-        let sender = batch.sender(None);
-        self.queue_batch(Offered {
-            batch,
-            sender,
-            for_all: false,
-            transaction: None,
-        })
-        .await
-    }
-
     /// Waits while more data is staged than the disk keeps up with. The caller's connection reads
     /// no requests meanwhile, which slows its client down.
     async fn relieved(&self) -> Result<(), AppendError> {

@@ -34,7 +34,7 @@ mod transactions;
 #[cfg(test)]
 mod transactions_tests;
 #[cfg(test)]
-mod trio_tests;
+pub(crate) mod trio_tests;
 mod unnumbered;
 
 pub use append::{AppendError, Appended, Appending, Client, ValidBatch};

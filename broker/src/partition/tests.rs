@@ -355,8 +355,12 @@ async fn a_disk_that_is_nearly_full_refuses_clients_and_takes_what_is_internal()
     let partition = open_on(disk, Arc::new(|| 0)).await;
     let refused = partition.append(numbered(9, 0)).await.unwrap_err();
     assert_eq!(refused, AppendError::DiskFull);
-    let taken = partition.append_internal(numbered(9, 0)).await.unwrap();
-    assert_eq!(landed(taken).await.unwrap().base_offset, 0);
+    let taken = partition.append_in_epoch(
+        partition.leadership().epoch,
+        numbered(9, 0),
+        WriteClass::Essential,
+    );
+    assert_eq!(taken.await, Ok(0));
 }
 
 // What openraft publishes of a group is empty until its core has run once, which a busy machine puts off.

@@ -72,8 +72,8 @@ impl Transport for Line {
     }
 }
 
-struct Trio {
-    leader: Arc<Partition>,
+pub(crate) struct Trio {
+    pub leader: Arc<Partition>,
     wires: Arc<Wires>,
     others: Vec<(tempfile::TempDir, Arc<Partition>)>,
     _dir: tempfile::TempDir,
@@ -133,7 +133,7 @@ async fn open_on(disk: Disk, replica: DiskId, wires: &Arc<Wires>) -> Arc<Partiti
 }
 
 impl Trio {
-    async fn open() -> Self {
+    pub async fn open() -> Self {
         let wires = Arc::<Wires>::default();
         let others = vec![open(2, &wires).await, open(3, &wires).await];
         let (dir, leader) = open(1, &wires).await;
@@ -146,7 +146,13 @@ impl Trio {
         }
     }
 
-    fn wants_in_sync(&self, replicas: &str) {
+    /// Stops all messages and heartbeats of a follower.
+    pub fn isolate(&self, follower: DiskId) {
+        self.wires.cut.write().insert(follower);
+        self.wires.silent.write().insert(follower);
+    }
+
+    pub fn wants_in_sync(&self, replicas: &str) {
         let asked = BTreeMap::from([("min.insync.replicas".to_owned(), replicas.to_owned())]);
         let asked = TopicConfig::parse(&asked).unwrap();
         self.leader.reconfigure(&asked, &TopicDefaults::default());
@@ -448,9 +454,9 @@ async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
         coordinator_epoch: 3,
     };
     let marker = valid(marker.batch((7, 0), 0).unwrap());
-    let marker = leader.append_internal(marker).await.unwrap();
+    let marker = leader.append_in_epoch(leader.leadership().epoch, marker, WriteClass::Essential);
     let ended = timeout(PATIENCE, marker).await.expect("it is committed");
-    assert_eq!(ended.map(|there| there.base_offset), Ok(2));
+    assert_eq!(ended, Ok(2));
     assert_eq!(taken.await.map(|there| there.base_offset), Ok(1));
     assert_eq!(leader.offsets().last_stable, 3);
 

@@ -2,7 +2,7 @@
 //!
 //! Not here: the layout itself (the protocol crate has it).
 
-use super::standing::{Name, Standing, Status};
+use super::metadata::{Name, TransactionMetadata, TransactionState};
 use crate::coordinators::{Encoded, Millis};
 use bytes::Bytes;
 use logd_proto::StrBytes;
@@ -13,8 +13,8 @@ use logd_proto::transactions_topic::{
 /// What a client's rules are called that get a new epoch with each transaction (`transaction.version`).
 const NEW_EPOCHS: i16 = 2;
 
-pub(super) fn encode(id: &Name, standing: Option<&Standing>) -> Encoded {
-    let value = standing.map(|standing| value(standing).encode());
+pub(super) fn encode(id: &Name, metadata: Option<&TransactionMetadata>) -> Encoded {
+    let value = metadata.map(|metadata| value(metadata).encode());
     (encode_key(id), value)
 }
 
@@ -22,39 +22,41 @@ pub(super) fn encode(id: &Name, standing: Option<&Standing>) -> Encoded {
 pub(super) fn decode(
     key: Bytes,
     value: Option<Bytes>,
-) -> Result<Option<(Name, Option<Standing>)>, TransactionsRecordError> {
+) -> Result<Option<(Name, Option<TransactionMetadata>)>, TransactionsRecordError> {
     let Some(id) = decode_key(key)? else {
         return Ok(None);
     };
     let value = value.map(TransactionValue::decode).transpose()?;
-    Ok(Some((Name::from(id.as_str()), value.map(standing))))
+    Ok(Some((Name::from(id.as_str()), value.map(metadata))))
 }
 
-fn value(standing: &Standing) -> TransactionValue {
-    let partitions = standing.partitions.iter();
+fn value(metadata: &TransactionMetadata) -> TransactionValue {
+    let partitions = metadata.partitions.iter();
     let partitions = partitions
         .map(|(topic, indexes)| (StrBytes::from(&**topic), indexes.iter().copied().collect()));
-    let status = Status::ALL.iter().position(|s| *s == standing.status);
+    let state = TransactionState::ALL
+        .iter()
+        .position(|s| *s == metadata.state);
     TransactionValue {
-        producer_id: standing.producer_id,
-        producer_epoch: standing.epoch,
-        previous_producer_id: standing.previous_id,
-        next_producer_id: standing.next_id,
-        timeout_ms: i32::try_from(standing.timeout).unwrap_or(i32::MAX),
-        status: status.and_then(|n| i8::try_from(n).ok()).unwrap_or(0),
+        producer_id: metadata.producer_id,
+        producer_epoch: metadata.epoch,
+        previous_producer_id: metadata.previous_id,
+        next_producer_id: metadata.next_id,
+        timeout_ms: i32::try_from(metadata.timeout).unwrap_or(i32::MAX),
+        status: state.and_then(|n| i8::try_from(n).ok()).unwrap_or(0),
         partitions: partitions.collect(),
-        updated_ms: standing.updated,
-        started_ms: standing.started,
-        client_version: if standing.new_epochs { NEW_EPOCHS } else { 0 },
+        updated_ms: metadata.updated,
+        started_ms: metadata.started,
+        client_version: if metadata.new_epochs { NEW_EPOCHS } else { 0 },
     }
 }
 
-fn standing(value: TransactionValue) -> Standing {
-    let status = usize::try_from(value.status).ok();
+fn metadata(value: TransactionValue) -> TransactionMetadata {
+    let state = usize::try_from(value.status).ok();
     let partitions = value.partitions.into_iter();
     let partitions = partitions
         .map(|(topic, indexes)| (Name::from(topic.as_str()), indexes.into_iter().collect()));
-    Standing {
+    TransactionMetadata {
         producer_id: value.producer_id,
         epoch: value.producer_epoch,
         last_epoch: -1,
@@ -62,9 +64,9 @@ fn standing(value: TransactionValue) -> Standing {
         next_id: value.next_producer_id,
         timeout: Millis::from(value.timeout_ms),
         // Kafka writes no other.
-        status: status
-            .and_then(|n| Status::ALL.get(n).copied())
-            .unwrap_or(Status::Empty),
+        state: state
+            .and_then(|n| TransactionState::ALL.get(n).copied())
+            .unwrap_or(TransactionState::Empty),
         partitions: partitions.collect(),
         updated: value.updated_ms,
         started: value.started_ms,
@@ -76,24 +78,24 @@ fn standing(value: TransactionValue) -> Standing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transactions::standing::{Init, Refusal, Step, init};
+    use crate::transactions::metadata::{InitProducer, Transition, TxnError, init};
     use std::collections::BTreeSet;
 
     #[test]
     fn what_is_written_is_read() {
-        for status in Status::ALL {
-            let partitions = match status {
-                Status::Empty => Vec::new(),
+        for state in TransactionState::ALL {
+            let partitions = match state {
+                TransactionState::Empty => Vec::new(),
                 _ => vec![("orders".into(), BTreeSet::from([0, 3]))],
             };
-            let there = Standing {
+            let there = TransactionMetadata {
                 producer_id: 7,
                 epoch: 3,
                 last_epoch: -1,
                 previous_id: 5,
                 next_id: -1,
                 timeout: 60_000,
-                status,
+                state,
                 partitions: partitions.into_iter().collect(),
                 updated: 1_000,
                 started: 900,
@@ -110,17 +112,19 @@ mod tests {
 
     #[test]
     fn trap_53_who_asks_again_after_a_change_of_the_coordinator_gets_no_second_epoch() {
-        let first = Init {
+        let first = InitProducer {
             timeout: 1_000,
             expected: None,
             fresh_id: Some(7),
         };
-        let next = |standing: Option<&Standing>, wanted: &Init| match init(standing, 1, wanted) {
-            Ok(Step::Becomes(next, producer)) => (*next, producer),
+        let next = |metadata: Option<&TransactionMetadata>, wanted: &InitProducer| match init(
+            metadata, 1, wanted,
+        ) {
+            Ok(Transition::Write(next, producer)) => (*next, producer),
             other => panic!("{other:?}"),
         };
         let (begun, producer) = next(None, &first);
-        let goes_on = Init {
+        let goes_on = InitProducer {
             expected: Some(producer),
             ..first
         };
@@ -128,6 +132,6 @@ mod tests {
         let (key, value) = encode(&"pay".into(), Some(&bumped));
         let (_, loaded) = decode(key, value).unwrap().unwrap();
         let again = init(loaded.as_ref(), 2, &goes_on);
-        assert_eq!(again, Err(Refusal::Fenced));
+        assert_eq!(again, Err(TxnError::Fenced));
     }
 }

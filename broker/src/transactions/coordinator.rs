@@ -1,206 +1,279 @@
-//! The way in to the transactional ids that this broker coordinates.
-//!
-//! Not here: the task that owns them (`coordinators`), and which broker coordinates an id (the metadata says).
+//! The transaction service: its registration with the runtime, and its operations.
 
-use super::ids::{IdsKeeper, Mark, Marking, Message, Request, Settings, Ticket};
-use super::standing::{Add, End, Init, Name, Refusal, Sought, Standing};
-use crate::coordinators::{Full, Mailboxes, Producer, StateTopic};
-use futures_util::future::BoxFuture;
-use logd_proto::offsets_topic::partition_of;
-use std::collections::BTreeMap;
+use super::TRANSACTIONS_TOPIC;
+use super::host::TransactionHost;
+use super::markers::MarkerWriter;
+use super::metadata::{
+    AddPartitions, EndTransaction, InitProducer, Name, ProducerPartition, TransactionMetadata,
+    TransactionState, TxnError,
+};
+use super::shard::{Message, Request, Settings, TransactionShard, TxnResponder};
+use super::verification::{VerifyPartition, verdict};
+use crate::cluster::FeatureLevel;
+use crate::coordinators::{
+    CoordinatorError, CorruptionPolicy, Lease, Producer, RefusalPolicy, RegistrationError, Route,
+    Runtime, Service, ServiceSpec, ShardFactory, TopicInfo,
+};
+use crate::partition::NotPart;
+use crate::{consumer_groups, metrics};
+use futures_util::future::{BoxFuture, FutureExt};
+use logd_proto::rpc::v1 as rpc;
+use logd_proto::rpc::v1::envelope::Body;
 use std::sync::Arc;
-use tokio::sync::oneshot;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
-/// A producer id that nobody else was given; `None` if the metadata group does not answer.
-pub type FreshId = Arc<dyn Fn() -> BoxFuture<'static, Option<i64>> + Send + Sync>;
+const SPEC: ServiceSpec = ServiceSpec {
+    topic: TRANSACTIONS_TOPIC,
+    partitions: |config| config.topics.transactions_partitions,
+    feature_level: FeatureLevel::TRANSACTIONS,
+    on_corrupt_record: CorruptionPolicy::Skip,
+    // Each transactional id has at most one write pending.
+    on_refused_write: RefusalPolicy::FailBatch,
+    backlog_max: 65_536,
+};
 
-/// The transactional ids that this broker coordinates.
-pub struct Coordinator {
-    mailboxes: Mailboxes<IdsKeeper>,
-    fresh_id: FreshId,
+/// Long enough for a coordinator failover.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Transactional ids are counted in the background, so that a scrape never waits for a shard.
+const COUNT_INTERVAL: Duration = Duration::from_secs(10);
+
+struct TransactionShardFactory {
+    partition: i32,
+    settings: Settings,
+    markers: Arc<MarkerWriter>,
+    /// Outlives the shard, so that rounds keep rising when a leader reloads within its epoch.
+    last_round: Arc<AtomicU64>,
 }
 
-fn no_room(Full: Full) -> Refusal {
-    Refusal::NotAvailable
+impl ShardFactory for TransactionShardFactory {
+    type Shard = TransactionShard;
+
+    fn create(&self) -> TransactionShard {
+        TransactionShard::new(self.settings.clone(), self.last_round.clone())
+    }
+
+    fn activate(&mut self, shard: &mut TransactionShard, epoch: i32) {
+        shard.activate(self.partition, epoch);
+    }
+
+    fn take_tasks(
+        &self,
+        shard: &mut TransactionShard,
+        lease: &Lease,
+    ) -> Vec<BoxFuture<'static, Message>> {
+        let tasks = shard.take_pending_markers().into_iter().map(|pending| {
+            let (markers, lease) = (self.markers.clone(), lease.clone());
+            async move {
+                markers.write_all(&pending, &lease).await;
+                Message::MarkersWritten(pending.id, pending.metadata.round)
+            }
+            .boxed()
+        });
+        tasks.collect()
+    }
 }
 
-impl Coordinator {
-    /// Must be called, and used, within a tokio runtime: workers are its tasks.
-    pub fn new(
+impl From<CoordinatorError> for TxnError {
+    fn from(error: CoordinatorError) -> Self {
+        use CoordinatorError as Error;
+        match error {
+            Error::NoTopic | Error::NotCoordinator | Error::OutcomeUnknown => Self::NotCoordinator,
+            Error::Loading | Error::CorruptLog => Self::Loading,
+            Error::Overloaded | Error::Unsupported | Error::TooLarge => Self::NotAvailable,
+        }
+    }
+}
+
+/// One broker's part in the cluster's transactions. Clients connect to an id's coordinator
+/// themselves, so only [`TransactionCoordinator::verify_partition`] is forwarded.
+pub struct TransactionCoordinator {
+    pub(super) service: Arc<Service<Message>>,
+    pub(super) markers: Arc<MarkerWriter>,
+    pub(super) host: Arc<dyn TransactionHost>,
+}
+
+impl std::fmt::Debug for TransactionCoordinator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.service.fmt(f)
+    }
+}
+
+impl TransactionCoordinator {
+    /// # Errors
+    /// If the service is already registered.
+    pub fn register(
+        runtime: &Runtime,
         settings: Settings,
-        topic: Arc<dyn StateTopic>,
-        fresh_id: FreshId,
-        mark: Mark,
-    ) -> Self {
-        let keeper = move |index| IdsKeeper {
-            index,
+        host: Arc<dyn TransactionHost>,
+        groups: Arc<consumer_groups::Coordinator>,
+    ) -> Result<Arc<Self>, RegistrationError> {
+        let markers = Arc::new(MarkerWriter {
+            host: host.clone(),
+            groups,
+            clock: settings.wall_clock.clone(),
+        });
+        let shared = markers.clone();
+        let factory = move |partition| TransactionShardFactory {
+            partition,
             settings: settings.clone(),
-            mark: mark.clone(),
-            round: Arc::default(),
+            markers: shared.clone(),
+            last_round: Arc::default(),
         };
-        Self {
-            mailboxes: Mailboxes::new(topic, keeper),
-            fresh_id,
+        let service = runtime.register_routed::<VerifyPartition, _>(SPEC, factory)?;
+        let coordinator = Arc::new(Self {
+            service,
+            markers,
+            host,
+        });
+        for message in [
+            Body::EndTransaction(rpc::EndTransaction::default()),
+            Body::AskProducer(rpc::AskProducer::default()),
+        ] {
+            runtime.add_peer_handler(Route::of(&message), &coordinator, |coordinator, body| {
+                coordinator.serve_peer(body).boxed()
+            })?;
+        }
+        Ok(coordinator)
+    }
+
+    /// Serves the peer messages that address a broker, not a transactional id.
+    async fn serve_peer(self: Arc<Self>, request: Body) -> Body {
+        match request {
+            Body::EndTransaction(request) => {
+                let ended = self.markers.write_requested(&request).await;
+                Body::TransactionEnded(rpc::TransactionEnded { ended })
+            }
+            Body::AskProducer(request) => Body::ProducerSought(self.find_producer(&request).await),
+            _ => Body::Done(rpc::Done {}),
         }
     }
 
-    /// The partition of `__transaction_state` that an id belongs to; `None` before the topic exists.
-    pub fn partition_of(&self, id: &str) -> Option<i32> {
-        let partitions = self.mailboxes.partitions();
-        (partitions > 0).then(|| partition_of(id, partitions))
-    }
-
-    async fn ask<T>(
-        &self,
-        id: &str,
-        request: impl FnOnce(Ticket<T>) -> Request,
-    ) -> Result<T, Refusal> {
-        let message = |ticket| Message::Of(Name::from(id), request(ticket));
-        self.post(id, message).await
-    }
-
-    async fn post<T>(
-        &self,
-        id: &str,
-        message: impl FnOnce(Ticket<T>) -> Message,
-    ) -> Result<T, Refusal> {
-        let index = self.partition_of(id).ok_or(Refusal::NotCoordinator)?;
-        let mailbox = self.mailboxes.of(index).ok_or(Refusal::NotCoordinator)?;
-        let (ticket, answer) = oneshot::channel();
-        mailbox.post(message(ticket)).await.map_err(no_room)?;
-        // Dropped when the state is unloaded: what was asked may or may not be in the log.
-        answer.await.unwrap_or(Err(Refusal::NotCoordinator))
-    }
-
-    /// A producer begins, or asks for a new epoch.
+    /// `__transaction_state`, created if necessary.
     ///
     /// # Errors
-    /// If it was replaced, or its last transaction still ends.
-    pub async fn init(&self, id: &str, mut init: Init) -> Result<Producer, Refusal> {
+    /// A message for the client, if the topic cannot be created now.
+    pub async fn ensure_topic(&self) -> Result<TopicInfo, String> {
+        self.service.ensure_topic().await
+    }
+
+    async fn request<T>(
+        &self,
+        id: &str,
+        request: impl FnOnce(TxnResponder<T>) -> Request,
+    ) -> Result<T, TxnError> {
+        let message = |responder| Message::Request(id.into(), request(responder));
+        self.service.submit(id, message).await?.wait().await?
+    }
+
+    /// InitProducerId: returns the producer's id and new epoch.
+    ///
+    /// # Errors
+    /// If the producer is fenced, or its previous transaction is still completing.
+    pub async fn init(&self, id: &str, mut init: InitProducer) -> Result<Producer, TxnError> {
         loop {
-            let wanted = init.clone();
-            match self.ask(id, |ticket| Request::Init(wanted, ticket)).await? {
+            let request = |responder| Request::Init(init.clone(), responder);
+            match self.request(id, request).await? {
                 Some(producer) => return Ok(producer),
-                None => init.fresh_id = Some(self.fresh_id().await?),
+                None => init.fresh_id = Some(self.allocate_producer_id().await?),
             }
         }
     }
 
-    /// Adds partitions to a producer's transaction, which begins with the first ones. The answer is its round.
+    /// Adds partitions to the producer's transaction, which the first ones begin. Returns its round.
     ///
     /// # Errors
-    /// As [`Coordinator::init`].
-    pub async fn add(&self, id: &str, add: Add) -> Result<u64, Refusal> {
-        self.ask(id, |ticket| Request::Add(add, ticket)).await
+    /// As [`TransactionCoordinator::init`].
+    pub async fn add(&self, id: &str, add: AddPartitions) -> Result<u64, TxnError> {
+        self.request(id, |responder| Request::Add(add, responder))
+            .await
     }
 
-    /// The round of a producer's transaction, if these partitions belong to it.
+    /// Returns the round of the producer's transaction, if these partitions belong to it.
     ///
     /// # Errors
     /// If they do not.
-    pub async fn verify(&self, id: &str, wanted: Add) -> Result<u64, Refusal> {
-        self.ask(id, |ticket| Request::Verify(wanted, ticket)).await
+    pub async fn verify(&self, id: &str, wanted: AddPartitions) -> Result<u64, TxnError> {
+        self.request(id, |responder| Request::Verify(wanted, responder))
+            .await
     }
 
-    /// Decides how a producer's transaction ends. The answer is what the producer is from then on.
+    /// Verifies or adds one partition at the transaction's coordinator, on whichever broker that is.
     ///
     /// # Errors
-    /// As [`Coordinator::init`].
-    pub async fn end(&self, id: &str, mut end: End) -> Result<Producer, Refusal> {
+    /// If the partition does not belong to the transaction, or no coordinator responds in time.
+    pub async fn verify_partition(&self, request: &VerifyPartition) -> Result<u64, NotPart> {
+        let deadline = Instant::now() + VERIFY_TIMEOUT;
+        verdict(self.service.call(&request.id, request, deadline).await)
+    }
+
+    /// EndTxn: returns the producer's next id and epoch once the decision is durable.
+    ///
+    /// # Errors
+    /// As [`TransactionCoordinator::init`].
+    pub async fn end(&self, id: &str, mut end: EndTransaction) -> Result<Producer, TxnError> {
         loop {
-            let wanted = end.clone();
-            match self.ask(id, |ticket| Request::End(wanted, ticket)).await? {
+            let request = |responder| Request::End(end.clone(), responder);
+            match self.request(id, request).await? {
                 Some(producer) => return Ok(producer),
-                None => end.fresh_id = Some(self.fresh_id().await?),
+                None => end.fresh_id = Some(self.allocate_producer_id().await?),
             }
         }
     }
 
-    /// What the log has of an id now, whatever is on its way.
+    /// The committed metadata of an id. Does not wait for pending changes.
     ///
     /// # Errors
     /// If there is no such id.
-    pub async fn describe(&self, id: &str) -> Result<Standing, Refusal> {
-        let message = |ticket| Message::Describe(Name::from(id), ticket);
-        self.post(id, message).await
+    pub async fn describe(&self, id: &str) -> Result<TransactionMetadata, TxnError> {
+        let message = |responder| Message::Describe(id.into(), responder);
+        self.service.submit(id, message).await?.wait().await?
     }
 
-    /// The ids of all partitions that this broker leads.
+    /// The ids that this broker coordinates.
     ///
     /// # Errors
-    /// While one of them is still being read.
-    pub async fn list(&self) -> Result<Vec<(Name, Standing)>, Refusal> {
-        let listed = self.of_each(Message::List).await?;
+    /// While one of its shards is loading.
+    pub async fn list(&self) -> Result<Vec<(Name, TransactionMetadata)>, TxnError> {
+        let listed = self.service.query_all(Message::List).await?;
         Ok(listed.into_values().flatten().collect())
     }
 
-    /// How many of these ids are in each status, in the order of [`Status::ALL`].
-    ///
-    /// # Errors
-    /// As [`Coordinator::list`].
-    pub(super) async fn count(&self) -> Result<[usize; 6], Refusal> {
-        let counts = self.of_each(Message::Count).await?;
-        let sum = |all: [usize; 6], some: &[usize; 6]| std::array::from_fn(|n| all[n] + some[n]);
-        Ok(counts.values().fold([0; 6], sum))
-    }
-
-    /// Whether a transaction that is not over has a partition, by the partition of `__transaction_state` that was looked at.
-    ///
-    /// # Errors
-    /// As [`Coordinator::list`].
-    pub(super) async fn seek(&self, sought: &Sought) -> Result<BTreeMap<i32, bool>, Refusal> {
-        let message = |ticket| Message::Seek(sought.clone(), ticket);
-        self.of_each(message).await
-    }
-
-    /// Asks each partition of `__transaction_state` that this broker leads.
-    async fn of_each<T>(
-        &self,
-        message: impl Fn(Ticket<T>) -> Message,
-    ) -> Result<BTreeMap<i32, T>, Refusal> {
-        let mut all = BTreeMap::new();
-        for (index, mailbox) in self.mailboxes.led_by_index() {
-            let (ticket, answer) = oneshot::channel();
-            let posted = mailbox.post(message(ticket)).await;
-            posted.map_err(no_room)?;
-            match answer.await.unwrap_or(Err(Refusal::NotCoordinator)) {
-                Ok(answer) => drop(all.insert(index, answer)),
-                // Its partition has another leader now, which answers for it.
-                Err(Refusal::NotCoordinator) => {}
-                Err(refusal) => return Err(refusal),
-            }
+    /// Searches this broker's shards for an unfinished transaction of a producer in a partition.
+    pub(super) async fn find_producer(&self, request: &rpc::AskProducer) -> rpc::ProducerSought {
+        let wanted = ProducerPartition {
+            producer_id: request.producer_id,
+            topic: request.topic.as_str().into(),
+            index: request.partition,
+        };
+        let message = |responder| Message::FindProducer(wanted.clone(), responder);
+        let searched = self.service.query_all(message).await.unwrap_or_default();
+        rpc::ProducerSought {
+            found: searched.values().any(|found| *found),
+            looked_at: searched.into_keys().map(i32::unsigned_abs).collect(),
         }
-        Ok(all)
     }
 
-    /// Every partition knows how a transaction has ended.
-    pub(super) async fn marked(&self, marking: &Marking) {
-        let (id, round) = (&marking.id, marking.standing.round);
-        // The producer's next transaction waits for this.
-        while marking.wanted.strong_count() > 0
-            && let Some(mailbox) = self.mailboxes.of(marking.index)
-        {
-            match mailbox.post(Message::Marked(id.clone(), round)).await {
-                Ok(()) => return,
-                Err(Full) => {
-                    tracing::warn!(%id, "the coordinator is busy: a transaction that is over keeps the next one waiting");
-                }
+    /// Updates the gauge of transactional ids, until the future is dropped.
+    pub async fn report_counts(self: Arc<Self>) {
+        loop {
+            sleep(COUNT_INTERVAL).await;
+            // While a shard is loading, the gauge keeps its value.
+            if let Ok(shards) = self.service.query_all(Message::Count).await {
+                let total = |state| shards.values().map(|counts| counts[state as usize]).sum();
+                metrics::set_transactional_ids(
+                    &TransactionState::ALL.map(|state| (state.name(), total(state))),
+                );
             }
         }
     }
 
-    /// Takes up the partitions that this broker leads.
-    pub(super) fn open(&self) {
-        drop(self.mailboxes.led());
-    }
-
-    async fn fresh_id(&self) -> Result<i64, Refusal> {
-        (self.fresh_id)().await.ok_or(Refusal::NotAvailable)
-    }
-}
-
-impl std::fmt::Debug for Coordinator {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Coordinator").field(&self.mailboxes).finish()
+    async fn allocate_producer_id(&self) -> Result<i64, TxnError> {
+        self.host
+            .allocate_producer_id()
+            .await
+            .ok_or(TxnError::NotAvailable)
     }
 }

@@ -3,8 +3,8 @@
 //! aborts its transaction, and goes on.
 
 use super::codec;
+use super::metadata::{TransactionMetadata, TxnError};
 use super::random_tests::{TIMEOUT, World};
-use super::standing::{Refusal, Standing};
 use crate::coordinators::{Millis, Producer, WriteError};
 use proptest::prelude::*;
 use std::sync::atomic::Ordering;
@@ -55,8 +55,8 @@ enum Question {
 }
 
 enum Waiting {
-    Added(Receiver<Result<u64, Refusal>>),
-    Ended(Receiver<Result<Option<Producer>, Refusal>>),
+    Added(Receiver<Result<u64, TxnError>>),
+    Ended(Receiver<Result<Option<Producer>, TxnError>>),
 }
 
 struct Lone {
@@ -97,7 +97,7 @@ impl Lone {
         };
         match answer {
             Err(TryRecvError::Empty) if !is_impatient => return Ok(()),
-            Err(_) | Ok(Err(Refusal::StillEnds | Refusal::NotAvailable)) => {}
+            Err(_) | Ok(Err(TxnError::ConcurrentTransactions | TxnError::NotAvailable)) => {}
             Ok(Err(_)) if self.is_late && !matches!(self.asks, Question::End(false)) => {
                 self.asks = Question::End(false);
             }
@@ -121,7 +121,7 @@ proptest! {
     fn who_is_alone_and_in_time_is_never_told_that_its_transaction_is_over(acts in acts()) {
         let mut world = World::new();
         drop(world.begin(None));
-        let begun = Standing {
+        let begun = TransactionMetadata {
             epoch: FIRST_EPOCH,
             ..world.there()
         };

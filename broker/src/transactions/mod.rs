@@ -1,30 +1,38 @@
-//! Transactions: what producers write to several partitions, and commit for their groups, counts together or not at all.
+//! The transaction coordinator: a producer's records and offset commits take effect together or not
+//! at all.
 //!
-//! Promise: how a transaction ends is decided once, in a log, and every partition learns it, however often brokers are lost
-//! meanwhile. A producer that was replaced writes nothing any more.
-//! Invariant: each transactional id has one owner, the task of its partition of `__transaction_state`, on the broker that leads
-//! that partition. Decisions are pure (`standing`).
+//! Promise: a transaction's outcome is decided once, in `__transaction_state`, and each of its
+//! partitions gets the marker however often brokers fail. A fenced producer writes nothing.
+//! Invariant: a transactional id belongs to one shard of the coordinator runtime. State transitions
+//! are pure (`metadata`).
 //!
-//! Not here: what a partition does with its part (`partition`), offsets (`consumer_groups`), Kafka's messages (`api`).
+//! Not here: transactions within a partition (`partition`), transactional offsets
+//! (`consumer_groups`), Kafka's messages (`api`).
 
-mod across;
 mod codec;
 mod coordinator;
-mod ids;
+mod host;
+mod markers;
+mod metadata;
+mod orphans;
+mod shard;
+mod verification;
+
 #[cfg(test)]
 mod lone_producer_tests;
-mod marking;
-mod orphans;
+#[cfg(test)]
+mod metadata_tests;
 #[cfg(test)]
 mod random_tests;
-mod reach;
-mod standing;
 
-/// The topic in which transactional ids live.
+/// The internal topic that stores transactional ids.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-pub use across::{Question, Transactions};
-pub use coordinator::{Coordinator, FreshId};
-pub use ids::Settings;
-pub use reach::Reach;
-pub use standing::{Add, End, Init, Name, Partitions, Refusal, Standing, Status};
+pub use coordinator::TransactionCoordinator;
+pub use host::TransactionHost;
+pub use metadata::{
+    AddPartitions, EndTransaction, InitProducer, Name, Partitions, TransactionMetadata,
+    TransactionState, TxnError,
+};
+pub use shard::Settings;
+pub use verification::VerifyPartition;

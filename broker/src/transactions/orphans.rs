@@ -1,12 +1,10 @@
-//! Transactions that are open in a partition and that nobody will end: their end was lost with a majority of the partition's
-//! replicas, or their id was forgotten.
+//! Aborts hanging transactions: those that are open in a partition and unknown to every coordinator,
+//! because a forced recovery lost their marker or their transactional id was deleted.
 //!
-//! Promise: one that any coordinator still knows is left alone. It is aborted only when every id of the cluster was looked at.
-//! Not here: transactions that take too long. Their coordinator ends those.
+//! Promise: a transaction is aborted only after every shard of the cluster was searched for it.
+//! Not here: transaction timeouts (`shard`).
 
-use super::TRANSACTIONS_TOPIC;
-use super::across::Transactions;
-use super::standing::Sought;
+use super::coordinator::TransactionCoordinator;
 use crate::metrics;
 use crate::partition::{Ending, Open, Partition};
 use crate::raft::DiskId;
@@ -18,42 +16,40 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How often partitions are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A transaction that is open for so long is looked for. Most are over in less.
-const SOUGHT_AFTER: Duration = Duration::from_secs(60);
+/// Coordinators are searched for a transaction once it has been open for this long.
+const SEARCH_AFTER: Duration = Duration::from_secs(60);
 
-/// One that a coordinator knows is looked for again after this: all ids of the cluster are gone through each time.
-const SOUGHT_AGAIN: Duration = Duration::from_secs(120);
+/// The pause after a search that found the transaction. Each search visits every transactional id.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(120);
 
-/// How long another broker may take to look.
-const PATIENCE: Duration = Duration::from_secs(5);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A partition, and the transaction at which its readers stand.
-type Stand = (logd_proto::Uuid, i32, i64, i64);
+/// The transaction at a partition's last stable offset: topic, partition, producer id, first offset.
+type OpenTxnKey = (logd_proto::Uuid, i32, i64, i64);
 
 #[derive(Debug, Clone, Copy)]
-struct Since {
+struct OpenTxnTimes {
     begun: Instant,
-    sought_at: Instant,
+    search_at: Instant,
 }
 
-/// Since when readers of committed data stand where they do.
+/// How long each transaction has held back a last stable offset.
 #[derive(Debug, Default)]
-struct Stands(HashMap<Stand, Since>);
+struct OpenTxnAges(HashMap<OpenTxnKey, OpenTxnTimes>);
 
-impl Stands {
-    /// How long each of these has lasted. Others are forgotten.
-    fn look(&mut self, now: Instant, stands: &[Stand]) -> Vec<Duration> {
-        let mut since = HashMap::with_capacity(stands.len());
-        let lasted = stands.iter().map(|stand| {
-            let new = Since {
+impl OpenTxnAges {
+    /// Returns the age of each of these transactions, and forgets all others.
+    fn update(&mut self, now: Instant, tracked: &[OpenTxnKey]) -> Vec<Duration> {
+        let mut since = HashMap::with_capacity(tracked.len());
+        let lasted = tracked.iter().map(|key| {
+            let new = OpenTxnTimes {
                 begun: now,
-                sought_at: now + SOUGHT_AFTER,
+                search_at: now + SEARCH_AFTER,
             };
-            let there = self.0.get(stand).copied().unwrap_or(new);
-            since.insert(*stand, there);
+            let there = self.0.get(key).copied().unwrap_or(new);
+            since.insert(*key, there);
             now - there.begun
         });
         let lasted = lasted.collect();
@@ -61,45 +57,45 @@ impl Stands {
         lasted
     }
 
-    /// Whether its transaction is to be looked for.
-    fn is_due(&self, now: Instant, stand: &Stand) -> bool {
-        let since = self.0.get(stand);
-        since.is_some_and(|since| since.sought_at <= now)
+    /// Whether a search for the transaction is due.
+    fn is_due(&self, now: Instant, key: &OpenTxnKey) -> bool {
+        let since = self.0.get(key);
+        since.is_some_and(|since| since.search_at <= now)
     }
 
     /// A coordinator knows its transaction.
-    fn is_known(&mut self, now: Instant, stand: &Stand) {
-        if let Some(since) = self.0.get_mut(stand) {
-            since.sought_at = now + SOUGHT_AGAIN;
+    fn postpone(&mut self, now: Instant, key: &OpenTxnKey) {
+        if let Some(since) = self.0.get_mut(key) {
+            since.search_at = now + SEARCH_INTERVAL;
         }
     }
 }
 
 /// What all brokers together say about a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found {
+enum SearchResult {
     Known,
     Orphan,
-    /// Some ids could not be looked at.
+    /// Some shards could not be searched.
     Unclear,
 }
 
 /// `partitions`: of `__transaction_state`.
-fn found(answers: &[&ProducerSought], partitions: usize) -> Found {
+fn found(answers: &[&ProducerSought], partitions: usize) -> SearchResult {
     let looked_at = answers.iter().flat_map(|sought| &sought.looked_at);
     let looked_at: BTreeSet<&u32> = looked_at.collect();
     if answers.iter().any(|sought| sought.found) {
-        Found::Known
+        SearchResult::Known
     } else if looked_at.len() >= partitions {
-        Found::Orphan
+        SearchResult::Orphan
     } else {
-        Found::Unclear
+        SearchResult::Unclear
     }
 }
 
 /// How a transaction is aborted, if it is still open. Its end may have come while all ids were looked at, and groups would
 /// take this for the end of the next one: they do not know where a transaction began.
-fn end_of(partition: &Partition, open: &Open, now_ms: i64) -> Option<Ending> {
+fn abort_marker(partition: &Partition, open: &Open, now_ms: i64) -> Option<Ending> {
     let is_open = partition.first_open().as_ref() == Some(open);
     is_open.then(|| Ending {
         producer_id: open.producer_id,
@@ -113,111 +109,83 @@ fn end_of(partition: &Partition, open: &Open, now_ms: i64) -> Option<Ending> {
     })
 }
 
-impl Transactions {
-    /// Looks after open transactions in the partitions that this broker leads, until it is dropped.
-    pub async fn keep_ended(self: Arc<Self>) {
-        let mut stands = Stands::default();
+impl TransactionCoordinator {
+    /// Checks the partitions that this broker leads, until the future is dropped.
+    pub async fn abort_orphans(self: Arc<Self>) {
+        let mut tracked = OpenTxnAges::default();
         loop {
-            sleep(self.reach.registry.pause(LOOK_EVERY)).await;
-            let led = self.reach.registry.all().into_iter();
+            sleep(self.host.registry().pause(CHECK_INTERVAL)).await;
+            let led = self.host.registry().all().into_iter();
             let led = led.filter(|partition| partition.leadership().serving);
             let open = led.filter_map(|partition| {
                 let open = partition.first_open()?;
                 let (topic, index) = (partition.topic_id(), partition.index());
-                let stand: Stand = (topic, index, open.producer_id, open.first_offset);
-                Some((stand, partition, open))
+                let key: OpenTxnKey = (topic, index, open.producer_id, open.first_offset);
+                Some((key, partition, open))
             });
-            let mut open: Vec<(Stand, Arc<Partition>, Open)> = open.collect();
-            let all: Vec<Stand> = open.iter().map(|(stand, ..)| *stand).collect();
+            let mut open: Vec<(OpenTxnKey, Arc<Partition>, Open)> = open.collect();
+            let all: Vec<OpenTxnKey> = open.iter().map(|(key, ..)| *key).collect();
             let now = Instant::now();
-            let lasted = stands.look(now, &all);
+            let lasted = tracked.update(now, &all);
             metrics::set_transaction_open(lasted.into_iter().max().unwrap_or_default());
-            open.retain(|(stand, ..)| stands.is_due(now, stand));
-            let sought = open.iter().map(|(_, partition, open)| Sought {
+            open.retain(|(key, ..)| tracked.is_due(now, key));
+            let sought = open.iter().map(|(_, partition, open)| AskProducer {
                 producer_id: open.producer_id,
                 topic: partition.topic().into(),
-                index: partition.index(),
+                partition: partition.index(),
             });
-            let found = self.seek_everywhere(&sought.collect::<Vec<_>>()).await;
-            for ((stand, partition, open), found) in open.iter().zip(found) {
+            let found = self.search_cluster(&sought.collect::<Vec<_>>()).await;
+            for ((key, partition, open), found) in open.iter().zip(found) {
                 match found {
-                    Found::Known => stands.is_known(Instant::now(), stand),
-                    Found::Orphan => self.abort(partition, open).await,
-                    Found::Unclear => {}
+                    SearchResult::Known => tracked.postpone(Instant::now(), key),
+                    SearchResult::Orphan => self.abort(partition, open).await,
+                    SearchResult::Unclear => {}
                 }
             }
         }
     }
 
-    /// Looks for transactions among all ids of the cluster.
-    async fn seek_everywhere(&self, sought: &[Sought]) -> Vec<Found> {
-        if sought.is_empty() {
-            return Vec::new();
-        }
-        let cluster = &self.reach.cluster;
-        let others: Vec<DiskId> = {
-            let view = cluster.view();
-            let brokers = view.brokers.values().map(|b| b.replica);
-            brokers.filter(|disk| *disk != cluster.disk()).collect()
+    /// Searches all coordinators of the cluster for each transaction.
+    async fn search_cluster(&self, requests: &[AskProducer]) -> Vec<SearchResult> {
+        let brokers = self.host.brokers().into_iter();
+        let responses = join_all(brokers.map(|disk| self.search_broker(disk, requests))).await;
+        let partitions = self
+            .service
+            .topic()
+            .map_or(0, |topic| topic.partitions as usize);
+        let about = |n| {
+            responses
+                .iter()
+                .filter_map(move |of_broker| of_broker.get(n))
         };
-        let here = async {
-            let mut answers = Vec::with_capacity(sought.len());
-            for sought in sought {
-                answers.push(self.seek(sought).await);
-            }
-            answers
-        };
-        let there = join_all(others.into_iter().map(|disk| self.ask_all(disk, sought)));
-        let (here, mut answers) = tokio::join!(here, there);
-        answers.push(here);
-        let view = cluster.view();
-        let partitions = view
-            .topic(TRANSACTIONS_TOPIC)
-            .map_or(0, |t| t.partitions.len());
-        let of_one = |n| answers.iter().filter_map(move |of_broker| of_broker.get(n));
-        let all = (0..sought.len()).map(|n| found(&of_one(n).collect::<Vec<_>>(), partitions));
+        let all = (0..requests.len()).map(|n| found(&about(n).collect::<Vec<_>>(), partitions));
         all.collect()
     }
 
-    /// Asks a broker one question after the other. There are fewer answers if it does not give one in time: the other questions
-    /// would wait as long.
-    async fn ask_all(&self, disk: DiskId, sought: &[Sought]) -> Vec<ProducerSought> {
-        let mut answers = Vec::with_capacity(sought.len());
-        for sought in sought {
-            let question = Body::AskProducer(AskProducer {
-                producer_id: sought.producer_id,
-                topic: sought.topic.to_string(),
-                partition: sought.index,
-            });
-            match self.reach.peers.ask(disk, question, PATIENCE).await {
-                Ok(Body::ProducerSought(answer)) => answers.push(answer),
+    /// Stops at the first request that fails, as the others would wait just as long.
+    async fn search_broker(&self, disk: DiskId, requests: &[AskProducer]) -> Vec<ProducerSought> {
+        let mut responses = Vec::with_capacity(requests.len());
+        for request in requests {
+            if disk == self.host.disk() {
+                responses.push(self.find_producer(request).await);
+                continue;
+            }
+            let request = Body::AskProducer(request.clone());
+            match self.host.call_peer(disk, request, SEARCH_TIMEOUT).await {
+                Ok(Body::ProducerSought(response)) => responses.push(response),
                 _ => break,
             }
         }
-        answers
-    }
-
-    /// Looks for a producer's transaction among the ids that are coordinated here.
-    pub(super) async fn seek(&self, sought: &Sought) -> ProducerSought {
-        let mut answer = ProducerSought::default();
-        let Ok(looked_at) = self.coordinator.seek(sought).await else {
-            return answer;
-        };
-        for (partition, found) in looked_at {
-            if self.reach.coordinates(partition).await {
-                answer.looked_at.push(partition.unsigned_abs());
-            }
-            answer.found |= found;
-        }
-        answer
+        responses
     }
 
     async fn abort(&self, partition: &Arc<Partition>, open: &Open) {
-        let Some(ending) = end_of(partition, open, (self.clock)()) else {
+        let Some(ending) = abort_marker(partition, open, (self.markers.clock)()) else {
             return;
         };
         let (topic, index) = (partition.topic(), partition.index());
-        let ended = self.reach.end_in(partition, ending, None).await;
+        let term = partition.leadership().term;
+        let ended = self.markers.write_local(partition, ending, term).await;
         let (producer, offset) = (open.producer_id, open.first_offset);
         if ended {
             tracing::warn!(
@@ -257,38 +225,38 @@ mod tests {
             let appending = partition.append(ValidBatch { bytes, header }).await;
             appending.unwrap().await.unwrap();
             let first = *looked_for.get_or_insert_with(|| partition.first_open().unwrap());
-            let ending = end_of(&partition, &first, 0);
+            let ending = abort_marker(&partition, &first, 0);
             assert_eq!(ending.is_some(), partition.offsets().high_watermark == 1);
         }
     }
 
     #[tokio::test]
-    async fn a_stand_lasts_while_readers_stand_at_the_same_transaction() {
-        let (mut stands, begun) = (Stands::default(), Instant::now());
+    async fn each_transaction_has_its_own_age() {
+        let (mut tracked, begun) = (OpenTxnAges::default(), Instant::now());
         let topic = logd_proto::Uuid::from_bytes([1; 16]);
         let (one, other) = ((topic, 0, 7, 10), (topic, 0, 7, 20));
         let second = Duration::from_secs(1);
-        assert_eq!(stands.look(begun, &[one]), [Duration::ZERO]);
-        assert_eq!(stands.look(begun + second, &[one]), [second]);
+        assert_eq!(tracked.update(begun, &[one]), [Duration::ZERO]);
+        assert_eq!(tracked.update(begun + second, &[one]), [second]);
         let now = begun + 2 * second;
-        assert_eq!(stands.look(now, &[other]), [Duration::ZERO]);
+        assert_eq!(tracked.update(now, &[other]), [Duration::ZERO]);
         assert_eq!(
-            stands.look(now + second, &[one, other]),
+            tracked.update(now + second, &[one, other]),
             [Duration::ZERO, second]
         );
     }
 
     #[tokio::test]
     async fn a_transaction_that_is_known_is_left_in_peace_for_a_while() {
-        let (mut stands, begun) = (Stands::default(), Instant::now());
-        let stand = (logd_proto::Uuid::from_bytes([1; 16]), 0, 7, 10);
-        stands.look(begun, &[stand]);
-        let due = |stands: &Stands, after| stands.is_due(begun + after, &stand);
-        assert!(!due(&stands, SOUGHT_AFTER / 2) && due(&stands, SOUGHT_AFTER));
-        stands.is_known(begun + SOUGHT_AFTER, &stand);
-        stands.look(begun + SOUGHT_AFTER, &[stand]);
-        assert!(!due(&stands, SOUGHT_AGAIN));
-        assert!(due(&stands, SOUGHT_AFTER + SOUGHT_AGAIN));
+        let (mut tracked, begun) = (OpenTxnAges::default(), Instant::now());
+        let key = (logd_proto::Uuid::from_bytes([1; 16]), 0, 7, 10);
+        tracked.update(begun, &[key]);
+        let due = |tracked: &OpenTxnAges, after| tracked.is_due(begun + after, &key);
+        assert!(!due(&tracked, SEARCH_AFTER / 2) && due(&tracked, SEARCH_AFTER));
+        tracked.postpone(begun + SEARCH_AFTER, &key);
+        tracked.update(begun + SEARCH_AFTER, &[key]);
+        assert!(!due(&tracked, SEARCH_INTERVAL));
+        assert!(due(&tracked, SEARCH_AFTER + SEARCH_INTERVAL));
     }
 
     #[test]
@@ -298,8 +266,8 @@ mod tests {
             looked_at: looked_at.to_vec(),
         };
         let (one, other) = (answer(false, &[0, 1]), answer(false, &[1, 2]));
-        assert_eq!(found(&[&one, &other], 3), Found::Orphan);
-        assert_eq!(found(&[&one], 3), Found::Unclear);
-        assert_eq!(found(&[&one, &answer(true, &[])], 3), Found::Known);
+        assert_eq!(found(&[&one, &other], 3), SearchResult::Orphan);
+        assert_eq!(found(&[&one], 3), SearchResult::Unclear);
+        assert_eq!(found(&[&one, &answer(true, &[])], 3), SearchResult::Known);
     }
 }

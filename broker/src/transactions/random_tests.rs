@@ -1,41 +1,44 @@
 //! Producers that share a transactional id, over a list that stands for the log: brokers are lost, writes refused, answers
 //! late, in any order.
 
-use super::ids::{Ids, IdsKeeper, Marking, Message, Request, Settings, Ticket};
-use super::standing::{Add, End, Init, Partitions, Refusal, Sought, Standing, Status};
-use crate::coordinators::{Content, Encoded, Keeper, Millis, Producer, State, WriteError};
-use parking_lot::Mutex;
+use super::metadata::{
+    AddPartitions, EndTransaction, InitProducer, Partitions, ProducerPartition,
+    TransactionMetadata, TransactionState, TxnError,
+};
+use super::shard::{Message, PendingMarkers, Request, Settings, TransactionShard, TxnResponder};
+use crate::coordinators::{
+    Content, Encoded, LogPosition, LogRecord, Millis, Producer, Shard, WriteError,
+};
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use tokio::sync::oneshot;
 
 pub(super) const TIMEOUT: Millis = 10_000;
 
 pub(super) struct World {
-    keeper: IdsKeeper,
-    ids: Ids,
+    last_round: Arc<AtomicU64>,
+    ids: TransactionShard,
     epoch: i32,
     pub log: Vec<Encoded>,
     pub clock: Arc<AtomicI64>,
-    marks: Arc<Mutex<Vec<Marking>>>,
+    marks: Vec<PendingMarkers>,
     fresh: i64,
 }
 
-type Answer<T> = oneshot::Receiver<Result<T, Refusal>>;
+type Answer<T> = oneshot::Receiver<Result<T, TxnError>>;
 
 impl World {
     pub fn new() -> Self {
-        let (clock, marks) = (Arc::new(AtomicI64::new(1_000)), Arc::default());
-        let keeper = keeper(&clock, &marks);
+        let (clock, last_round) = (Arc::new(AtomicI64::new(1_000)), Arc::default());
         let mut world = Self {
-            ids: keeper.empty(),
-            keeper,
+            ids: empty_shard(&clock, &last_round),
+            last_round,
             epoch: 0,
             log: Vec::new(),
             clock,
-            marks,
+            marks: Vec::new(),
             fresh: 100,
         };
         world.crash();
@@ -44,43 +47,55 @@ impl World {
 
     /// Another broker reads the log.
     pub fn crash(&mut self) {
-        self.keeper = keeper(&self.clock, &self.marks);
+        self.last_round = Arc::default();
         self.epoch += 1;
         self.read_again();
     }
 
     /// The same leader reads the log, as it does not know what became of a write.
     fn read_again(&mut self) {
-        self.ids = self.keeper.empty();
-        for record in self.log.clone() {
-            self.ids.restore(record, None).unwrap();
+        self.ids = empty_shard(&self.clock, &self.last_round);
+        for (key, value) in self.log.clone() {
+            self.ids
+                .replay(LogRecord {
+                    key,
+                    value,
+                    ..LogRecord::default()
+                })
+                .unwrap();
         }
-        self.marks.lock().clear();
-        self.keeper.opened(&mut self.ids, self.epoch);
+        self.marks.clear();
+        self.ids.activate(0, self.epoch);
     }
 
-    fn ask<T>(&mut self, request: impl FnOnce(Ticket<T>) -> Request) -> Answer<T> {
-        let (ticket, answer) = oneshot::channel();
-        let message = Message::Of("pay".into(), request(ticket));
-        self.ids.take(message);
+    fn pending_markers(&mut self) -> &mut Vec<PendingMarkers> {
+        self.marks.extend(self.ids.take_pending_markers());
+        &mut self.marks
+    }
+
+    fn ask<T>(&mut self, request: impl FnOnce(TxnResponder<T>) -> Request) -> Answer<T> {
+        let (responder, answer) = oneshot::channel();
+        let message = Message::Request("pay".into(), request(responder));
+        self.ids.handle(message);
         answer
     }
 
     pub fn write(&mut self, outcome: Result<(), WriteError>) {
-        for write in self.ids.writes() {
+        for write in self.ids.take_writes() {
             let Content::Plain(records) = write.content else {
                 panic!("only records are written")
             };
             if outcome.is_ok() {
                 self.log.extend(records);
             }
-            self.ids.written(write.token, outcome);
+            self.ids
+                .on_written(write.token, outcome.map(|()| LogPosition::default()));
         }
     }
 
     /// The coordinator is lost with its writes on their way.
     pub fn lose(&mut self, is_written: bool) {
-        for write in self.ids.writes() {
+        for write in self.ids.take_writes() {
             if let (Content::Plain(records), true) = (write.content, is_written) {
                 self.log.extend(records);
             }
@@ -97,33 +112,33 @@ impl World {
 
     pub fn pass(&mut self, span: Millis) {
         self.clock.fetch_add(span, Ordering::Relaxed);
-        self.ids.on_time();
+        self.ids.on_deadline();
     }
 
     pub fn mark(&mut self) {
-        for marking in std::mem::take(&mut *self.marks.lock()) {
-            let round = marking.standing.round;
-            self.ids.take(Message::Marked(marking.id, round));
+        for marking in std::mem::take(self.pending_markers()) {
+            let round = marking.metadata.round;
+            self.ids.handle(Message::MarkersWritten(marking.id, round));
         }
     }
 
     pub fn begin(&mut self, expected: Option<Producer>) -> Answer<Option<Producer>> {
         self.fresh += 1;
-        let init = Init {
+        let init = InitProducer {
             timeout: TIMEOUT,
             expected,
             fresh_id: Some(self.fresh),
         };
-        self.ask(|ticket| Request::Init(init, ticket))
+        self.ask(|responder| Request::Init(init, responder))
     }
 
     pub fn add(&mut self, producer: Producer, index: i32) -> Answer<u64> {
         let partitions = Partitions::from([("t".into(), BTreeSet::from([index]))]);
-        let add = Add {
+        let add = AddPartitions {
             producer,
             partitions,
         };
-        self.ask(|ticket| Request::Add(add, ticket))
+        self.ask(|responder| Request::Add(add, responder))
     }
 
     pub fn end(
@@ -133,54 +148,52 @@ impl World {
         new: bool,
     ) -> Answer<Option<Producer>> {
         self.fresh += 1;
-        let end = End {
+        let end = EndTransaction {
             producer,
             commits,
             new_epochs: new,
             fresh_id: Some(self.fresh),
         };
-        self.ask(|ticket| Request::End(end, ticket))
+        self.ask(|responder| Request::End(end, responder))
     }
 
-    pub fn there(&mut self) -> Standing {
+    pub fn there(&mut self) -> TransactionMetadata {
         self.settle();
         self.described().unwrap()
     }
 
     fn seeks(&mut self, producer_id: i64, index: i32) -> bool {
         let topic = "t".into();
-        let sought = Sought {
+        let wanted = ProducerPartition {
             producer_id,
             topic,
             index,
         };
-        let (ticket, mut answer) = oneshot::channel();
-        self.ids.take(Message::Seek(sought, ticket));
-        answer.try_recv().unwrap().unwrap()
+        let (responder, mut answer) = oneshot::channel();
+        self.ids.handle(Message::FindProducer(wanted, responder));
+        answer.try_recv().unwrap()
     }
 
-    fn described(&mut self) -> Result<Standing, Refusal> {
-        let (ticket, mut answer) = oneshot::channel();
-        self.ids.take(Message::Describe("pay".into(), ticket));
+    fn described(&mut self) -> Result<TransactionMetadata, TxnError> {
+        let (responder, mut answer) = oneshot::channel();
+        self.ids.handle(Message::Describe("pay".into(), responder));
         answer.try_recv().expect("it waits for nothing")
     }
 }
 
-fn keeper(clock: &Arc<AtomicI64>, marks: &Arc<Mutex<Vec<Marking>>>) -> IdsKeeper {
-    let (clock, marks) = (clock.clone(), marks.clone());
-    IdsKeeper {
-        index: 0,
-        settings: Settings {
-            timeout_max: Arc::new(|| 900_000),
-            expiration: Arc::new(|| 1_000_000),
-            clock: Arc::new(move || clock.load(Ordering::Relaxed)),
-        },
-        mark: Arc::new(move |marking| marks.lock().push(marking)),
-        round: Arc::default(),
-    }
+fn empty_shard(clock: &Arc<AtomicI64>, last_round: &Arc<AtomicU64>) -> TransactionShard {
+    let clock = clock.clone();
+    let clock = Arc::new(move || clock.load(Ordering::Relaxed));
+    let settings = Settings {
+        timeout_max: Arc::new(|| 900_000),
+        expiration: Arc::new(|| 1_000_000),
+        wall_clock: clock.clone(),
+        clock,
+    };
+    TransactionShard::new(settings, last_round.clone())
 }
 
-fn told<T>(answer: &mut Answer<T>) -> Option<Result<T, Refusal>> {
+fn told<T>(answer: &mut Answer<T>) -> Option<Result<T, TxnError>> {
     answer.try_recv().ok()
 }
 
@@ -213,7 +226,7 @@ fn trap_49_a_fence_that_is_not_written_uses_up_no_epoch() {
     for _ in 0..50 {
         let mut successor = world.begin(None);
         world.write(Err(WriteError::Unavailable));
-        let refused = Some(Err(Refusal::NotAvailable));
+        let refused = Some(Err(TxnError::NotAvailable));
         assert_eq!(told(&mut successor), refused);
     }
     assert_eq!(world.there().producer(), producer);
@@ -243,7 +256,7 @@ fn the_next_transaction_waits_for_the_last_one_a_moment_and_then_comes_again() {
             world.mark();
         } else {
             world.pass(200);
-            assert_eq!(told(&mut next), Some(Err(Refusal::StillEnds)));
+            assert_eq!(told(&mut next), Some(Err(TxnError::ConcurrentTransactions)));
         }
     }
 }
@@ -266,7 +279,7 @@ fn rounds_also_rise_when_the_same_leader_reads_its_log_again() {
         }
         world.end(producer, true, false);
         world.settle();
-        last = world.marks.lock()[0].standing.round;
+        last = world.pending_markers()[0].metadata.round;
         assert!(last >= round, "{last} after {round}");
         world.mark();
     }
@@ -293,14 +306,17 @@ fn a_partition_is_found_in_an_open_transaction_until_it_has_a_marker() {
 fn an_id_is_described_while_something_is_on_its_way_into_the_log() {
     let mut world = World::new();
     let mut begun = world.begin(None);
-    assert_eq!(world.described(), Err(Refusal::NotFound));
+    assert_eq!(world.described(), Err(TxnError::NotFound));
     world.settle();
     let producer = told(&mut begun).unwrap().unwrap().unwrap();
     world.add(producer, 0);
     // The log takes its time.
-    drop(world.ids.writes());
+    drop(world.ids.take_writes());
     world.end(producer, true, false);
-    assert_eq!(world.described().map(|s| s.status), Ok(Status::Empty));
+    assert_eq!(
+        world.described().map(|s| s.state),
+        Ok(TransactionState::Empty)
+    );
 }
 
 #[test]
@@ -316,14 +332,14 @@ fn what_nobody_ends_is_aborted_after_its_time_whatever_clocks_say() {
     world.crash();
     world.pass(TIMEOUT - 1);
     world.settle();
-    assert_eq!(world.there().status, Status::Ongoing);
+    assert_eq!(world.there().state, TransactionState::Ongoing);
     world.pass(1);
     world.settle();
-    assert_eq!(world.there().status, Status::PrepareAbort);
+    assert_eq!(world.there().state, TransactionState::PrepareAbort);
     let mut late = world.end(producer, true, false);
     world.mark();
     world.settle();
-    assert_eq!(told(&mut late), Some(Err(Refusal::Fenced)));
+    assert_eq!(told(&mut late), Some(Err(TxnError::Fenced)));
 }
 
 #[test]
@@ -334,7 +350,7 @@ fn an_id_that_is_not_used_is_forgotten_and_its_record_deleted() {
     world.pass(1_000_000);
     world.settle();
     assert!(world.log.last().unwrap().1.is_none());
-    assert_eq!(world.described(), Err(Refusal::NotFound));
+    assert_eq!(world.described(), Err(TxnError::NotFound));
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -391,9 +407,9 @@ proptest! {
                 Act::Pass(span) => world.pass(span),
                 Act::Crash => world.crash(),
             }
-            for marking in world.marks.lock().iter() {
-                let s = &marking.standing;
-                let commits = s.status == Status::PrepareCommit;
+            for marking in world.pending_markers().iter() {
+                let s = &marking.metadata;
+                let commits = s.state == TransactionState::PrepareCommit;
                 let before = decided.insert((s.producer_id, s.epoch, s.started), commits);
                 prop_assert!(before.is_none_or(|before| before == commits), "decided again");
             }

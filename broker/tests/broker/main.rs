@@ -31,6 +31,7 @@ mod fetch_traps;
 mod group_configs;
 mod in_sync_replicas;
 mod kafkas_answers;
+mod key_value_service;
 mod large_records;
 mod log_dirs;
 mod many_groups;

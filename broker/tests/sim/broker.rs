@@ -11,7 +11,8 @@ use crate::dice::Dice;
 use crate::healing::{self, Notes};
 use crate::link::Links;
 use crate::net::{Answer, Outgoing};
-use crate::{CLOCK_BEGINS_MS, FOUNDERS, PARTITIONS, TOPIC, topic_config};
+use crate::services::{Catalog, Services};
+use crate::{CLOCK_BEGINS_MS, COMPACTED, FOUNDERS, PARTITIONS, RETAINED, TOPIC, topic_config};
 use bytes::Bytes;
 use logd::cluster::{
     self, BUILD, Command, METADATA_TOPIC, Metadata, Step, Takeover, Told, View, outlooks,
@@ -85,6 +86,7 @@ pub struct Up {
     pub disk: Disk,
     exchange: Exchange,
     links: Links,
+    services: Option<Arc<Services>>,
     pub registry: Arc<Registry>,
     pub groups: Arc<Mutex<Groups>>,
     pub fatal: Arc<Mutex<Option<String>>>,
@@ -122,6 +124,11 @@ pub struct Broker {
     pub notes: Notes,
     /// Its partitions have other replicas than they were born with: nobody founds them.
     pub has_moved: bool,
+    /// With a catalog, the broker also opens its topics and runs the coordinators.
+    pub catalog: Option<Arc<Catalog>>,
+    /// The copier runs no more often than this.
+    pub copier_delay_ms: u64,
+    next_copy: u64,
 }
 
 pub const QUICK_DISK: Range<u64> = 1..3;
@@ -148,6 +155,9 @@ impl Broker {
             survives: false,
             notes: Notes::default(),
             has_moved: false,
+            catalog: None,
+            copier_delay_ms: 0,
+            next_copy: 0,
         }
     }
 
@@ -195,11 +205,12 @@ impl Broker {
             Arc::new(|| true),
             Arc::new(move || space.space().accepting),
         );
-        let up = Up {
+        let mut up = Up {
             runtime,
             disk,
             exchange,
             links,
+            services: None,
             registry: Arc::default(),
             groups: Arc::default(),
             fatal,
@@ -223,8 +234,48 @@ impl Broker {
             Arc::new(move || clock.load(Ordering::Relaxed)),
         );
         up.runtime.spawn(compacts);
+        up.services = self
+            .catalog
+            .clone()
+            .map(|catalog| self.start_services(&up, catalog));
         self.up = Some(up);
         Ok(())
+    }
+
+    fn start_services(&self, up: &Up, catalog: Arc<Catalog>) -> Arc<Services> {
+        let _runtime = up.runtime.enter();
+        for (name, topic) in catalog
+            .topics
+            .iter()
+            .filter(|(_, topic)| topic.id.to_bytes() != TOPIC)
+        {
+            for partition in 0..topic.partitions.unsigned_abs() {
+                let spec = Spec {
+                    topic_id: topic.id,
+                    topic: name.clone(),
+                    internal: topic.internal,
+                    floor: 0,
+                    config: topic_config(if topic.internal { COMPACTED } else { RETAINED }),
+                    ..self.spec(up, partition)
+                };
+                let key = LogKey {
+                    topic: topic.id.to_bytes(),
+                    partition,
+                };
+                let (disk, registry) = (up.disk.clone(), up.registry.clone());
+                // Opening fails only when the disk does, which restarts the broker.
+                tokio::spawn(async move {
+                    if let Ok(log) = disk.open_log(key, spec.config.log_options())
+                        && let Ok(opened) = Partition::open(spec, disk, log).await
+                    {
+                        registry.insert(opened);
+                    }
+                });
+            }
+        }
+        let clock = self.clock.clone();
+        let clock = Arc::new(move || clock.load(Ordering::Relaxed));
+        Services::start(catalog, up.registry.clone(), up.links.clone(), clock)
     }
 
     /// How it compacts from this start on: often, some with less room for keys than there are, and so slowly that
@@ -246,13 +297,12 @@ impl Broker {
         }
     }
 
-    fn open_partition(&self, up: &Up, partition: u32) -> impl Future<Output = ()> + Send + use<> {
-        let config = topic_config(partition);
+    fn spec(&self, up: &Up, partition: u32) -> Spec {
         let clock = self.clock.clone();
         let (hearing, lapses) = (up.links.hearing.clone(), up.links.hearing.clone());
         let lately = up.links.hearing.clone();
         let founds = FOUNDERS[partition as usize % FOUNDERS.len()] == self.replica();
-        let spec = Spec {
+        Spec {
             topic_id: Uuid::from_bytes(TOPIC),
             topic: "t".into(),
             index: partition as i32,
@@ -279,15 +329,19 @@ impl Broker {
             timers: Timers::None,
             links: self.links(up),
             on_role: Arc::new(|_| {}),
-            config: config.clone(),
+            config: topic_config(partition),
             producer_expiration_ms: Arc::new(|| i64::MAX / 4),
             clock: Arc::new(move || clock.load(Ordering::Relaxed)),
-        };
+        }
+    }
+
+    fn open_partition(&self, up: &Up, partition: u32) -> impl Future<Output = ()> + Send + use<> {
+        let spec = self.spec(up, partition);
         let (disk, groups) = (up.disk.clone(), up.groups.clone());
         let (registry, notes) = (up.registry.clone(), self.notes.clone());
         let survives = self.survives.then(|| self.replica());
         async move {
-            let log = healing::open(&disk, partition, config.log_options(), &notes).await;
+            let log = healing::open(&disk, partition, spec.config.log_options(), &notes).await;
             let opened = match log {
                 Ok(log) => {
                     if let Some(replica) = survives {
@@ -389,6 +443,10 @@ impl Broker {
         if disk_turn {
             self.next_turn = now + self.dice.range(self.pace_ms.clone());
         }
+        let copies = disk_turn && now >= self.next_copy;
+        if copies {
+            self.next_copy = now + self.copier_delay_ms;
+        }
         let gains = self
             .gains_every
             .is_some_and(|every| now.is_multiple_of(every));
@@ -399,8 +457,10 @@ impl Broker {
             if let Some(inbound) = next {
                 up.accept(inbound);
             }
-            if disk_turn {
+            if copies {
                 up.disk.pump();
+            } else if disk_turn {
+                up.disk.pump_wal();
             }
             tokio::time::sleep(Duration::from_millis(1 + u64::from(gains))).await;
         });
@@ -495,13 +555,34 @@ impl Up {
                 let hears = |disk| hearing.hears(disk);
                 Body::Outlooks(outlooks(&self.registry, hears, &self.links, &orphans))
             }
-            other => other,
+            other => match self
+                .services
+                .as_ref()
+                .and_then(|s| s.runtime.handle_peer(&other))
+            {
+                Some(response) => {
+                    tokio::spawn(async move {
+                        let body = response.await;
+                        outbox.put(Outgoing::Answer { call, body });
+                    });
+                    return;
+                }
+                None => other,
+            },
         };
         outbox.put(Outgoing::Answer { call, body });
     }
 
     fn serve(&self, op: u64, ask: Ask) {
         let outbox = self.links.outbox.clone();
+        if let (Ask::Service(call), Some(services)) = (&ask, &self.services) {
+            let response = (call.run)(services.clone());
+            tokio::spawn(async move {
+                let reply = Reply::Service(response.await);
+                outbox.put(Outgoing::Reply { op, reply });
+            });
+            return;
+        }
         let groups = self.groups.lock();
         if matches!(ask, Ask::Propose(_) | Ask::Raise) {
             let metadata = groups.metadata.clone();

@@ -1,20 +1,16 @@
 //! What clients ask of a broker, and what it answers: the partition's own door, without the wire format.
 
-use crate::broker::Up;
-use crate::{PARTITIONS, TOPIC};
+use crate::services::{AnyResponse, ServiceCall};
 use futures_util::future::BoxFuture;
 use logd::cluster::{Answer, Command};
-use logd::consumer_groups::{self, Refusal, Settings};
-use logd::coordinators::ReplicatedTopic;
 use logd::partition::{
     AppendError, Appended, Client, Ending, InTransaction, Leadership, NotPart, Partition,
-    ReadError, ReadOutcome, ReadRequest, Registry, ValidBatch,
+    ReadError, ReadOutcome, ReadRequest, ValidBatch,
 };
 use logd::raft::ProposeError;
-use logd_proto::Uuid;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Who asked, so that the answer goes there.
@@ -74,31 +70,6 @@ impl Coordinator {
     }
 }
 
-/// The groups of a broker, in partitions that stand for those of `__consumer_offsets`.
-#[derive(Debug, Clone)]
-pub struct Groups {
-    registry: Arc<Registry>,
-    begun: Arc<OnceLock<consumer_groups::Coordinator>>,
-}
-
-impl Groups {
-    pub fn of(broker: &Up) -> Self {
-        Self {
-            registry: broker.registry.clone(),
-            begun: Arc::default(),
-        }
-    }
-
-    /// Begins with the first question, as it needs the broker's runtime.
-    fn coordinator(&self) -> &consumer_groups::Coordinator {
-        self.begun.get_or_init(|| {
-            let find = || Some((Uuid::from_bytes(TOPIC), PARTITIONS as usize));
-            let topic = ReplicatedTopic::new(self.registry.clone(), Box::new(find));
-            consumer_groups::Coordinator::new(Settings::default(), Arc::new(topic))
-        })
-    }
-}
-
 #[derive(Debug, Clone)]
 pub enum Ask {
     Produce {
@@ -115,12 +86,7 @@ pub enum Ask {
         partition: u32,
         ending: Ending,
     },
-    /// The same for offsets that groups have committed in the transaction.
-    EndForGroups {
-        partition: u32,
-        ending: Ending,
-        groups: Groups,
-    },
+    Service(ServiceCall),
     Read {
         partition: u32,
         request: ReadRequest,
@@ -139,10 +105,9 @@ impl Ask {
             Ask::Produce { partition, .. }
             | Ask::Write { partition, .. }
             | Ask::End { partition, .. }
-            | Ask::EndForGroups { partition, .. }
             | Ask::Read { partition, .. }
             | Ask::Leadership { partition } => *partition,
-            Ask::Propose(_) | Ask::Raise => u32::MAX,
+            Ask::Propose(_) | Ask::Raise | Ask::Service(_) => u32::MAX,
         }
     }
 }
@@ -150,10 +115,7 @@ impl Ask {
 /// A question in a few words, for the trace.
 pub fn describe_ask(ask: &Ask) -> String {
     match ask {
-        Ask::End { partition, ending }
-        | Ask::EndForGroups {
-            partition, ending, ..
-        } => format!(
+        Ask::End { partition, ending } => format!(
             "p{partition}: end {}/{}, commits: {}",
             ending.producer_id, ending.round, ending.commits
         ),
@@ -176,6 +138,7 @@ pub fn describe_ask(ask: &Ask) -> String {
         Ask::Leadership { partition } => format!("p{partition}: who leads"),
         Ask::Propose(command) => format!("{command:?}"),
         Ask::Raise => "raise".into(),
+        Ask::Service(call) => call.name.into(),
     }
 }
 
@@ -183,7 +146,7 @@ pub fn describe_ask(ask: &Ask) -> String {
 pub enum Reply {
     Appended(Result<Appended, AppendError>),
     Ended(Result<(), AppendError>),
-    EndedForGroups(Result<(), Refusal>),
+    Service(AnyResponse),
     Read(Result<ReadOutcome, ReadError>),
     Leadership(Leadership),
     Proposed(Result<Answer, ProposeError>),
@@ -217,13 +180,9 @@ pub async fn serve(partition: Arc<Partition>, ask: Ask) -> Reply {
             })
         }
         Ask::End { ending, .. } => Reply::Ended(partition.end_transaction(ending, None).await),
-        Ask::EndForGroups { ending, groups, .. } => {
-            let coordinator = groups.coordinator();
-            Reply::EndedForGroups(coordinator.end_transaction(&partition, ending, None).await)
-        }
         Ask::Read { request, .. } => Reply::Read(partition.read(request).await),
         Ask::Leadership { .. } => Reply::Leadership(partition.leadership()),
-        Ask::Propose(_) | Ask::Raise => Reply::NotOpen,
+        Ask::Propose(_) | Ask::Raise | Ask::Service(_) => Reply::NotOpen,
     }
 }
 
@@ -240,7 +199,7 @@ pub fn describe(reply: &Reply) -> String {
         }
         Reply::Appended(Err(e)) => format!("not appended: {e}"),
         Reply::Ended(ended) => format!("ended: {ended:?}"),
-        Reply::EndedForGroups(ended) => format!("ended for groups: {ended:?}"),
+        Reply::Service(_) => "a response".into(),
         Reply::Read(Ok(r)) => {
             let o = r.offsets;
             format!("{} bytes of {}..{}", r.bytes, o.log_start, o.high_watermark)

@@ -53,7 +53,12 @@ impl Links {
         answer
     }
 
-    fn call_body(&self, to: DiskId, body: Body, patience: Duration) -> BoxFuture<'static, Answer> {
+    pub fn call_body(
+        &self,
+        to: DiskId,
+        body: Body,
+        patience: Duration,
+    ) -> BoxFuture<'static, Answer> {
         if !self.connected.lock().contains(&to) {
             return Box::pin(std::future::ready(Err(unreachable(to))));
         }

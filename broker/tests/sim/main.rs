@@ -6,7 +6,7 @@
 //! LOGD_SIM_SEED=17 LOGD_SIM_TRACE=1 ... -- --nocapture         with all that happens
 //! LOGD_SIM_SEEDS=10000 cargo test -p logd --test sim good      many
 //! ```
-//! Not here: sockets, the broker's start and its doors (`peers`, `server`, `api`), consumer groups.
+//! Not here: sockets, the broker's start and its doors (`peers`, `server`, `api`).
 
 #![allow(
     clippy::panic,
@@ -20,6 +20,7 @@ mod broker;
 mod client;
 mod link;
 mod net;
+mod services;
 
 mod keyed;
 mod moved;
@@ -29,8 +30,10 @@ mod past;
 mod producer;
 mod reader;
 mod recovered;
+mod service_client;
 
 mod chaos;
+mod coordinators;
 mod faults;
 mod forged;
 mod healing;
@@ -56,6 +59,9 @@ use world::World;
 pub const TOPIC: [u8; 16] = [7; 16];
 pub const PARTITIONS: u32 = 3;
 pub const PRODUCERS_PER_PARTITION: usize = 2;
+
+/// The partition that keeps all its records.
+pub const RETAINED: u32 = 1;
 
 /// The partition that is compacted.
 pub const COMPACTED: u32 = 2;

@@ -196,7 +196,8 @@ fn group_of(message: &GroupMessage) -> String {
     match message.topic_id.first() {
         None => "back".into(),
         Some(0) => "meta".into(),
-        Some(_) => format!("p{}", message.partition),
+        Some(id) if *id == crate::TOPIC[0] => format!("p{}", message.partition),
+        Some(id) => format!("t{id}p{}", message.partition),
     }
 }
 

@@ -1,12 +1,15 @@
 //! A leader that was cut off and replaced, and does not know it yet.
 
-use crate::client::{Ask, Groups, Reply};
+use crate::client::{Ask, Reply};
 use crate::dice::Dice;
 use crate::faults::Fault;
 use crate::lies::Lie;
 use crate::net::BROKERS;
+use crate::services::{Catalog, ServiceCall};
 use crate::transacted::{PATIENCE_MS, Teller, batch};
 use crate::world::World;
+use logd::consumer_groups::OFFSETS_TOPIC;
+use std::sync::Arc;
 
 /// Who leads the first partition, in a later term than this.
 fn leader_after(world: &World, term: i32) -> Option<(usize, i32)> {
@@ -39,6 +42,11 @@ fn three_brokers(seed: u64) -> World {
     logd::raft::seed_randomness(seed);
     let mut world = World::new(seed, Lie::None, false);
     (world.unwatched, world.fair_weather) = (true, true);
+    // The first partition also serves as the offsets topic.
+    let catalog = Arc::new(Catalog::default().with_topic(OFFSETS_TOPIC, crate::TOPIC, 1));
+    for broker in &mut world.brokers {
+        broker.catalog = Some(catalog.clone());
+    }
     world.begin().expect("three brokers");
     world
 }
@@ -129,16 +137,15 @@ fn a_coordinator_of_the_past_does_not_say_that_a_groups_transaction_is_over() {
     for seed in 1..=8 {
         let mut world = three_brokers(seed);
         let (first, _) = next_leader(&mut world, -1);
-        let up = world.brokers[first].up.as_ref().expect("it leads");
-        let teller = Teller::new(0, Dice::new(seed));
-        let end = Ask::EndForGroups {
-            partition: 0,
-            ending: teller.ending(false),
-            groups: Groups::of(up),
-        };
+        let marker = Teller::new(0, Dice::new(seed)).ending(false);
+        let end = Ask::Service(ServiceCall::new(
+            "WriteTxnMarkers",
+            move |broker| async move { broker.groups.end_transaction(0, marker, None).await.is_ok() },
+        ));
         world.ask(0, first, end.clone());
         let over = next_reply(&mut world);
-        let is_over = |reply: &Reply| matches!(reply, Reply::EndedForGroups(Ok(())));
+        let is_over =
+            |reply: &Reply| matches!(reply, Reply::Service(ok) if ok.downcast_ref() == Some(&true));
         assert!(over.as_ref().is_some_and(is_over), "seed {seed}: {over:?}");
 
         let Some(replaced) = replace_leader(&mut world) else {

@@ -2,7 +2,7 @@
 //!
 //! Their coordinator is played here: it decides once, and tells each partition until it has heard. A batch may arrive when its
 //! transaction is long over, and the coordinator's word may come late.
-//! Not here: coordinators and their own bad days (`transactions` has tests of its rules, `.ci/cluster` has whole brokers).
+//! Not here: the real coordinators (`coordinators`).
 
 use crate::client::{Ask, Coordinator, Reply};
 use crate::dice::Dice;

@@ -67,13 +67,18 @@ const EDGES: &[(&str, &[&str])] = &[
             "coordinators",
             "metrics",
             "partition",
-            "peers",
             "raft",
         ],
     ),
     ("operator", &["access", "cluster", "partition", "peers"]),
-    ("consumer_groups", &["coordinators", "metrics", "partition"]),
-    ("coordinators", &["partition"]),
+    (
+        "consumer_groups",
+        &["cluster", "coordinators", "metrics", "partition"],
+    ),
+    (
+        "coordinators",
+        &["cluster", "config", "partition", "peers", "raft"],
+    ),
     (
         "cluster",
         &["access", "config", "metrics", "partition", "peers", "raft"],
@@ -146,7 +151,7 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
 /// Files that all need each other to be read: the room, and how many. Take away from it; add nothing.
 const CIRCLES: &[(&str, usize)] = &[
     ("raft", 11),
-    ("api", 5),
+    ("api", 4),
     ("peers", 4),
     ("config", 3),
     ("config", 3),

@@ -326,8 +326,8 @@ mod tests {
         assert_eq!(heartbeat(&groups, beat).await.await.error_code, 0);
     }
 
-    #[test]
-    fn a_rebalance_never_waits_for_less_than_no_time() {
+    #[tokio::test]
+    async fn a_rebalance_never_waits_for_less_than_no_time() {
         let groups = loading();
         let context = context(ApiKey::JoinGroup, 5);
         let asked = message!(JoinGroupRequest {

@@ -352,9 +352,6 @@ async fn finish(
 ) -> OffsetFetchResponseGroup {
     let version = context.version;
     let mut read = settled(fetch.submitted).await;
-    if read.is_ok() && !services.coordinates(&fetch.group).await {
-        read = Err(ErrorCode::NotCoordinator);
-    }
     if let Ok(rows) = &mut read
         && fetch.all
     {

@@ -9,7 +9,7 @@ use super::outcome;
 use crate::consumer_groups::{OFFSETS_TOPIC, Refusal, Staged};
 use crate::coordinators::Producer;
 use crate::partition::NotPart;
-use crate::transactions::Question as OfTransaction;
+use crate::transactions::VerifyPartition;
 use logd_proto::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -108,14 +108,14 @@ pub(in crate::api) async fn commit(
     let partition = services.partition_of_group(group).ok_or(away)?;
     // Before the question: what ends from here on is heard of.
     let epoch = partition.leadership().epoch;
-    let question = OfTransaction {
+    let verify = VerifyPartition {
         id: (&*request.transactional_id).into(),
         producer,
         topic: OFFSETS_TOPIC.into(),
         partition: partition.index(),
         adds,
     };
-    let round = services.transactions.ask(&question).await;
+    let round = services.transactions.verify_partition(&verify).await;
     let staged = Staged {
         commit: weighed.commit.clone(),
         producer,

@@ -76,7 +76,7 @@ async fn end(services: &Services, topic: &str, index: i32, ending: Ending) -> Er
         Err(code) => return code,
     };
     if topic == OFFSETS_TOPIC {
-        let ended = services.groups.end_transaction(&partition, ending, None);
+        let ended = services.groups.end_transaction(index, ending, None);
         return match ended.await {
             Ok(()) => ErrorCode::None,
             Err(_) => ErrorCode::NotLeaderOrFollower,

@@ -3,12 +3,11 @@
 use super::{allowed, code};
 use crate::access::{Kind, Operation, Resource};
 use crate::api::errors::{denied, told};
-use crate::api::find_coordinator::state_topic;
 use crate::api::groups::{Refused, refused, stage};
 use crate::api::{Context, Services};
 use crate::consumer_groups::OFFSETS_TOPIC;
 use crate::partition::NotPart;
-use crate::transactions::{Add, Partitions};
+use crate::transactions::{AddPartitions, Partitions};
 use logd_proto::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, TxnOffsetCommitRequest,
     TxnOffsetCommitResponse,
@@ -42,16 +41,16 @@ async fn add(
     if !services.may(context, Operation::Read, Resource::group(&request.group_id)) {
         return Err(denied(Kind::Group));
     }
-    let topic = state_topic(services, OFFSETS_TOPIC).await;
-    topic.map_err(|(code, _)| code)?;
+    let topic = services.groups.ensure_topic().await;
+    topic.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
     let index = services.groups.partition_of(&request.group_id);
     let index = index.ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let partitions = Partitions::from([(OFFSETS_TOPIC.into(), BTreeSet::from([index]))]);
-    let add = Add {
+    let add = AddPartitions {
         producer: (request.producer_id, request.producer_epoch),
         partitions,
     };
-    let added = services.transactions.coordinator().add(id, add).await;
+    let added = services.transactions.add(id, add).await;
     added.map(drop).map_err(|refusal| code(refusal, context))
 }
 

@@ -1,11 +1,11 @@
 //! DescribeTransactions and ListTransactions.
 
-use super::{certain, code};
+use super::code;
 use crate::access::{Kind, Operation, Resource};
 use crate::api::errors::told;
 use crate::api::level::admitted;
 use crate::api::{Context, Services};
-use crate::transactions::{Name, Standing, Status};
+use crate::transactions::{Name, TransactionMetadata, TransactionState};
 use logd_proto::messages::describe_transactions_response::{self as described, TopicData};
 use logd_proto::messages::list_transactions_response as listed;
 use logd_proto::messages::{
@@ -34,13 +34,12 @@ pub async fn describe(
             (Err(code), _) | (_, Err((code, _))) => Err(code),
             _ if id.is_empty() => Err(ErrorCode::InvalidRequest),
             _ => {
-                let found = services.transactions.coordinator().describe(&id).await;
-                let found = certain(&services, &id, found).await;
+                let found = services.transactions.describe(&id).await;
                 found.map_err(|refusal| code(refusal, &context))
             }
         };
         transaction_states.push(match found {
-            Ok(standing) => one(&services, &context, id, &standing),
+            Ok(metadata) => one(&services, &context, id, &metadata),
             Err(code) => message!(described::TransactionState {
                 transactional_id: id,
                 error_code: told(code),
@@ -54,11 +53,11 @@ fn one(
     services: &Services,
     context: &Context,
     transactional_id: StrBytes,
-    standing: &Standing,
+    metadata: &TransactionMetadata,
 ) -> described::TransactionState {
     let may_see =
         |name: &str| services.may_see(context, Operation::Describe, Resource::topic(name));
-    let topics = standing.partitions.iter();
+    let topics = metadata.partitions.iter();
     let topics = topics.filter(|(topic, _)| may_see(topic));
     let topics = topics.map(|(topic, indexes)| {
         message!(TopicData {
@@ -68,11 +67,11 @@ fn one(
     });
     message!(described::TransactionState {
         transactional_id,
-        transaction_state: standing.status.name().into(),
-        transaction_timeout_ms: i32::try_from(standing.timeout).unwrap_or(i32::MAX),
-        transaction_start_time_ms: standing.started,
-        producer_id: standing.producer_id,
-        producer_epoch: standing.epoch,
+        transaction_state: metadata.state.name().into(),
+        transaction_timeout_ms: i32::try_from(metadata.timeout).unwrap_or(i32::MAX),
+        transaction_start_time_ms: metadata.started,
+        producer_id: metadata.producer_id,
+        producer_epoch: metadata.epoch,
         topics: topics.collect(),
     })
 }
@@ -93,21 +92,21 @@ pub async fn list(
     let Ok(pattern) = pattern(request.transactional_id_pattern.as_deref()) else {
         return failed(ErrorCode::InvalidRegularExpression);
     };
-    let known = match services.transactions.coordinator().list().await {
+    let known = match services.transactions.list().await {
         Ok(known) => known,
         Err(refusal) => return failed(code(refusal, &context)),
     };
-    let state_of = |name: &str| Status::ALL.into_iter().find(|s| s.name() == name);
+    let state_of = |name: &str| TransactionState::ALL.into_iter().find(|s| s.name() == name);
     let (states, unknown): (Vec<StrBytes>, Vec<StrBytes>) = request
         .state_filters
         .into_iter()
         .partition(|name| state_of(name).is_some());
     let now = (services.now_ms)();
-    let fits = |(id, standing): &(Name, Standing)| {
-        let running = now.saturating_sub(standing.started);
-        let is_long = standing.started >= 0 && running > request.duration_filter;
-        let by_state = states.iter().any(|name| **name == *standing.status.name());
-        let by_id = request.producer_id_filters.contains(&standing.producer_id);
+    let fits = |(id, metadata): &(Name, TransactionMetadata)| {
+        let running = now.saturating_sub(metadata.started);
+        let is_long = metadata.started >= 0 && running > request.duration_filter;
+        let by_state = states.iter().any(|name| **name == *metadata.state.name());
+        let by_id = request.producer_id_filters.contains(&metadata.producer_id);
         (states.is_empty() && unknown.is_empty() || by_state)
             && (request.producer_id_filters.is_empty() || by_id)
             && (request.duration_filter < 0 || is_long)
@@ -120,11 +119,11 @@ pub async fn list(
     };
     let mut fitting: Vec<_> = known.into_iter().filter(fits).collect();
     fitting.sort_by(|(a, _), (b, _)| a.cmp(b));
-    let row = |(id, standing): (Name, Standing)| {
+    let row = |(id, metadata): (Name, TransactionMetadata)| {
         message!(listed::TransactionState {
             transactional_id: StrBytes::from(&*id),
-            producer_id: standing.producer_id,
-            transaction_state: standing.status.name().into(),
+            producer_id: metadata.producer_id,
+            transaction_state: metadata.state.name().into(),
         })
     };
     message!(ListTransactionsResponse {

@@ -6,7 +6,7 @@ use crate::api::errors::{denied, told};
 use crate::api::level::admitted;
 use crate::api::{Context, Services};
 use crate::coordinators::Producer;
-use crate::transactions::{Add, Partitions, Refusal};
+use crate::transactions::{AddPartitions, Partitions, TxnError};
 use logd_proto::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -110,7 +110,7 @@ async fn one(
 async fn add(
     services: &Services,
     transaction: &AddPartitionsToTxnTransaction,
-) -> Result<u64, Refusal> {
+) -> Result<u64, TxnError> {
     let producer: Producer = (transaction.producer_id, transaction.producer_epoch);
     let mut partitions = Partitions::new();
     for topic in &transaction.topics {
@@ -118,11 +118,8 @@ async fn add(
         let indexes = partitions.entry((&*topic.name).into()).or_default();
         indexes.extend(&topic.partitions);
     }
-    let (id, coordinator) = (
-        &*transaction.transactional_id,
-        services.transactions.coordinator(),
-    );
-    let wanted = Add {
+    let (id, coordinator) = (&*transaction.transactional_id, &services.transactions);
+    let wanted = AddPartitions {
         producer,
         partitions,
     };

@@ -25,10 +25,6 @@ pub(super) const PARTITIONS_PER_TOPIC_MAX: i32 = 10_000;
 /// Partitions that one request may create, as in Kafka: each is a group with its tasks and files.
 pub(super) const PARTITIONS_PER_REQUEST_MAX: i32 = 10_000;
 
-/// Internal topics: brokers write them, and clients only read them. As in Kafka the name decides,
-/// whoever created the topic.
-const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
-
 /// A topic to be created, as a client asks for it.
 #[derive(Debug, Clone, Default)]
 pub struct NewTopic {
@@ -39,6 +35,8 @@ pub struct NewTopic {
     /// Explicit replicas per partition; excludes the two above.
     pub assignments: Vec<(i32, Vec<i32>)>,
     pub config: BTreeMap<String, Option<String>>,
+    /// A coordinator stores its state in the topic, and clients can only read it.
+    pub internal: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -129,7 +127,7 @@ pub(super) fn plan(
     Ok((
         TopicRecord {
             id: TopicId(id),
-            internal: INTERNAL.contains(&topic.name.as_str()),
+            internal: topic.internal,
             name: topic.name,
             disks: disks(state, &partitions),
             moves: BTreeMap::new(),
@@ -490,13 +488,6 @@ mod tests {
         assert!(
             matches!(&refused, CreateTopicError::InvalidConfig(why) if why.contains("retention.ms"))
         );
-    }
-
-    #[test]
-    fn the_brokers_own_topics_are_known_by_their_names() {
-        let internal = |name: &str| plan(&one_broker(), named(name), (1, 1)).unwrap().0.internal;
-        assert!(internal("__consumer_offsets") && internal("__transaction_state"));
-        assert!(!internal("consumer_offsets"));
     }
 
     #[test]

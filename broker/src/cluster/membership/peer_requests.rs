@@ -52,10 +52,12 @@ impl PeerRequests {
         let _ = self.cluster.set(Arc::downgrade(cluster));
     }
 
-    /// From here on somebody answers what is not about the cluster.
-    pub fn also_answer(&self, others: Answers) {
-        // There is one who does.
-        let _ = self.others.set(others);
+    /// Sets the handler of all messages that are not about the cluster itself.
+    ///
+    /// # Errors
+    /// Returns `handler` if one is already set.
+    pub fn set_service_handler(&self, handler: Answers) -> Result<(), Answers> {
+        self.others.set(handler)
     }
 
     fn cluster(&self) -> Option<Arc<Cluster>> {

@@ -1,0 +1,136 @@
+//! What the runtime needs of the broker that it runs in. The simulation has a host of its own.
+
+use super::log::StateLog;
+use super::replicated::ReplicatedLog;
+use super::spec::ServiceSpec;
+use crate::cluster::{Cluster, CreateTopicError, FeatureLevel};
+use crate::config::live::Live;
+use crate::partition::Registry;
+use crate::peers::Peers;
+use crate::raft::{CallError, DiskId};
+use futures_util::future::BoxFuture;
+use logd_proto::Uuid;
+use logd_proto::rpc::v1::envelope::Body;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Fifty partitions start in less time than this. If they do not, the client retries.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TopicInfo {
+    pub id: Uuid,
+    pub partitions: i32,
+    pub internal: bool,
+}
+
+/// A partition's leader as last known here, which may be out of date.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartitionLeader {
+    pub disk: DiskId,
+    pub term: u64,
+}
+
+pub trait Host: Send + Sync + 'static {
+    /// This broker's disk, by which peers address it.
+    fn disk(&self) -> DiskId;
+
+    fn feature_level(&self) -> FeatureLevel;
+
+    fn topic(&self, name: &str) -> Option<TopicInfo>;
+
+    /// Creates a service's topic. It is no error if the topic exists.
+    fn create_topic(&self, spec: ServiceSpec) -> BoxFuture<'_, Result<(), String>>;
+
+    /// This broker's replica of a partition.
+    fn replica(&self, topic: Uuid, index: i32) -> Option<Arc<dyn StateLog>>;
+
+    /// Notifies when this broker gains or loses a replica.
+    fn replica_changes(&self) -> watch::Receiver<()>;
+
+    fn leader(&self, topic: Uuid, index: i32) -> Option<PartitionLeader>;
+
+    fn call_peer(
+        &self,
+        peer: DiskId,
+        request: Body,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Body, CallError>>;
+}
+
+/// A broker of a real cluster.
+pub struct ClusterHost {
+    pub cluster: Arc<Cluster>,
+    pub registry: Arc<Registry>,
+    pub peers: Peers,
+    pub settings: Live,
+}
+
+impl Host for ClusterHost {
+    fn disk(&self) -> DiskId {
+        self.cluster.disk()
+    }
+
+    fn feature_level(&self) -> FeatureLevel {
+        self.cluster.view().features
+    }
+
+    fn topic(&self, name: &str) -> Option<TopicInfo> {
+        self.cluster.view().topic(name).map(|topic| TopicInfo {
+            id: topic.id,
+            partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+            internal: topic.internal,
+        })
+    }
+
+    fn create_topic(&self, spec: ServiceSpec) -> BoxFuture<'_, Result<(), String>> {
+        let topic = spec.new_topic(&self.settings.now().config);
+        Box::pin(async move {
+            let creating = self
+                .cluster
+                .create_topics(vec![topic], false, CREATE_TIMEOUT);
+            let Ok(mut created) = tokio::time::timeout(CREATE_TIMEOUT, creating).await else {
+                return Err(format!(
+                    "{} could not be created in time: check the metadata quorum and each broker's free disk space",
+                    spec.topic
+                ));
+            };
+            match created.pop() {
+                Some(Ok(_) | Err(CreateTopicError::Exists(_))) | None => Ok(()),
+                Some(Err(error)) => Err(error.to_string()),
+            }
+        })
+    }
+
+    fn replica(&self, topic: Uuid, index: i32) -> Option<Arc<dyn StateLog>> {
+        ReplicatedLog::find(&self.registry, topic, index)
+    }
+
+    fn replica_changes(&self) -> watch::Receiver<()> {
+        self.registry.changes()
+    }
+
+    fn leader(&self, topic: Uuid, index: i32) -> Option<PartitionLeader> {
+        let local = self.registry.get(&topic, index).map(|p| p.leadership());
+        if let Some(local) = local.filter(|local| local.serving) {
+            let (disk, term) = (self.disk(), local.term);
+            return Some(PartitionLeader { disk, term });
+        }
+        let claim = self.cluster.leaders().get(&topic, index)?;
+        let disk = self.cluster.view().brokers.get(&claim.node)?.replica;
+        (disk != self.disk()).then_some(PartitionLeader {
+            disk,
+            term: claim.term,
+        })
+    }
+
+    fn call_peer(
+        &self,
+        peer: DiskId,
+        request: Body,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Body, CallError>> {
+        Box::pin(self.peers.ask(peer, request, timeout))
+    }
+}

@@ -1,0 +1,68 @@
+//! Starts the coordinator runtime and registers its services.
+
+use super::member::Member;
+use super::now_ms;
+use crate::config::live::Live;
+use crate::config::start::GroupConfig;
+use crate::consumer_groups;
+use crate::coordinators::{ClusterHost, RegistrationError, Runtime};
+use crate::partition::Clock;
+use crate::transactions::{self, TransactionCoordinator};
+use std::sync::Arc;
+
+pub(super) struct Coordinators {
+    pub runtime: Arc<Runtime>,
+    pub groups: Arc<consumer_groups::Coordinator>,
+    pub transactions: Arc<TransactionCoordinator>,
+}
+
+pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationError> {
+    let host = Arc::new(ClusterHost {
+        cluster: member.cluster.clone(),
+        registry: member.registry.clone(),
+        peers: member.peers.clone(),
+        settings: member.settings.clone(),
+    });
+    let live = member.settings.clone();
+    let settings = consumer_groups::Settings {
+        limits: Arc::new(move || group_limits(&live.now().config.group)),
+        ..consumer_groups::Settings::default()
+    };
+    let clock = settings.clock.clone();
+    let runtime = Arc::new(Runtime::new(host.clone(), clock.clone()));
+    let groups = Arc::new(consumer_groups::Coordinator::register(&runtime, settings)?);
+    let settings = transaction_settings(&member.settings, clock);
+    let transactions = TransactionCoordinator::register(&runtime, settings, host, groups.clone())?;
+
+    // Weak, because the runtime owns the peer connections, which own this handler.
+    let weak = Arc::downgrade(&runtime);
+    let handler = move |request: &_| weak.upgrade()?.handle_peer(request);
+    let set = member.requests.set_service_handler(Box::new(handler));
+    set.map_err(|_| RegistrationError("the coordinator runtime".into()))?;
+    Ok(Coordinators {
+        runtime,
+        groups,
+        transactions,
+    })
+}
+
+fn group_limits(config: &GroupConfig) -> consumer_groups::Limits {
+    consumer_groups::Limits {
+        session_timeout_ms_min: config.min_session_timeout_ms,
+        session_timeout_ms_max: config.max_session_timeout_ms,
+        initial_rebalance_delay_ms: config.initial_rebalance_delay_ms,
+        members_max: config.max_size,
+        offsets_retention_ms: config.offsets_retention_ms,
+        ..consumer_groups::Limits::default()
+    }
+}
+
+fn transaction_settings(live: &Live, clock: Clock) -> transactions::Settings {
+    let (timeouts, ids) = (live.clone(), live.clone());
+    transactions::Settings {
+        timeout_max: Arc::new(move || timeouts.now().config.transactions.max_timeout_ms),
+        expiration: Arc::new(move || ids.now().config.transactions.id_expiration_ms),
+        clock,
+        wall_clock: Arc::new(now_ms),
+    }
+}
