@@ -245,6 +245,15 @@ impl TransactionMetadata {
         }
     }
 
+    /// Aborts the transaction on a timeout or at its producer's request. That producer may claim
+    /// the bumped epoch, until another producer initializes the id.
+    pub fn aborted(&self, now: Millis) -> Self {
+        Self {
+            last_epoch: self.epoch,
+            ..self.fenced(now)
+        }
+    }
+
     /// Every partition has its marker.
     pub fn completed(&self, now: Millis) -> Self {
         let over = Self {
@@ -301,6 +310,9 @@ pub fn init(
         TransactionState::Ongoing if init.expected.is_some_and(|who| who != s.producer()) => {
             return Err(TxnError::Fenced);
         }
+        TransactionState::Ongoing if init.expected.is_some() => {
+            return Ok(Transition::AbortFirst(Box::new(s.aborted(now))));
+        }
         TransactionState::Ongoing => return Ok(Transition::AbortFirst(Box::new(s.fenced(now)))),
         TransactionState::Empty
         | TransactionState::CompleteCommit
@@ -310,7 +322,9 @@ pub fn init(
     let last_epoch = match expected {
         None => NO_EPOCH,
         Some(epoch) if epoch == s.epoch => s.epoch,
-        // It was answered, and the answer was lost.
+        // The abort used the reserved epoch, so the producer needs a new id.
+        Some(epoch) if epoch == s.last_epoch && s.epoch > EPOCH_MAX => epoch,
+        // A retry, or the epoch was already bumped by an abort.
         Some(epoch) if epoch == s.last_epoch => return Ok(Transition::Unchanged(s.producer())),
         Some(_) => return Err(TxnError::Fenced),
     };

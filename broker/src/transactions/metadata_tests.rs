@@ -269,3 +269,17 @@ fn trap_48_a_new_producer_id_comes_with_the_end_that_uses_up_the_last_epoch() {
     let successor = init(Some(&replaced), 3, &begin(None, Some(91)));
     assert_eq!(next(successor).1, (91, 0));
 }
+
+#[test]
+fn a_producer_that_recovers_in_its_last_epoch_gets_a_new_producer_id() {
+    let aborted = at(TransactionState::Ongoing, EPOCH_MAX)
+        .aborted(1)
+        .completed(2);
+    let recover = begin(Some((ID, EPOCH_MAX)), Some(90));
+    let (rotated, producer) = next(init(Some(&aborted), 3, &recover));
+    assert_eq!(producer, (90, 0));
+    assert_eq!(
+        init(Some(&rotated), 4, &recover),
+        Ok(Transition::Unchanged(producer))
+    );
+}

@@ -342,6 +342,47 @@ fn what_nobody_ends_is_aborted_after_its_time_whatever_clocks_say() {
     assert_eq!(told(&mut late), Some(Err(TxnError::Fenced)));
 }
 
+fn open_transaction() -> (World, Producer) {
+    let mut world = World::new();
+    let producer = init_producer(&mut world, None).unwrap();
+    world.add(producer, 0);
+    world.settle();
+    (world, producer)
+}
+
+fn init_producer(world: &mut World, expected: Option<Producer>) -> Result<Producer, TxnError> {
+    let mut response = world.begin(expected);
+    world.settle();
+    world.mark();
+    world.settle();
+    told(&mut response).unwrap().map(Option::unwrap)
+}
+
+#[test]
+fn a_recovering_producer_gets_a_new_epoch_unless_it_has_a_successor() {
+    for elapsed in [0, TIMEOUT] {
+        let (mut world, (id, epoch)) = open_transaction();
+        world.pass(elapsed);
+        for _attempt in 0..2 {
+            assert_eq!(
+                init_producer(&mut world, Some((id, epoch))),
+                Ok((id, epoch + 1))
+            );
+        }
+        assert_eq!(world.there().state, TransactionState::CompleteAbort);
+        world.add((id, epoch + 1), 0);
+        assert_eq!(world.there().state, TransactionState::Ongoing);
+
+        let (mut world, zombie) = open_transaction();
+        world.pass(elapsed);
+        init_producer(&mut world, None).unwrap();
+        assert_eq!(
+            init_producer(&mut world, Some(zombie)),
+            Err(TxnError::Fenced)
+        );
+    }
+}
+
 #[test]
 fn an_id_that_is_not_used_is_forgotten_and_its_record_deleted() {
     let mut world = World::new();

@@ -437,7 +437,7 @@ impl TransactionShard {
         let to = if is_due(id.times_out_at) {
             tracing::info!(id = %name, timeout_ms = metadata.timeout, "aborting a transaction that has timed out");
             metrics::transaction_timed_out();
-            Some(metadata.fenced(now))
+            Some(metadata.aborted(now))
         } else if is_idle(metadata.state) && metadata.updated.saturating_add(expiration) <= now {
             None
         } else if is_due(id.write_completion_at) {
