@@ -180,7 +180,7 @@ pub struct TransactionMetadata {
     pub state: TransactionState,
     pub partitions: Partitions,
     pub(super) updated: Millis,
-    /// When the transaction began, or -1.
+    /// When the transaction began by its coordinator's system clock, or -1.
     pub started: Millis,
     /// The producer gets a new epoch with each transaction.
     pub(super) new_epochs: bool,
@@ -232,6 +232,13 @@ impl TransactionMetadata {
         let indexes = self.partitions.get(&wanted.topic);
         self.producer_id == wanted.producer_id
             && indexes.is_some_and(|indexes| indexes.contains(&wanted.index))
+    }
+
+    /// The time until the open transaction times out. A clock that is behind the one that recorded
+    /// its start grants no more than the whole timeout.
+    pub fn time_left(&self, wall_now: Millis) -> Millis {
+        let elapsed = wall_now.saturating_sub(self.started).max(0);
+        self.timeout.saturating_sub(elapsed).max(0)
     }
 
     /// Aborts the transaction for a new producer. No producer gets the bumped epoch.

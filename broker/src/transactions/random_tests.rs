@@ -320,26 +320,31 @@ fn an_id_is_described_while_something_is_on_its_way_into_the_log() {
 }
 
 #[test]
-fn what_nobody_ends_is_aborted_after_its_time_whatever_clocks_say() {
-    let mut world = World::new();
-    let mut begun = world.begin(None);
-    world.settle();
-    let producer = told(&mut begun).unwrap().unwrap().unwrap();
-    world.add(producer, 0);
-    world.settle();
-    // The next coordinator's clock is an hour ahead.
-    world.clock.fetch_add(3_600_000, Ordering::Relaxed);
-    world.crash();
-    world.pass(TIMEOUT - 1);
-    world.settle();
-    assert_eq!(world.there().state, TransactionState::Ongoing);
+fn the_timeout_counts_from_the_start_across_coordinator_changes() {
+    let (mut world, producer) = open_transaction();
+    for elapsed in [TIMEOUT / 2, TIMEOUT / 2 - 1] {
+        world.pass(elapsed);
+        world.crash();
+        world.add(producer, 1);
+        assert_eq!(world.there().state, TransactionState::Ongoing);
+    }
     world.pass(1);
-    world.settle();
     assert_eq!(world.there().state, TransactionState::PrepareAbort);
     let mut late = world.end(producer, true, false);
     world.mark();
     world.settle();
     assert_eq!(told(&mut late), Some(Err(TxnError::Fenced)));
+}
+
+#[test]
+fn a_coordinator_whose_clock_is_behind_grants_one_timeout_at_most() {
+    let (mut world, _) = open_transaction();
+    world.clock.fetch_sub(900, Ordering::Relaxed);
+    world.crash();
+    world.pass(TIMEOUT - 1);
+    assert_eq!(world.there().state, TransactionState::Ongoing);
+    world.pass(1);
+    assert_eq!(world.there().state, TransactionState::PrepareAbort);
 }
 
 fn open_transaction() -> (World, Producer) {

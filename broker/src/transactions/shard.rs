@@ -321,9 +321,14 @@ impl TransactionShard {
         let mut names: Vec<Name> = self.ids.keys().cloned().collect();
         // A fixed order keeps simulations repeatable.
         names.sort_unstable();
+        let (now, wall_now) = (self.now(), (self.settings.wall_clock)());
         for name in names {
-            if let Some(txn) = self.ids.get_mut(&name).and_then(|id| id.current.as_mut()) {
+            if let Some(id) = self.ids.get_mut(&name)
+                && let Some(txn) = &mut id.current
+            {
                 txn.round = self.round.fetch_add(1, Relaxed) + 1;
+                let is_open = txn.state == TransactionState::Ongoing;
+                id.times_out_at = is_open.then(|| now.saturating_add(txn.time_left(wall_now)));
             }
             self.on_committed(&name);
             self.schedule(&name);
@@ -381,15 +386,13 @@ impl TransactionShard {
 
     /// Evaluates queued requests until one has to wait.
     fn advance(&mut self, name: &Name) {
-        let now = self.now();
-        let timeout_max = (self.settings.timeout_max)();
         if let Some(id) = self.ids.get_mut(name) {
             let had_change = id.change.is_some();
             while !id.is_being_written()
                 && let Some((until, request)) = id.waiting.pop_front()
             {
                 let round = self.round.load(Relaxed) + 1;
-                if let Some(request) = evaluate(id, request, now, (round, timeout_max)) {
+                if let Some(request) = evaluate(id, request, round, &self.settings) {
                     id.waiting.push_front((until, request));
                     break;
                 }
@@ -454,8 +457,8 @@ impl TransactionShard {
 fn evaluate(
     id: &mut TransactionEntry,
     request: Request,
-    now: Millis,
-    (round, timeout_max): (u64, Millis),
+    round: u64,
+    settings: &Settings,
 ) -> Option<Request> {
     /// Applies a decision. Returns the responder if the request has to wait.
     fn apply<T: Send + 'static>(
@@ -490,10 +493,10 @@ fn evaluate(
             Transition::NeedsProducerId => Transition::Unchanged(None),
         })
     }
-    let latest = id.latest();
+    let (latest, now) = (id.latest(), (settings.clock)());
     match request {
         Request::Init(wanted, responder) => {
-            let decision = match (1..=timeout_max).contains(&wanted.timeout) {
+            let decision = match (1..=(settings.timeout_max)()).contains(&wanted.timeout) {
                 true => or_needs_id(init(latest, now, &wanted)),
                 false => Err(TxnError::InvalidTimeout),
             };
@@ -501,7 +504,8 @@ fn evaluate(
             responder.map(|responder| Request::Init(wanted, responder))
         }
         Request::Add(wanted, responder) => {
-            let decision = add(latest, now, &wanted, round);
+            // The next coordinator compares the transaction's start with its own clock.
+            let decision = add(latest, (settings.wall_clock)(), &wanted, round);
             let responder = apply(id, decision, responder);
             responder.map(|responder| Request::Add(wanted, responder))
         }
