@@ -49,6 +49,7 @@ pub trait Host: Send + Sync + 'static {
     /// Notifies when this broker gains or loses a replica.
     fn replica_changes(&self) -> watch::Receiver<()>;
 
+    /// `None` also if the last known leader is down: a request to it would have an unknown outcome.
     fn leader(&self, topic: Uuid, index: i32) -> Option<PartitionLeader>;
 
     fn call_peer(
@@ -119,7 +120,8 @@ impl Host for ClusterHost {
         }
         let claim = self.cluster.leaders().get(&topic, index)?;
         let disk = self.cluster.view().brokers.get(&claim.node)?.replica;
-        (disk != self.disk()).then_some(PartitionLeader {
+        let is_reachable = disk != self.disk() && self.cluster.is_alive(claim.node);
+        is_reachable.then_some(PartitionLeader {
             disk,
             term: claim.term,
         })

@@ -4,7 +4,7 @@ use super::log::{Lease, ReadError};
 use super::shard::{LogPosition, LogRecord, Shard};
 use super::spec::CorruptionPolicy;
 use bytes::Bytes;
-use logd_proto::record_batch::{BatchHeader, Marker, Records};
+use logd_proto::record_batch::{BatchHeader, Marker, Records, verify_checksum};
 
 /// How far one compressed batch may expand. The runtime does not compress, but other writers may.
 const BATCH_BYTES_MAX: usize = 64 << 20;
@@ -62,6 +62,10 @@ fn replay_batch(
         }
     };
     let offset = header.base_offset;
+    let broken = |why: String| LoadError::Corrupt { offset, why };
+    if policy == CorruptionPolicy::RefuseToLoad {
+        verify_checksum(batch, header).map_err(|why| broken(why.to_string()))?;
+    }
     if header.attributes.is_control() {
         let Some(marker) = Marker::read(batch) else {
             return unreadable(offset, "it is not a transaction marker".into());
@@ -69,7 +73,6 @@ fn replay_batch(
         shard.replay_marker(header.producer_id, marker.commits);
         return Ok(());
     }
-    let broken = |why: String| LoadError::Corrupt { offset, why };
     let producer = (header.producer_id, header.producer_epoch);
     let records = Records::open(batch, BATCH_BYTES_MAX).map_err(|why| broken(why.to_string()))?;
     for record in &records {

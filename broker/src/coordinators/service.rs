@@ -1,7 +1,7 @@
 //! A registered service: one worker for each local replica, and the requests to their shards.
 //!
 //! Messages submitted one after the other reach their shard in that order. A shard's response is
-//! available only through [`PendingResponse::wait`], which checks the leader lease.
+//! available only through [`PendingResponse`], which checks the leader lease.
 
 use super::error::CoordinatorError;
 use super::host::{Host, TopicInfo};
@@ -261,11 +261,23 @@ impl<T> PendingResponse<T> {
     /// # Errors
     /// If no shard got the request, or the shard lost its leadership before this returned.
     pub async fn wait(self) -> Result<T, CoordinatorError> {
+        self.wait_for_commit(|_| false).await
+    }
+
+    /// As [`PendingResponse::wait`], but a response that only acknowledges a committed write needs
+    /// no lease: it stays true under any later leader. For requests that are harmful to repeat.
+    ///
+    /// # Errors
+    /// As [`PendingResponse::wait`].
+    pub async fn wait_for_commit(
+        self,
+        acknowledges_commit: fn(&T) -> bool,
+    ) -> Result<T, CoordinatorError> {
         let response = self.response.await;
         let delivery = self.receipt.get().copied();
         let epoch = delivery.unwrap_or(Err(CoordinatorError::NotCoordinator))?;
         let response = response.map_err(|_| CoordinatorError::OutcomeUnknown)?;
-        match self.log.holds_lease(epoch).await {
+        match acknowledges_commit(&response) || self.log.holds_lease(epoch).await {
             true => Ok(response),
             false => Err(CoordinatorError::OutcomeUnknown),
         }

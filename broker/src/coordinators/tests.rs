@@ -191,8 +191,10 @@ async fn writes_and_replay_report_the_same_positions() {
 async fn a_response_needs_the_lease_of_its_own_epoch() {
     let list = Fixture::new(SPEC);
     let stale = list.service.submit("", Message::Positions).await.unwrap();
+    let committed = list.submit("a", WriteClass::Essential).await.unwrap();
     list.push("a").await.unwrap();
     list.log.lead(3);
+    assert!(committed.wait_for_commit(Result::is_ok).await.is_ok());
     assert_eq!(stale.wait().await, Err(CoordinatorError::OutcomeUnknown));
 
     list.push("b").await.unwrap();
@@ -239,6 +241,21 @@ async fn the_corruption_policy_decides_whether_a_shard_loads() {
         list.log.lead(2);
         assert_eq!(list.positions().await.map(|all| all.len()), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_decodes_but_fails_its_checksum_is_corrupt() {
+    let list = Fixture::new(SPEC);
+    let mut batch = logd_proto::record_batch::BatchBuilder::new();
+    batch.push(0, Some(b"key"), Some(b"value"), &[]).unwrap();
+    let mut bytes = batch.build().unwrap().to_vec();
+    *bytes.iter_mut().rfind(|byte| **byte == b'v').unwrap() = b'w';
+    list.log
+        .append(1, bytes.into(), WriteClass::Essential)
+        .await
+        .unwrap();
+    list.log.lead(2);
+    assert_eq!(list.positions().await, Err(CoordinatorError::CorruptLog));
 }
 
 #[tokio::test(start_paused = true)]

@@ -217,7 +217,8 @@ impl<F: ShardFactory> ActiveShard<'_, '_, F> {
         let mut changes = self.lease.log.leadership_changes();
         while !self.lease.has_ended() {
             // Checked on every round, so that a steady stream of messages cannot starve timeouts.
-            if self.shard.until_deadline() <= 0 {
+            // Timers pause with the mailbox, which may hold the heartbeats that they wait for.
+            if self.has_capacity() && self.shard.until_deadline() <= 0 {
                 self.shard.on_deadline();
             }
             self.flush();
@@ -245,7 +246,7 @@ impl<F: ShardFactory> ActiveShard<'_, '_, F> {
                 envelope = self.worker.mailbox.recv(), if has_capacity => {
                     self.handle_burst(envelope.ok_or(MailboxClosed)?);
                 }
-                () = sleep(Duration::from_millis(idle_ms)) => {}
+                () = sleep(Duration::from_millis(idle_ms)), if has_capacity => {}
             }
         }
         Ok(UnloadReason::LeadershipEnded)

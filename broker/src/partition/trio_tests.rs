@@ -470,3 +470,19 @@ async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
     until("there is room", has_room).await;
     assert_eq!(trio.append(b"value").await, Ok(3));
 }
+
+#[tokio::test]
+async fn the_lease_ends_when_a_leadership_transfer_begins() {
+    let trio = Trio::open().await;
+    let epoch = trio.leader.leadership().epoch;
+    let confirmed = async {
+        while !trio.leader.holds_lease(epoch).await {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    timeout(PATIENCE, confirmed).await.expect("a lease");
+    // The old leader does not learn of the election.
+    trio.wires.cut.write().insert(1);
+    assert!(trio.leader.group.hand_over(2).now_or_never().is_none());
+    assert!(!trio.leader.holds_lease(epoch).await);
+}

@@ -174,8 +174,11 @@ impl TransactionCoordinator {
     /// If the producer is fenced, or its previous transaction is still completing.
     pub async fn init(&self, id: &str, mut init: InitProducer) -> Result<Producer, TxnError> {
         loop {
-            let request = |responder| Request::Init(init.clone(), responder);
-            match self.request(id, request).await? {
+            let message =
+                |responder| Message::Request(id.into(), Request::Init(init.clone(), responder));
+            let pending = self.service.submit(id, message).await?;
+            // The next coordinator would fence a producer that repeats a successful epoch bump.
+            match pending.wait_for_commit(Result::is_ok).await?? {
                 Some(producer) => return Ok(producer),
                 None => init.fresh_id = Some(self.allocate_producer_id().await?),
             }
