@@ -15,8 +15,8 @@ use std::path::PathBuf;
 
 /// A partitioned, replicated log broker that speaks the Kafka protocol.
 ///
-/// Without a command it runs. Settings: defaults, then --config FILE, then LOGD_SECTION__KEY, then flags.
-/// `logd config print --docs` explains them all.
+/// Without a command, runs the broker. Configuration, in increasing precedence: defaults, --config FILE,
+/// LOGD_SECTION__KEY environment variables, flags. `logd config print --docs` describes every setting.
 #[derive(Debug, Parser)]
 #[command(name = "logd", version)]
 pub struct Cli {
@@ -40,20 +40,20 @@ impl Cli {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Look at the settings without running.
+    /// Print or validate the configuration without starting the broker.
     Config {
         #[command(subcommand)]
         action: ConfigAction,
     },
-    /// Ask the broker that has the same settings whether it is ready; exits with 1 if not.
+    /// Check whether the broker with this configuration is ready; exits with 1 if not.
     Healthcheck,
-    /// Recover the metadata from this broker, when most of the metadata group's voters are gone for
-    /// good.
+    /// Force recovery of the cluster metadata from this broker, after a majority of the metadata
+    /// quorum is permanently lost.
     ///
-    /// Run it on a broker that is stopped, with that broker's settings. It shows what there is and
-    /// who answers, and changes nothing without --accept-data-loss. When the broker is started
-    /// again, it leads the metadata group. Brokers that come back later get its metadata, and keep
-    /// their partitions.
+    /// Run it on a stopped broker, with that broker's configuration. It shows the local metadata and
+    /// the reachable brokers, and changes nothing without --accept-data-loss. At its next start, the
+    /// broker becomes the controller. Brokers that return later adopt its metadata and keep their
+    /// partitions.
     RecoverMetadata {
         /// Accept the loss of all metadata that only the other voters had
         #[arg(long)]
@@ -63,22 +63,22 @@ pub enum Command {
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigAction {
-    /// Print every setting; with --effective also where each value comes from, and whether it needs a restart.
+    /// Print every setting as TOML.
     Print {
+        /// Also show the source of each value, and whether changing it needs a restart
         #[arg(long)]
         effective: bool,
-        /// As a file to begin with: every setting with its explanation, and its default commented
-        /// out
+        /// Print a configuration template: every setting with its description, defaults commented out
         #[arg(long, conflicts_with = "effective")]
         docs: bool,
     },
-    /// Say what is wrong with the settings, or that nothing is.
+    /// Validate the configuration and report all errors.
     Check,
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct Flags {
-    /// Settings in TOML.
+    /// Configuration file (TOML).
     #[arg(long, value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
     #[arg(long, value_name = "DIR", global = true, help = meaning("node.data_dir"))]
@@ -96,7 +96,7 @@ pub struct Flags {
     #[arg(long, value_name = "HOST:PORT", global = true, help = meaning("kafka.advertise"))]
     pub advertise: Option<String>,
     #[arg(long, value_name = "HOST:PORT,...", global = true,
-        help = format!("{}; separated by commas or given one by one", meaning("node.seeds")))]
+        help = format!("{}; comma-separated, or repeat the flag", meaning("node.seeds")))]
     pub seed: Vec<String>,
     #[arg(long, global = true, help = meaning("node.insecure"))]
     pub insecure: bool,
@@ -161,8 +161,7 @@ impl Flags {
                 more => format!(" and {more} more"),
             };
             config.notes.push(format!(
-                "variables that Kubernetes sets for a Service are no settings, and are ignored: \
-                 {first}{more}"
+                "ignoring environment variables that Kubernetes sets for a Service: {first}{more}"
             ));
         }
         Ok(config)

@@ -67,15 +67,17 @@ fn hint(error: &anyhow::Error, checks: bool) -> Option<&'static str> {
     let start = error.downcast_ref::<StartError>();
     if start.is_some_and(StartError::is_busy) {
         return Some(
-            "another process has it, perhaps another broker: stop that one, or give this one a data directory and ports \
-             of its own (--data-dir, --kafka-addr, --admin-addr, --rpc-addr)",
+            "another process, perhaps another broker, is using it: stop that process, or choose a \
+             different data directory and ports (--data-dir, --kafka-addr, --admin-addr, \
+             --rpc-addr)",
         );
     }
     let settings = error.is::<Mistakes>() || error.is::<LoadError>();
     settings.then_some(match checks {
-        true => "`logd --help` says how settings are given",
+        true => "see `logd --help` for how to configure the broker",
         false => {
-            "`logd --help` says how settings are given, `logd config check` tries them without a start"
+            "see `logd --help` for how to configure the broker; `logd config check` validates the \
+             configuration without starting it"
         }
     })
 }
@@ -139,8 +141,8 @@ async fn recover(config: &Config, accepted: bool) -> anyhow::Result<ExitCode> {
     let Some(lineage) = done.context("the metadata cannot be recovered by force")? else {
         let given: Vec<String> = std::env::args().collect();
         eprintln!(
-            "nothing was changed. Make sure that the brokers that do not answer are stopped or gone for good, and then: \
-             {} --accept-data-loss",
+            "nothing was changed. Make sure that the unreachable brokers are stopped or \
+             permanently lost, then run: {} --accept-data-loss",
             given.join(" ")
         );
         return Ok(ExitCode::from(NOT_ACCEPTED));

@@ -74,7 +74,7 @@ pub enum StartError {
     Cluster(#[from] cluster::StartError),
     #[error("a coordinator service cannot start: {0}")]
     Service(#[from] crate::coordinators::RegistrationError),
-    #[error("a task of the start ended badly: {0}")]
+    #[error("a start-up task failed: {0}")]
     Task(#[from] tokio::task::JoinError),
 }
 

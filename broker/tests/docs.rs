@@ -47,14 +47,14 @@ fn cell(text: &str) -> String {
 #[test]
 fn every_setting_is_in_the_manual() {
     let defaults = texts(&Raw::default());
-    let mut page = String::from("\n## The broker's settings\n");
+    let mut page = String::from("\n## Broker settings\n");
     let mut section = "";
     for row in TABLE {
         let (of, key) = row.key.split_once('.').expect("section.key");
         if of != section {
             section = of;
             let head =
-                "| key | default | changes | for Kafka's tools | meaning |\n|---|---|---|---|---|";
+                "| key | default | update mode | Kafka name | description |\n|---|---|---|---|---|";
             writeln!(page, "\n### `[{section}]`\n\n{head}").expect("text");
         }
         let default = defaults.get(row.key).map_or("", String::as_str);
@@ -64,8 +64,8 @@ fn every_setting_is_in_the_manual() {
             &format!("`{default}`")
         };
         let applies = match row.applies {
-            Applies::AtOnce => "at once",
-            Applies::AtRestart => "with a restart",
+            Applies::AtOnce => "dynamic",
+            Applies::AtRestart => "restart",
         };
         let (name, meaning) = (row.name, cell(row.meaning));
         writeln!(
@@ -75,7 +75,7 @@ fn every_setting_is_in_the_manual() {
         .expect("text");
     }
     page.push_str(
-        "\n## Topics' settings\n\n| name | default | takes | meaning |\n|---|---|---|---|\n",
+        "\n## Topic settings\n\n| name | default | valid values | description |\n|---|---|---|---|\n",
     );
     for (name, default, takes, meaning) in topic_config::documentation() {
         let default = if default.is_empty() {
@@ -91,7 +91,7 @@ fn every_setting_is_in_the_manual() {
 
 #[test]
 fn every_metric_is_in_the_manual() {
-    let mut page = String::from("\n| metric | kind | labels | what it says |\n|---|---|---|---|\n");
+    let mut page = String::from("\n| metric | type | labels | description |\n|---|---|---|---|\n");
     for metric in metrics::TABLE {
         let kind = format!("{:?}", metric.kind).to_lowercase();
         let (labels, help) = (metric.labels.join(", "), cell(metric.help));

@@ -13,15 +13,15 @@ use toml::{Table, Value};
 const COLUMNS: usize = 100;
 
 const HEAD: &str = "\
-# Settings of logd, each with its default. To change one, take away the # in front of it, and restart the broker.
-# Where nothing else is said, `logctl cluster config set` changes it while brokers run.
+# logd configuration, with defaults. To change a setting, uncomment it and restart the broker.
+# Unless noted otherwise, `logctl cluster config set` also changes it dynamically.
 # Times and sizes may have a unit: \"7d\", \"12h\", \"90s\", \"500ms\", \"64MiB\", \"1.5GiB\".
-# `logd --config FILE config check` finds mistakes. In the environment, node.rack is LOGD_NODE__RACK.
+# `logd --config FILE config check` validates it. In the environment, node.rack is LOGD_NODE__RACK.
 ";
 
 const KAFKAS: &str = "
-# The names in Kafka's server.properties are understood here, such as num.partitions. A name that is also the beginning
-# of another needs quotes. What has no effect in logd is said at the start.
+# This section accepts properties from Kafka's server.properties, such as num.partitions. A name that is a prefix
+# of another needs quotes. Properties without effect in logd are logged at start-up.
 ";
 
 const KAFKAS_EXAMPLE: &str = "#\"log.retention.hours\" = 168\n";

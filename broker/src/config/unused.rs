@@ -52,7 +52,7 @@ const TABLE: &[Unused] = &[
         "sasl.kerberos.min.time.before.relogin",
         Kind::Long,
         0,
-        "Nobody logs in by Kerberos.",
+        "Kerberos authentication is not supported.",
     ),
 ];
 

@@ -44,8 +44,9 @@ pub fn fit(config: &mut Config, limit: u64) {
         let asked_for = *connections != Raw::default().limits.max_connections;
         if asked_for || shares.connections < FEW_CONNECTIONS {
             config.warnings.push(format!(
-                "limits.max_connections is {connections}, but a limit of {limit} open files leaves room for {} beside \
-                 the disk's: raise it (ulimit -n, LimitNOFILE) or lower the setting",
+                "limits.max_connections is {connections}, but a limit of {limit} open files \
+                 allows only {} in addition to the storage files: raise it (ulimit -n, \
+                 LimitNOFILE) or lower the setting",
                 shares.connections
             ));
         }

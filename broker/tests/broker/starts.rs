@@ -177,7 +177,7 @@ fn a_second_broker_says_once_what_it_waits_for_and_once_why_it_ends() {
         assert_eq!(ended.status.code(), Some(1), "{said}");
         let waits = said.matches("waiting for another process").count();
         assert_eq!((waits, said.matches(taken).count()), (1, 2), "{said}");
-        assert!(said.contains("hint: another process has it"), "{said}");
+        assert!(said.contains("hint: another process"), "{said}");
     }
 }
 

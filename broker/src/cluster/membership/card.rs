@@ -59,8 +59,8 @@ pub enum CardError {
         source: io::Error,
     },
     #[error(
-        "{path} does not decode ({why}); it says which cluster this broker belongs to, so nothing is started \
-         without it: restore it, or move the data directory away and let the broker join as a new one"
+        "{path} is corrupt ({why}); the broker cannot start without its cluster membership file: \
+         restore it, or move the data directory away and let the broker join as a new one"
     )]
     Damaged { path: PathBuf, why: String },
 }

@@ -38,9 +38,9 @@ pub enum StartError {
     Card(#[from] CardError),
     #[error("the metadata log cannot be opened: {0}")]
     Log(String),
-    #[error("the metadata group does not answer: {0}")]
+    #[error("the metadata quorum does not respond: {0}")]
     Metadata(#[from] ProposeError),
-    #[error("the metadata group refused: {0}")]
+    #[error("the controller rejected the request: {0}")]
     Refused(Refusal),
     #[error("the cluster refuses this broker: {0}")]
     NotTakenIn(String),
@@ -62,11 +62,11 @@ pub enum StartError {
     #[error(transparent)]
     Surpassed(#[from] Surpassed),
     #[error(
-        "a recovery of the metadata group was begun on this data directory and is not finished: run `logd \
+        "a forced metadata recovery of this data directory is not finished: run `logd \
          recover-metadata --accept-data-loss` again, with the same settings"
     )]
     Unfinished,
-    #[error("unexpected answer of the metadata group: {0:?}")]
+    #[error("unexpected response from the controller: {0:?}")]
     Answer(Answer),
 }
 

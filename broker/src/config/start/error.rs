@@ -12,17 +12,17 @@ pub enum ConfigError {
         value: String,
         allowed: String,
     },
-    #[error("two listeners are called `{0}`; give each a name of its own")]
+    #[error("two listeners are named `{0}`; listener names must be unique")]
     ListenerTwice(String),
     #[error(
-        "`{key}` listens on {address}, beyond this machine, where everybody who connects can read, \
-         write and delete everything. Bind to 127.0.0.1, close it with certificates and logins ([tls] and [auth]), or \
-         say --insecure"
+        "`{key}` listens on {address}, a non-loopback address, where anyone who connects can \
+         read, write and delete everything. Bind to 127.0.0.1, enable TLS and authentication \
+         ([tls] and [auth]), or pass --insecure"
     )]
     Exposed { key: String, address: SocketAddr },
     #[error(
-        "`rpc.addr` is {0}, which other brokers cannot connect to: set `rpc.advertise` (--rpc-advertise HOST:PORT) to \
-         the address by which the seeds name this broker"
+        "`rpc.addr` is {0}, which other brokers cannot connect to: set `rpc.advertise` \
+         (--rpc-advertise HOST:PORT) to this broker's address in the seed list"
     )]
     NoRpcAdvertise(SocketAddr),
     #[error("`{key}`: {why}")]

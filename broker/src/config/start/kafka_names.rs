@@ -35,54 +35,55 @@ const IN_OTHER_UNITS: [(&str, &str, i64); 4] = [
     ("log.roll.jitter.hours", "log.roll.jitter.ms", 3_600_000),
 ];
 
-const NO_CONTROLLERS: &str = "brokers choose by themselves who keeps the metadata";
+const NO_CONTROLLERS: &str = "brokers select the metadata quorum automatically";
 const TRANSACTIONS_TOPIC: &str = "__transaction_state is kept like every other topic";
 const SYSTEMS_BUFFERS: &str = "the operating system sizes the buffers of sockets";
 
 /// Names without a counterpart, which harm nobody. A name that ends with a dot stands for all that
 /// begin with it.
 const WITHOUT_EFFECT: &[(&str, &str)] = &[
-    ("broker.id", "a broker gets its number from its cluster"),
-    ("node.id", "a broker gets its number from its cluster"),
+    ("broker.id", "the cluster assigns broker ids"),
+    ("node.id", "the cluster assigns broker ids"),
     ("controller.listener.names", NO_CONTROLLERS),
     ("process.roles", NO_CONTROLLERS),
     ("zookeeper.connection.timeout.ms", "there is no ZooKeeper"),
     (
         "inter.broker.listener.name",
-        "brokers speak to each other at rpc.addr",
+        "inter-broker traffic uses rpc.addr",
     ),
     (
         "listener.security.protocol.map",
-        "tls.mode says whether clients speak TLS, and `tls` of one of [[kafka.listeners]] says it for that one",
+        "tls.mode enables TLS for clients, and `tls` in [[kafka.listeners]] overrides it per \
+         listener",
     ),
     (
         "offsets.topic.replication.factor",
-        "__consumer_offsets has as many replicas as default.replication.factor says",
+        "__consumer_offsets uses default.replication.factor",
     ),
     (
         "transaction.state.log.replication.factor",
-        "__transaction_state has as many replicas as default.replication.factor says",
+        "__transaction_state uses default.replication.factor",
     ),
     ("transaction.state.log.", TRANSACTIONS_TOPIC),
     (
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
-        "transactions that take too long are aborted in time",
+        "transactions are aborted when they time out",
     ),
     (
         "transaction.remove.expired.transaction.cleanup.interval.ms",
-        "transactional ids that expire are forgotten in time",
+        "transactional ids are removed when they expire",
     ),
     ("share.coordinator.", "there are no share groups"),
     ("socket.receive.buffer.bytes", SYSTEMS_BUFFERS),
     ("socket.send.buffer.bytes", SYSTEMS_BUFFERS),
 ];
 
-const ADDRESS: &str = "write kafka.addr, or [[kafka.listeners]] if there are several";
-const ADVERTISED: &str = "write kafka.advertise, or [[kafka.listeners]] if there are several";
-const SEEDS: &str = "write node.seeds, with the rpc.addr of each of the cluster's first brokers";
+const ADDRESS: &str = "set kafka.addr, or [[kafka.listeners]] for several listeners";
+const ADVERTISED: &str = "set kafka.advertise, or [[kafka.listeners]] for several listeners";
+const SEEDS: &str = "set node.seeds to the rpc.addr of each initial broker";
 const KEYSTORES: &str =
-    "certificates and keys are PEM files: write tls.cert_file, tls.key_file and tls.ca_file";
-const LOGINS: &str = "write auth.mechanisms; `logctl user set` makes users";
+    "certificates and keys are PEM files: set tls.cert_file, tls.key_file and tls.ca_file";
+const LOGINS: &str = "set auth.mechanisms, and create users with `logctl user set`";
 const PERMISSIONS: &str = "write auth.acls = \"on\"";
 const SENT_TO_LEARNERS: &str = "write rpc.learner_bytes_per_second";
 
@@ -105,7 +106,7 @@ const FIXED: &[(&str, &str, &str)] = &[
     (
         "transaction.partition.verification.enable",
         "true",
-        "records join no transaction that they were not sent for",
+        "transaction partition verification is always enabled",
     ),
     (
         "transaction.two.phase.commit.enable",
@@ -115,7 +116,7 @@ const FIXED: &[(&str, &str, &str)] = &[
     (
         "log.cleaner.enable",
         "true",
-        "topics whose cleanup.policy says so are always compacted",
+        "topics with cleanup.policy=compact are always compacted",
     ),
 ];
 
@@ -163,7 +164,7 @@ pub fn read(name: &str, text: &str) -> Option<Result<Meaning, String>> {
     if let Some(row) = TABLE.iter().find(|row| row.name == name) {
         let is_several = name == "log.dirs" && text.contains(',');
         return Some(match is_several {
-            true => Err("a broker of logd keeps everything in one directory: name one".to_owned()),
+            true => Err("logd stores all data in one directory: specify only one".to_owned()),
             false => Ok(Meaning::Key(row.key, text.to_owned())),
         });
     }
@@ -215,7 +216,8 @@ fn for_topics(name: &'static str, text: &str) -> Result<Meaning, String> {
     }
     if name == "min.insync.replicas" && value != "1" {
         return Err(format!(
-            "all brokers must have the same value: `logctl cluster config set {name}={value}` gives it to all"
+            "all brokers must have the same value: set it cluster-wide with `logctl cluster \
+             config set {name}={value}`"
         ));
     }
     Ok(Meaning::ForTopics(name, value))

@@ -326,7 +326,7 @@ fn unfit(key: &str, value: &Value) -> Option<String> {
     *slot(&mut table, key)? = value.clone();
     let error = Value::Table(table).try_into::<Raw>().err()?;
     Some(match value {
-        Value::Integer(..0) => "a number that is not below zero".to_owned(),
+        Value::Integer(..0) => "a non-negative number".to_owned(),
         Value::Integer(_) => "a smaller number".to_owned(),
         _ => format!("another form: {}", error.message()),
     })
@@ -595,7 +595,7 @@ mod tests {
         let said = said.join("\n");
         assert_eq!(wrong.len(), 4, "{said}");
         assert!(
-            said.contains("is -5 (integer), expected a number that is not below zero"),
+            said.contains("is -5 (integer), expected a non-negative number"),
             "{said}"
         );
     }
@@ -604,7 +604,7 @@ mod tests {
     fn a_number_that_does_not_fit_is_named_with_what_would() {
         let raw = Raw::default();
         let refused = overlay(&raw, [("limits.max_connections", "-1")]).unwrap_err();
-        let expected = "`limits.max_connections` is `-1`, expected a number that is not below zero";
+        let expected = "`limits.max_connections` is `-1`, expected a non-negative number";
         assert_eq!(refused.to_string(), expected);
         let large = overlay(&raw, [("node.feature_level_max", "5000000000")]).unwrap_err();
         assert!(

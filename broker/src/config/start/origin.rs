@@ -57,7 +57,7 @@ pub enum LoadError {
         found: String,
         expected: String,
     },
-    #[error("{origin}: `{name}` is Kafka's name: write it below [kafka_names]")]
+    #[error("{origin}: `{name}` is a Kafka property: move it to the section [kafka_names]")]
     Misplaced { origin: Origin, name: String },
     #[error("{origin}: `{name}`: {why}")]
     Kafkas {

@@ -118,8 +118,8 @@ pub struct RpcSecurity {
 }
 
 /// Why nobody can be kept out.
-pub const NOBODY_IS_ASKED: &str = "nobody can log in or show a certificate, so everybody is let in: set auth.mechanisms, or TLS with a \
-     tls.ca_file";
+pub const NOBODY_IS_ASKED: &str = "no authentication method is enabled, so all clients are accepted: set auth.mechanisms, or TLS \
+ with a tls.ca_file";
 
 /// Some clients ask for a new login after 85 % of its time; less than this would be all that they do.
 const SESSION_MS_MIN: u64 = 10_000;
@@ -167,15 +167,15 @@ pub(super) fn files(raw: &Raw) -> Result<Option<TlsFiles>, ConfigError> {
     let named = |file: &str| Some(PathBuf::from(file)).filter(|_| !file.is_empty());
     let t = &raw.tls;
     let (cert, key) = (named(&t.cert_file), named(&t.key_file));
-    let alone = "a certificate and its key belong together: set tls.cert_file and tls.key_file";
+    let alone =
+        "both a certificate and its private key are required: set tls.cert_file and tls.key_file";
     match (cert, key) {
         (Some(cert), Some(key)) => {
             let ca = named(&t.ca_file);
             Ok(Some(TlsFiles { cert, key, ca }))
         }
         (None, None) => {
-            let why =
-                "it says whose certificates to believe, and needs tls.cert_file and tls.key_file";
+            let why = "a CA file also needs tls.cert_file and tls.key_file";
             unsafe_if(!t.ca_file.is_empty(), "tls.ca_file", why)?;
             Ok(None)
         }
@@ -221,12 +221,13 @@ pub(super) fn terms(raw: &Raw, own: Option<&Listener>) -> Result<Terms, ConfigEr
     unsafe_if(
         client_certificates != ClientCertificates::None && !may_ask,
         "tls.client_certificates",
-        "clients show certificates over TLS, to who knows their authority: set tls.ca_file, and tls.mode to on",
+        "client certificates (mTLS) need TLS and a certificate authority: set tls.ca_file, and \
+         tls.mode to on",
     )?;
     unsafe_if(
         client_certificates == ClientCertificates::Required && tls == TlsMode::Optional,
         "tls.client_certificates",
-        "who does not speak TLS shows no certificate: required goes with tls.mode = \"on\" only",
+        "plaintext clients cannot present a certificate: required needs tls.mode = \"on\"",
     )?;
 
     let names = own.and_then(|l| l.mechanisms.as_ref());
@@ -241,7 +242,7 @@ pub(super) fn terms(raw: &Raw, own: Option<&Listener>) -> Result<Terms, ConfigEr
             key: "auth.session_ms",
             value: session_ms.to_string(),
             allowed: format!(
-                "0, or at least {SESSION_MS_MIN}: clients would do nothing but log in"
+                "0, or at least {SESSION_MS_MIN}: clients would re-authenticate constantly"
             ),
         });
     }
@@ -274,8 +275,8 @@ pub(super) fn still_asks(
     unsafe_if(
         before.required && !now.asks() && wants_names(raw, own),
         "auth.required",
-        "nobody could log in or show a certificate any more, and everybody would be let in. If that is wanted, set it \
-         to false first",
+        "this would disable the last authentication method and accept all clients. If that is \
+         intended, set it to false first",
     )
 }
 
@@ -289,15 +290,15 @@ pub(super) fn rpc(raw: &Raw) -> Result<RpcSecurity, ConfigError> {
         "admin.tls",
         "TLS needs a certificate: set tls.cert_file and tls.key_file",
     )?;
-    let needs =
-        "brokers know each other by certificates: set tls.cert_file, tls.key_file and tls.ca_file";
+    let needs = "brokers authenticate each other with mTLS: set tls.cert_file, tls.key_file and \
+         tls.ca_file";
     unsafe_if(tls != TlsMode::Off && !can, "rpc.tls", needs)?;
     let peers = raw.rpc.peers.clone();
     if let Some(wrong) = peers.iter().find(|p| !is_peer_pattern(p)) {
         return Err(ConfigError::Range {
             key: "rpc.peers",
             value: format!("`{wrong}`"),
-            allowed: "uri: or dns: and a name, with one star at most".into(),
+            allowed: "uri: or dns: followed by a name with at most one wildcard (*)".into(),
         });
     }
     Ok(RpcSecurity {
@@ -334,7 +335,7 @@ pub(super) fn auth(raw: &Raw, anybody: bool) -> Result<AuthConfig, ConfigError> 
         return Err(ConfigError::Range {
             key: "auth.super_users",
             value: format!("`{nobody}`"),
-            allowed: "principals such as User:ann, with semicolons between them".into(),
+            allowed: "principals such as User:ann, separated by semicolons".into(),
         });
     }
     let rules = CertificateRules::parse(&a.certificate_rules);
@@ -400,7 +401,7 @@ mod tests {
     fn what_cannot_be_kept_is_refused() {
         let wrong = |change: fn(&mut Raw)| with(change).unwrap_err().to_string();
         assert!(wrong(|r| r.tls.mode = "on".into()).contains("tls.cert_file"));
-        assert!(wrong(|r| r.tls.cert_file = "x".into()).contains("belong together"));
+        assert!(wrong(|r| r.tls.cert_file = "x".into()).contains("its private key"));
         assert!(wrong(|r| r.tls.ca_file = "x".into()).contains("needs tls.cert_file"));
         assert!(wrong(|r| r.tls.client_certificates = "required".into()).contains("tls.ca_file"));
         assert!(wrong(|r| r.auth.mechanisms = vec!["GSSAPI".into()]).contains("SCRAM-SHA-512"));

@@ -151,7 +151,7 @@ fn kafkas_names_in_the_wrong_place_are_known() {
         &[("LOGD_NUM_PARTITIONS", "3")],
     );
     let expected = |line: usize, name: &str| {
-        format!("{line}: `{name}` is Kafka's name: write it below [kafka_names]")
+        format!("{line}: `{name}` is a Kafka property: move it to the section [kafka_names]")
     };
     assert!(said.contains(&expected(1, "num.partitions")), "{said:#?}");
     assert!(
@@ -173,7 +173,7 @@ fn kafkas_names_in_the_wrong_place_are_known() {
         "{said:#?}"
     );
     assert!(
-        said.iter().any(|s| s.contains("write kafka.addr")),
+        said.iter().any(|s| s.contains("set kafka.addr")),
         "{said:#?}"
     );
 }

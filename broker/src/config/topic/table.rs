@@ -84,7 +84,7 @@ impl Row {
 
 const FLAG: Rule = Rule::Word(&["true", "false"]);
 const NO_TIERS: &str = "there is no remote storage";
-const THROTTLED: &str = "a throttle holds for every replica that is being filled";
+const THROTTLED: &str = "the replication throttle applies to all new replicas";
 const FOREVER: &str = "9223372036854775807";
 
 /// In the order of their names.
@@ -104,7 +104,7 @@ pub const TABLE: &[Row] = &[
         Kind::Int,
         "-1",
         Rule::Word(&["-1", "1", "2", "3", "4", "5", "6", "7", "8", "9"]),
-        "how hard gzip tries where compression.type is gzip; -1: its own default",
+        "compression level if compression.type is gzip; -1: the codec's default",
     ),
     row(
         "compression.lz4.level",
@@ -112,7 +112,7 @@ pub const TABLE: &[Row] = &[
         Kind::Int,
         "9",
         Rule::Int(1, 17),
-        "lz4 is written at one level",
+        "lz4 always uses the same compression level",
     )
     .unused()
     .at_first(Rule::Word(&["9"])),
@@ -122,7 +122,8 @@ pub const TABLE: &[Row] = &[
         Kind::String,
         "producer",
         Rule::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
-        "how batches are stored; producer: as they were sent, which costs this broker nothing",
+        "compression codec of stored batches; producer: keep the producer's codec, without \
+         recompression",
     ),
     row(
         "compression.zstd.level",
@@ -130,7 +131,7 @@ pub const TABLE: &[Row] = &[
         Kind::Int,
         "3",
         Rule::Int(-131_072, 22),
-        "how hard zstd tries where compression.type is zstd",
+        "compression level if compression.type is zstd",
     ),
     row(
         "delete.retention.ms",
@@ -138,8 +139,7 @@ pub const TABLE: &[Row] = &[
         Kind::Long,
         "86400000",
         Rule::Int(0, i64::MAX),
-        "compaction removes a key's last tombstone once this long has passed since a compaction \
-         first met it",
+        "how long a tombstone is retained after the first compaction that sees it",
     ),
     row(
         "file.delete.delay.ms",
@@ -157,7 +157,7 @@ pub const TABLE: &[Row] = &[
         Kind::Long,
         "1",
         Rule::Int(1, i64::MAX),
-        "every batch is synced before it is acknowledged, which satisfies any value",
+        "every batch is fsynced before it is acknowledged, which satisfies any value",
     ),
     row(
         "flush.ms",
@@ -165,7 +165,7 @@ pub const TABLE: &[Row] = &[
         Kind::Long,
         "0",
         Rule::Int(0, i64::MAX),
-        "every batch is synced before it is acknowledged, which satisfies any value",
+        "every batch is fsynced before it is acknowledged, which satisfies any value",
     )
     .less_of_brokers(),
     row(
@@ -222,7 +222,8 @@ pub const TABLE: &[Row] = &[
         Kind::Long,
         FOREVER,
         Rule::Int(1, i64::MAX),
-        "a compacted topic's records are compacted when they are this old, however few; segments end in time",
+        "maximum age of a record before it is compacted, regardless of the dirty ratio; segments \
+         roll in time for that",
     ),
     row(
         "max.message.bytes",
@@ -230,7 +231,7 @@ pub const TABLE: &[Row] = &[
         Kind::Int,
         "1048588",
         Rule::Int(0, i32::MAX as i64),
-        "the largest batch, as compressed by the producer; 128 MiB is the most that is ever taken",
+        "maximum record batch size, as compressed by the producer; capped at 128 MiB",
     )
     .at_first(Rule::Int(1, 48 << 20)),
     row(
@@ -239,7 +240,7 @@ pub const TABLE: &[Row] = &[
         Kind::Long,
         "3600000",
         Rule::Int(0, i64::MAX),
-        "how far ahead of the broker's clock a record may be",
+        "how far a record's timestamp may be ahead of the broker's clock",
     ),
     row(
         "message.timestamp.before.max.ms",
@@ -247,7 +248,7 @@ pub const TABLE: &[Row] = &[
         Kind::Long,
         FOREVER,
         Rule::Int(0, i64::MAX),
-        "how far behind the broker's clock a record may be",
+        "how far a record's timestamp may be behind the broker's clock",
     ),
     row(
         "message.timestamp.type",
@@ -255,7 +256,7 @@ pub const TABLE: &[Row] = &[
         Kind::String,
         "CreateTime",
         Rule::Word(&["CreateTime", "LogAppendTime"]),
-        "whose clock stamps the records: the producer's or the broker's",
+        "source of record timestamps: the producer (CreateTime) or the broker (LogAppendTime)",
     ),
     row(
         "min.cleanable.dirty.ratio",
@@ -263,7 +264,8 @@ pub const TABLE: &[Row] = &[
         Kind::Double,
         "0.5",
         Rule::Ratio,
-        "compaction starts when more than this fraction of the bytes that it may touch is new",
+        "compaction starts when more than this fraction of the cleanable bytes is dirty (not yet \
+         compacted)",
     ),
     row(
         "min.compaction.lag.ms",
@@ -279,9 +281,9 @@ pub const TABLE: &[Row] = &[
         Kind::Int,
         "1",
         Rule::Int(1, i32::MAX as i64),
-        "how many replicas must have synced a batch before acks=all is answered; a majority is \
-         always needed, also if this is less. acks=all is refused while fewer keep up. Capped at \
-         the replication factor",
+        "replicas that must fsync a batch before acks=all succeeds; a majority is always \
+         required, even if this is lower. acks=all is rejected while the ISR is smaller. Capped \
+         at the replication factor",
     ),
     row(
         "preallocate",
@@ -345,7 +347,7 @@ pub const TABLE: &[Row] = &[
         Kind::Int,
         "134217728",
         Rule::Int(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX),
-        "a new segment begins at this size",
+        "size at which a segment rolls",
     ),
     row(
         "segment.index.bytes",
@@ -363,7 +365,7 @@ pub const TABLE: &[Row] = &[
         Kind::Long,
         "0",
         Rule::Int(0, i64::MAX),
-        "segments roll when they are due",
+        "segments roll without jitter",
     )
     .unused()
     .at_first(Rule::Word(&["0"])),
@@ -373,7 +375,7 @@ pub const TABLE: &[Row] = &[
         Kind::Long,
         "604800000",
         Rule::Int(1, i64::MAX),
-        "a new segment begins at this age",
+        "age at which a segment rolls",
     ),
     row(
         "unclean.leader.election.enable",
@@ -381,7 +383,8 @@ pub const TABLE: &[Row] = &[
         Kind::Boolean,
         "false",
         FLAG,
-        "a replica without acknowledged records never leads by itself; an operator can recover a partition by force",
+        "a replica that lacks acknowledged records is never elected automatically; an operator \
+         can force a partition's recovery",
     )
     .unused()
     .at_first(Rule::Word(&["false"])),

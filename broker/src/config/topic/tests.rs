@@ -226,7 +226,7 @@ fn a_compacted_topic_needs_keys_and_others_do_not() {
 fn a_topic_may_say_how_its_batches_are_stored_and_how_hard_to_try() {
     let stored = |asked: &[(&str, &str)]| parse(asked).unwrap().stored_as();
     let codec = |compression, level| Some(Codec { compression, level });
-    assert_eq!(stored(&[]), None, "as they were sent");
+    assert_eq!(stored(&[]), None, "without recompression");
     assert_eq!(
         stored(&[("compression.type", "gzip")]),
         codec(Compression::Gzip, None)
