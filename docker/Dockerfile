@@ -1,11 +1,13 @@
 # A static binary, built in one stage, and an image with nothing else in it. From the repository's root:
-#   docker build -f docker/Dockerfile -t logd .
+#   docker build --build-arg SOURCE_COMMIT=$(git rev-parse HEAD) -f docker/Dockerfile -t logd .
 
 FROM rust:1.95-slim-bookworm AS build
 # For jemalloc; the C compiler is there.
 RUN apt-get update && apt-get install -y --no-install-recommends make && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
+# Shown by --version; the build context has no .git.
+ARG SOURCE_COMMIT
 # Statically linked only with a target named: macros of the compiler's own cannot be.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     target=$(rustc --version --verbose | sed -n 's/^host: //p') && \

@@ -28,8 +28,8 @@ pub struct Cli {
 
 impl Cli {
     /// As this process was called. Help is as wide as the terminal; programs that read it get whole lines.
-    pub fn of_process() -> Cli {
-        let mut command = Cli::command();
+    pub fn of_process(version: &'static str) -> Cli {
+        let mut command = Cli::command().version(version);
         if !std::io::stdout().is_terminal() {
             command = command.term_width(0);
         }

@@ -11,6 +11,7 @@ use logd::node::service;
 use logd::node::{Node, StartError, recover_metadata};
 use std::io::Write as _;
 use std::process::ExitCode;
+use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
@@ -23,8 +24,15 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// SIGTERM".
 const CUT_SHORT: u8 = 143;
 
+/// The commit is embedded here and not in the library, which a new commit must not recompile.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), logd_build_info::commit!());
+    let level = logd::cluster::BUILD.number();
+    format!("{version} (commit {commit}, feature level {level})")
+});
+
 fn main() -> ExitCode {
-    let cli = Cli::of_process();
+    let cli = Cli::of_process(&VERSION);
     let checks = matches!(
         cli.command,
         Some(Command::Config {

@@ -315,3 +315,17 @@ fn a_start_says_whether_the_broker_was_stopped_before_it() {
     broker.kill_and_restart();
     assert!(unclean(&broker) == 1.0, "{}", broker.get("/metrics"));
 }
+
+#[test]
+fn version_shows_the_commit_and_feature_level() {
+    let output = Command::new(env!("CARGO_BIN_EXE_logd"))
+        .arg("--version")
+        .output();
+    let text = String::from_utf8(output.unwrap().stdout).unwrap();
+    let (version, level) = (env!("CARGO_PKG_VERSION"), logd::cluster::BUILD.number());
+    let pattern = format!(r"^logd {version} \(commit \S+, feature level {level}\)\n$");
+    assert!(
+        regex::Regex::new(&pattern).unwrap().is_match(&text),
+        "{text}"
+    );
+}

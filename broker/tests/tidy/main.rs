@@ -18,7 +18,7 @@ const LINES_MAX: usize = 700;
 
 /// `room: what it may use`. A room may always use itself.
 const EDGES: &[(&str, &[&str])] = &[
-    ("main", &["cli", "config", "metrics", "node"]),
+    ("main", &["cli", "cluster", "config", "metrics", "node"]),
     ("cli", &["config", "node"]),
     (
         "node",

@@ -77,3 +77,13 @@ fn help_is_as_in_its_files() {
         assert_eq!(&written, help, "{name} is not what logctl says: {AGAIN}");
     }
 }
+
+#[test]
+fn version_shows_the_commit() {
+    let output = Command::new(env!("CARGO_BIN_EXE_logctl"))
+        .arg("--version")
+        .output();
+    let text = String::from_utf8(output.expect("logctl runs").stdout).expect("UTF-8");
+    let prefix = concat!("logctl ", env!("CARGO_PKG_VERSION"), " (commit ");
+    assert!(text.starts_with(prefix) && text.ends_with(")\n"), "{text}");
+}

@@ -2,6 +2,7 @@
 //!
 //! Not here: a family's own options, which stand beside its code.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::builder::Resettable;
@@ -14,12 +15,17 @@ use crate::{
 };
 use crate::{completion, usage};
 
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), logd_build_info::commit!());
+    format!("{version} (commit {commit})")
+});
+
 /// Manage topics, records, consumer groups and brokers of a Kafka-compatible cluster.
 ///
 /// Exit codes: 0 success, 1 failure or partial failure, 2 usage error, 3 not found, 5 unreachable or timed out, 6 a
 /// check found corruption or an unhealthy cluster, 130 interrupted.
 #[derive(Debug, Parser)]
-#[command(name = "logctl", version)]
+#[command(name = "logctl", version = VERSION.as_str())]
 pub struct Cli {
     #[command(flatten)]
     pub global: Global,
