@@ -444,7 +444,7 @@ fn advertise_warning(
         ));
     }
     let local = host == Some("localhost") || advertised_ip.is_some_and(|ip| ip.is_loopback());
-    (local && beyond).then(|| format!("listener {name} listens beyond this machine but advertises {}: clients elsewhere will connect to themselves", host.unwrap_or_default()))
+    (local && beyond).then(|| format!("listener {name} binds a non-loopback address but advertises {}: clients elsewhere will connect to themselves", host.unwrap_or_default()))
 }
 
 fn host_port(key: &str, text: &str) -> Result<(String, u16), ConfigError> {
