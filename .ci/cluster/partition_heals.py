@@ -48,6 +48,8 @@ def epochs(day: Any, observer: Broker, nodes: set[int]) -> dict[str, int] | None
     """Returns the epoch of every Raft group, or None unless `nodes` lead all groups and are in sync."""
     partitions = logctl(day, observer, "partition", "list")["partitions"]
     quorum = logctl(day, observer, "cluster", "quorum")
+    if quorum["term"] == 0:  # the metadata leader did not answer the observer
+        return None
     if quorum["leader"] not in nodes or not all(p["leader"] in nodes and set(p["in_sync"]) == nodes for p in partitions):
         return None
     return {"metadata": quorum["term"]} | {f"{p['topic']}/{p['partition']}": p["epoch"] for p in partitions}
