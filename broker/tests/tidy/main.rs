@@ -332,8 +332,15 @@ fn no_test_is_switched_off() {
     for krate in ["proto", "storage", "broker", "client", "benches"] {
         for (path, text) in sources(krate) {
             let switch = concat!("#[ig", "nore");
+            // The `shells` stage runs the ignored tests of this one target.
+            let runs_in_ci = |line: &str| {
+                path.to_string_lossy().contains("client/tests/logctl/")
+                    && line.contains("`.ci/run shells`")
+            };
             assert!(
-                !text.contains(switch),
+                !text
+                    .lines()
+                    .any(|line| line.contains(switch) && !runs_in_ci(line)),
                 "{} has a test that never runs",
                 path.display()
             );
