@@ -145,8 +145,8 @@ async fn partitions_that_are_handed_to_a_broker_that_hangs_are_led_again() {
     for refused in join_all(transfers).await {
         refused.expect_err("it does not answer");
     }
-    assert_eq!(epochs().await, before, "no leader stepped down");
     consuming.end(producing.end());
+    assert_eq!(epochs().await, before, "no leader stepped down");
     members[1].signal("CONT");
 }
 
