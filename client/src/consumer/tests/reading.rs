@@ -116,14 +116,16 @@ async fn a_broker_that_hangs_is_waited_for_once_and_not_by_every_question() {
     let world = World::start(2, &[part(2, 0)]).await;
     let client = world.client(PATIENCE).await;
     world.now().silent.insert(1);
-    let questions = async {
-        for _ in 0..20 {
-            client.cluster.refresh("t").await.expect("a topic");
-        }
-    };
-    // Each would wait for a second.
-    let asked = tokio::time::timeout(Duration::from_secs(15), questions);
-    asked.await.expect("the other broker is asked first");
+    for _ in 0..20 {
+        client.cluster.refresh("t").await.expect("a topic");
+    }
+    let to_hung_broker = world
+        .now()
+        .asked
+        .iter()
+        .filter(|(node, _)| *node == 1)
+        .count();
+    assert!(to_hung_broker < 10, "{to_hung_broker} requests");
 }
 
 #[tokio::test]

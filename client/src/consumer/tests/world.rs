@@ -120,6 +120,7 @@ impl World {
     }
 
     async fn serve(self, node: i32, mut socket: TcpStream) {
+        let mut hangs = false;
         while let Ok(size) = socket.read_u32().await {
             let mut frame = vec![0; size as usize];
             if socket.read_exact(&mut frame).await.is_err() {
@@ -135,8 +136,10 @@ impl World {
                 wait += Duration::from_millis(fetch.max_wait_ms as u64);
             }
             tokio::time::sleep(wait).await;
-            if self.now().silent.contains(&node) {
-                std::future::pending::<()>().await;
+            // A hung connection never responds again, but its requests are still counted.
+            hangs |= self.now().silent.contains(&node);
+            if hangs {
+                continue;
             }
             let response = self.now().answer(node, request, &self.ports);
             let frame = response.encode(header.version, header.correlation_id);
