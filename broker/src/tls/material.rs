@@ -118,6 +118,14 @@ impl Material {
     pub(super) fn new(files: &TlsFiles, contents: Contents) -> Result<Self, TlsError> {
         let chain = pem::certificates(&contents.cert).map_err(|why| wrong(&files.cert, why))?;
         let key = pem::private_key(&contents.key).map_err(|why| wrong(&files.key, why))?;
+        if PROVIDER
+            .key_provider
+            .load_private_key(key.clone_key())
+            .is_err()
+        {
+            let why = "the key is damaged or of an unsupported type, such as P-521: use RSA (2048 to 4096 bits), P-256, P-384 or Ed25519";
+            return Err(wrong(&files.key, why));
+        }
         let authorities = match &files.ca {
             Some(path) => pem::certificates(&contents.ca).map_err(|why| wrong(path, why))?,
             None => Vec::new(),

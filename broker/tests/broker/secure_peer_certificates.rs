@@ -183,3 +183,16 @@ fn broker_and_client_report_pem_sections_that_they_cannot_use() {
     let (passed, output) = config_check(&settings, &[]);
     assert!(passed && output.contains("revocation list"), "{output}");
 }
+
+#[test]
+fn an_unusable_key_is_reported_with_the_supported_types() {
+    let pki = Pki::new();
+    let settings = settings(&pki, |_| {});
+    let key = "-----BEGIN PRIVATE KEY-----\nMAA=\n-----END PRIVATE KEY-----\n";
+    fs::write(pki.path("b/tls.key"), key).expect("written");
+    let (passed, output) = config_check(&settings, &[]);
+    assert!(
+        !passed && output.contains("tls.key: ") && output.contains("P-384"),
+        "{output}"
+    );
+}
