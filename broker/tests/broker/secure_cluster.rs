@@ -276,7 +276,7 @@ async fn who_came_without_tls_is_heard_no_more_when_it_is_on() {
     until_seen("it is not heard", look, |code| *code != Code::Ok).await;
 }
 
-/// The steps of docs/security.md, "Close a cluster that is in use".
+/// The steps of docs/security.md, "Securing a running cluster".
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_cluster_is_closed_while_a_producer_works() {
     let pki = Pki::new();
