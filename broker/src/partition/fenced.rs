@@ -58,15 +58,7 @@ impl Partition {
     /// Whether this replica leads in `epoch` and no other leader can have been elected. Waits
     /// briefly for a late heartbeat, as appends do.
     pub async fn holds_lease(&self, epoch: i32) -> bool {
-        let is_unchallenged = || {
-            let role = self.group.role();
-            // The target of a leadership transfer is elected without waiting for the lease to expire.
-            let is_transferring = role.expected.is_some_and(|next| next != self.replica);
-            self.epoch_of(role.term) == epoch && !is_transferring
-        };
-        is_unchallenged()
-            && self.lead().await.is_ok()
-            && self.is_current().await
-            && is_unchallenged()
+        let in_epoch = || self.leadership().epoch == epoch;
+        in_epoch() && self.lead().await.is_ok() && self.is_current().await && in_epoch()
     }
 }

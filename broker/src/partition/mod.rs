@@ -476,7 +476,7 @@ impl Partition {
         }
         // Read before a majority is asked: a lapse during the question makes the next caller ask again.
         let now = (self.leadership().epoch, (self.lapses)());
-        if !self.is_heard() {
+        if !self.is_heard() || self.is_transferring() {
             return false;
         }
         if *self.confirmed.lock() == Some(now) {
@@ -486,7 +486,14 @@ impl Partition {
             return false;
         }
         *self.confirmed.lock() = Some(now);
-        self.is_heard() && self.leadership().epoch == now.0
+        self.is_heard() && self.leadership().epoch == now.0 && !self.is_transferring()
+    }
+
+    /// Whether this leader has begun a leadership transfer. That ends its lease: the target is
+    /// elected without waiting for the lease to expire.
+    pub fn is_transferring(&self) -> bool {
+        let role = self.group.role();
+        role.serving && role.expected.is_some_and(|next| next != self.replica)
     }
 
     /// Waits until everything that the log holds now is committed; false if that takes longer.

@@ -485,4 +485,8 @@ async fn the_lease_ends_when_a_leadership_transfer_begins() {
     trio.wires.cut.write().insert(1);
     assert!(trio.leader.group.hand_over(2).now_or_never().is_none());
     assert!(!trio.leader.holds_lease(epoch).await);
+    assert!(
+        trio.leader.check_epoch(-1).await.is_err(),
+        "nor are fetches served"
+    );
 }
