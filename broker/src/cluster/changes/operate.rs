@@ -15,8 +15,8 @@ use logd_proto::rpc::v1 as rpc;
 use logd_proto::rpc::v1::envelope::Body;
 use std::time::Duration;
 
-/// Longer than a hand-over's own timeout, because entries in flight are settled first.
-const HAND_OVER_PATIENCE: Duration = Duration::from_secs(5);
+/// Longer than a hand-over's own timeout, because the target is checked and entries in flight are settled first.
+const HAND_OVER_PATIENCE: Duration = Duration::from_secs(8);
 
 /// Moves in one command.
 const MOVES_AT_ONCE: usize = 1_000;

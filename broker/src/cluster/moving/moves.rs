@@ -29,7 +29,7 @@ pub const MOVING_AT_ONCE: usize = 16;
 const STEPS_AT_ONCE: usize = 64;
 
 /// A step is committed by then, or asked for again.
-const STEP_DEADLINE: Duration = Duration::from_secs(5);
+const STEP_DEADLINE: Duration = Duration::from_secs(8);
 
 /// How often it looks: soon while something is under way, else only whether there is anything to
 /// do.
@@ -164,7 +164,7 @@ impl Moves {
                 Err(error) => {
                     debug!(topic = name, partition = index, step = ?due.step, %error, "a change of members put off");
                     let leadership = due.partition.leadership();
-                    if matches!(due.step, Step::HandOver(_)) && leadership.serving {
+                    if matches!(due.step, Step::HandOver(_)) && due.partition.is_transferring() {
                         warn!(topic = name, partition = index, %error, "leadership was not taken over; offering it to the others");
                         failed.insert((topic, index), leadership.epoch);
                     }
