@@ -35,6 +35,15 @@ enum Rule {
     },
 }
 
+impl Rule {
+    fn matches(&self, subject: &str) -> bool {
+        match self {
+            Rule::Default => true,
+            Rule::Replace { pattern, .. } => pattern.is_match(subject),
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Case {
     AsIs,
@@ -109,6 +118,16 @@ impl CertificateRules {
     /// The principal of a certificate, from both spellings of its subject. `None`: no rule matches, and the certificate is
     /// refused.
     pub fn principal(&self, subject: &str, legacy_subject: &str) -> Option<Principal> {
+        // A rule that matches only in the legacy dialect, such as `\w+` on "José", keeps its subjects:
+        // a later rule could give them another user's name.
+        let first_match = |rules: &[Rule]| rules.iter().position(|rule| rule.matches(subject));
+        let legacy_rule = first_match(&self.legacy_rules);
+        if subject == legacy_subject
+            && legacy_rule.is_some()
+            && legacy_rule < first_match(&self.rules)
+        {
+            return apply(&self.legacy_rules, subject).map(|name| Principal::user(&name));
+        }
         match (
             apply(&self.rules, subject),
             apply(&self.legacy_rules, legacy_subject),
@@ -239,6 +258,18 @@ mod tests {
             (name != kafka).then_some((row, name))
         });
         assert_eq!(differences.collect::<Vec<_>>(), []);
+    }
+
+    #[test]
+    fn a_subject_does_not_fall_through_to_a_later_rule_after_an_upgrade() {
+        for (class, name) in [("[[:alnum:]]", "admin"), (r"\w", "José")] {
+            let rules = format!("RULE:^CN=({class}+),OU=ext$/ext-$1/,RULE:^CN=([^,]+),.*$/$1/");
+            let subject = format!("CN={name},OU=ext");
+            let principal = CertificateRules::parse(&rules)
+                .unwrap()
+                .principal(&subject, &subject);
+            assert_eq!(principal, Some(Principal::user(&format!("ext-{name}"))));
+        }
     }
 
     #[test]

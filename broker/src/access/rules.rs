@@ -242,6 +242,18 @@ impl Rules {
         resource: Resource<'_>,
     ) -> Decision {
         if policy.is_super_user(asker.principal) {
+            // Being a super user under one spelling does not lift a deny that names the other.
+            let mut spellings = asker.principal.spellings();
+            if let Some(other) = spellings.find(|name| !policy.super_users.contains(*name))
+                && let Some(deny) = self.about(resource.kind, resource.name).find(|rule| {
+                    rule.acl.principal == other && rule.is_about(asker) && rule.denies(operation)
+                })
+            {
+                return Decision {
+                    allowed: false,
+                    why: Why::Acl(deny.acl.clone()),
+                };
+            }
             return Decision {
                 allowed: true,
                 why: Why::SuperUser,
