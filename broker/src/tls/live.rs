@@ -65,6 +65,9 @@ impl Keeper {
                 Ok(Some(new)) => validate(&now, &new).map(|()| Some(new)),
                 other => other,
             };
+            if loaded.is_err() {
+                self.reload_ca(&now).await;
+            }
             match loaded {
                 Ok(None) => refused = None,
                 Ok(Some(new)) => {
@@ -84,6 +87,21 @@ impl Keeper {
                     refused = Some(why);
                 }
             }
+        }
+    }
+
+    /// Applies a changed `tls.ca_file` to the certificate in use: a refused certificate must not keep
+    /// a removed CA trusted.
+    async fn reload_ca(&self, current: &Material) {
+        let files = self.files.clone();
+        let read = tokio::task::spawn_blocking(move || Contents::read(&files)).await;
+        if let Ok(Ok(read)) = read
+            && let contents = current.contents.with_ca_of(read)
+            && contents != current.contents
+            && let Ok(material) = Material::new(&self.files, contents)
+        {
+            info!("a new tls.ca_file is in use, with the previous certificate");
+            self.live.send_replace(Arc::new(material));
         }
     }
 

@@ -94,6 +94,14 @@ fn wrong(path: &Path, why: impl std::fmt::Display) -> TlsError {
 }
 
 impl Contents {
+    pub(super) fn with_ca_of(&self, other: Self) -> Self {
+        Self {
+            cert: self.cert.clone(),
+            key: self.key.clone(),
+            ca: other.ca,
+        }
+    }
+
     pub(super) fn read(files: &TlsFiles) -> Result<Self, TlsError> {
         Ok(Self {
             cert: read(&files.cert)?,

@@ -153,6 +153,9 @@ async fn a_reload_keeps_the_certificate_that_peers_accept() {
     params.extended_key_usages = vec![ServerAuth];
     pki.sign("kafka-1", &params);
     pki.until_said("lacks clientAuth");
+    let two_cas = pki.authority.pem() + &Pki::new().authority.pem();
+    fs::write(pki.path("kafka-1/ca.crt"), two_cas).expect("written");
+    pki.until_said("a new tls.ca_file is in use");
     assert_eq!(presented().await, before);
 
     pki.broker("kafka-1");
