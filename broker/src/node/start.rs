@@ -276,6 +276,11 @@ async fn join_cluster(
     };
     // Before any part uses a setting: the metadata is up to date now.
     keeper.hear(cluster.node_id(), &cluster.view().settings, |_| {});
+    if config.rpc.tls == TlsMode::On && settings.now().config.rpc.tls != TlsMode::On {
+        warn!(
+            "dynamic configuration overrides rpc.tls = on, so the rpc port accepts plaintext; remove it with `logctl cluster config unset rpc.tls`"
+        );
+    }
     dials::apply_early(&settings.now().config, &links.throttle, rpc_mode);
     let permit = wiring::permit(&cluster, &settings);
     control.open(cluster.clone(), registry.clone(), vitals(&disk), permit);

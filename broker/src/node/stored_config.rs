@@ -17,7 +17,8 @@ use tracing::{info, warn};
 pub(super) async fn initial_rpc_tls(config: &Config, disk: &Disk) -> Result<TlsMode, JoinError> {
     let configured = config.rpc.tls;
     let has_ca = config.tls.as_ref().is_some_and(|files| files.ca.is_some());
-    if config.rpc.by_flag || !has_ca {
+    // The local replica may be stale, so it never weakens a static `on`.
+    if config.rpc.by_flag || !has_ca || configured == TlsMode::On {
         return Ok(configured);
     }
     let (config, disk) = (config.clone(), disk.clone());

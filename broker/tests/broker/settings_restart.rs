@@ -203,3 +203,35 @@ async fn rpc_tls_is_enforced_without_a_quorum_unless_the_flag_overrides_it() {
         assert_eq!(code(response), Code::PermissionDenied);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_override_does_not_weaken_rpc_tls_without_a_quorum() {
+    let (pki, places) = (Pki::new(), [place(), place(), place()]);
+    let mut members = [0, 1, 2].map(|n| {
+        let mut settings = permissive(&pki, &format!("kafka-{n}"));
+        settings.push(("LOGD_RPC__TLS", "on".into()));
+        Member::begin_set(places[n], &seeds(&places), "", &settings)
+    });
+    members.iter().for_each(Member::wait);
+    let voters = async || members[0].quorum().await.0.len();
+    until_seen("all brokers vote", voters, |voters| *voters == 3).await;
+    let admin = pki.user(ADMIN);
+    let weaken = async || {
+        set(&admin, places[0][0], "logd.rpc.tls", "optional")
+            .await
+            .err()
+    };
+    until_seen("the override is set", weaken, Option::is_none).await;
+    until_seen(
+        "plaintext is served",
+        async || serves_plaintext_rpc(&members[0]).await,
+        |served| *served,
+    )
+    .await;
+
+    members.iter_mut().for_each(Member::kill);
+    members[0].begin_again();
+    assert!(!serves_plaintext_rpc(&members[0]).await);
+    members[1..].iter_mut().for_each(Member::begin_again);
+    pki.until_said("overrides rpc.tls = on");
+}
