@@ -98,7 +98,7 @@ async fn encrypted(address: &str, security: &Security) -> Result<Channel, RpcErr
             match shown.is_some_and(|certificate| !broker_names(certificate, &peers).is_empty()) {
                 true => Ok(TokioIo::new(stream)),
                 false => Err(io::Error::other(
-                    "the certificate that it shows is not a broker's (rpc.peers says which are)",
+                    "the certificate that it shows is not a broker's (rpc.peers says which are; a star in a dns: pattern matches one label)",
                 )),
             }
         }
