@@ -27,7 +27,7 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trick {
     None,
-    /// The coordinator takes an end for written that was not.
+    /// The coordinator counts markers as written without sending them.
     LosesAnEnd,
     /// Brokers show readers of committed data everything.
     ShowsAll,
@@ -89,8 +89,7 @@ impl Teller {
         500 + self.number as i64
     }
 
-    fn tick(&mut self, world: &mut World, truth: &mut Truth, goes_on: bool) {
-        let now = world.now;
+    fn advance_phase(&mut self, now: u64, truth: &mut Truth, goes_on: bool) {
         match self.phase {
             Phase::Idle if goes_on && now >= self.next_at => self.begin(now),
             Phase::Idle => {}
@@ -113,6 +112,9 @@ impl Teller {
             }
             Phase::Ending { .. } => {}
         }
+    }
+
+    fn send_requests(&mut self, world: &mut World) {
         let partitions: Vec<u32> = self.places.keys().copied().collect();
         for partition in partitions {
             self.go_on_with(partition, world);
@@ -436,15 +438,15 @@ impl Bank {
             }
         }
         for teller in &mut self.tellers {
-            teller.tick(world, &mut self.truth, self.goes_on);
+            teller.advance_phase(now, &mut self.truth, self.goes_on);
             if self.trick == Trick::LosesAnEnd
                 && now > BAD_DAYS_MS / 2
                 && let Phase::Ending { .. } = teller.phase
             {
                 let places = teller.places.values_mut();
                 places.for_each(|place| place.is_over = true);
-                self.trick = Trick::None;
             }
+            teller.send_requests(world);
         }
         for auditor in &mut self.auditors {
             auditor.tick(world, &mut self.dice, self.trick);
