@@ -14,14 +14,6 @@ pub mod consumer_groups;
 pub mod coordinators;
 pub mod transactions;
 
-pub mod cluster;
-pub mod partition;
-pub mod peers;
-pub mod raft;
+pub use logd_replication::{cluster, partition, peers, raft};
 
-pub mod login;
-pub mod tls;
-
-pub mod access;
-pub mod config;
-pub mod metrics;
+pub use logd_base::{access, config, login, metrics, tls};

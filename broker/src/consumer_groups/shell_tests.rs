@@ -370,7 +370,7 @@ async fn a_deleted_topic_takes_its_offsets_along() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_coordinator_loads_batches_that_are_still_in_memory() {
-    let partition = crate::partition::tests::open_without_copier().await;
+    let partition = logd_replication::test_support::open_without_copier().await;
     let (log, _) = real_log(&partition);
     let new_coordinator =
         || Coordinator::register(&runtime_over(log.clone()), Settings::default()).unwrap();

@@ -2,11 +2,11 @@
 
 use super::test_log::{LogFault, MemoryLog, real_log};
 use super::*;
-use crate::partition::tests::{open, open_on, open_without_copier};
-use crate::partition::trio_tests::Trio;
-use crate::raft::test_entries::disk_options;
 use bytes::Bytes;
 use logd_proto::record_batch::{BatchBuilder, HEADER_BYTES};
+use logd_replication::test_support::disk_options;
+use logd_replication::test_support::trio::Trio;
+use logd_replication::test_support::{open, open_on, open_without_copier};
 use logd_storage::vfs::SimFs;
 use logd_storage::{Disk, DiskOptions};
 use std::sync::Arc;

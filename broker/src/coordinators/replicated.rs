@@ -155,7 +155,7 @@ mod tests {
     use super::*;
     use crate::config::topic::{TopicConfig, TopicDefaults};
     use crate::coordinators::test_log::real_log;
-    use crate::partition::tests::open;
+    use logd_replication::test_support::open;
 
     #[tokio::test]
     async fn a_replica_leads_only_while_it_is_registered_and_open() {

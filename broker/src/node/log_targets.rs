@@ -53,6 +53,12 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("transactions::reach", &["transactions::markers"]),
 ];
 
+/// The modules that `logd` re-exports, by the crate whose name begins their log targets.
+const CRATES: [(&str, &[&str]); 2] = [
+    ("base", &["access", "config", "login", "metrics", "tls"]),
+    ("replication", &["cluster", "partition", "peers", "raft"]),
+];
+
 /// A filter with today's names.
 pub(super) fn of_today(filter: &str) -> String {
     let mut depth = 0_i32;
@@ -61,8 +67,22 @@ pub(super) fn of_today(filter: &str) -> String {
         depth += i32::from(matches!(c, '[' | '{')) - i32::from(matches!(c, ']' | '}'));
         c == ',' && depth == 0
     });
-    let parts: Vec<String> = parts.flat_map(renamed).collect();
+    let parts: Vec<String> = parts.flat_map(renamed).flat_map(in_all_crates).collect();
     parts.join(",")
+}
+
+/// Repeats a directive for each crate that has a matching module. Targets match by prefix.
+fn in_all_crates(directive: String) -> Vec<String> {
+    let mut all = vec![directive.clone()];
+    if let Some(rest) = directive.trim().strip_prefix("logd::") {
+        let prefix = rest.split([':', '=', '[']).next().unwrap_or_default();
+        for (name, modules) in CRATES {
+            if modules.iter().any(|module| module.starts_with(prefix)) {
+                all.push(format!("logd_{name}::{rest}"));
+            }
+        }
+    }
+    all
 }
 
 fn renamed(directive: &str) -> Vec<String> {
@@ -87,27 +107,43 @@ mod tests {
     fn old_names_mean_the_parts_of_today() {
         let said = "info,logd::group=debug,logd::cluster::back=trace,logd::groupies=warn";
         let now = "info,logd::consumer_groups=debug,logd::coordinators=debug,\
-                   logd::cluster::membership::rejoin=trace,logd::groupies=warn";
+                   logd::cluster::membership::rejoin=trace,\
+                   logd_replication::cluster::membership::rejoin=trace,logd::groupies=warn";
         assert_eq!(of_today(said), now);
         let inner = of_today("logd::group::lag[joins{a=1,b=2}]=debug,warn");
         let now = "logd::consumer_groups::lag[joins{a=1,b=2}]=debug,\
                    logd::coordinators::lag[joins{a=1,b=2}]=debug,warn";
         assert_eq!(inner, now);
-        let two = "logd::cluster::handle=off,logd::cluster::changes::topics=off";
-        assert_eq!(of_today("logd::cluster::controller=off"), two);
+    }
+
+    #[test]
+    fn filters_reach_the_modules_of_all_broker_crates() {
+        assert_eq!(of_today("logd::raft"), "logd::raft,logd_replication::raft");
+        assert_eq!(
+            of_today("logd::tls::live=off"),
+            "logd::tls::live=off,logd_base::tls::live=off"
+        );
+        assert_eq!(
+            of_today("logd::=warn"),
+            "logd::=warn,logd_base::=warn,logd_replication::=warn"
+        );
     }
 
     #[test]
     fn whatever_was_a_filter_stays_as_it_is() {
-        for filter in ["", "info", "info,openraft=off", "logd::raft", "=/=", "[{,"] {
+        for filter in ["", "info", "info,openraft=off", "logd::api", "=/=", "[{,"] {
             assert_eq!(of_today(filter), filter);
         }
     }
 
     #[test]
     fn the_parts_of_today_are_there() {
-        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+        let broker = Path::new(env!("CARGO_MANIFEST_DIR"));
         for part in RENAMED.iter().flat_map(|(_, now)| *now) {
+            let home = CRATES
+                .iter()
+                .find(|(_, modules)| modules.iter().any(|m| part.starts_with(m)));
+            let sources = broker.join(home.map_or("", |(name, _)| name)).join("src");
             let path = sources.join(part.replace("::", "/"));
             let there = path.with_extension("rs").exists() || path.join("mod.rs").exists();
             assert!(there, "no file has the lines of {part}");

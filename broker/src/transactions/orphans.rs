@@ -202,12 +202,12 @@ impl TransactionCoordinator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::partition::{ValidBatch, tests};
+    use crate::partition::ValidBatch;
     use logd_proto::record_batch::{BatchBuilder, BatchHeader, Marker};
 
     #[tokio::test]
     async fn a_transaction_that_ended_while_it_was_looked_for_is_not_taken_for_the_next_one() {
-        let (_dir, partition) = tests::open().await;
+        let (_dir, partition) = logd_replication::test_support::open().await;
         let offsets = || {
             let batch = BatchBuilder::new().producer(7, 0, -1);
             let mut batch = batch.transactional();

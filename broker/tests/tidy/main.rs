@@ -16,6 +16,9 @@ use std::path::{Path, PathBuf};
 /// Lines a hand-written file may have. Lower it when the longest one shrinks; do not raise it.
 const LINES_MAX: usize = 700;
 
+/// The broker's crates share one namespace: each imports the modules below it into its root.
+const BROKER_CRATES: [&str; 3] = ["broker/base/src", "broker/replication/src", "broker/src"];
+
 /// `room: what it may use`. A room may always use itself.
 const EDGES: &[(&str, &[&str])] = &[
     ("main", &["cli", "cluster", "config", "metrics", "node"]),
@@ -83,6 +86,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "cluster",
         &["access", "config", "metrics", "partition", "peers", "raft"],
     ),
+    ("test_support", &["config", "partition", "raft"]),
     ("peers", &["config", "metrics", "raft", "tls"]),
     ("partition", &["config", "metrics", "raft"]),
     ("raft", &["metrics"]),
@@ -199,15 +203,17 @@ fn sources(under: &str) -> Vec<(PathBuf, String)> {
 
 /// The broker's files by their modules' paths, with their texts.
 fn modules() -> BTreeMap<Module, String> {
-    let root = root().join("broker/src");
-    let named = sources("broker/src").into_iter().map(|(path, text)| {
-        let inside = path.strip_prefix(&root).expect("a broker file");
-        let segments = inside.with_extension("");
-        let segments = segments.iter().map(|s| s.to_string_lossy());
-        let segments = segments.filter(|s| s != "mod" && s != "lib");
-        (segments.collect::<Vec<_>>().join("::"), text)
-    });
-    named.collect()
+    let mut modules = BTreeMap::new();
+    for dir in BROKER_CRATES {
+        for (path, text) in sources(dir) {
+            let inside = path.strip_prefix(root().join(dir)).expect("a broker file");
+            let segments = inside.with_extension("");
+            let segments = segments.iter().map(|s| s.to_string_lossy());
+            let segments = segments.filter(|s| s != "mod" && s != "lib");
+            modules.insert(segments.collect::<Vec<_>>().join("::"), text);
+        }
+    }
+    modules
 }
 
 fn room_of(module: &str) -> &str {
@@ -269,10 +275,10 @@ fn no_new_circle_of_files() {
 
 #[test]
 fn only_the_raft_room_names_openraft() {
-    let named: Vec<_> = sources("broker/src")
+    let named: Vec<_> = sources("broker/replication/src")
         .into_iter()
         .filter(|(p, text)| {
-            !p.starts_with(root().join("broker/src/raft"))
+            !p.starts_with(root().join("broker/replication/src/raft"))
                 && text
                     .lines()
                     .any(|l| !l.trim_start().starts_with("//") && l.contains("openraft::"))

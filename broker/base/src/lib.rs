@@ -1,0 +1,8 @@
+//! The broker's base modules: configuration, metrics and security. Internal to `logd`, which re-exports them.
+
+pub mod login;
+pub mod tls;
+
+pub mod access;
+pub mod config;
+pub mod metrics;

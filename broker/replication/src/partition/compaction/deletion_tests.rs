@@ -1,0 +1,76 @@
+//! Compaction of a log whose segments DeleteRecords or retention removes before or during the run.
+
+use super::super::transactions_tests::{PLAIN, end, read_all, records};
+use super::*;
+use crate::test_support::open;
+
+const SETTINGS: Settings = Settings {
+    every: Duration::ZERO,
+    map_bytes: 1 << 20,
+    bytes_per_second: 0,
+    hash_seeds: [1, 2],
+};
+
+const DIRT: Dirt = Dirt {
+    from: 0,
+    to: 6,
+    bytes: 1,
+    ratio: 1.0,
+    due: true,
+};
+
+/// Two sealed segments of three offsets, each with a transaction on one key, and an active segment.
+async fn dirty_partition() -> (tempfile::TempDir, Arc<Partition>) {
+    let (dir, partition) = open().await;
+    for (sequence, numbers) in [(0, [0, 4]), (2, [8, 12])] {
+        records(&partition, 7, sequence, &numbers).await;
+        end(&partition, 7, true).await;
+        partition.log.roll();
+    }
+    assert_eq!(records(&partition, PLAIN, -1, &[1]).await, DIRT.to);
+    (dir, partition)
+}
+
+#[tokio::test]
+async fn compaction_succeeds_after_delete_records() {
+    for (start, left) in [(1, &[12, 1][..]), (3, &[12, 1]), (6, &[1]), (7, &[])] {
+        let (_dir, partition) = dirty_partition().await;
+        partition.delete_records(start).await.unwrap();
+        partition.move_snapshot(DIRT.to).await.unwrap();
+        partition
+            .compact(DIRT, SETTINGS, 0, &|| true)
+            .await
+            .unwrap();
+        assert_eq!(
+            read_all(&partition, start, 1 << 20).await.0,
+            left,
+            "from {start}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn deleting_a_segment_during_compaction_stops_the_run_without_failing_it() {
+    let (_dir, partition) = dirty_partition().await;
+    partition.move_snapshot(DIRT.to).await.unwrap();
+    partition.delete_records(3).await.unwrap();
+    let delete_files = || partition.log.drop_below_floor(Box::new(|_| {})).is_ok();
+    let outcome = partition.compact(DIRT, SETTINGS, 0, &delete_files).await;
+    assert!(matches!(outcome, Err(RunError::Stopped)), "{outcome:?}");
+    partition
+        .compact(DIRT, SETTINGS, 0, &|| true)
+        .await
+        .unwrap();
+    assert_eq!(read_all(&partition, 3, 1 << 20).await.0, [12, 1]);
+}
+
+#[tokio::test]
+async fn a_later_marker_is_not_taken_for_one_that_was_deleted_during_a_fetch() {
+    let (_dir, partition) = dirty_partition().await;
+    partition.delete_records(3).await.unwrap();
+    partition.move_snapshot(DIRT.to).await.unwrap();
+    let lookup = partition
+        .find_markers(&HashSet::from([7]), 2..7, usize::MAX)
+        .await;
+    assert_eq!(lookup.unwrap().commits(7), None);
+}

@@ -1,0 +1,216 @@
+//! Batches that wait for the word of their transaction's coordinator, and ends that come meanwhile.
+
+use super::tests::{pumping, valid, working_disk};
+use super::transactions_tests::read_all;
+use super::*;
+use crate::test_support::{open, open_on};
+use logd_proto::record_batch::BatchBuilder;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// A coordinator that answers when it is let.
+#[derive(Clone)]
+struct Coordinator {
+    answer: Result<u64, NotPart>,
+    lets: Arc<Semaphore>,
+    asked: Arc<AtomicUsize>,
+}
+
+impl Coordinator {
+    fn new(answer: Result<u64, NotPart>) -> Self {
+        Self {
+            answer,
+            lets: Arc::new(Semaphore::new(0)),
+            asked: Arc::default(),
+        }
+    }
+
+    fn prompt(round: u64) -> Self {
+        let coordinator = Self::new(Ok(round));
+        coordinator.lets.add_permits(100);
+        coordinator
+    }
+
+    fn transaction(&self, new_epochs: bool) -> InTransaction {
+        let us = self.clone();
+        InTransaction {
+            new_epochs,
+            ask: Arc::new(move || {
+                let us = us.clone();
+                Box::pin(async move {
+                    us.asked.fetch_add(1, Ordering::SeqCst);
+                    us.lets.acquire().await.unwrap().forget();
+                    us.answer
+                })
+            }),
+        }
+    }
+}
+
+async fn send(
+    partition: &Arc<Partition>,
+    (epoch, sequence): (i16, i32),
+    transaction: InTransaction,
+) -> Result<Appending, AppendError> {
+    let batch = BatchBuilder::new().producer(7, epoch, sequence);
+    let mut batch = batch.transactional();
+    let value = (sequence as u32).to_be_bytes();
+    batch.push(0, Some(b"k"), Some(&value), &[]).unwrap();
+    let client = Client {
+        connection: "127.0.0.1:9".parse().unwrap(),
+        waits_for_all: false,
+    };
+    let batch = valid(batch.build().unwrap());
+    partition
+        .append_from(batch, client, Some(transaction))
+        .await
+}
+
+async fn landed(appending: Result<Appending, AppendError>) -> Result<i64, AppendError> {
+    let appended = tokio::time::timeout(PATIENCE, appending?).await;
+    Ok(appended
+        .expect("a batch's fate is known in time")?
+        .base_offset)
+}
+
+fn ending(epoch: i16, raises_epoch: bool, round: u64) -> Ending {
+    Ending {
+        producer_id: 7,
+        epoch,
+        raises_epoch,
+        commits: true,
+        coordinator_epoch: 1,
+        round,
+        first_offset: None,
+        timestamp: 0,
+    }
+}
+
+#[tokio::test]
+async fn trap_44_a_yes_that_comes_after_the_end_lets_nothing_in() {
+    let (_dir, partition) = open().await;
+    let slow = Coordinator::new(Ok(5));
+    let late = send(&partition, (0, 0), slow.transaction(false)).await;
+    partition
+        .end_transaction(ending(0, false, 5), None)
+        .await
+        .unwrap();
+    slow.lets.add_permits(1);
+    let refused = Err(AppendError::NotPart(NotPart::NotAdded));
+    assert_eq!(landed(late).await, refused);
+    let next = Coordinator::prompt(6).transaction(false);
+    assert_eq!(landed(send(&partition, (0, 0), next).await).await, Ok(0));
+}
+
+#[tokio::test]
+async fn trap_45_batches_behind_the_first_one_stand_in_line_while_the_coordinator_is_asked_once() {
+    let (_dir, partition) = open().await;
+    let slow = Coordinator::new(Ok(5));
+    let mut all = Vec::new();
+    for sequence in 0..5 {
+        all.push(send(&partition, (0, sequence), slow.transaction(true)).await);
+    }
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    slow.lets.add_permits(100);
+    for (offset, appending) in (0..).zip(all) {
+        assert_eq!(landed(appending).await, Ok(offset));
+    }
+    assert_eq!(slow.asked.load(Ordering::SeqCst), 1);
+}
+
+#[tokio::test]
+async fn trap_46_the_next_transaction_begins_behind_the_marker_of_the_last_one() {
+    let (_dir, partition) = open().await;
+    let first = Coordinator::prompt(1).transaction(true);
+    assert_eq!(landed(send(&partition, (0, 0), first).await).await, Ok(0));
+    let next = Coordinator::prompt(2).transaction(true);
+    let ends = partition.end_transaction(ending(1, true, 1), None);
+    let (ended, next) = tokio::join!(ends, async {
+        landed(send(&partition, (1, 0), next).await).await
+    });
+    assert_eq!((ended, next), (Ok(()), Ok(2)));
+    // The same again, as its coordinator has not heard the answer.
+    partition
+        .end_transaction(ending(1, true, 1), None)
+        .await
+        .unwrap();
+    assert_eq!(partition.offsets().last_stable, 2);
+    partition
+        .end_transaction(ending(2, true, 2), None)
+        .await
+        .unwrap();
+    assert_eq!(read_all(&partition, 0, 1 << 20).await.0, [0, 0]);
+}
+
+#[tokio::test]
+async fn who_has_a_transaction_open_writes_nothing_beside_it() {
+    let (_dir, partition) = open().await;
+    let open = Coordinator::prompt(1).transaction(false);
+    landed(send(&partition, (0, 0), open).await).await.unwrap();
+    let mut beside = BatchBuilder::new().producer(7, 0, 1);
+    beside.push(0, None, Some(b"x"), &[]).unwrap();
+    let beside = partition.append(valid(beside.build().unwrap())).await;
+    let refused = AppendError::OutsideTransaction { producer_id: 7 };
+    assert_eq!(beside.err(), Some(refused));
+}
+
+#[tokio::test]
+async fn an_end_that_was_meant_for_another_leader_does_nothing() {
+    let (_dir, partition) = open().await;
+    let open = Coordinator::prompt(1).transaction(false);
+    landed(send(&partition, (0, 0), open).await).await.unwrap();
+    let term = partition.leadership().term;
+    let late = partition.end_transaction(ending(0, false, 1), Some(term - 1));
+    assert!(matches!(late.await, Err(AppendError::NotLeader { .. })));
+    assert_eq!(partition.offsets().last_stable, 0);
+    partition
+        .end_transaction(ending(0, false, 1), Some(term))
+        .await
+        .unwrap();
+    assert_eq!(partition.offsets().last_stable, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_overtakes_an_end_that_takes_longer_than_anybody_waits() {
+    let (disk, works) = working_disk();
+    let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
+    let transaction = || Coordinator::prompt(1).transaction(false);
+    let first = send(&partition, (0, 0), transaction()).await;
+    assert_eq!(landed(first).await, Ok(0));
+    works.abort();
+    // The disk hangs: nothing becomes durable, and nothing fails.
+    let ended = partition.end_transaction(ending(0, false, 1), None).await;
+    assert_eq!(ended, Err(AppendError::Unknown));
+    let late = send(&partition, (0, 1), transaction()).await;
+    let _works = pumping(&disk);
+    let refused = Err(AppendError::NotPart(NotPart::NotAdded));
+    assert_eq!(landed(late).await, refused);
+    let offsets = partition.offsets();
+    assert_eq!((offsets.last_stable, offsets.high_watermark), (2, 2));
+}
+
+#[tokio::test]
+async fn an_operator_who_names_any_coordinator_epoch_stops_no_later_commit() {
+    let (_dir, partition) = open().await;
+    for (round, sequence) in [(1, 0), (2, 1)] {
+        let transaction = Coordinator::prompt(round).transaction(false);
+        let sent = send(&partition, (0, sequence), transaction).await;
+        landed(sent).await.unwrap();
+        let by_operator = Ending {
+            commits: false,
+            coordinator_epoch: 1_000,
+            ..ending(0, false, 0)
+        };
+        let by_coordinator = ending(0, false, round);
+        let ending = if round == 1 {
+            by_operator
+        } else {
+            by_coordinator
+        };
+        assert_eq!(partition.end_transaction(ending, None).await, Ok(()));
+    }
+    assert_eq!(read_all(&partition, 0, 1 << 20).await, (vec![1], 4));
+}

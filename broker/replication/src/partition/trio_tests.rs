@@ -1,0 +1,350 @@
+//! Tests of a partition with three replicas.
+
+use super::tests::valid;
+use super::transactions_tests::{PLAIN, end, read_all, records};
+use super::*;
+use crate::raft::Proposal;
+use crate::test_support::trio::{Trio, open_on};
+use futures_util::future::FutureExt;
+use logd_proto::record_batch::{BatchBuilder, Marker};
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+impl Trio {
+    async fn append(&self, value: &[u8]) -> Result<i64, AppendError> {
+        self.append_for(false, value).await
+    }
+
+    async fn append_for(&self, all: bool, value: &[u8]) -> Result<i64, AppendError> {
+        let appending = self
+            .leader
+            .append_from(batch(value), client(all), None)
+            .await?;
+        let landed = timeout(PATIENCE, appending).await;
+        landed
+            .expect("its fate is known in time")
+            .map(|a| a.base_offset)
+    }
+}
+
+async fn until(what: &str, so: impl Fn() -> bool) {
+    let looking = async {
+        while !so() {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    timeout(PATIENCE, looking).await.expect(what);
+}
+
+fn batch(value: &[u8]) -> ValidBatch {
+    let mut batch = BatchBuilder::new();
+    batch.push(5, None, Some(value), &[]).unwrap();
+    valid(batch.build().unwrap())
+}
+
+fn client(waits_for_all: bool) -> Client {
+    Client {
+        connection: SocketAddr::from(([127, 0, 0, 1], 1)),
+        waits_for_all,
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_is_unheard_for_a_moment_lets_its_clients_wait_instead_of_refusing_some() {
+    let trio = Trio::open().await;
+    assert_eq!(trio.append(b"zero").await, Ok(0));
+    trio.wires.doubts.store(7, Ordering::Release);
+    assert_eq!(trio.append(b"one").await, Ok(1));
+    assert_eq!(trio.append(b"two").await, Ok(2));
+    assert_eq!(
+        trio.wires.doubts.load(Ordering::Acquire),
+        0,
+        "it was unheard"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_stays_unheard_refuses() {
+    let trio = Trio::open().await;
+    *trio.wires.silent.write() = BTreeSet::from([2, 3]);
+    let refused = trio.append(b"one").await;
+    assert!(
+        matches!(refused, Err(AppendError::NotLeader { .. })),
+        "{refused:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
+    let trio = Trio::open().await;
+    trio.wants_in_sync("3");
+    assert_eq!(trio.append_for(true, b"one").await, Ok(0));
+    assert_eq!(timeout(PATIENCE, trio.leader.synced(0)).await, Ok(Ok(())));
+
+    // A majority has it; the third is there, and slow.
+    trio.wires.cut.write().insert(3);
+    assert_eq!(trio.append(b"two").await, Ok(1));
+    let early = timeout(Duration::from_millis(100), trio.leader.synced(1)).await;
+    assert!(early.is_err(), "{early:?}");
+    trio.wires.cut.write().clear();
+    assert_eq!(timeout(PATIENCE, trio.leader.synced(1)).await, Ok(Ok(())));
+
+    // It goes while a batch is on its way.
+    trio.wires.cut.write().insert(3);
+    assert_eq!(trio.append(b"three").await, Ok(2));
+    trio.wires.silent.write().insert(3);
+    let (wanted, there) = (3, 2);
+    let written = AppendError::WrittenByTooFew { wanted, there };
+    assert_eq!(trio.leader.synced(2).await, Err(written));
+    let too_few = AppendError::TooFewReplicas { wanted, there };
+    assert_eq!(trio.append_for(true, b"four").await, Err(too_few));
+    assert_eq!(trio.append(b"four").await, Ok(3), "it waits for a majority");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn min_insync_replicas_is_capped_at_the_assigned_replicas_and_not_at_the_live_ones() {
+    let trio = Trio::open().await;
+    let too_few = |wanted, there| Err(AppendError::TooFewReplicas { wanted, there });
+    trio.wants_in_sync("5");
+    trio.leader.set_replication_factor(3);
+    assert_eq!(trio.append_for(true, b"one").await, Ok(0));
+    assert_eq!(timeout(PATIENCE, trio.leader.synced(0)).await, Ok(Ok(())));
+
+    trio.leader.set_replication_factor(4);
+    assert_eq!(
+        trio.leader.check_in_sync(),
+        too_few(4, 3),
+        "an assigned replica does not vote"
+    );
+    trio.wires.silent.write().insert(3);
+    for assigned in [3, 1] {
+        trio.leader.set_replication_factor(assigned);
+        assert_eq!(
+            trio.leader.check_in_sync(),
+            too_few(3, 2),
+            "a voter is down"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_waits_goes_by_what_the_topic_wants_now() {
+    let trio = Trio::open().await;
+    trio.wants_in_sync("3");
+    trio.wires.cut.write().insert(3);
+    assert_eq!(trio.append(b"one").await, Ok(0));
+    let leader = trio.leader.clone();
+    let waits = tokio::spawn(async move { leader.synced(0).await });
+    trio.wants_in_sync("2");
+    let synced = timeout(PATIENCE, waits).await.expect("it ends");
+    assert_eq!(synced.unwrap(), Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_is_open_goes_on_under_the_next_leader() {
+    let trio = Trio::open().await;
+    let began = records(&trio.leader, 7, 0, &[1]).await;
+    records(&trio.leader, PLAIN, -1, &[2]).await;
+    let (_, next) = &trio.others[0];
+    timeout(PATIENCE, trio.leader.hand_over(|disk| disk == 2))
+        .await
+        .expect("it is soon over")
+        .expect("it is taken");
+    next.serving(PATIENCE).await.unwrap();
+    assert_eq!(next.offsets().last_stable, began);
+    assert_eq!(read_all(next, 0, 1).await, (vec![], began));
+    end(next, 7, false).await;
+    assert_eq!(read_all(next, 0, 1).await, (vec![2], 3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn committed_readers_go_on_though_a_recovered_replica_had_only_a_part() {
+    let trio = Trio::open().await;
+    let (leader, behind) = (&trio.leader, &trio.others[1].1);
+    trio.wires.cut.write().insert(3);
+    records(leader, 7, 0, &[1]).await;
+    let start = end(leader, 7, true).await + 1;
+    leader.log.roll();
+    records(leader, PLAIN, -1, &[2]).await;
+    records(leader, PLAIN, -1, &[3]).await;
+    assert_eq!(leader.delete_records(start).await, Ok(start));
+    let compacting = async {
+        while leader.log.bounds().purged.is_none() {
+            leader.group.compact().await.unwrap();
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    timeout(PATIENCE, compacting).await.expect("the log is cut");
+    // It gets the snapshot, and not the records that come behind it.
+    trio.wires.full.write().insert(3);
+    trio.wires.cut.write().clear();
+    let has_snapshot = || behind.offsets().high_watermark == start;
+    until("it has a snapshot", has_snapshot).await;
+    trio.wires.cut.write().insert(3);
+
+    behind.close().await;
+    let forced = crate::raft::force_alone(&behind.log, 3, 1_000).await;
+    forced.expect("its log can be written");
+    let alone = open_on(behind.disk.clone(), 3, &trio.wires).await;
+    alone.serving(PATIENCE).await.unwrap();
+    records(&alone, PLAIN, -1, &[4]).await;
+    assert_eq!(read_all(&alone, start, 1).await, (vec![4], start + 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_whose_renewal_was_given_up_is_renewed_by_the_next() {
+    let trio = Trio::open().await;
+    let leadership = trio.leader.leadership();
+    let mut queue = trio.leader.queue.lock().await;
+    queue.forget_lease();
+    trio.wires.cut.write().extend([2, 3]);
+    for _ in 0..2 {
+        let renewing = trio.leader.keep_lease(&mut queue, leadership);
+        let early = renewing.now_or_never();
+        assert!(early.is_none(), "nobody has confirmed it: {early:?}");
+    }
+}
+
+/// One that was refused, and one that was on its way behind it by then.
+#[tokio::test]
+async fn what_an_unnumbered_producer_had_sent_behind_a_refused_batch_does_not_overtake_it() {
+    let (_dir, partition) = crate::test_support::open().await;
+    let (one, two) = (batch(b"one"), batch(b"two"));
+    let client = client(false);
+    let refused = AppendError::NotLeader {
+        leader: None,
+        epoch: 1,
+    };
+    // So that no time passes between them.
+    tokio::time::pause();
+    partition.note_refusal(one.sender(Some(client.connection)), &refused);
+    let behind = partition.append_from(two.clone(), client, None).await.err();
+    tokio::time::resume();
+    let behind = behind.expect("it would be before the first");
+    assert!(matches!(behind, AppendError::Behind { .. }), "{behind}");
+    assert!(
+        behind.to_string().starts_with("a batch that comes before"),
+        "{behind}"
+    );
+    for (offset, batch) in [one, two].into_iter().enumerate() {
+        let landed = partition
+            .append_from(batch, client, None)
+            .await
+            .unwrap()
+            .await;
+        assert_eq!(landed.unwrap().base_offset, offset as i64);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
+    let trio = Trio::open().await;
+    for offset in 0..3 {
+        assert_eq!(trio.append(b"value").await, Ok(offset));
+    }
+    *trio.wires.full.write() = BTreeSet::from([2, 3]);
+    assert_eq!(trio.leader.delete_records(1).await, Ok(1));
+
+    // Also if a record comes behind it.
+    trio.wires.cut.write().extend([2, 3]);
+    let start = Bytes::copy_from_slice(&2_i64.to_be_bytes());
+    let start = Proposal::control(replica::LOG_START, start);
+    let deleted = trio.leader.group.propose(start).await.unwrap();
+    let record = Proposal::data(batch(b"value").bytes, 1, 5);
+    let mut record = trio.leader.group.propose(record).await.unwrap();
+    trio.wires.cut.write().clear();
+    timeout(PATIENCE, deleted)
+        .await
+        .expect("it is committed")
+        .unwrap();
+    assert_eq!(trio.leader.offsets().log_start, 2);
+    let early = timeout(Duration::from_millis(300), &mut record).await;
+    assert!(early.is_err(), "there is no room for it: {early:?}");
+    trio.wires.full.write().clear();
+    let taken = timeout(PATIENCE, record).await.expect("there is room");
+    assert_eq!(taken.unwrap().base_offset, 3);
+
+    until("it has them all", || trio.leader.members().lag(2) == 0).await;
+    *trio.wires.full.write() = BTreeSet::from([1, 2, 3]);
+    let handed = trio.leader.hand_over(|disk| disk == 2).await;
+    handed.expect("it is taken");
+    trio.others[0].1.serving(PATIENCE).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_follower_that_lacks_records_is_not_made_the_leader() {
+    let trio = Trio::open().await;
+    let (leader, wires) = (&trio.leader, &trio.wires);
+    wires.full.write().insert(3);
+    assert_eq!(trio.append(b"value").await, Ok(0));
+    let until_refused = async {
+        while leader.group.heir(|disk| disk == 3).await.is_some() {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    timeout(PATIENCE, until_refused).await.expect("it is full");
+    let handed = leader.hand_over(|disk| disk == 3).await;
+    let refused = handed.expect_err("it could not take over").to_string();
+    assert!(refused.contains("room for them"), "{refused}");
+    assert_eq!(trio.append(b"value").await, Ok(1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
+    let trio = Trio::open().await;
+    let (leader, wires) = (&trio.leader, &trio.wires);
+    assert_eq!(trio.append(b"value").await, Ok(0));
+    *wires.full.write() = BTreeSet::from([2, 3]);
+    wires.spare.store(true, Ordering::Release);
+    // It does not know yet, and has taken this one when it hears of it.
+    let mut taken = BatchBuilder::new().producer(7, 0, 0).transactional();
+    taken.push(5, None, Some(b"value"), &[]).unwrap();
+    let taken = leader.append(valid(taken.build().unwrap())).await.unwrap();
+    until("it is told", || leader.group.lacks_room()).await;
+    assert_eq!(trio.append(b"value").await, Err(AppendError::DiskFull));
+    let marker = Marker {
+        commits: true,
+        coordinator_epoch: 3,
+    };
+    let marker = valid(marker.batch((7, 0), 0).unwrap());
+    let marker = leader.append_in_epoch(leader.leadership().epoch, marker, WriteClass::Essential);
+    let ended = timeout(PATIENCE, marker).await.expect("it is committed");
+    assert_eq!(ended, Ok(2));
+    assert_eq!(taken.await.map(|there| there.base_offset), Ok(1));
+    assert_eq!(leader.offsets().last_stable, 3);
+
+    // One disk with room is enough. Its pings say so.
+    wires.full.write().remove(&2);
+    let exchange = wires.exchanges.read()[&1].clone();
+    let has_room = || {
+        exchange.keeps_up(2);
+        !leader.group.lacks_room()
+    };
+    until("there is room", has_room).await;
+    assert_eq!(trio.append(b"value").await, Ok(3));
+}
+
+#[tokio::test]
+async fn the_lease_ends_when_a_leadership_transfer_begins() {
+    let trio = Trio::open().await;
+    let epoch = trio.leader.leadership().epoch;
+    let confirmed = async {
+        while !trio.leader.holds_lease(epoch).await {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    timeout(PATIENCE, confirmed).await.expect("a lease");
+    // The old leader does not learn of the election.
+    trio.wires.cut.write().insert(1);
+    assert!(trio.leader.group.hand_over(2).now_or_never().is_none());
+    assert!(!trio.leader.holds_lease(epoch).await);
+    assert!(
+        trio.leader.check_epoch(-1).await.is_err(),
+        "nor are fetches served"
+    );
+}

@@ -1,0 +1,450 @@
+//! Where messages of other brokers' replicas arrive, and find the group they are for.
+//!
+//! Invariant: a message reaches a group only if it is meant for this disk's replica of it, and
+//! comes from the same generation. After a forced recovery, replicas from before and after it
+//! exchange neither votes nor acknowledgements. If a group is not open (yet, or any more), the
+//! sender is told so and tries again.
+//! A group without timers of its own gives candidates no vote while this broker hears the group's
+//! leader, unless the leader itself hands over to the candidate. Otherwise two brokers that cannot
+//! hear each other would depose each other for ever.
+//! Not here: bytes and sockets, and who may connect at all (`peers`).
+
+use super::candidacy::Candidacy;
+use super::files::{Inbox, Travelling};
+use super::group::{GroupSpec, RoleCell, Timers};
+use super::parcels::Parcels;
+use super::room::{FullDisks, Gate, NO_ROOM, TOO_FAST, id_of, needs_room, taken_up_to};
+use super::runtime::off_the_loop;
+use super::state_machine::{Apply, Machine};
+use super::types::{DiskId, TypeConfig};
+use super::wire;
+use futures_util::future::BoxFuture;
+use logd_proto::rpc::v1::group_message::Kind;
+use logd_proto::rpc::v1::{self as rpc, GroupMessage};
+use logd_storage::{Log, LogKey};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::{Raft, ServerState};
+use parking_lot::RwLock;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// One open group, as its peers see it.
+trait Member: Send + Sync {
+    fn replica(&self) -> DiskId;
+    fn generation(&self) -> u32;
+    fn receive(&self, kind: Kind) -> BoxFuture<'static, Kind>;
+    /// Whether a replica votes in the group.
+    fn votes(&self, replica: DiskId) -> bool;
+}
+
+/// Whether a disk's broker has been heard a moment ago.
+pub type Hears = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
+
+/// Whether this broker's disk may vote at all.
+pub type Vetted = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// Whether the disk takes new client data.
+pub type Room = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// This broker's open groups.
+#[derive(Clone)]
+pub struct Exchange {
+    groups: Arc<RwLock<HashMap<LogKey, Arc<dyn Member>>>>,
+    parcels: Parcels,
+    hears: Hears,
+    vetted: Vetted,
+    room: Room,
+    spare: Room,
+    pub(super) full: FullDisks,
+}
+
+impl std::fmt::Debug for Exchange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Exchange({} groups)", self.groups.read().len())
+    }
+}
+
+impl Exchange {
+    pub fn new(hears: Hears, vetted: Vetted, room: Room) -> Self {
+        Self {
+            groups: Arc::default(),
+            parcels: Parcels::default(),
+            hears,
+            vetted,
+            room,
+            spare: Arc::new(|| false),
+            full: FullDisks::default(),
+        }
+    }
+
+    /// `spare`: whether a disk without room may still take records that stand in the way of something else.
+    #[must_use]
+    pub fn with_spare(self, spare: Room) -> Self {
+        Self { spare, ..self }
+    }
+
+    /// A disk's ping says that it is neither full nor slow.
+    pub fn keeps_up(&self, disk: DiskId) {
+        self.full.keeps_up(disk);
+    }
+
+    pub(super) fn open<A: Apply>(
+        &self,
+        spec: &GroupSpec,
+        log: Log,
+        raft: Raft<TypeConfig, Machine<A>>,
+        role: Arc<RoleCell>,
+        inbox: Inbox,
+    ) {
+        let key = log.key();
+        let door = Door {
+            key,
+            parcels: self.parcels.clone(),
+            replica: spec.replica,
+            generation: spec.generation,
+            raft,
+            candidacy: self.candidacy(role.clone(), log),
+            role,
+            timers: spec.timers,
+            hears: self.hears.clone(),
+            room: spec.client_data.then(|| self.room.clone()),
+            spare: self.spare.clone(),
+            gate: Gate::default(),
+            inbox,
+        };
+        self.groups.write().insert(key, Arc::new(door));
+    }
+
+    pub(super) fn candidacy(&self, role: Arc<RoleCell>, log: Log) -> Candidacy {
+        Candidacy {
+            vetted: self.vetted.clone(),
+            role,
+            log,
+        }
+    }
+
+    pub(super) fn close(&self, key: &LogKey) {
+        self.groups.write().remove(key);
+    }
+
+    /// Whether a replica votes in a group that is open here.
+    pub(super) fn votes(&self, key: &LogKey, replica: DiskId) -> bool {
+        let member = self.groups.read().get(key).cloned();
+        member.is_some_and(|member| member.votes(replica))
+    }
+
+    /// Hands a message to its group; the answer is a message too.
+    pub fn deliver(&self, message: GroupMessage) -> BoxFuture<'static, Kind> {
+        match self.find(&message) {
+            Ok((member, kind)) => member.receive(kind),
+            Err(why) => Box::pin(std::future::ready(Kind::Refused(why))),
+        }
+    }
+
+    fn find(&self, message: &GroupMessage) -> Result<(Arc<dyn Member>, Kind), String> {
+        let topic = <[u8; 16]>::try_from(&message.topic_id[..])
+            .map_err(|_| format!("a topic id of {} bytes", message.topic_id.len()))?;
+        let key = LogKey {
+            topic,
+            partition: message.partition,
+        };
+        let kind = message.kind.clone().ok_or("a message of no kind")?;
+        let member = self.groups.read().get(&key).cloned();
+        let member = member.ok_or("the group is not open here")?;
+        if member.replica() != message.to {
+            let (meant, here) = (message.to, member.replica());
+            return Err(format!("it is for disk {meant}, this is disk {here}"));
+        }
+        if member.generation() != message.generation {
+            let (theirs, ours) = (message.generation, member.generation());
+            return Err(format!(
+                "it is of generation {theirs} of the group, this replica of {ours}: one of them is from before a forced recovery"
+            ));
+        }
+        Ok((member, kind))
+    }
+}
+
+struct Door<A: Apply> {
+    key: LogKey,
+    parcels: Parcels,
+    replica: DiskId,
+    generation: u32,
+    raft: Raft<TypeConfig, Machine<A>>,
+    role: Arc<RoleCell>,
+    candidacy: Candidacy,
+    timers: Timers,
+    hears: Hears,
+    /// Set for groups of clients' records: they wait while the disk is full. The broker's own
+    /// records go on.
+    room: Option<Room>,
+    spare: Room,
+    gate: Gate,
+    inbox: Inbox,
+}
+
+impl<A: Apply> Door<A> {
+    /// Why a candidate gets no vote here.
+    fn refusal(&self, request: &rpc::VoteRequest) -> Option<String> {
+        if let Some(obstacle) = self.candidacy.obstacle() {
+            return Some(obstacle.into());
+        }
+        let candidate = request.vote.map(|v| v.voted_for);
+        let leader = self.role.elected().filter(|l| Some(*l) != candidate)?;
+        let free =
+            self.timers == Timers::Own || (candidate.is_some() && candidate == self.role.heir());
+        let heard = leader == self.replica && self.leads() || (self.hears)(leader);
+        (!free && heard).then(|| format!("this broker hears the group's leader, disk {leader}"))
+    }
+
+    fn has_room(&self) -> bool {
+        self.room.as_ref().is_none_or(|room| room())
+    }
+
+    /// Why the disk takes no records now, if it does not. Their leader sends them again.
+    fn obstacle(&self) -> Option<&'static str> {
+        if !self.has_room() {
+            return Some(NO_ROOM);
+        }
+        let is_swamped = self.room.is_some() && self.candidacy.log.is_swamped();
+        is_swamped.then_some(TOO_FAST)
+    }
+
+    /// Leaves of an append what the disk takes all the same. Returns the last entry that is left, if there is one.
+    fn cut(&self, request: &mut rpc::AppendRequest, why: &str) -> Option<rpc::LogId> {
+        let is_new = |entry: &rpc::Entry| needs_room(entry) && !self.holds(id_of(entry));
+        let spare = || why == NO_ROOM && (self.spare)();
+        self.gate.cut(request, is_new, spare)
+    }
+
+    /// Whether an entry is here: a new leader sends some again until it knows what each replica has.
+    fn holds(&self, id: rpc::LogId) -> bool {
+        let (log, id) = (&self.candidacy.log, wire::entry_id_in(id));
+        let bounds = log.bounds();
+        let is_purged = bounds.purged.is_some_and(|purged| id.index <= purged.index);
+        let may_be_here = bounds.last.is_some_and(|last| id.index <= last.index);
+        is_purged || may_be_here && log.entry_row(id.index).is_some_and(|row| row.id() == id)
+    }
+
+    fn leads(&self) -> bool {
+        self.raft.metrics().borrow_watched().state == ServerState::Leader
+    }
+
+    fn note_heir(&self, request: &rpc::TransferRequest) {
+        if let Some(from) = request.from {
+            self.role.hands_over(from.term, from.voted_for, request.to);
+        }
+    }
+}
+
+impl<A: Apply> Member for Door<A> {
+    fn replica(&self) -> DiskId {
+        self.replica
+    }
+
+    fn generation(&self) -> u32 {
+        self.generation
+    }
+
+    fn votes(&self, replica: DiskId) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let mut voters = metrics.membership_config.membership().voter_ids();
+        voters.any(|voter| voter == replica)
+    }
+
+    fn receive(&self, mut kind: Kind) -> BoxFuture<'static, Kind> {
+        let mut cut = None;
+        match &mut kind {
+            Kind::Append(request) if request.entries.iter().any(needs_room) => {
+                if let Some(why) = self.obstacle() {
+                    cut = self.cut(request, why);
+                    if cut.is_none() {
+                        return Box::pin(std::future::ready(Kind::Refused(why.into())));
+                    }
+                }
+            }
+            Kind::EntryPiece(piece) if piece.entry.is_some_and(|id| self.holds(id)) => {}
+            Kind::Piece(_) | Kind::EntryPiece(_) if !self.has_room() => {
+                return Box::pin(std::future::ready(Kind::Refused(NO_ROOM.into())));
+            }
+            Kind::Vote(request) => {
+                if let Some(why) = self.refusal(request) {
+                    return Box::pin(std::future::ready(Kind::Refused(why)));
+                }
+            }
+            Kind::Transfer(request) => {
+                let is_heir = request.to == self.replica;
+                if let Some(why) = self.candidacy.obstacle().filter(|_| is_heir) {
+                    return Box::pin(std::future::ready(Kind::Refused(why.into())));
+                }
+                self.note_heir(request);
+            }
+            _ => {}
+        }
+        let (raft, inbox) = (self.raft.clone(), self.inbox.clone());
+        let (key, parcels) = (self.key, self.parcels.clone());
+        Box::pin(async move {
+            let answer = answer(&raft, key, &parcels, inbox, kind).await;
+            let answer = answer.unwrap_or_else(Kind::Refused);
+            match cut {
+                Some(last) => taken_up_to(last, answer),
+                None => answer,
+            }
+        })
+    }
+}
+
+/// A snapshot that has files is of use only with them.
+fn check_files(inbox: &Inbox, request: &rpc::SnapshotRequest) -> Result<(), String> {
+    let travelling = Travelling::decode(&request.state).map_err(|e| e.to_string())?;
+    let last = request.last.filter(|_| travelling.with_files);
+    let Some(upto) = last.map(wire::entry_id_in) else {
+        return Ok(());
+    };
+    if inbox.needs(upto).map_err(|e| e.to_string())? && !inbox.has(upto) {
+        return Err("its files are not here: offer them again".into());
+    }
+    Ok(())
+}
+
+async fn answer<A: Apply>(
+    raft: &Raft<TypeConfig, Machine<A>>,
+    key: LogKey,
+    parcels: &Parcels,
+    inbox: Inbox,
+    kind: Kind,
+) -> Result<Kind, String> {
+    fn said(error: impl std::fmt::Display) -> String {
+        error.to_string()
+    }
+    Ok(match kind {
+        Kind::Append(mut request) => {
+            let _until_appended = parcels.fill(key, &mut request)?;
+            let request = wire::append_in(request).map_err(said)?;
+            let response = raft.append_entries(request).await.map_err(said)?;
+            Kind::Appended(wire::appended_out(response))
+        }
+        Kind::EntryPiece(piece) => Kind::EntryArrived(parcels.arrived(key, piece).await?),
+        Kind::Vote(request) => {
+            let pre_vote = request.pre_vote;
+            let request = wire::ask_vote_in(request).map_err(said)?;
+            let response = if pre_vote {
+                raft.pre_vote(request).await
+            } else {
+                raft.vote(request).await
+            };
+            Kind::Voted(wire::voted_out(&response.map_err(said)?))
+        }
+        Kind::Offer(offer) => {
+            let wanted = off_the_loop(move || inbox.offered(&offer)).await;
+            Kind::Wanted(wanted.map_err(said)??)
+        }
+        Kind::Piece(piece) => {
+            let wanted = off_the_loop(move || inbox.arrived(&piece)).await;
+            Kind::Wanted(wanted.map_err(said)??)
+        }
+        Kind::Snapshot(request) => {
+            let checked = off_the_loop(move || {
+                let files = check_files(&inbox, &request);
+                files.map(|()| request)
+            });
+            let request = checked.await.map_err(said)??;
+            let (vote, snapshot) = wire::snapshot_in(request).map_err(said)?;
+            let response = raft.install_full_snapshot(vote, snapshot).await;
+            let vote = Some(wire::vote_out(&response.map_err(said)?.vote));
+            Kind::SnapshotTaken(rpc::SnapshotResponse { vote })
+        }
+        Kind::Transfer(request) => {
+            let request = wire::transfer_in(request).map_err(said)?;
+            let response = raft.handle_transfer_leader(request).await.map_err(said)?;
+            let refused = response.err().map(said).unwrap_or_default();
+            Kind::Transferred(rpc::TransferResponse { refused })
+        }
+        Kind::Appended(_)
+        | Kind::EntryArrived(_)
+        | Kind::Voted(_)
+        | Kind::SnapshotTaken(_)
+        | Kind::Transferred(_)
+        | Kind::Wanted(_)
+        | Kind::Refused(_) => return Err("an answer without a question".into()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::group::{Group, Links};
+    use super::super::network::Alone;
+    use super::super::test_entries::{Deaf, records};
+    use super::super::throttle::Throttle;
+    use super::super::types::unstamped;
+    use super::*;
+    use crate::test_support::disk_options;
+    use logd_storage::vfs::SimFs;
+    use logd_storage::{Disk, DiskOptions, LogOptions, Pump};
+
+    #[tokio::test]
+    async fn records_are_refused_while_memory_is_full_of_them_and_heartbeats_are_not() {
+        let options = DiskOptions {
+            pump: Pump::Manual,
+            tail_budget_bytes: 1_000,
+            ..disk_options()
+        };
+        let root = std::path::Path::new("/data");
+        let disk = Disk::open(Arc::new(SimFs::new(1)), root, options, &|_| {}).unwrap();
+        let log_of = |partition| {
+            let key = LogKey {
+                topic: [7; 16],
+                partition,
+            };
+            disk.open_log(key, LogOptions::default()).unwrap()
+        };
+        let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+        let spec = GroupSpec {
+            name: "follower".into(),
+            replica: 5,
+            founders: None,
+            stamp: Arc::new(unstamped),
+            timers: Timers::None,
+            floor: 0,
+            generation: 0,
+            begins: 0,
+            client_data: true,
+            links: Links {
+                transport: Arc::new(Alone),
+                exchange: exchange.clone(),
+                throttle: Throttle::new(0),
+            },
+            on_role: Arc::new(|_| {}),
+        };
+        let group = Group::open(spec, log_of(0), Deaf).await.unwrap();
+        // A message without a vote is refused for that, if it gets so far.
+        let refusal = async |entries: Vec<rpc::Entry>| {
+            let append = rpc::AppendRequest {
+                entries,
+                ..rpc::AppendRequest::default()
+            };
+            let message = GroupMessage {
+                topic_id: vec![7; 16].into(),
+                to: 5,
+                kind: Some(Kind::Append(append)),
+                ..GroupMessage::default()
+            };
+            match exchange.deliver(message).await {
+                Kind::Refused(why) => why,
+                other => panic!("{other:?}"),
+            }
+        };
+        let record = || vec![rpc::Entry::default()];
+        assert_ne!(refusal(record()).await, TOO_FAST);
+        let other = log_of(1);
+        other
+            .append(records(1, 0..1_000), Box::new(|_| {}))
+            .unwrap();
+        assert_eq!(refusal(record()).await, TOO_FAST);
+        assert_ne!(refusal(Vec::new()).await, TOO_FAST);
+        while disk.pump() {}
+        assert_ne!(refusal(record()).await, TOO_FAST, "all is written");
+        group.close().await;
+    }
+}

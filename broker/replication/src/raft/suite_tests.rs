@@ -1,0 +1,43 @@
+//! openraft's own storage suite on our log store and state machine, over a real disk in a temporary folder.
+
+use super::group::RoleCell;
+use super::log_store::LogStore;
+use super::state_machine::Machine;
+use super::test_entries::Deaf;
+use super::types::{TypeConfig, unstamped};
+use crate::test_support::disk_options;
+use logd_storage::vfs::RealFs;
+use logd_storage::{Disk, LogKey, LogOptions};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
+use std::sync::Arc;
+
+struct Builder;
+
+impl StoreBuilder<TypeConfig, LogStore, Machine<Deaf>, (tempfile::TempDir, Disk)> for Builder {
+    async fn build(
+        &self,
+    ) -> Result<((tempfile::TempDir, Disk), LogStore, Machine<Deaf>), StorageError<TypeConfig>>
+    {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::open(Arc::new(RealFs), dir.path(), disk_options(), &|_| {}).unwrap();
+        let log = disk
+            .open_log(
+                LogKey {
+                    topic: [7; 16],
+                    partition: 0,
+                },
+                LogOptions::default(),
+            )
+            .unwrap();
+        let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
+        let store = LogStore::new(log.clone(), Arc::new(unstamped), role.clone()).unwrap();
+        let machine = Machine::open(Deaf, log, role).unwrap();
+        Ok(((dir, disk), store, machine))
+    }
+}
+
+#[tokio::test]
+async fn openrafts_storage_suite_passes() {
+    Suite::test_all(Builder).await.unwrap();
+}

@@ -1,0 +1,102 @@
+//! Partitions for the unit tests of this crate and, with the feature `test-support`, of the broker.
+
+#![allow(clippy::unwrap_used, reason = "a failed setup fails its test")]
+
+pub mod trio;
+
+use crate::config::topic::TopicConfig;
+use crate::partition::{Clock, Partition, Spec};
+use crate::raft::{Links, Timers};
+use logd_proto::Uuid;
+use logd_storage::vfs::{RealFs, SimFs};
+use logd_storage::{Disk, DiskOptions, LogKey, Pump};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A disk with a small write-ahead log: some tests leave theirs open, and it keeps its space until all of them have run.
+pub fn disk_options() -> DiskOptions {
+    DiskOptions {
+        wal_file_bytes: 1 << 20,
+        ..DiskOptions::default()
+    }
+}
+
+/// A partition that leads and serves, and the folder it lies in.
+pub async fn open() -> (tempfile::TempDir, Arc<Partition>) {
+    open_at(Arc::new(|| 0)).await
+}
+
+/// A leading partition whose committed batches stay in memory, as the copier never runs.
+pub async fn open_without_copier() -> Arc<Partition> {
+    let options = DiskOptions {
+        pump: Pump::Manual,
+        ..disk_options()
+    };
+    let disk = Disk::open(Arc::new(SimFs::new(1)), "/data".as_ref(), options, &|_| {}).unwrap();
+    let pumped = disk.clone();
+    tokio::spawn(async move {
+        loop {
+            pumped.pump_wal();
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
+    open_on(disk, Arc::new(|| 0)).await
+}
+
+pub async fn open_at(clock: Clock) -> (tempfile::TempDir, Arc<Partition>) {
+    let dir = tempfile::tempdir().unwrap();
+    let options = disk_options();
+    let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
+    (dir, open_on(disk, clock).await)
+}
+
+pub async fn open_on(disk: Disk, clock: Clock) -> Arc<Partition> {
+    let partition = opened_on(disk, clock).await;
+    partition.serving(TIMEOUT).await.unwrap();
+    partition
+}
+
+/// An opened partition, which may not serve yet.
+pub async fn opened_on(disk: Disk, clock: Clock) -> Arc<Partition> {
+    let config = Arc::new(TopicConfig::default());
+    let key = LogKey {
+        topic: [7; 16],
+        partition: 0,
+    };
+    let log = disk.open_log(key, config.log_options()).unwrap();
+    let spec = Spec {
+        topic_id: Uuid::from_bytes([7; 16]),
+        topic: "t".into(),
+        index: 0,
+        replica: 1,
+        node_of: Arc::new(|disk| i32::try_from(disk).ok()),
+        founders: BTreeSet::from([1]),
+        founds: true,
+        floor: 0,
+        generation: 0,
+        begins: 0,
+        epochs_after: 0,
+        internal: false,
+        heard_by: Arc::new(|_| false),
+        heard_lately_by: Arc::new(|_| false),
+        lapses: Arc::new(|| 0),
+        timers: Timers::None,
+        links: Links {
+            transport: Arc::new(crate::raft::Alone),
+            throttle: crate::raft::Throttle::new(0),
+            exchange: crate::raft::Exchange::new(
+                Arc::new(|_| false),
+                Arc::new(|| true),
+                Arc::new(|| true),
+            ),
+        },
+        on_role: Arc::new(|_| {}),
+        config,
+        producer_expiration_ms: Arc::new(|| 1_000),
+        clock,
+    };
+    Partition::open(spec, disk, log).await.unwrap()
+}

@@ -1,0 +1,155 @@
+//! Three replicas of one partition in one process. The test decides which of them can be reached,
+//! and which are said to have heard the leader.
+
+use super::{TIMEOUT, disk_options};
+use crate::config::topic::{TopicConfig, TopicDefaults};
+use crate::partition::{Partition, Spec};
+use crate::raft::{CallError, DiskId, Exchange, Links, Throttle, Timers, Transport};
+use futures_util::future::BoxFuture;
+use logd_proto::Uuid;
+use logd_proto::rpc::v1::GroupMessage;
+use logd_proto::rpc::v1::group_message::Kind;
+use logd_storage::vfs::RealFs;
+use logd_storage::{Disk, LogKey};
+use parking_lot::RwLock;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+#[derive(Default)]
+pub struct Wires {
+    pub exchanges: RwLock<HashMap<DiskId, Exchange>>,
+    /// Nothing reaches them.
+    pub cut: RwLock<BTreeSet<DiskId>>,
+    /// They are not known to have heard the leader.
+    pub silent: RwLock<BTreeSet<DiskId>>,
+    /// Their disks have no room for records.
+    pub full: RwLock<BTreeSet<DiskId>>,
+    /// Full disks can spare some.
+    pub spare: AtomicBool,
+    /// How many more times the answer is no when somebody asks whether a disk has heard the leader.
+    pub doubts: AtomicUsize,
+}
+
+impl Wires {
+    fn hears(&self, disk: DiskId) -> bool {
+        let doubts = &self.doubts;
+        let doubted = doubts.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| {
+            left.checked_sub(1)
+        });
+        doubted.is_err() && !self.silent.read().contains(&disk)
+    }
+}
+
+struct Line(Arc<Wires>);
+
+impl Transport for Line {
+    fn call(
+        &self,
+        message: GroupMessage,
+        _: Duration,
+    ) -> BoxFuture<'static, Result<Kind, CallError>> {
+        let to = message.to;
+        let open = self.0.exchanges.read().get(&to).cloned();
+        match open.filter(|_| !self.0.cut.read().contains(&to)) {
+            Some(exchange) => Box::pin(async move {
+                match exchange.deliver(message).await {
+                    Kind::Refused(why) => Err(CallError::Refused { to, why }),
+                    answer => Ok(answer),
+                }
+            }),
+            None => {
+                let why = "it is cut off".to_owned();
+                Box::pin(std::future::ready(Err(CallError::Unreachable { to, why })))
+            }
+        }
+    }
+}
+
+pub struct Trio {
+    pub leader: Arc<Partition>,
+    pub wires: Arc<Wires>,
+    pub others: Vec<(tempfile::TempDir, Arc<Partition>)>,
+    pub _dir: tempfile::TempDir,
+}
+
+pub async fn open(replica: DiskId, wires: &Arc<Wires>) -> (tempfile::TempDir, Arc<Partition>) {
+    let dir = tempfile::tempdir().unwrap();
+    let options = disk_options();
+    let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
+    (dir, open_on(disk, replica, wires).await)
+}
+
+pub async fn open_on(disk: Disk, replica: DiskId, wires: &Arc<Wires>) -> Arc<Partition> {
+    let config = Arc::new(TopicConfig::default());
+    let key = LogKey {
+        topic: [7; 16],
+        partition: 0,
+    };
+    let log = disk.open_log(key, config.log_options()).unwrap();
+    let (room, spare) = (wires.clone(), wires.clone());
+    let exchange = Exchange::new(
+        Arc::new(|_| false),
+        Arc::new(|| true),
+        Arc::new(move || !room.full.read().contains(&replica)),
+    )
+    .with_spare(Arc::new(move || spare.spare.load(Ordering::Acquire)));
+    wires.exchanges.write().insert(replica, exchange.clone());
+    let (heard, lately) = (wires.clone(), wires.clone());
+    let spec = Spec {
+        topic_id: Uuid::from_bytes([7; 16]),
+        topic: "t".into(),
+        index: 0,
+        replica,
+        node_of: Arc::new(|disk| i32::try_from(disk).ok()),
+        founders: BTreeSet::from([1, 2, 3]),
+        founds: replica == 1,
+        floor: 0,
+        generation: 0,
+        begins: 0,
+        epochs_after: 0,
+        internal: false,
+        heard_by: Arc::new(move |disk| heard.hears(disk)),
+        heard_lately_by: Arc::new(move |disk| !lately.silent.read().contains(&disk)),
+        lapses: Arc::new(|| 0),
+        timers: Timers::None,
+        links: Links {
+            transport: Arc::new(Line(wires.clone())),
+            throttle: Throttle::new(0),
+            exchange,
+        },
+        on_role: Arc::new(|_| {}),
+        config,
+        producer_expiration_ms: Arc::new(|| 1_000),
+        clock: Arc::new(|| 0),
+    };
+    Partition::open(spec, disk, log).await.unwrap()
+}
+
+impl Trio {
+    pub async fn open() -> Self {
+        let wires = Arc::<Wires>::default();
+        let others = vec![open(2, &wires).await, open(3, &wires).await];
+        let (dir, leader) = open(1, &wires).await;
+        leader.serving(TIMEOUT).await.unwrap();
+        Self {
+            leader,
+            wires,
+            others,
+            _dir: dir,
+        }
+    }
+
+    /// Stops all messages and heartbeats of a follower.
+    pub fn isolate(&self, follower: DiskId) {
+        self.wires.cut.write().insert(follower);
+        self.wires.silent.write().insert(follower);
+    }
+
+    pub fn wants_in_sync(&self, replicas: &str) {
+        let asked = BTreeMap::from([("min.insync.replicas".to_owned(), replicas.to_owned())]);
+        let asked = TopicConfig::parse(&asked).unwrap();
+        self.leader.reconfigure(&asked, &TopicDefaults::default());
+    }
+}
