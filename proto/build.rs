@@ -1,12 +1,51 @@
 //! Compiles proto/*.proto in Rust, so that building needs no installed protoc.
 
+use std::path::Path;
+
 type Error = Box<dyn std::error::Error>;
+
+/// The last field of `Envelope` in release 7423c59. `rpc::v1` stops there, because its enums are exhaustive.
+const LAST_RELEASED_BODY: i32 = 18;
 
 fn main() -> Result<(), Error> {
     println!("cargo::rerun-if-changed=proto");
-    let descriptors = protox::compile(["proto/broker.proto", "proto/admin.proto"], ["proto"])?;
+    generate_released_types()?;
+    generate_peer_envelope()
+}
+
+fn generate_released_types() -> Result<(), Error> {
+    let mut descriptors = protox::compile(["proto/broker.proto", "proto/admin.proto"], ["proto"])?;
+    let messages = descriptors
+        .file
+        .iter_mut()
+        .flat_map(|file| &mut file.message_type);
+    for envelope in messages.filter(|message| message.name() == "Envelope") {
+        envelope
+            .field
+            .retain(|field| field.number() <= LAST_RELEASED_BODY);
+    }
     // Record bytes and snapshots are passed on, not copied.
     let config = tonic_prost_build::configure().bytes(".");
-    config.compile_fds(descriptors)?;
-    Ok(())
+    Ok(config.compile_fds(descriptors)?)
+}
+
+/// Generates the complete `Envelope` and the service that carries it. All other messages are those of `rpc::v1`.
+fn generate_peer_envelope() -> Result<(), Error> {
+    let descriptors = protox::compile(["proto/broker.proto"], ["proto"])?;
+    let out_dir = Path::new(&std::env::var("OUT_DIR")?).join("peer");
+    std::fs::create_dir_all(&out_dir)?;
+    let mut config = tonic_prost_build::configure()
+        .out_dir(out_dir)
+        .type_attribute(".logd.rpc.v1.Envelope.body", "#[non_exhaustive]");
+    for file in &descriptors.file {
+        let messages = file.message_type.iter().map(|message| message.name());
+        let enums = file.enum_type.iter().map(|values| values.name());
+        for name in messages.chain(enums).filter(|name| *name != "Envelope") {
+            config = config.extern_path(
+                format!(".logd.rpc.v1.{name}"),
+                format!("crate::rpc::v1::{name}"),
+            );
+        }
+    }
+    Ok(config.compile_fds(descriptors)?)
 }

@@ -1,6 +1,6 @@
 //! The table of APIs: what we serve, in which versions, and the two closed enums a broker matches on.
 //!
-//! Adding an API is one row at the end of this file.
+//! The enums of this module are exhaustive and released, so they never grow. Those of [`served`] also have the later APIs.
 //!
 //! Invariant: a [`Request`] was decoded in a version of its row, completely, and holds no more memory
 //! than a small multiple of the bytes that arrived.
@@ -194,18 +194,19 @@ impl EncodeBody for FetchResponse {
 }
 
 macro_rules! apis {
-    ($($api:ident = $key:literal, serves $min:literal..=$max:literal,
+    ($(#[$attribute:meta])* $($api:ident = $key:literal, serves $min:literal..=$max:literal,
        flexible from $flexible:literal, $request:ident => $response:ident;)+) => {
         /// An API we serve.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[repr(i16)]
         #[allow(missing_docs)]
+        $(#[$attribute])*
         pub enum ApiKey {
             $($api = $key,)+
         }
 
         impl ApiKey {
-            /// Every API we serve, in the order of their keys.
+            /// Every API we serve, in the order of the table.
             pub const ALL: &'static [ApiKey] = &[$(ApiKey::$api,)+];
 
             /// The API a key stands for, if we serve it.
@@ -242,6 +243,7 @@ macro_rules! apis {
         #[derive(Clone, Debug, PartialEq)]
         // One value per request in flight, moved a few times: boxing would cost more than it saves.
         #[allow(clippy::large_enum_variant, missing_docs)]
+        $(#[$attribute])*
         pub enum Request {
             $($api($request),)+
         }
@@ -275,6 +277,7 @@ macro_rules! apis {
         /// The answer to a request.
         #[derive(Clone, Debug, PartialEq)]
         #[allow(clippy::large_enum_variant, missing_docs)]
+        $(#[$attribute])*
         pub enum Response {
             $($api($response),)+
         }
@@ -300,6 +303,63 @@ macro_rules! apis {
             }
         })+
 
+        impl ApiKey {
+            /// The number on the wire.
+            pub const fn code(self) -> i16 {
+                self as i16
+            }
+
+            /// The versions to announce. For Produce that is more than we serve: librdkafka takes a missing
+            /// version 0 as a sign that nothing newer works, and sends everything uncompressed.
+            pub fn advertised(self) -> RangeInclusive<i16> {
+                match self {
+                    ApiKey::Produce => 0..=*self.versions().end(),
+                    _ => self.versions(),
+                }
+            }
+
+            /// Whether the response header ends in tagged fields. ApiVersions never does: its reader does not
+            /// know yet which version it will get.
+            pub const fn has_flexible_response_header(self, version: i16) -> bool {
+                !matches!(self, ApiKey::ApiVersions) && self.is_flexible(version)
+            }
+        }
+
+        impl Response {
+            /// Writes the response with its header and size.
+            ///
+            /// # Errors
+            /// When the value has no encoding in that version, which is a bug of whoever built it.
+            pub fn encode(self, version: i16, correlation_id: i32) -> Result<EncodedFrame, EncodeError> {
+                let api = self.api();
+                let mut out = Gather::frame();
+                let flexible = api.has_flexible_response_header(version);
+                put_response_header(&mut out, correlation_id, flexible);
+                self.put(&mut out, version)?;
+                let too_large = EncodeError::TooLarge {
+                    message: api.name(),
+                    version,
+                };
+                out.finish().map(EncodedFrame::new).ok_or(too_large)
+            }
+        }
+
+        /// What we announce: one entry per row of the table.
+        pub fn advertised_versions() -> Vec<api_versions_response::ApiVersion> {
+            let mut apis = ApiKey::ALL.to_vec();
+            apis.sort_unstable();
+            apis.into_iter().map(advertised_version).collect()
+        }
+
+        fn advertised_version(api: ApiKey) -> api_versions_response::ApiVersion {
+            let versions = api.advertised();
+            message!(api_versions_response::ApiVersion {
+                api_key: api.code(),
+                min_version: *versions.start(),
+                max_version: *versions.end(),
+            })
+        }
+
         #[cfg(test)]
         mod table {
             use super::*;
@@ -317,73 +377,6 @@ macro_rules! apis {
             }
         }
     };
-}
-
-impl ApiKey {
-    /// The number on the wire.
-    pub const fn code(self) -> i16 {
-        self as i16
-    }
-
-    /// The versions to announce. For Produce that is more than we serve: librdkafka takes a missing
-    /// version 0 as a sign that nothing newer works, and sends everything uncompressed.
-    pub fn advertised(self) -> RangeInclusive<i16> {
-        match self {
-            ApiKey::Produce => 0..=*self.versions().end(),
-            _ => self.versions(),
-        }
-    }
-
-    /// Whether the response header ends in tagged fields. ApiVersions never does: its reader does not
-    /// know yet which version it will get.
-    pub const fn has_flexible_response_header(self, version: i16) -> bool {
-        !matches!(self, ApiKey::ApiVersions) && self.is_flexible(version)
-    }
-}
-
-impl Response {
-    /// Writes the response with its header and size.
-    ///
-    /// ```
-    /// use logd_proto::api::Response;
-    /// use logd_proto::messages::HeartbeatResponse;
-    /// let frame = Response::from(HeartbeatResponse::default()).encode(0, 7)?;
-    /// assert_eq!(frame.to_bytes().as_ref(), [0, 0, 0, 6, 0, 0, 0, 7, 0, 0]);
-    /// # Ok::<(), logd_proto::api::EncodeError>(())
-    /// ```
-    ///
-    /// # Errors
-    /// When the value has no encoding in that version, which is a bug of whoever built it.
-    pub fn encode(self, version: i16, correlation_id: i32) -> Result<EncodedFrame, EncodeError> {
-        let api = self.api();
-        let mut out = Gather::frame();
-        let flexible = api.has_flexible_response_header(version);
-        put_response_header(&mut out, correlation_id, flexible);
-        self.put(&mut out, version)?;
-        let too_large = EncodeError::TooLarge {
-            message: api.name(),
-            version,
-        };
-        out.finish().map(EncodedFrame::new).ok_or(too_large)
-    }
-}
-
-/// What we announce: one entry per row of the table.
-pub fn advertised_versions() -> Vec<api_versions_response::ApiVersion> {
-    ApiKey::ALL
-        .iter()
-        .copied()
-        .map(advertised_version)
-        .collect()
-}
-
-fn advertised_version(api: ApiKey) -> api_versions_response::ApiVersion {
-    let versions = api.advertised();
-    message!(api_versions_response::ApiVersion {
-        api_key: api.code(),
-        min_version: *versions.start(),
-        max_version: *versions.end(),
-    })
 }
 
 /// The answer to an ApiVersions request of a version we do not know, in version 0, which everybody
@@ -488,95 +481,104 @@ mod tests {
     }
 }
 
-// The rows. Kafka 4.3's full ranges; DeleteTopics and the like have lost their oldest versions there.
-apis! {
-    Produce = 0, serves 3..=13, flexible from 9, ProduceRequest => ProduceResponse;
-    Fetch = 1, serves 4..=18, flexible from 12, FetchRequest => FetchResponse;
-    ListOffsets = 2, serves 1..=11, flexible from 6, ListOffsetsRequest => ListOffsetsResponse;
-    Metadata = 3, serves 0..=13, flexible from 9, MetadataRequest => MetadataResponse;
-    OffsetCommit = 8, serves 2..=10, flexible from 8, OffsetCommitRequest => OffsetCommitResponse;
-    OffsetFetch = 9, serves 1..=10, flexible from 6, OffsetFetchRequest => OffsetFetchResponse;
-    FindCoordinator = 10, serves 0..=6, flexible from 3,
-        FindCoordinatorRequest => FindCoordinatorResponse;
-    JoinGroup = 11, serves 0..=9, flexible from 6, JoinGroupRequest => JoinGroupResponse;
-    Heartbeat = 12, serves 0..=4, flexible from 4, HeartbeatRequest => HeartbeatResponse;
-    LeaveGroup = 13, serves 0..=5, flexible from 4, LeaveGroupRequest => LeaveGroupResponse;
-    SyncGroup = 14, serves 0..=5, flexible from 4, SyncGroupRequest => SyncGroupResponse;
-    DescribeGroups = 15, serves 0..=6, flexible from 5,
-        DescribeGroupsRequest => DescribeGroupsResponse;
-    ListGroups = 16, serves 0..=5, flexible from 3, ListGroupsRequest => ListGroupsResponse;
-    SaslHandshake = 17, serves 0..=1, flexible from 32767,
-        SaslHandshakeRequest => SaslHandshakeResponse;
-    ApiVersions = 18, serves 0..=4, flexible from 3, ApiVersionsRequest => ApiVersionsResponse;
-    CreateTopics = 19, serves 2..=7, flexible from 5, CreateTopicsRequest => CreateTopicsResponse;
-    DeleteTopics = 20, serves 1..=6, flexible from 4, DeleteTopicsRequest => DeleteTopicsResponse;
-    DeleteRecords = 21, serves 0..=2, flexible from 2,
-        DeleteRecordsRequest => DeleteRecordsResponse;
-    InitProducerId = 22, serves 0..=5, flexible from 2,
-        InitProducerIdRequest => InitProducerIdResponse;
-    OffsetForLeaderEpoch = 23, serves 2..=4, flexible from 4,
-        OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse;
-    AddPartitionsToTxn = 24, serves 0..=5, flexible from 3,
-        AddPartitionsToTxnRequest => AddPartitionsToTxnResponse;
-    AddOffsetsToTxn = 25, serves 0..=4, flexible from 3,
-        AddOffsetsToTxnRequest => AddOffsetsToTxnResponse;
-    EndTxn = 26, serves 0..=5, flexible from 3, EndTxnRequest => EndTxnResponse;
-    WriteTxnMarkers = 27, serves 1..=2, flexible from 1,
-        WriteTxnMarkersRequest => WriteTxnMarkersResponse;
-    TxnOffsetCommit = 28, serves 0..=5, flexible from 3,
-        TxnOffsetCommitRequest => TxnOffsetCommitResponse;
-    DescribeAcls = 29, serves 1..=3, flexible from 2,
-        DescribeAclsRequest => DescribeAclsResponse;
-    CreateAcls = 30, serves 1..=3, flexible from 2, CreateAclsRequest => CreateAclsResponse;
-    DeleteAcls = 31, serves 1..=3, flexible from 2, DeleteAclsRequest => DeleteAclsResponse;
-    DescribeConfigs = 32, serves 1..=4, flexible from 4,
-        DescribeConfigsRequest => DescribeConfigsResponse;
-    AlterConfigs = 33, serves 0..=2, flexible from 2,
-        AlterConfigsRequest => AlterConfigsResponse;
-    AlterReplicaLogDirs = 34, serves 1..=2, flexible from 2,
-        AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse;
-    DescribeLogDirs = 35, serves 1..=5, flexible from 2,
-        DescribeLogDirsRequest => DescribeLogDirsResponse;
-    SaslAuthenticate = 36, serves 0..=2, flexible from 2,
-        SaslAuthenticateRequest => SaslAuthenticateResponse;
-    CreatePartitions = 37, serves 0..=3, flexible from 2,
-        CreatePartitionsRequest => CreatePartitionsResponse;
-    DeleteGroups = 42, serves 0..=2, flexible from 2,
-        DeleteGroupsRequest => DeleteGroupsResponse;
-    ElectLeaders = 43, serves 0..=2, flexible from 2,
-        ElectLeadersRequest => ElectLeadersResponse;
-    IncrementalAlterConfigs = 44, serves 0..=1, flexible from 1,
-        IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
-    AlterPartitionReassignments = 45, serves 0..=1, flexible from 0,
-        AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse;
-    ListPartitionReassignments = 46, serves 0..=0, flexible from 0,
-        ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse;
-    OffsetDelete = 47, serves 0..=0, flexible from 32767,
-        OffsetDeleteRequest => OffsetDeleteResponse;
-    DescribeClientQuotas = 48, serves 0..=1, flexible from 1,
-        DescribeClientQuotasRequest => DescribeClientQuotasResponse;
-    AlterClientQuotas = 49, serves 0..=1, flexible from 1,
-        AlterClientQuotasRequest => AlterClientQuotasResponse;
-    DescribeUserScramCredentials = 50, serves 0..=0, flexible from 0,
-        DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse;
-    AlterUserScramCredentials = 51, serves 0..=0, flexible from 0,
-        AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse;
-    DescribeQuorum = 55, serves 0..=2, flexible from 0,
-        DescribeQuorumRequest => DescribeQuorumResponse;
-    UpdateFeatures = 57, serves 0..=2, flexible from 0,
-        UpdateFeaturesRequest => UpdateFeaturesResponse;
-    DescribeCluster = 60, serves 0..=2, flexible from 0,
-        DescribeClusterRequest => DescribeClusterResponse;
-    DescribeProducers = 61, serves 0..=0, flexible from 0,
-        DescribeProducersRequest => DescribeProducersResponse;
-    UnregisterBroker = 64, serves 0..=0, flexible from 0,
-        UnregisterBrokerRequest => UnregisterBrokerResponse;
-    DescribeTransactions = 65, serves 0..=0, flexible from 0,
-        DescribeTransactionsRequest => DescribeTransactionsResponse;
-    ListTransactions = 66, serves 0..=2, flexible from 0,
-        ListTransactionsRequest => ListTransactionsResponse;
-    ListConfigResources = 74, serves 0..=1, flexible from 0,
-        ListConfigResourcesRequest => ListConfigResourcesResponse;
-    DescribeTopicPartitions = 75, serves 0..=0, flexible from 0,
-        DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
+/// The APIs of release 7423c59, followed by the rows that the caller adds. The ranges are Kafka 4.3's, where DeleteTopics and
+/// others have lost their oldest versions.
+macro_rules! released_apis_and {
+    ($(#[$attribute:meta])* { $($added:tt)* }) => {
+        apis! {
+            $(#[$attribute])*
+            Produce = 0, serves 3..=13, flexible from 9, ProduceRequest => ProduceResponse;
+            Fetch = 1, serves 4..=18, flexible from 12, FetchRequest => FetchResponse;
+            ListOffsets = 2, serves 1..=11, flexible from 6, ListOffsetsRequest => ListOffsetsResponse;
+            Metadata = 3, serves 0..=13, flexible from 9, MetadataRequest => MetadataResponse;
+            OffsetCommit = 8, serves 2..=10, flexible from 8, OffsetCommitRequest => OffsetCommitResponse;
+            OffsetFetch = 9, serves 1..=10, flexible from 6, OffsetFetchRequest => OffsetFetchResponse;
+            FindCoordinator = 10, serves 0..=6, flexible from 3,
+                FindCoordinatorRequest => FindCoordinatorResponse;
+            JoinGroup = 11, serves 0..=9, flexible from 6, JoinGroupRequest => JoinGroupResponse;
+            Heartbeat = 12, serves 0..=4, flexible from 4, HeartbeatRequest => HeartbeatResponse;
+            LeaveGroup = 13, serves 0..=5, flexible from 4, LeaveGroupRequest => LeaveGroupResponse;
+            SyncGroup = 14, serves 0..=5, flexible from 4, SyncGroupRequest => SyncGroupResponse;
+            DescribeGroups = 15, serves 0..=6, flexible from 5,
+                DescribeGroupsRequest => DescribeGroupsResponse;
+            ListGroups = 16, serves 0..=5, flexible from 3, ListGroupsRequest => ListGroupsResponse;
+            SaslHandshake = 17, serves 0..=1, flexible from 32767,
+                SaslHandshakeRequest => SaslHandshakeResponse;
+            ApiVersions = 18, serves 0..=4, flexible from 3, ApiVersionsRequest => ApiVersionsResponse;
+            CreateTopics = 19, serves 2..=7, flexible from 5, CreateTopicsRequest => CreateTopicsResponse;
+            DeleteTopics = 20, serves 1..=6, flexible from 4, DeleteTopicsRequest => DeleteTopicsResponse;
+            DeleteRecords = 21, serves 0..=2, flexible from 2,
+                DeleteRecordsRequest => DeleteRecordsResponse;
+            InitProducerId = 22, serves 0..=5, flexible from 2,
+                InitProducerIdRequest => InitProducerIdResponse;
+            OffsetForLeaderEpoch = 23, serves 2..=4, flexible from 4,
+                OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse;
+            AddPartitionsToTxn = 24, serves 0..=5, flexible from 3,
+                AddPartitionsToTxnRequest => AddPartitionsToTxnResponse;
+            AddOffsetsToTxn = 25, serves 0..=4, flexible from 3,
+                AddOffsetsToTxnRequest => AddOffsetsToTxnResponse;
+            EndTxn = 26, serves 0..=5, flexible from 3, EndTxnRequest => EndTxnResponse;
+            WriteTxnMarkers = 27, serves 1..=2, flexible from 1,
+                WriteTxnMarkersRequest => WriteTxnMarkersResponse;
+            TxnOffsetCommit = 28, serves 0..=5, flexible from 3,
+                TxnOffsetCommitRequest => TxnOffsetCommitResponse;
+            DescribeAcls = 29, serves 1..=3, flexible from 2,
+                DescribeAclsRequest => DescribeAclsResponse;
+            CreateAcls = 30, serves 1..=3, flexible from 2, CreateAclsRequest => CreateAclsResponse;
+            DeleteAcls = 31, serves 1..=3, flexible from 2, DeleteAclsRequest => DeleteAclsResponse;
+            DescribeConfigs = 32, serves 1..=4, flexible from 4,
+                DescribeConfigsRequest => DescribeConfigsResponse;
+            AlterConfigs = 33, serves 0..=2, flexible from 2,
+                AlterConfigsRequest => AlterConfigsResponse;
+            DescribeLogDirs = 35, serves 1..=5, flexible from 2,
+                DescribeLogDirsRequest => DescribeLogDirsResponse;
+            SaslAuthenticate = 36, serves 0..=2, flexible from 2,
+                SaslAuthenticateRequest => SaslAuthenticateResponse;
+            CreatePartitions = 37, serves 0..=3, flexible from 2,
+                CreatePartitionsRequest => CreatePartitionsResponse;
+            DeleteGroups = 42, serves 0..=2, flexible from 2,
+                DeleteGroupsRequest => DeleteGroupsResponse;
+            ElectLeaders = 43, serves 0..=2, flexible from 2,
+                ElectLeadersRequest => ElectLeadersResponse;
+            IncrementalAlterConfigs = 44, serves 0..=1, flexible from 1,
+                IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse;
+            AlterPartitionReassignments = 45, serves 0..=1, flexible from 0,
+                AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse;
+            ListPartitionReassignments = 46, serves 0..=0, flexible from 0,
+                ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse;
+            OffsetDelete = 47, serves 0..=0, flexible from 32767,
+                OffsetDeleteRequest => OffsetDeleteResponse;
+            DescribeClientQuotas = 48, serves 0..=1, flexible from 1,
+                DescribeClientQuotasRequest => DescribeClientQuotasResponse;
+            AlterClientQuotas = 49, serves 0..=1, flexible from 1,
+                AlterClientQuotasRequest => AlterClientQuotasResponse;
+            DescribeUserScramCredentials = 50, serves 0..=0, flexible from 0,
+                DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse;
+            AlterUserScramCredentials = 51, serves 0..=0, flexible from 0,
+                AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse;
+            DescribeQuorum = 55, serves 0..=2, flexible from 0,
+                DescribeQuorumRequest => DescribeQuorumResponse;
+            UpdateFeatures = 57, serves 0..=2, flexible from 0,
+                UpdateFeaturesRequest => UpdateFeaturesResponse;
+            DescribeCluster = 60, serves 0..=2, flexible from 0,
+                DescribeClusterRequest => DescribeClusterResponse;
+            DescribeProducers = 61, serves 0..=0, flexible from 0,
+                DescribeProducersRequest => DescribeProducersResponse;
+            UnregisterBroker = 64, serves 0..=0, flexible from 0,
+                UnregisterBrokerRequest => UnregisterBrokerResponse;
+            DescribeTransactions = 65, serves 0..=0, flexible from 0,
+                DescribeTransactionsRequest => DescribeTransactionsResponse;
+            ListTransactions = 66, serves 0..=2, flexible from 0,
+                ListTransactionsRequest => ListTransactionsResponse;
+            ListConfigResources = 74, serves 0..=1, flexible from 0,
+                ListConfigResourcesRequest => ListConfigResourcesResponse;
+            DescribeTopicPartitions = 75, serves 0..=0, flexible from 0,
+                DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse;
+            $($added)*
+        }
+    };
 }
+
+released_apis_and!({});
+
+pub mod served;

@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use kafka_wire_core::{ApiVersion, DecodeLimits, KafkaDecode};
-use logd_proto::api::{ApiKey, Request, decode_response, encode_request};
-use logd_proto::frame::{FRAME_BYTES_MAX, split_frame, split_request};
+use logd_proto::api::served::{ApiKey, Request, split_request};
+use logd_proto::api::{decode_response, encode_request};
+use logd_proto::frame::{FRAME_BYTES_MAX, split_frame};
 use logd_proto::messages;
 use logd_proto::record_batch::{
     BatchLimits, Compression, RecordRules, Records, batches, validate, validate_records,

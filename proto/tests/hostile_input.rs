@@ -10,8 +10,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use kafka_wire_core::{ApiVersion, DecodeLimits, KafkaDecode, KafkaEncode};
-use logd_proto::api::{ApiKey, CONTROL_BYTES_MAX, DecodeError, Request, decode_response};
-use logd_proto::frame::{FRAME_BYTES_MAX, split_frame, split_request};
+use logd_proto::api::served::{ApiKey, Request, split_request};
+use logd_proto::api::{CONTROL_BYTES_MAX, DecodeError, decode_response};
+use logd_proto::frame::{FRAME_BYTES_MAX, split_frame};
 use logd_proto::messages::{self, RetainedSize};
 use logd_proto::offsets_topic::{GroupValue, Key, OffsetValue};
 use logd_proto::record_batch::{

@@ -15,8 +15,9 @@ use kafka_protocol::protocol::{
 use kafka_wire_core::DecodeError as Null;
 use kafka_wire_core::{ApiVersion, DecodeLimits, KafkaDecode, KafkaEncode};
 use logd_proto::ErrorCode;
-use logd_proto::api::{ApiKey, DecodeError, Request, Response, decode_response, encode_request};
-use logd_proto::frame::{split_frame, split_request};
+use logd_proto::api::served::{ApiKey, Request, Response, split_request};
+use logd_proto::api::{DecodeError, decode_response, encode_request};
+use logd_proto::frame::split_frame;
 use logd_proto::messages::{self, RequestResponsePair};
 use logd_proto::{fetch, produce};
 use proptest::prelude::*;

@@ -10,7 +10,7 @@ use crate::cluster::{
 };
 use crate::metrics;
 use crate::partition::{AppendError, DeleteRecordsError, NotPart, ReadError};
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::{ErrorCode, StrBytes};
 
 /// Versions from which clients of an API know a code.

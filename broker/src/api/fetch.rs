@@ -19,7 +19,7 @@ use crate::config::live::ReplicaSelector;
 use crate::metrics::{self, TopicTraffic};
 use crate::partition::{Partition, ReadError, ReadFrom, ReadRequest, ServedBy};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::fetch::{FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse};
 use logd_proto::leader::CurrentLeader;
 use logd_proto::{ErrorCode, Uuid};

@@ -19,7 +19,7 @@ use super::{Answer, Answering, Context, Services, later, ready};
 use crate::access::{Kind, Operation};
 use crate::consumer_groups::{Name, OFFSETS_TOPIC, Refusal};
 use crate::partition::Partition;
-use logd_proto::api::Request;
+use logd_proto::api::served::Request;
 use logd_proto::{ErrorCode, StrBytes};
 use std::future::Future;
 use std::sync::Arc;

@@ -50,7 +50,7 @@ use crate::cluster::Cluster;
 use crate::config::live::Live;
 use crate::config::topic::Described;
 use crate::partition::{Leadership, Partition, Registry, epoch_of};
-use logd_proto::api::{ApiKey, Request, Response};
+use logd_proto::api::served::{ApiKey, Request, Response};
 use logd_proto::leader::{CurrentLeader, NodeEndpoint};
 use logd_proto::{ErrorCode, StrBytes, Uuid};
 use logd_storage::Disk;

@@ -3,7 +3,7 @@
 //! Not here: who may order it (`permission`), and who did (`refusals`).
 
 use crate::access::shortened;
-use logd_proto::api::{Request, Response};
+use logd_proto::api::served::{Request, Response};
 use std::fmt;
 
 /// A line names so many things, and says how many more there are.

@@ -13,7 +13,7 @@ use crate::partition::{AppendError, Appended, Appending, Client, InTransaction, 
 use crate::transactions::VerifyPartition;
 use check::{check, explained};
 use futures_util::future::join_all;
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::produce::{
     ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
     ProduceTopicResponse,

@@ -19,7 +19,7 @@ use super::{Context, Services};
 use crate::access::{Operation, Resource};
 use crate::coordinators::Producer;
 use crate::transactions::{EndTransaction, InitProducer, TxnError};
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::{EndTxnRequest, EndTxnResponse, InitProducerIdRequest};
 use logd_proto::{ErrorCode, message};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::{errors, features};
 use crate::cluster::ClusterState;
-use logd_proto::api::advertised_versions;
+use logd_proto::api::served::advertised_versions;
 use logd_proto::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use logd_proto::{ErrorCode, message};
 

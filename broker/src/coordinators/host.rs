@@ -10,7 +10,7 @@ use crate::peers::Peers;
 use crate::raft::{CallError, DiskId};
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

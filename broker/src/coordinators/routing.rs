@@ -4,7 +4,7 @@ use super::error::CoordinatorError;
 use super::host::Host;
 use super::service::{Responder, Service};
 use logd_proto::offsets_topic::partition_of;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::service_response::Status;
 use logd_proto::rpc::v1::{ServiceRequest, ServiceResponse};
 use std::mem::{Discriminant, discriminant};

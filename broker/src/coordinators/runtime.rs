@@ -8,7 +8,7 @@ use super::shard::{MessageOf, Shard, ShardFactory};
 use super::spec::ServiceSpec;
 use crate::partition::Clock;
 use futures_util::future::BoxFuture;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

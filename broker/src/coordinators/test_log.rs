@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
 use logd_proto::record_batch::{BatchHeader, patch};
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::Arc;

@@ -18,10 +18,11 @@ use crate::metrics;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesOrdered, StreamExt};
-use logd_proto::api::{ApiKey, Request, Response, unsupported_api_versions};
-use logd_proto::frame::{
-    FrameError, HeaderError, RequestHeader, SIZE_BYTES, check_size, split_request,
+use logd_proto::api::served::{
+    ApiKey, HeaderError, Request, RequestHeader, Response, split_request,
 };
+use logd_proto::api::unsupported_api_versions;
+use logd_proto::frame::{FrameError, SIZE_BYTES, check_size};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::future::Future;

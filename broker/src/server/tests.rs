@@ -7,7 +7,8 @@ use crate::access::CertificateRules;
 use crate::api::{Answer, Answering, Context, Handler};
 use crate::config::start::Terms;
 use crate::login::{Admission, Door};
-use logd_proto::api::{Request, Response, encode_request};
+use logd_proto::api::encode_request;
+use logd_proto::api::served::{Request, Response};
 use logd_proto::message;
 use logd_proto::messages::delete_topics_response::DeletableTopicResult;
 use logd_proto::messages::{

@@ -10,7 +10,7 @@
 
 use super::limits::{FREE_BYTES, Held};
 use bytes::Bytes;
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 
 /// The next request of a connection, and what it may have to wait for.
 #[derive(Default)]

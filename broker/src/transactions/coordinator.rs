@@ -17,8 +17,8 @@ use crate::coordinators::{
 use crate::partition::NotPart;
 use crate::{consumer_groups, metrics};
 use futures_util::future::{BoxFuture, FutureExt};
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
-use logd_proto::rpc::v1::envelope::Body;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::metrics;
 use crate::partition::{Ending, Open, Partition};
 use crate::raft::DiskId;
 use futures_util::future::join_all;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{AskProducer, ProducerSought};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -7,8 +7,8 @@ use crate::coordinators::{
     CoordinatorError, Host, PeerCodec, Producer, Responder, Route, RoutedRequest,
 };
 use crate::partition::NotPart;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
-use logd_proto::rpc::v1::envelope::Body;
 use logd_proto::rpc::v1::transaction::Refused;
 
 #[derive(Debug, Clone)]

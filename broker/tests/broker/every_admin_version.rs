@@ -4,7 +4,7 @@ use crate::common::Broker;
 use crate::common::versions::{TOPIC, in_every_version, topic};
 use logd::cluster::BUILD;
 use logd_proto::ErrorCode;
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::message;
 use logd_proto::messages::*;
 

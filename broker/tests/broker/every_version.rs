@@ -2,7 +2,8 @@
 
 use crate::common::versions::{TOPIC, in_every_version, topic};
 use crate::common::{Broker, exchange};
-use logd_proto::api::{ApiKey, encode_request};
+use logd_proto::api::encode_request;
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::*;
 use logd_proto::record_batch::BatchBuilder;
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};

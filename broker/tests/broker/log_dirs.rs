@@ -2,7 +2,7 @@
 
 use crate::common::members::{Member, until_seen};
 use crate::common::requests::ask;
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic,
 };

@@ -8,7 +8,7 @@ use crate::common::access::*;
 use crate::common::requests::*;
 use asked::said;
 use logd::access::{Kind, Operation};
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::*;
 use logd_proto::{ErrorCode, message};
 use std::time::{Duration, Instant};
@@ -175,6 +175,7 @@ fn rows(api: ApiKey) -> Vec<Row> {
         | ApiKey::UnregisterBroker
         | ApiKey::UpdateFeatures
         | ApiKey::AlterUserScramCredentials => vec![cluster(Alter)],
+        other => panic!("list the permissions that {other:?} needs"),
     }
 }
 

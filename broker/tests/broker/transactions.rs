@@ -5,7 +5,7 @@ use crate::common::requests::*;
 use crate::common::transactional::{Hand, Rules, committed};
 use crate::common::versions::{TOPIC, in_every_version, topic};
 use crate::common::{Broker, PATIENCE};
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::*;
 use logd_proto::{ErrorCode, StrBytes, message};
 use rdkafka::producer::{BaseRecord, Producer, ThreadedProducer};

@@ -21,7 +21,7 @@ use logd::cluster::{
 use logd::partition::{CompactionSettings, Partition, Registry, Spec, keep_compacted};
 use logd::raft::{self, Exchange, Group, GroupSpec, Proposal, ProposeError, Timers, unstamped};
 use logd_proto::Uuid;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{GroupMessage, Ping};
 use logd_storage::vfs::{SimFs, Vfs};
 use logd_storage::{

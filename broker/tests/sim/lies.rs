@@ -3,7 +3,7 @@
 
 use crate::broker::Broker;
 use crate::net::BROKERS;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{
     AppendResponse, GroupMessage, LogId, Outlook, Outlooks, VoteResponse, append_response::Outcome,

@@ -10,7 +10,7 @@ use logd::cluster::{BUILD, Neighbours};
 use logd::partition::Partition;
 use logd::peers::{Hearing, SILENCE, Standing, Standings};
 use logd::raft::{CallError, DiskId, Transport};
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc, GroupMessage, Ping};
 use parking_lot::Mutex;

@@ -7,8 +7,8 @@
 
 use crate::dice::Dice;
 use logd::raft::CallError;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::GroupMessage;
-use logd_proto::rpc::v1::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

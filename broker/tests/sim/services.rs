@@ -14,7 +14,7 @@ use logd::partition::{Clock, Partition, Registry};
 use logd::raft::{CallError, DiskId};
 use logd::transactions::{self, TransactionCoordinator, TransactionHost};
 use logd_proto::Uuid;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::BTreeMap;

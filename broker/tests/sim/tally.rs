@@ -1,8 +1,8 @@
 //! How much of what a run is there for has happened in it: a run in which nothing did proves nothing.
 
 use crate::world::World;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::GroupMessage;
-use logd_proto::rpc::v1::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use std::collections::BTreeSet;
 

@@ -19,7 +19,7 @@ use crate::trace::Trace;
 use crate::{PARTITIONS, PRODUCERS_PER_PARTITION};
 use logd::partition::Appended;
 use logd::raft::CallError;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_storage::vfs::SimFs;
 use std::collections::BTreeMap;
 

@@ -4,6 +4,7 @@
 //! not copied on the way out, and on the way in only if they arrive in several pieces.
 //! Not here: connections, and everything else that brokers say.
 
+use super::peer;
 use super::v1::group_message::Kind;
 use super::v1::{AppendRequest, Entry, Envelope, GroupMessage, envelope::Body};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -27,39 +28,69 @@ mod field {
 
 /// A message with its prefix, in pieces that follow each other.
 pub fn pieces(envelope: Envelope) -> VecDeque<Bytes> {
-    let mut out = Pieces::default();
-    let length = envelope.encoded_len();
-    out.open.put_u8(0);
-    out.open.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
-    match envelope {
-        Envelope {
-            id,
-            body: Some(Body::Group(group)),
-        } if carries_records(&group) => out.group(id, group),
-        other => out.whole(&other),
+    let mut out = Encoder::new(BY_REFERENCE_BYTES_MIN);
+    out.prefix(envelope.encoded_len());
+    match envelope.body {
+        Some(Body::Group(group)) if out.references(&group) => out.group(envelope.id, group),
+        _ => out.whole(&envelope),
     }
-    out.ended()
+    out.finish()
 }
 
-fn carries_records(group: &GroupMessage) -> bool {
-    match &group.kind {
-        Some(Kind::Append(append)) => append.entries.iter().any(goes_by_reference),
-        _ => false,
-    }
-}
-
-fn goes_by_reference(entry: &Entry) -> bool {
-    entry.body.len() >= BY_REFERENCE_BYTES_MIN
-}
-
-#[derive(Default)]
-struct Pieces {
+/// Encodes consecutive messages into as few pieces as possible.
+#[derive(Debug)]
+pub struct Encoder {
     done: VecDeque<Bytes>,
-    /// The end of the message so far, as it was copied.
+    /// The copied bytes that follow `done`.
     open: BytesMut,
+    bytes: usize,
+    by_reference_bytes_min: usize,
 }
 
-impl Pieces {
+impl Encoder {
+    /// Payloads shorter than `by_reference_bytes_min` are copied; each longer one becomes a piece.
+    pub fn new(by_reference_bytes_min: usize) -> Self {
+        Self {
+            done: VecDeque::new(),
+            open: BytesMut::new(),
+            bytes: 0,
+            by_reference_bytes_min,
+        }
+    }
+
+    /// Appends a message with its prefix.
+    pub fn push(&mut self, envelope: peer::Envelope) {
+        self.prefix(envelope.encoded_len());
+        match envelope.body {
+            Some(peer::envelope::Body::Group(group)) if self.references(&group) => {
+                self.group(envelope.id, group)
+            }
+            _ => envelope.encode_raw(&mut self.open),
+        }
+    }
+
+    /// The encoded length of the messages so far.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn prefix(&mut self, length: usize) {
+        self.bytes = self
+            .bytes
+            .saturating_add(PREFIX_BYTES)
+            .saturating_add(length);
+        self.open.put_u8(0);
+        self.open.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+    }
+
+    fn references(&self, group: &GroupMessage) -> bool {
+        matches!(&group.kind, Some(Kind::Append(append)) if append.entries.iter().any(|entry| self.is_long(entry)))
+    }
+
+    fn is_long(&self, entry: &Entry) -> bool {
+        entry.body.len() >= self.by_reference_bytes_min
+    }
+
     fn whole(&mut self, message: &impl Message) {
         self.open.reserve(message.encoded_len());
         message.encode_raw(&mut self.open);
@@ -71,7 +102,7 @@ impl Pieces {
         encode_varint(length as u64, &mut self.open);
     }
 
-    fn bytes(&mut self, bytes: Bytes) {
+    fn reference(&mut self, bytes: Bytes) {
         self.done.push_back(self.open.split().freeze());
         self.done.push_back(bytes);
     }
@@ -93,18 +124,19 @@ impl Pieces {
         self.whole(&append);
         for mut entry in entries {
             self.field(field::APPEND_ENTRIES, entry.encoded_len());
-            if !goes_by_reference(&entry) {
+            if !self.is_long(&entry) {
                 self.whole(&entry);
                 continue;
             }
             let body = std::mem::take(&mut entry.body);
             self.whole(&entry);
             self.field(field::ENTRY_BODY, body.len());
-            self.bytes(body);
+            self.reference(body);
         }
     }
 
-    fn ended(mut self) -> VecDeque<Bytes> {
+    /// The pieces, in order.
+    pub fn finish(mut self) -> VecDeque<Bytes> {
         if !self.open.is_empty() {
             self.done.push_back(self.open.freeze());
         }
@@ -152,6 +184,14 @@ impl Arriving {
     /// # Errors
     /// On what is no message; nothing behind it can be understood.
     pub fn message(&mut self) -> Result<Option<Envelope>, ExchangeError> {
+        self.decode()
+    }
+
+    /// As [`Arriving::message`], for any type of message.
+    ///
+    /// # Errors
+    /// As [`Arriving::message`].
+    pub fn decode<M: Message + Default>(&mut self) -> Result<Option<M>, ExchangeError> {
         let Some([compressed, length @ ..]) = self.pieces.prefix() else {
             return Ok(None);
         };
@@ -167,7 +207,7 @@ impl Arriving {
             return Ok(None);
         }
         self.pieces.advance(PREFIX_BYTES);
-        Ok(Some(Envelope::decode((&mut self.pieces).take(bytes))?))
+        Ok(Some(M::decode((&mut self.pieces).take(bytes))?))
     }
 }
 

@@ -32,6 +32,22 @@ pub mod v1 {
     tonic::include_proto!("logd.rpc.v1");
 }
 
+/// The envelope and service of [`v1`] with the messages added since 7423c59. The encoding is the same.
+#[allow(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::all,
+    clippy::pedantic
+)]
+#[allow(
+    clippy::unwrap_used,
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing
+)]
+pub mod peer {
+    tonic::include_proto!("peer/logd.rpc.v1");
+}
+
 /// What an operator asks of a cluster, version 1.
 #[allow(
     missing_docs,

@@ -2,7 +2,7 @@
 //! fields that are not in the schema, and those that only Kafka's controllers use.
 
 use kafka_wire_core::TaggedFields;
-use logd_proto::api::Response;
+use logd_proto::api::served::Response;
 use logd_proto::{ErrorCode, fetch, leader, messages, produce};
 
 /// A generated response as what a broker encodes; `None` if it says what ours cannot.

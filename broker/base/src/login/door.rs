@@ -8,8 +8,7 @@ use super::Admission;
 use crate::access::Principal;
 use crate::config::start::{ClientCertificates, TlsMode};
 use bytes::{BufMut, Bytes, BytesMut};
-use logd_proto::api::{ApiKey, Request, Response};
-use logd_proto::frame::{RequestHeader, split_request};
+use logd_proto::api::served::{ApiKey, Request, RequestHeader, Response, split_request};
 use logd_proto::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };

@@ -4,7 +4,8 @@ use super::*;
 use crate::access::{CertificateRules, Principal, StoredKeys, UserChange, Users};
 use crate::config::start::{ClientCertificates, Terms, TlsMode};
 use bytes::Bytes;
-use logd_proto::api::{ApiKey, decode_response, encode_request};
+use logd_proto::api::served::ApiKey;
+use logd_proto::api::{decode_response, encode_request};
 use logd_proto::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };

@@ -5,7 +5,7 @@ use super::table::{
     TLS_RELOADS,
 };
 use super::{CORE, counter, gauge};
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use metrics_exporter_prometheus::PrometheusRecorder;
 
 /// Exports these counters at zero, because `increase()` misses the event that creates a series.

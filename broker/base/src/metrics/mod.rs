@@ -25,7 +25,7 @@ pub use transactions::{
 use lags::Lags;
 pub use lags::{GroupLag, HiddenLags};
 use logd_proto::ErrorCode;
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use metrics::{Counter, Gauge, Histogram};
 use metrics_exporter_prometheus::{
     Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder,

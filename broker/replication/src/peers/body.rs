@@ -4,8 +4,8 @@
 //! gets the body as it arrived. The rest of the call is `tonic`'s.
 
 use http_body::Frame;
-use logd_proto::rpc::exchange::{Arriving, pieces};
-use logd_proto::rpc::v1::Envelope;
+use logd_proto::rpc::exchange::{Arriving, Encoder};
+use logd_proto::rpc::peer::Envelope;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -111,7 +111,9 @@ impl HttpBody for Calls {
             let Some(envelope) = ready!(self.calls.poll_recv(cx)) else {
                 return Poll::Ready(None);
             };
-            self.pieces = pieces(envelope);
+            let mut encoder = Encoder::new(1 << 10);
+            encoder.push(envelope);
+            self.pieces = encoder.finish();
         }
         let piece = self.pieces.pop_front();
         Poll::Ready(piece.map(|piece| Ok(Frame::data(piece))))
@@ -138,7 +140,7 @@ impl Messages {
     /// If the connection is lost, or what arrives is no message.
     pub async fn next(&mut self) -> Result<Option<Envelope>, Status> {
         loop {
-            let next = self.arriving.message();
+            let next = self.arriving.decode();
             if let Some(envelope) = next.map_err(|e| Status::invalid_argument(e.to_string()))? {
                 return Ok(Some(envelope));
             }

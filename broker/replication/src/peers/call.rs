@@ -4,7 +4,7 @@ use super::MESSAGE_BYTES_MAX;
 use super::address_book::{ADDRESS_HEADER, REFERRALS_HEADER};
 use super::connector::Connector;
 use super::endpoint::RpcError;
-use logd_proto::rpc::v1::broker_client::BrokerClient;
+use logd_proto::rpc::peer::broker_client::BrokerClient;
 use logd_proto::rpc::v1::{
     IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };

@@ -6,7 +6,7 @@ use super::endpoint::windows;
 use super::incoming::incoming;
 use super::server::Service;
 use super::{MESSAGE_BYTES_MAX, Served};
-use logd_proto::rpc::v1::broker_server::BrokerServer;
+use logd_proto::rpc::peer::broker_server::BrokerServer;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;

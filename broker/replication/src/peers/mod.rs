@@ -30,7 +30,7 @@ pub use listener::RpcListener;
 use crate::raft::{self, CallError, DiskId, Exchange, Transport};
 use futures_util::future::BoxFuture;
 use link::Link;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{
     Acknowledged, GroupMessage, IdentifyRequest, Identity, JoinRequest, JoinResponse, Leaders,

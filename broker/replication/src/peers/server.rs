@@ -11,11 +11,12 @@ use super::{MESSAGE_BYTES_MAX, Served, disk_id};
 use crate::raft::DiskId;
 use futures_util::stream::poll_fn;
 use futures_util::{FutureExt, Stream, StreamExt};
-use logd_proto::rpc::v1::broker_server::Broker;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::Envelope;
+use logd_proto::rpc::peer::broker_server::Broker;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{
-    Done, Envelope, GroupMessage, IdentifyRequest, IdentifyResponse, Identity, JoinRequest,
-    JoinResponse, Lineage, ProposeRequest, ProposeResponse,
+    Done, GroupMessage, IdentifyRequest, IdentifyResponse, Identity, JoinRequest, JoinResponse,
+    Lineage, ProposeRequest, ProposeResponse,
 };
 use std::pin::Pin;
 use std::sync::Arc;

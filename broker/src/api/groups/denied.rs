@@ -6,7 +6,7 @@ use super::super::{Context, Services, errors};
 use super::membership::not_joined;
 use super::{name, told};
 use crate::access::{Kind, Operation, Resource};
-use logd_proto::api::{Request, Response};
+use logd_proto::api::served::{Request, Response};
 use logd_proto::message;
 use logd_proto::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,

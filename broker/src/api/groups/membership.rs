@@ -294,7 +294,7 @@ mod tests {
     use super::*;
     use crate::access::Principal;
     use crate::consumer_groups::shell_tests::loading;
-    use logd_proto::api::ApiKey;
+    use logd_proto::api::served::ApiKey;
     use std::net::Ipv4Addr;
 
     fn context(api: ApiKey, version: i16) -> Context {

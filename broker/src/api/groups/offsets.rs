@@ -14,7 +14,7 @@ use crate::consumer_groups::{
     OffsetToCommit, Refusal, Verdicts, Wanted,
 };
 use futures_util::future::join_all;
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };

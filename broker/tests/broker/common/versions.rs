@@ -1,7 +1,8 @@
 //! Every version of an API that we announce, asked of a real broker.
 
 use super::{Broker, exchange};
-use logd_proto::api::{ApiKey, decode_response, encode_request};
+use logd_proto::api::served::ApiKey;
+use logd_proto::api::{decode_response, encode_request};
 use logd_proto::messages::*;
 use logd_proto::{Uuid, message};
 

@@ -4,7 +4,7 @@ use super::{Denied, NAME, Row};
 use crate::common::access::*;
 use crate::common::requests::*;
 use logd::access::{Kind, Operation};
-use logd_proto::api::ApiKey;
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::*;
 use logd_proto::{StrBytes, message};
 use tokio::net::TcpStream;

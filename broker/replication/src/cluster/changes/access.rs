@@ -10,8 +10,8 @@ use crate::cluster::metadata::command::{Answer, Command, Refusal};
 use crate::cluster::metadata::level::AboveLevel;
 use crate::cluster::metadata::state::ClusterState;
 use crate::raft::DiskId;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
-use logd_proto::rpc::v1::envelope::Body;
 use std::sync::Arc;
 use std::time::Duration;
 

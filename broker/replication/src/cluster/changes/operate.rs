@@ -11,8 +11,8 @@ use crate::peers::Standing;
 use crate::raft::DiskId;
 use bytes::Bytes;
 use logd_proto::Uuid;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
-use logd_proto::rpc::v1::envelope::Body;
 use std::time::Duration;
 
 /// Longer than a hand-over's own timeout, because the target is checked and entries in flight are settled first.

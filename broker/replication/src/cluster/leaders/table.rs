@@ -11,7 +11,7 @@ use crate::raft::DiskId;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_proto::Uuid;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{self as rpc};
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

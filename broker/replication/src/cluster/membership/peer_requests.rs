@@ -12,7 +12,7 @@ use crate::cluster::replicas::vetting::Vetting;
 use crate::peers::{AddressBook, Household, disk_id, fit};
 use crate::raft::DiskId;
 use futures_util::future::BoxFuture;
-use logd_proto::rpc::v1::envelope::Body;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{
     self as rpc, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };

@@ -1,0 +1,13 @@
+//! Every API that this build serves. These enums are non-exhaustive: adding an API is one row below.
+
+use super::*;
+use crate::StrBytes;
+use crate::frame::request_header;
+use crate::wire::Reader;
+
+released_apis_and!(#[non_exhaustive] {
+    AlterReplicaLogDirs = 34, serves 1..=2, flexible from 2,
+        AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse;
+});
+
+request_header!();
