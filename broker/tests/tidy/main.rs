@@ -154,7 +154,6 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
 
 /// Files that all need each other to be read: the room, and how many. Take away from it; add nothing.
 const CIRCLES: &[(&str, usize)] = &[
-    ("raft", 11),
     ("api", 4),
     ("peers", 4),
     ("config", 3),
@@ -164,6 +163,7 @@ const CIRCLES: &[(&str, usize)] = &[
     ("consumer_groups", 2),
     ("node", 2),
     ("partition", 2),
+    ("raft", 2),
     ("server", 2),
 ];
 

@@ -8,7 +8,7 @@
 //! Not here: how that is found out (`cluster::replicas::vetting`, `cluster::replicas::heal`).
 
 use super::exchange::Vetted;
-use super::group::RoleCell;
+use super::role::RoleCell;
 use logd_storage::Log;
 use std::sync::Arc;
 

@@ -11,12 +11,12 @@
 
 use super::candidacy::Candidacy;
 use super::files::{Inbox, Travelling};
-use super::group::{GroupSpec, RoleCell, Timers};
 use super::parcels::Parcels;
+use super::role::RoleCell;
 use super::room::{FullDisks, Gate, NO_ROOM, TOO_FAST, id_of, needs_room, taken_up_to};
 use super::runtime::off_the_loop;
 use super::state_machine::{Apply, Machine};
-use super::types::{DiskId, TypeConfig};
+use super::types::{DiskId, Timers, TypeConfig};
 use super::wire;
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::v1::group_message::Kind;
@@ -45,6 +45,15 @@ pub type Vetted = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// Whether the disk takes new client data.
 pub type Room = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// The fields of a `GroupSpec` that decide which messages the group accepts.
+#[derive(Clone, Copy)]
+pub(super) struct Registration {
+    pub replica: DiskId,
+    pub generation: u32,
+    pub timers: Timers,
+    pub client_data: bool,
+}
 
 /// This broker's open groups.
 #[derive(Clone)]
@@ -90,14 +99,14 @@ impl Exchange {
 
     pub(super) fn open<A: Apply>(
         &self,
-        spec: &GroupSpec,
+        spec: Registration,
         log: Log,
         raft: Raft<TypeConfig, Machine<A>>,
         role: Arc<RoleCell>,
         inbox: Inbox,
     ) {
         let key = log.key();
-        let door = Door {
+        let endpoint = GroupEndpoint {
             key,
             parcels: self.parcels.clone(),
             replica: spec.replica,
@@ -112,7 +121,7 @@ impl Exchange {
             gate: Gate::default(),
             inbox,
         };
-        self.groups.write().insert(key, Arc::new(door));
+        self.groups.write().insert(key, Arc::new(endpoint));
     }
 
     pub(super) fn candidacy(&self, role: Arc<RoleCell>, log: Log) -> Candidacy {
@@ -165,7 +174,7 @@ impl Exchange {
     }
 }
 
-struct Door<A: Apply> {
+struct GroupEndpoint<A: Apply> {
     key: LogKey,
     parcels: Parcels,
     replica: DiskId,
@@ -183,7 +192,7 @@ struct Door<A: Apply> {
     inbox: Inbox,
 }
 
-impl<A: Apply> Door<A> {
+impl<A: Apply> GroupEndpoint<A> {
     /// Why a candidate gets no vote here.
     fn refusal(&self, request: &rpc::VoteRequest) -> Option<String> {
         if let Some(obstacle) = self.candidacy.obstacle() {
@@ -237,7 +246,7 @@ impl<A: Apply> Door<A> {
     }
 }
 
-impl<A: Apply> Member for Door<A> {
+impl<A: Apply> Member for GroupEndpoint<A> {
     fn replica(&self) -> DiskId {
         self.replica
     }
@@ -373,7 +382,7 @@ async fn answer<A: Apply>(
 
 #[cfg(test)]
 mod tests {
-    use super::super::group::{Group, Links};
+    use super::super::group::{Group, GroupSpec, Links};
     use super::super::network::Alone;
     use super::super::test_entries::{Deaf, records};
     use super::super::throttle::Throttle;

@@ -1,6 +1,7 @@
 //! Proposals that are valid in one term only.
 
-use super::group::{Group, Pending, ProposeError, Reply};
+use super::group::Group;
+use super::proposal::{Pending, ProposeError, Reply};
 use super::state_machine::Apply;
 use super::types::{CommittedLeaderId, Proposal};
 use crate::metrics;

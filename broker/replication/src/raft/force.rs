@@ -135,10 +135,11 @@ pub fn electorates(log: &Log) -> io::Result<Vec<BTreeSet<DiskId>>> {
 mod tests {
     use super::super::codec::decode_membership;
     use super::super::exchange::Exchange;
-    use super::super::group::{Group, GroupSpec, Links, Timers};
+    use super::super::group::{Group, GroupSpec, Links};
     use super::super::network::Alone;
     use super::super::test_entries::{Deaf, records};
     use super::super::throttle::Throttle;
+    use super::super::types::Timers;
     use super::super::types::unstamped;
     use super::*;
     use crate::test_support::disk_options;

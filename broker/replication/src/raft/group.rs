@@ -1,32 +1,22 @@
 //! A handle to one group: open it, propose to it, see who leads it, compact it, close it.
-//!
-//! Leadership is read from what storage has made durable (the vote) and from what was applied (the
-//! blank of its term), so nobody serves before the entries of earlier terms are known to be committed.
 
-use super::exchange::Exchange;
+use super::exchange::{Exchange, Registration};
 use super::log_store::LogStore;
 use super::mutants::restores_leaders;
 use super::network::{Network, Transport};
+use super::proposal::{Pending, ProposeError, Reply};
+use super::role::{OnRole, Role, RoleCell};
 use super::state_machine::{Apply, Machine, entry_id};
 use super::throttle::Throttle;
-use super::types::{DiskId, Outcome, Proposal, RaftVote, Stamp, TypeConfig};
+use super::types::{DiskId, Proposal, Stamp, Timers, TypeConfig};
 use crate::metrics;
 use logd_storage::{Log, LogKey};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::impls::BasicNode;
-use openraft::raft::{ClientWriteResult, responder::Responder};
 use openraft::{Config, Raft, SnapshotPolicy};
-use parking_lot::Mutex;
-use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
+use std::time::Duration;
 
 /// How a group reaches its peers, and they it.
 #[derive(Clone)]
@@ -36,9 +26,6 @@ pub struct Links {
     /// The rate for what is sent to replicas that do not vote.
     pub throttle: Throttle,
 }
-
-/// Is told whenever a group's role may have changed. Called with a lock held: be quick.
-pub type OnRole = Arc<dyn Fn(Role) + Send + Sync>;
 
 /// What a group needs to open.
 pub struct GroupSpec {
@@ -63,15 +50,6 @@ pub struct GroupSpec {
     pub on_role: OnRole,
 }
 
-/// Who notices that a leader is gone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Timers {
-    /// The group itself, by heartbeats.
-    Own,
-    /// Whoever watches the brokers; an idle group costs nothing.
-    None,
-}
-
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error("group {group}: reading its log: {source}")]
@@ -81,180 +59,6 @@ pub enum OpenError {
     },
     #[error("group {group}: {why}")]
     Raft { group: String, why: String },
-}
-
-/// Why a proposal was not taken, or is not known to be committed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    #[error("this replica does not lead the group (leader: {leader:?})")]
-    NotLeader { leader: Option<DiskId> },
-    #[error("the leader has not heard from a majority for a while; try again")]
-    LeaseExpired,
-    #[error("the entry's outcome is unknown: leadership changed before it was committed")]
-    Unknown,
-    #[error("the group's members cannot be changed now: {0}")]
-    ChangeRefused(String),
-    #[error("the group has stopped: {0}")]
-    Stopped(String),
-}
-
-/// Who leads, as far as this replica's own disk and state say.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Role {
-    pub term: u64,
-    /// The leader of `term`, once its election is known to have succeeded.
-    pub leader: Option<DiskId>,
-    /// Who will lead next, as far as can be foreseen: to whom the leader hands over, or who was
-    /// last voted for. A guess, for clients that must be sent somewhere.
-    pub expected: Option<DiskId>,
-    /// We lead, and every entry of earlier terms is applied.
-    pub serving: bool,
-}
-
-/// How long a replica may take to lead once it was voted for. If a majority is there, it takes
-/// milliseconds.
-const HOPEFUL: Duration = Duration::from_secs(2);
-
-/// The replica that this one voted for in a term.
-#[derive(Debug, Clone, Copy)]
-struct Candidate {
-    term: u64,
-    replica: DiskId,
-    since: tokio::time::Instant,
-}
-
-/// The role's facts, written by the log store and the state machine.
-pub(super) struct RoleCell {
-    me: DiskId,
-    /// The term, and who was elected in it.
-    vote: Mutex<(u64, Option<DiskId>)>,
-    candidate: Mutex<Option<Candidate>>,
-    began: AtomicU64,
-    /// Leaders of this term and of earlier ones are known not to lead any more.
-    abandoned: AtomicU64,
-    /// The term in which the leader hands over, and the replica that it hands over to.
-    heir: Mutex<Option<(u64, DiskId)>>,
-    floor: AtomicU64,
-    /// The term in which the group's generation began.
-    begins: u64,
-    changed: tokio::sync::watch::Sender<()>,
-    on_role: OnRole,
-}
-
-impl RoleCell {
-    pub fn new(me: DiskId, floor: u64, begins: u64, on_role: OnRole) -> Self {
-        Self {
-            me,
-            vote: Mutex::new((0, None)),
-            candidate: Mutex::new(None),
-            began: AtomicU64::new(0),
-            abandoned: AtomicU64::new(0),
-            heir: Mutex::new(None),
-            floor: AtomicU64::new(floor),
-            begins,
-            changed: tokio::sync::watch::channel(()).0,
-            on_role,
-        }
-    }
-
-    /// A disk says that it does not lead, even if it was elected.
-    fn abandoned_by(&self, leader: DiskId) {
-        let (term, led_by) = *self.vote.lock();
-        if led_by == Some(leader) && leader != self.me {
-            self.abandoned.fetch_max(term, Ordering::AcqRel);
-            self.tell();
-        }
-    }
-
-    /// A disk says that it leads a term: the news that it had stopped leading was older.
-    fn leads_after_all(&self, leader: DiskId, term: u64) {
-        let is_elected = *self.vote.lock() == (term, Some(leader));
-        let was_abandoned = self.abandoned.load(Ordering::Acquire) >= term;
-        if is_elected && was_abandoned {
-            self.abandoned.store(term - 1, Ordering::Release);
-            self.tell();
-        }
-    }
-
-    /// The leader of a term says to whom it hands over.
-    pub fn hands_over(&self, term: u64, leader: DiskId, to: DiskId) {
-        if *self.vote.lock() == (term, Some(leader)) {
-            *self.heir.lock() = Some((term, to));
-            self.tell();
-        }
-    }
-
-    /// Whether this replica was elected in a term.
-    pub fn leads_in(&self, term: u64) -> bool {
-        *self.vote.lock() == (term, Some(self.me))
-    }
-
-    /// To whom the leader of the current term hands over, if it does.
-    pub fn heir(&self) -> Option<DiskId> {
-        let term = self.vote.lock().0;
-        self.heir_in(term)
-    }
-
-    fn heir_in(&self, term: u64) -> Option<DiskId> {
-        let heir = self.heir.lock().filter(|(in_term, _)| *in_term == term);
-        heir.map(|(_, to)| to)
-    }
-
-    /// Whether a replica whose last entry is of this term and index may vote.
-    pub fn may_vote(&self, (term, index): (u64, u64)) -> bool {
-        term >= self.begins && index >= self.floor.load(Ordering::Acquire)
-    }
-
-    /// Who leads by the last vote, whether or not it still does.
-    pub fn elected(&self) -> Option<DiskId> {
-        self.role().leader
-    }
-
-    fn tell(&self) {
-        (self.on_role)(self.role());
-        self.changed.send_replace(());
-    }
-
-    pub fn saw_vote(&self, vote: &RaftVote) {
-        *self.vote.lock() = (
-            vote.leader_id.term,
-            vote.committed.then_some(vote.leader_id.voted_for),
-        );
-        *self.candidate.lock() = Some(Candidate {
-            term: vote.leader_id.term,
-            replica: vote.leader_id.voted_for,
-            since: tokio::time::Instant::now(),
-        });
-        self.tell();
-    }
-
-    pub fn term_began(&self, term: u64) {
-        self.began.fetch_max(term, Ordering::Release);
-        if self.role().serving {
-            metrics::raft_elected();
-        }
-        self.tell();
-    }
-
-    pub fn changes(&self) -> tokio::sync::watch::Receiver<()> {
-        self.changed.subscribe()
-    }
-
-    pub fn role(&self) -> Role {
-        let (term, leader) = *self.vote.lock();
-        let abandoned = term <= self.abandoned.load(Ordering::Acquire);
-        let leader = leader.filter(|l| *l == self.me || !abandoned);
-        let serving = leader == Some(self.me) && self.began.load(Ordering::Acquire) == term;
-        let candidate = self.candidate.lock().filter(|_| !abandoned);
-        let candidate = candidate.filter(|c| c.term == term && c.since.elapsed() < HOPEFUL);
-        let voted_for = candidate.map(|c| c.replica);
-        Role {
-            term,
-            leader,
-            expected: self.heir_in(term).or(voted_for),
-            serving,
-        }
-    }
 }
 
 /// One replicated log. Dropping it does not stop it: see [`Group::close`].
@@ -320,7 +124,13 @@ impl<A: Apply> Group<A> {
         up.map_err(|e| raft_error(e.to_string()))?;
         let exchange = spec.links.exchange.clone();
         let inbox = machine.inbox().clone();
-        exchange.open(&spec, log, raft.clone(), role.clone(), inbox);
+        let registration = Registration {
+            replica: spec.replica,
+            generation: spec.generation,
+            timers: spec.timers,
+            client_data: spec.client_data,
+        };
+        exchange.open(registration, log, raft.clone(), role.clone(), inbox);
         let group = Self {
             name: spec.name.clone(),
             replica: spec.replica,
@@ -371,7 +181,7 @@ impl<A: Apply> Group<A> {
 
     /// Notes that this replica has acknowledged an index: it votes only while it holds it.
     pub fn raise_floor(&self, index: u64) {
-        self.role.floor.fetch_max(index, Ordering::AcqRel);
+        self.role.raise_floor(index);
     }
 
     /// A disk says itself that it leads a term.
@@ -556,144 +366,4 @@ fn config(spec: &GroupSpec) -> Result<Arc<Config>, String> {
         ..Config::default()
     };
     config.validate().map(Arc::new).map_err(|e| e.to_string())
-}
-
-/// Whether a proposal was refused: it is not in the log, and never will be. Clones share the
-/// answer.
-#[derive(Debug, Clone, Default)]
-pub struct Refusal(Arc<AtomicBool>);
-
-impl Refusal {
-    pub fn is_certain(&self) -> bool {
-        self.0.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set(&self) {
-        self.0.store(true, Ordering::Release);
-    }
-}
-
-/// Where a proposal's outcome goes. Unlike openraft's own, it does not mind that nobody waits any
-/// more: a client may go away.
-pub struct Reply<T> {
-    to: oneshot::Sender<T>,
-    proposed: Instant,
-    refusal: Refusal,
-}
-
-impl Reply<ClientWriteResult<TypeConfig>> {
-    pub(super) fn pair() -> (Self, Pending) {
-        let (to, answer) = oneshot::channel();
-        let refusal = Refusal::default();
-        let reply = Self {
-            to,
-            proposed: Instant::now(),
-            refusal: refusal.clone(),
-        };
-        (reply, Pending { answer, refusal })
-    }
-}
-
-impl<T: Send + 'static> Responder<TypeConfig, T> for Reply<T> {
-    fn on_complete(self, result: T) {
-        metrics::raft_committed(self.proposed.elapsed());
-        // openraft leaves the type open; what is proposed has this one.
-        let written = (&result as &dyn Any).downcast_ref::<ClientWriteResult<TypeConfig>>();
-        if let Some(Err(ClientWriteError::ForwardToLeader(_))) = written {
-            self.refusal.set();
-        }
-        let _ = self.to.send(result);
-    }
-}
-
-/// A queued proposal: resolves when its entry is applied, or known not to be.
-#[derive(Debug)]
-pub struct Pending {
-    answer: oneshot::Receiver<ClientWriteResult<TypeConfig>>,
-    refusal: Refusal,
-}
-
-impl Pending {
-    /// For those who must know of a refusal even if nobody waits here any more.
-    pub fn refusal(&self) -> Refusal {
-        self.refusal.clone()
-    }
-}
-
-impl Future for Pending {
-    type Output = Result<Outcome, ProposeError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = Pin::new(&mut self.answer).poll(cx);
-        answer.map(|answer| match answer {
-            Ok(Ok(response)) => Ok(response.data),
-            Ok(Err(error)) => Err(refused(error)),
-            Err(_) => Err(ProposeError::Unknown),
-        })
-    }
-}
-
-pub(super) fn refused(error: ClientWriteError<TypeConfig>) -> ProposeError {
-    match error {
-        ClientWriteError::ForwardToLeader(forward)
-            if forward.reason == ForwardReason::LeaseExpired =>
-        {
-            ProposeError::LeaseExpired
-        }
-        ClientWriteError::ForwardToLeader(forward) => ProposeError::NotLeader {
-            leader: forward.leader_id,
-        },
-        ClientWriteError::LogEntryDiscarded(_) => ProposeError::Unknown,
-        other => ProposeError::Stopped(other.to_string()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::types::LeaderId;
-    use super::*;
-    use openraft::vote::RaftLeaderId;
-
-    #[test]
-    fn a_leader_that_was_given_up_too_late_is_known_again_when_it_says_so() {
-        let role = RoleCell::new(1, 0, 0, Arc::new(|_| {}));
-        role.saw_vote(&RaftVote {
-            leader_id: LeaderId::new(5, 2),
-            committed: true,
-        });
-        // Its restart is noticed only now; it was elected since.
-        role.abandoned_by(2);
-        assert_eq!(role.role().leader, None);
-        role.leads_after_all(2, 4);
-        role.leads_after_all(3, 5);
-        assert_eq!(
-            role.role().leader,
-            None,
-            "that was another term, or another disk"
-        );
-        role.leads_after_all(2, 5);
-        assert_eq!(role.role().leader, Some(2));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn between_two_leaders_the_next_is_foreseen_for_a_while() {
-        let vote = |term, replica, committed| RaftVote {
-            leader_id: LeaderId::new(term, replica),
-            committed,
-        };
-        let role = RoleCell::new(1, 0, 0, Arc::new(|_| {}));
-        let foreseen = || (role.role().leader, role.role().expected);
-        role.saw_vote(&vote(5, 2, true));
-        assert_eq!(foreseen(), (Some(2), Some(2)));
-        role.hands_over(5, 2, 3);
-        assert_eq!(foreseen(), (Some(2), Some(3)), "it hands over");
-        role.saw_vote(&vote(6, 3, false));
-        assert_eq!(foreseen(), (None, Some(3)), "it may be elected");
-        tokio::time::advance(HOPEFUL).await;
-        assert_eq!(foreseen(), (None, None), "it was not");
-        role.saw_vote(&vote(6, 3, true));
-        assert_eq!(foreseen(), (Some(3), Some(3)));
-        role.abandoned_by(3);
-        assert_eq!(foreseen(), (None, None), "a dead leader is not named");
-    }
 }

@@ -7,7 +7,9 @@
 //! election needs a majority that lost the leader, whatever a single broker believes.
 //! Not here: who is dead, and who should lead.
 
-use super::group::{Group, ProposeError, RoleCell};
+use super::group::Group;
+use super::proposal::ProposeError;
+use super::role::RoleCell;
 use super::state_machine::Apply;
 use super::types::{DiskId, LeaderId, Outcome, Proposal, RaftVote, TypeConfig, log_id};
 use openraft::ServerState;

@@ -6,7 +6,7 @@
 //! Not here: what is in a payload (the owner's [`Stamp`] patches it), and waiting for a disk.
 
 use super::codec::{decode_membership, decode_vote, encode_membership, encode_vote};
-use super::group::RoleCell;
+use super::role::RoleCell;
 use super::runtime::off_the_loop;
 use super::types::{
     ControlKind, EntryKind, LogId, Payload, Proposal, RaftEntry, RaftVote, Stamp, TypeConfig,

@@ -4,7 +4,8 @@
 //! replica comes as a learner, which is written to and does not vote.
 //! Not here: who should be in it (`cluster`).
 
-use super::group::{Group, ProposeError, refused};
+use super::group::Group;
+use super::proposal::{ProposeError, refused};
 use super::state_machine::Apply;
 use super::types::{DiskId, TypeConfig};
 use openraft::ChangeMembers;

@@ -20,7 +20,9 @@ mod members;
 mod mutants;
 mod network;
 mod parcels;
+mod proposal;
 mod replay;
+mod role;
 mod room;
 mod runtime;
 mod state_machine;
@@ -38,17 +40,17 @@ pub(crate) mod test_entries;
 pub use codec::CodecError;
 pub use exchange::{Exchange, Room};
 pub use force::{ForceError, electorates, force_alone, force_alone_saying};
-pub use group::{
-    Group, GroupSpec, Links, OnRole, OpenError, Pending, ProposeError, Refusal, Role, Timers,
-};
+pub use group::{Group, GroupSpec, Links, OpenError};
 pub use leadership::Outlook;
 pub use members::Members;
 #[cfg(feature = "mutants")]
 pub use mutants::restore_leaders;
 pub use network::{Alone, CallError, Transport};
 pub use parcels::together_bytes_max;
+pub use proposal::{Pending, ProposeError, Refusal};
 pub use replay::replay_local;
+pub use role::{OnRole, Role};
 pub use runtime::{off_the_loop, off_the_loop_in_steps, seed_randomness};
 pub use state_machine::{Apply, Committed};
 pub use throttle::Throttle;
-pub use types::{ControlKind, DiskId, EntryKind, Outcome, Proposal, Stamp, unstamped};
+pub use types::{ControlKind, DiskId, EntryKind, Outcome, Proposal, Stamp, Timers, unstamped};

@@ -2,8 +2,8 @@
 //! ends.
 
 use super::files::Travelling;
-use super::group::RoleCell;
 use super::log_store::LogStore;
+use super::role::RoleCell;
 use super::state_machine::{Apply, Committed, Machine};
 use super::types::{
     Membership, Payload, Proposal, RaftEntry, StoredMembership, TypeConfig, log_id, unstamped,

@@ -8,8 +8,8 @@
 
 use super::codec::{Image, decode_image, decode_membership, encode_image};
 use super::files::{Inbox, Travelling};
-use super::group::RoleCell;
 use super::log_store::{MEMBERSHIP, durable};
+use super::role::RoleCell;
 use super::types::{
     EntryKind, LogId, Outcome, Payload, Proposal, StoredMembership, TypeConfig, log_id,
 };

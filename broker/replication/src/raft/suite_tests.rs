@@ -1,7 +1,7 @@
 //! openraft's own storage suite on our log store and state machine, over a real disk in a temporary folder.
 
-use super::group::RoleCell;
 use super::log_store::LogStore;
+use super::role::RoleCell;
 use super::state_machine::Machine;
 use super::test_entries::Deaf;
 use super::types::{TypeConfig, unstamped};

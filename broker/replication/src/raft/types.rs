@@ -9,6 +9,15 @@ use std::sync::Arc;
 /// A disk's incarnation, which is what votes. A wiped disk is another voter.
 pub type DiskId = u64;
 
+/// Who notices that a leader is gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Timers {
+    /// The group itself, by heartbeats.
+    Own,
+    /// Whoever watches the brokers; an idle group costs nothing.
+    None,
+}
+
 /// The owner's control commands; numbers 0 and 1 belong to Raft itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ControlKind(u8);
@@ -131,7 +140,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Entry = RaftEntry;
     type AsyncRuntime = super::runtime::Runtime;
     type Responder<T>
-        = super::group::Reply<T>
+        = super::proposal::Reply<T>
     where
         T: Send + 'static;
     type Batch<T>

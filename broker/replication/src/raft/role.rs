@@ -1,0 +1,227 @@
+//! A replica's role in its group.
+//!
+//! The role follows from the durable vote and from the applied blank entry of its term, so a leader serves only
+//! once the entries of earlier terms are known to be committed.
+
+use super::types::{DiskId, RaftVote};
+use crate::metrics;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Is told whenever a group's role may have changed. Called with a lock held: be quick.
+pub type OnRole = Arc<dyn Fn(Role) + Send + Sync>;
+
+/// Who leads, as far as this replica's own disk and state say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Role {
+    pub term: u64,
+    /// The leader of `term`, once its election is known to have succeeded.
+    pub leader: Option<DiskId>,
+    /// Who will lead next, as far as can be foreseen: to whom the leader hands over, or who was
+    /// last voted for. A guess, for clients that must be sent somewhere.
+    pub expected: Option<DiskId>,
+    /// We lead, and every entry of earlier terms is applied.
+    pub serving: bool,
+}
+
+/// How long a replica may take to lead once it was voted for. If a majority is there, it takes
+/// milliseconds.
+const HOPEFUL: Duration = Duration::from_secs(2);
+
+/// The replica that this one voted for in a term.
+#[derive(Debug, Clone, Copy)]
+struct Candidate {
+    term: u64,
+    replica: DiskId,
+    since: tokio::time::Instant,
+}
+
+/// The role's facts, written by the log store and the state machine.
+pub(super) struct RoleCell {
+    me: DiskId,
+    /// The term, and who was elected in it.
+    vote: Mutex<(u64, Option<DiskId>)>,
+    candidate: Mutex<Option<Candidate>>,
+    began: AtomicU64,
+    /// Leaders of this term and of earlier ones are known not to lead any more.
+    abandoned: AtomicU64,
+    /// The term in which the leader hands over, and the replica that it hands over to.
+    heir: Mutex<Option<(u64, DiskId)>>,
+    floor: AtomicU64,
+    /// The term in which the group's generation began.
+    begins: u64,
+    changed: tokio::sync::watch::Sender<()>,
+    on_role: OnRole,
+}
+
+impl RoleCell {
+    pub fn new(me: DiskId, floor: u64, begins: u64, on_role: OnRole) -> Self {
+        Self {
+            me,
+            vote: Mutex::new((0, None)),
+            candidate: Mutex::new(None),
+            began: AtomicU64::new(0),
+            abandoned: AtomicU64::new(0),
+            heir: Mutex::new(None),
+            floor: AtomicU64::new(floor),
+            begins,
+            changed: tokio::sync::watch::channel(()).0,
+            on_role,
+        }
+    }
+
+    /// A disk says that it does not lead, even if it was elected.
+    pub fn abandoned_by(&self, leader: DiskId) {
+        let (term, led_by) = *self.vote.lock();
+        if led_by == Some(leader) && leader != self.me {
+            self.abandoned.fetch_max(term, Ordering::AcqRel);
+            self.tell();
+        }
+    }
+
+    /// A disk says that it leads a term: the news that it had stopped leading was older.
+    pub fn leads_after_all(&self, leader: DiskId, term: u64) {
+        let is_elected = *self.vote.lock() == (term, Some(leader));
+        let was_abandoned = self.abandoned.load(Ordering::Acquire) >= term;
+        if is_elected && was_abandoned {
+            self.abandoned.store(term - 1, Ordering::Release);
+            self.tell();
+        }
+    }
+
+    /// The leader of a term says to whom it hands over.
+    pub fn hands_over(&self, term: u64, leader: DiskId, to: DiskId) {
+        if *self.vote.lock() == (term, Some(leader)) {
+            *self.heir.lock() = Some((term, to));
+            self.tell();
+        }
+    }
+
+    /// Whether this replica was elected in a term.
+    pub fn leads_in(&self, term: u64) -> bool {
+        *self.vote.lock() == (term, Some(self.me))
+    }
+
+    /// To whom the leader of the current term hands over, if it does.
+    pub fn heir(&self) -> Option<DiskId> {
+        let term = self.vote.lock().0;
+        self.heir_in(term)
+    }
+
+    fn heir_in(&self, term: u64) -> Option<DiskId> {
+        let heir = self.heir.lock().filter(|(in_term, _)| *in_term == term);
+        heir.map(|(_, to)| to)
+    }
+
+    pub fn raise_floor(&self, index: u64) {
+        self.floor.fetch_max(index, Ordering::AcqRel);
+    }
+
+    /// Whether a replica whose last entry is of this term and index may vote.
+    pub fn may_vote(&self, (term, index): (u64, u64)) -> bool {
+        term >= self.begins && index >= self.floor.load(Ordering::Acquire)
+    }
+
+    /// Who leads by the last vote, whether or not it still does.
+    pub fn elected(&self) -> Option<DiskId> {
+        self.role().leader
+    }
+
+    fn tell(&self) {
+        (self.on_role)(self.role());
+        self.changed.send_replace(());
+    }
+
+    pub fn saw_vote(&self, vote: &RaftVote) {
+        *self.vote.lock() = (
+            vote.leader_id.term,
+            vote.committed.then_some(vote.leader_id.voted_for),
+        );
+        *self.candidate.lock() = Some(Candidate {
+            term: vote.leader_id.term,
+            replica: vote.leader_id.voted_for,
+            since: tokio::time::Instant::now(),
+        });
+        self.tell();
+    }
+
+    pub fn term_began(&self, term: u64) {
+        self.began.fetch_max(term, Ordering::Release);
+        if self.role().serving {
+            metrics::raft_elected();
+        }
+        self.tell();
+    }
+
+    pub fn changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    pub fn role(&self) -> Role {
+        let (term, leader) = *self.vote.lock();
+        let abandoned = term <= self.abandoned.load(Ordering::Acquire);
+        let leader = leader.filter(|l| *l == self.me || !abandoned);
+        let serving = leader == Some(self.me) && self.began.load(Ordering::Acquire) == term;
+        let candidate = self.candidate.lock().filter(|_| !abandoned);
+        let candidate = candidate.filter(|c| c.term == term && c.since.elapsed() < HOPEFUL);
+        let voted_for = candidate.map(|c| c.replica);
+        Role {
+            term,
+            leader,
+            expected: self.heir_in(term).or(voted_for),
+            serving,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::types::LeaderId;
+    use super::*;
+    use openraft::vote::RaftLeaderId;
+
+    #[test]
+    fn a_leader_that_was_given_up_too_late_is_known_again_when_it_says_so() {
+        let role = RoleCell::new(1, 0, 0, Arc::new(|_| {}));
+        role.saw_vote(&RaftVote {
+            leader_id: LeaderId::new(5, 2),
+            committed: true,
+        });
+        // Its restart is noticed only now; it was elected since.
+        role.abandoned_by(2);
+        assert_eq!(role.role().leader, None);
+        role.leads_after_all(2, 4);
+        role.leads_after_all(3, 5);
+        assert_eq!(
+            role.role().leader,
+            None,
+            "that was another term, or another disk"
+        );
+        role.leads_after_all(2, 5);
+        assert_eq!(role.role().leader, Some(2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn between_two_leaders_the_next_is_foreseen_for_a_while() {
+        let vote = |term, replica, committed| RaftVote {
+            leader_id: LeaderId::new(term, replica),
+            committed,
+        };
+        let role = RoleCell::new(1, 0, 0, Arc::new(|_| {}));
+        let foreseen = || (role.role().leader, role.role().expected);
+        role.saw_vote(&vote(5, 2, true));
+        assert_eq!(foreseen(), (Some(2), Some(2)));
+        role.hands_over(5, 2, 3);
+        assert_eq!(foreseen(), (Some(2), Some(3)), "it hands over");
+        role.saw_vote(&vote(6, 3, false));
+        assert_eq!(foreseen(), (None, Some(3)), "it may be elected");
+        tokio::time::advance(HOPEFUL).await;
+        assert_eq!(foreseen(), (None, None), "it was not");
+        role.saw_vote(&vote(6, 3, true));
+        assert_eq!(foreseen(), (Some(3), Some(3)));
+        role.abandoned_by(3);
+        assert_eq!(foreseen(), (None, None), "a dead leader is not named");
+    }
+}
