@@ -1,10 +1,13 @@
-//! The runtime as openraft sees it: tokio's, with randomness that a simulation can seed, and blocking work
-//! that it can keep on its own thread.
+//! The runtime as openraft sees it: tokio's, with channels sized for thousands of groups, randomness that a
+//! simulation can seed, and blocking work that it can keep on its own thread.
 //!
 //! Invariant: on a thread that nobody seeded, randomness is the operating system's. openraft draws
 //! only when a group opens (the phase of its ticks, its election timeout) and when it campaigns, so
 //! a new generator each time costs nothing that matters.
 //! Not here: time, which is tokio's and can be paused.
+
+mod mpsc;
+mod watch;
 
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
@@ -78,8 +81,8 @@ impl AsyncRuntime for Runtime {
     type Timeout<R, T: Future<Output = R> + OptionalSend> =
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = SmallRng;
-    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Mpsc = mpsc::MpscChannel;
+    type Watch = watch::WatchChannel;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
@@ -144,6 +147,35 @@ impl AsyncRuntime for Runtime {
 mod tests {
     use super::*;
     use rand::Rng;
+
+    /// The parts of openraft's runtime suite that cover what differs from tokio's runtime.
+    #[tokio::test(start_paused = true)]
+    async fn tasks_and_channels_pass_the_suite_of_openraft() {
+        type Suite = openraft::testing::runtime::Suite<Runtime>;
+        Suite::test_spawn_join_handle().await;
+        Suite::test_mpsc_recv_empty().await;
+        Suite::test_mpsc_recv_channel_closed().await;
+        Suite::test_mpsc_weak_sender_wont_prevent_channel_close().await;
+        Suite::test_mpsc_weak_sender_upgrade().await;
+        Suite::test_mpsc_send().await;
+        Suite::test_mpsc_send_to_closed_channel().await;
+        Suite::test_mpsc_backpressure().await;
+        Suite::test_watch_init_value().await;
+        Suite::test_watch_overwrite_init_value().await;
+        Suite::test_watch_send_error_no_receiver().await;
+        Suite::test_watch_send_if_modified().await;
+        Suite::test_watch_wait_until_ge().await;
+        Suite::test_watch_wait_until().await;
+        Suite::test_watch_changed_marks_as_seen().await;
+        Suite::test_watch_borrow_and_update_marks_seen().await;
+        Suite::test_watch_changed_returns_immediately_when_unseen().await;
+        Suite::test_watch_multiple_borrow_then_changed().await;
+        Suite::test_watch_wait_loop_pattern().await;
+        Suite::test_watch_multiple_receivers().await;
+        Suite::test_watch_subscribe().await;
+        Suite::test_watch_send_if_different().await;
+        Suite::test_watch_send_if_greater().await;
+    }
 
     fn draws() -> Vec<u64> {
         (0..4).map(|_| Runtime::thread_rng().next_u64()).collect()

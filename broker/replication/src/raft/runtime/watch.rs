@@ -1,0 +1,196 @@
+//! A watch channel for openraft: one allocation, and one lock per operation.
+//!
+//! A group has about fifteen of these and updates half of them in every step. tokio's channel is built for many
+//! waiters, and takes nine locks on as many cache lines for an update.
+
+use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
+use openraft::{OptionalSend, OptionalSync};
+use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::{Context, Poll, Waker};
+
+pub struct WatchChannel;
+
+/// `repr(C)` keeps the counters, the lock and the version on one cache line, whatever the size of `T`.
+#[repr(C)]
+struct Shared<T> {
+    senders: AtomicU32,
+    receivers: AtomicU32,
+    state: RwLock<State<T>>,
+}
+
+#[repr(C)]
+struct State<T> {
+    version: u64,
+    /// At most one waker per receiver, under its `waiter_id`.
+    waiters: Vec<(u64, Waker)>,
+    last_waiter_id: u64,
+    value: T,
+}
+
+impl<T> State<T> {
+    fn wake_all(&mut self) {
+        self.waiters.drain(..).for_each(|(_, waker)| waker.wake());
+    }
+}
+
+pub struct Sender<T>(Arc<Shared<T>>);
+
+pub struct Receiver<T> {
+    shared: Arc<Shared<T>>,
+    seen_version: u64,
+    /// Assigned at the first wait. Until then, cloning and dropping take no lock.
+    waiter_id: Option<u64>,
+}
+
+impl Watch for WatchChannel {
+    type Sender<T: OptionalSend + OptionalSync> = Sender<T>;
+    type Receiver<T: OptionalSend + OptionalSync> = Receiver<T>;
+    type Ref<'a, T: OptionalSend + 'a> = MappedRwLockReadGuard<'a, T>;
+
+    fn channel<T: OptionalSend + OptionalSync>(value: T) -> (Sender<T>, Receiver<T>) {
+        let shared = Arc::new(Shared {
+            senders: AtomicU32::new(1),
+            receivers: AtomicU32::new(0),
+            state: RwLock::new(State {
+                version: 0,
+                waiters: Vec::new(),
+                last_waiter_id: 0,
+                value,
+            }),
+        });
+        let receiver = Receiver::new(&shared, 0);
+        (Sender(shared), receiver)
+    }
+}
+
+impl<T: Send + Sync> WatchSender<WatchChannel, T> for Sender<T> {
+    fn send(&self, mut value: T) -> Result<(), SendError<T>> {
+        if self.0.receivers.load(Ordering::Relaxed) == 0 {
+            return Err(SendError(value));
+        }
+        // The old value is dropped after the lock is released.
+        self.send_if_modified(|current| {
+            std::mem::swap(current, &mut value);
+            true
+        });
+        Ok(())
+    }
+
+    fn send_if_modified<F: FnOnce(&mut T) -> bool>(&self, modify: F) -> bool {
+        let mut state = self.0.state.write();
+        let modified = modify(&mut state.value);
+        if modified {
+            state.version += 1;
+            state.wake_all();
+        }
+        modified
+    }
+
+    fn borrow_watched(&self) -> MappedRwLockReadGuard<'_, T> {
+        RwLockReadGuard::map(self.0.state.read_recursive(), |state| &state.value)
+    }
+
+    fn subscribe(&self) -> Receiver<T> {
+        Receiver::new(&self.0, self.0.state.read_recursive().version)
+    }
+}
+
+impl<T> Clone for Sender<T> {
+    fn clone(&self) -> Self {
+        self.0.senders.fetch_add(1, Ordering::Relaxed);
+        Self(self.0.clone())
+    }
+}
+
+impl<T> Drop for Sender<T> {
+    fn drop(&mut self) {
+        if self.0.senders.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.0.state.write().wake_all();
+        }
+    }
+}
+
+impl<T> Receiver<T> {
+    fn new(shared: &Arc<Shared<T>>, seen_version: u64) -> Self {
+        shared.receivers.fetch_add(1, Ordering::Relaxed);
+        Self {
+            shared: shared.clone(),
+            seen_version,
+            waiter_id: None,
+        }
+    }
+
+    fn poll_changed(&mut self, cx: &Context<'_>) -> Poll<Result<(), RecvError>> {
+        let mut state = self.shared.state.write();
+        if state.version != self.seen_version {
+            self.seen_version = state.version;
+            return Poll::Ready(Ok(()));
+        }
+        if self.shared.senders.load(Ordering::Acquire) == 0 {
+            return Poll::Ready(Err(RecvError(())));
+        }
+        let id = *self.waiter_id.get_or_insert_with(|| {
+            state.last_waiter_id += 1;
+            state.last_waiter_id
+        });
+        match state.waiters.iter_mut().find(|(waiter, _)| *waiter == id) {
+            Some((_, waker)) => waker.clone_from(cx.waker()),
+            None => state.waiters.push((id, cx.waker().clone())),
+        }
+        Poll::Pending
+    }
+}
+
+impl<T: Send + Sync> WatchReceiver<WatchChannel, T> for Receiver<T> {
+    fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
+        poll_fn(|cx| self.poll_changed(cx))
+    }
+
+    fn borrow_watched(&self) -> MappedRwLockReadGuard<'_, T> {
+        RwLockReadGuard::map(self.shared.state.read_recursive(), |state| &state.value)
+    }
+
+    fn borrow_and_update(&mut self) -> MappedRwLockReadGuard<'_, T> {
+        let state = self.shared.state.read_recursive();
+        self.seen_version = state.version;
+        RwLockReadGuard::map(state, |state| &state.value)
+    }
+}
+
+impl<T> Clone for Receiver<T> {
+    fn clone(&self) -> Self {
+        Self::new(&self.shared, self.seen_version)
+    }
+}
+
+impl<T> Drop for Receiver<T> {
+    fn drop(&mut self) {
+        self.shared.receivers.fetch_sub(1, Ordering::Relaxed);
+        if let Some(id) = self.waiter_id {
+            self.shared
+                .state
+                .write()
+                .waiters
+                .retain(|(waiter, _)| *waiter != id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn abandoned_waits_do_not_accumulate() {
+        let (sender, mut receiver) = WatchChannel::channel(0);
+        for _ in 0..100 {
+            assert!(receiver.changed().now_or_never().is_none());
+            assert!(receiver.clone().changed().now_or_never().is_none());
+        }
+        assert_eq!(sender.0.state.read().waiters.len(), 1);
+    }
+}
