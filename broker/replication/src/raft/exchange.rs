@@ -14,7 +14,7 @@ use super::files::{Inbox, Travelling};
 use super::parcels::Parcels;
 use super::role::RoleCell;
 use super::room::{FullDisks, Gate, NO_ROOM, TOO_FAST, id_of, needs_room, taken_up_to};
-use super::runtime::off_the_loop;
+use super::runtime::{Scheduler, off_the_loop};
 use super::state_machine::{Apply, Machine};
 use super::types::{DiskId, Timers, TypeConfig};
 use super::wire;
@@ -65,6 +65,7 @@ pub struct Exchange {
     room: Room,
     spare: Room,
     pub(super) full: FullDisks,
+    pub(super) scheduler: Arc<Scheduler>,
 }
 
 impl std::fmt::Debug for Exchange {
@@ -83,6 +84,7 @@ impl Exchange {
             room,
             spare: Arc::new(|| false),
             full: FullDisks::default(),
+            scheduler: Arc::default(),
         }
     }
 

@@ -115,9 +115,14 @@ impl<A: Apply> Group<A> {
             candidacy: spec.links.exchange.candidacy(role.clone(), log.clone()),
             log: log.clone(),
         };
-        let raft = Raft::new(spec.replica, config, network, store, machine.clone())
+        let raft = Raft::build(spec.replica, config, network, store, machine.clone())
             .await
             .map_err(|e| raft_error(e.to_string()))?;
+        match spec.timers {
+            // Its heartbeats must not wait behind the partitions.
+            Timers::Own => raft.run(),
+            Timers::None => spec.links.exchange.scheduler.enter(|| raft.run()),
+        }
         // openraft's core says nothing about the group before it has run once, not even that it is
         // alone.
         let up = raft.with_raft_state(|_| ()).await;

@@ -7,7 +7,10 @@
 //! Not here: time, which is tokio's and can be paused.
 
 mod mpsc;
+mod scheduler;
 mod watch;
+
+pub(super) use scheduler::Scheduler;
 
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
@@ -73,8 +76,8 @@ pub async fn off_the_loop_in_steps<T: Send + 'static>(
 pub struct Runtime(TokioRuntime);
 
 impl AsyncRuntime for Runtime {
-    type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
+    type JoinError = tokio::sync::oneshot::error::RecvError;
+    type JoinHandle<T: OptionalSend + 'static> = scheduler::JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
@@ -91,7 +94,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        scheduler::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -116,8 +119,9 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::timeout_at(deadline, future)
     }
 
-    fn is_panic(join_error: &Self::JoinError) -> bool {
-        TokioRuntime::is_panic(join_error)
+    /// The only other way for a task to fail is the end of the runtime, which also ends its waiter.
+    fn is_panic(_: &Self::JoinError) -> bool {
+        true
     }
 
     fn thread_rng() -> SmallRng {

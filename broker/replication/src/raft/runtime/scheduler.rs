@@ -1,0 +1,220 @@
+//! Runs the openraft tasks of all partitions on a few tokio tasks.
+//!
+//! One append passes through up to five tasks of its group. A task that another one wakes runs next, on the same
+//! thread, while the group's state is still cached. Tasks woken from outside wait in one FIFO queue.
+//!
+//! The workers yield to tokio after a few groups. So sockets and heartbeats never wait behind thousands of groups, and
+//! a busy broker accepts more requests before a group's next turn, which then handles them as one batch.
+//!
+//! The queues are bounded by the number of tasks, because a task is queued at most once.
+
+use async_task::{Runnable, Task};
+use futures_util::FutureExt;
+use parking_lot::Mutex;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinSet;
+
+/// Tasks that a worker takes from the shared queue before it yields: a few hundred microseconds of work.
+const TASKS_PER_TURN: usize = 64;
+
+/// Tasks that may run ahead of the shared queue because they woke each other.
+const CHAIN_MAX: usize = 16;
+
+/// Resolves to a task's output, or fails if the task panicked or its runtime has shut down. Dropping it detaches the task.
+pub type JoinHandle<T> = oneshot::Receiver<T>;
+
+/// Dropping it, or the tokio runtime of its first use, cancels its tasks.
+#[derive(Default)]
+pub struct Scheduler {
+    shared: Arc<Shared>,
+    workers: OnceLock<JoinSet<()>>,
+}
+
+#[derive(Default)]
+struct Shared {
+    ready: Mutex<ReadyQueue>,
+    live: Mutex<LiveTasks>,
+}
+
+#[derive(Default)]
+struct ReadyQueue {
+    tasks: VecDeque<Runnable>,
+    awake_workers: usize,
+    idle_workers: Vec<Arc<Notify>>,
+}
+
+/// A waiting task owns the channel that owns its waker, so it must be cancelled to be freed.
+#[derive(Default)]
+struct LiveTasks {
+    by_id: BTreeMap<u64, Task<()>>,
+    next_id: u64,
+    closed: bool,
+}
+
+/// The scheduler that this thread has entered, and the tasks that were woken since.
+struct Entered {
+    shared: Arc<Shared>,
+    woken: VecDeque<Runnable>,
+}
+
+thread_local! {
+    static ENTERED: RefCell<Option<Entered>> = const { RefCell::new(None) };
+}
+
+impl Scheduler {
+    /// Tasks that `start` spawns run on this scheduler, and so do the tasks that they spawn.
+    pub fn enter(&self, start: impl FnOnce()) {
+        self.workers.get_or_init(|| {
+            let count = tokio::runtime::Handle::current().metrics().num_workers();
+            self.shared.ready.lock().awake_workers = count;
+            let pool = Arc::new(WorkerPool(self.shared.clone()));
+            (0..count).map(|_| pool.clone().work()).collect()
+        });
+        let _entered = self.shared.enter();
+        start();
+    }
+}
+
+/// Spawns a task on the scheduler that this thread has entered, or else on tokio.
+pub fn spawn<F>(future: F) -> JoinHandle<F::Output>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    let (sender, handle) = oneshot::channel();
+    // Combinators, because an async block would hold the future twice.
+    let task = AssertUnwindSafe(future).catch_unwind().map(|result| {
+        if let Ok(output) = result {
+            drop(sender.send(output));
+        }
+    });
+    match ENTERED.with_borrow(|entered| entered.as_ref().map(|e| e.shared.clone())) {
+        Some(shared) => shared.spawn(task),
+        None => drop(tokio::spawn(task)),
+    }
+    handle
+}
+
+impl Shared {
+    fn enter(self: &Arc<Self>) -> EnterGuard {
+        let entered = Entered {
+            shared: self.clone(),
+            woken: VecDeque::new(),
+        };
+        EnterGuard(ENTERED.replace(Some(entered)))
+    }
+
+    fn spawn(self: &Arc<Self>, future: impl Future<Output = ()> + Send + 'static) {
+        let mut live = self.live.lock();
+        if live.closed {
+            return;
+        }
+        let id = live.next_id;
+        live.next_id += 1;
+        let (owner, scheduler) = (self.clone(), self.clone());
+        let future = future.map(move |()| drop(owner.live.lock().by_id.remove(&id)));
+        let (runnable, task) = async_task::spawn(future, move |task| scheduler.schedule(task));
+        live.by_id.insert(id, task);
+        runnable.schedule();
+    }
+
+    fn schedule(self: &Arc<Self>, task: Runnable) {
+        ENTERED.with_borrow_mut(|entered| match entered {
+            Some(entered) if Arc::ptr_eq(&entered.shared, self) => entered.woken.push_back(task),
+            _ => self.enqueue(task),
+        });
+    }
+
+    /// Wakes another worker only if those that are awake have a full turn each.
+    fn enqueue(&self, task: Runnable) {
+        let mut ready = self.ready.lock();
+        ready.tasks.push_back(task);
+        if ready.tasks.len() > ready.awake_workers * TASKS_PER_TURN
+            && let Some(worker) = ready.idle_workers.pop()
+        {
+            ready.awake_workers += 1;
+            drop(ready);
+            worker.notify_one();
+        }
+    }
+
+    /// The tasks of one turn. If there are none, the worker counts as idle from now on.
+    fn next_turn(&self, worker: &Arc<Notify>) -> Vec<Runnable> {
+        let mut ready = self.ready.lock();
+        if ready.tasks.is_empty() {
+            ready.awake_workers -= 1;
+            ready.idle_workers.push(worker.clone());
+        }
+        let count = ready.tasks.len().min(TASKS_PER_TURN);
+        ready.tasks.drain(..count).collect()
+    }
+
+    fn run_turn(self: &Arc<Self>, tasks: Vec<Runnable>) {
+        let _entered = self.enter();
+        for task in tasks {
+            task.run();
+            for (nth, task) in std::iter::from_fn(next_woken).enumerate() {
+                if nth < CHAIN_MAX {
+                    task.run();
+                } else {
+                    self.enqueue(task);
+                }
+            }
+        }
+    }
+}
+
+fn next_woken() -> Option<Runnable> {
+    ENTERED.with_borrow_mut(|entered| entered.as_mut()?.woken.pop_front())
+}
+
+/// Restores the thread's previous scheduler.
+struct EnterGuard(Option<Entered>);
+
+impl Drop for EnterGuard {
+    fn drop(&mut self) {
+        if let Some(Entered { shared, woken }) = ENTERED.replace(self.0.take()) {
+            woken.into_iter().for_each(|task| shared.enqueue(task));
+        }
+    }
+}
+
+/// Shared by the workers, and dropped with the last of them.
+struct WorkerPool(Arc<Shared>);
+
+impl WorkerPool {
+    async fn work(self: Arc<Self>) {
+        let wake = Arc::new(Notify::new());
+        loop {
+            let tasks = self.0.next_turn(&wake);
+            if tasks.is_empty() {
+                wake.notified().await;
+                continue;
+            }
+            // tokio's budget is meant for one task; a turn has a limit of its own.
+            tokio::task::coop::unconstrained(async { self.0.run_turn(tasks) }).await;
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+impl Drop for WorkerPool {
+    fn drop(&mut self) {
+        let closed = LiveTasks {
+            closed: true,
+            ..LiveTasks::default()
+        };
+        // A cancelled task is queued once more, and its future is dropped with the queue.
+        let live = std::mem::replace(&mut *self.0.live.lock(), closed);
+        drop(live);
+        let cancelled = std::mem::take(&mut self.0.ready.lock().tasks);
+        drop(cancelled);
+    }
+}
+
+#[cfg(test)]
+#[path = "scheduler_tests.rs"]
+mod tests;
