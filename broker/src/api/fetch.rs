@@ -356,6 +356,7 @@ async fn read_one(
         });
     }
     if nearer.is_some() {
+        partition.expect_follower_reads();
         metrics::fetch_sent_nearer();
     }
     FetchPartitionResponse {

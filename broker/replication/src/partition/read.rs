@@ -70,6 +70,11 @@ pub enum ReadError {
 }
 
 impl Partition {
+    /// A consumer was sent to a follower, whose high watermark must not lag from now on.
+    pub fn expect_follower_reads(&self) {
+        self.group.expect_follower_reads();
+    }
+
     /// Checks that we lead, in the epoch the client knows, and that nobody else can have been elected: a
     /// leader that was stopped or cut off for a while knows less than its successor has acknowledged.
     ///

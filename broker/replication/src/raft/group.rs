@@ -16,6 +16,7 @@ use openraft::impls::BasicNode;
 use openraft::{Config, Raft, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How a group reaches its peers, and they it.
@@ -69,6 +70,7 @@ pub struct Group<A: Apply> {
     pub(super) machine: Machine<A>,
     pub(super) role: Arc<RoleCell>,
     key: LogKey,
+    delays_commits: Arc<AtomicBool>,
     pub(super) exchange: Exchange,
 }
 
@@ -106,7 +108,9 @@ impl<A: Apply> Group<A> {
         let store = LogStore::new(log.clone(), spec.stamp.clone(), role.clone()).map_err(on_log)?;
         let machine = Machine::open(owner, log.clone(), role.clone()).map_err(on_log)?;
         let config = config(&spec).map_err(raft_error)?;
+        let delays_commits = Arc::new(AtomicBool::new(spec.client_data));
         let network = Network {
+            delays_commits: delays_commits.clone(),
             key,
             generation: spec.generation,
             transport: spec.links.transport.clone(),
@@ -143,6 +147,7 @@ impl<A: Apply> Group<A> {
             machine,
             role,
             key,
+            delays_commits,
             exchange,
         };
         if let Some(founders) = spec.founders.filter(|_| fresh) {
@@ -253,6 +258,11 @@ impl<A: Apply> Group<A> {
             .map_err(|e| ProposeError::Stopped(e.to_string()))?;
         metrics::raft_proposed();
         Ok(pending)
+    }
+
+    /// Consumers read from a follower: from now on, followers learn of each commit without delay.
+    pub fn expect_follower_reads(&self) {
+        self.delays_commits.store(false, Ordering::Relaxed);
     }
 
     /// Looks at the owner under the lock that applies entries: be quick.

@@ -9,6 +9,7 @@
 
 mod candidacy;
 mod codec;
+mod commit_delay;
 mod exchange;
 mod fencing;
 mod files;

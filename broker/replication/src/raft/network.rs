@@ -9,6 +9,7 @@
 //! Not here: connections (whoever implements [`Transport`]).
 
 use super::candidacy::Candidacy;
+use super::commit_delay::CommitDelay;
 use super::exchange::Exchange;
 use super::files::{self, SendError, Travelling};
 use super::parcels;
@@ -34,6 +35,7 @@ use openraft::raft::{
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 /// How long an append may take before it is sent again, to a peer that is there.
@@ -104,6 +106,7 @@ pub(super) struct Network {
     pub exchange: Exchange,
     pub throttle: Throttle,
     pub log: Log,
+    pub delays_commits: Arc<AtomicBool>,
 }
 
 type Replies<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
@@ -117,6 +120,7 @@ pub(super) struct Peer {
     exchange: Exchange,
     throttle: Throttle,
     log: Log,
+    delays_commits: Arc<AtomicBool>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -132,6 +136,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             exchange: self.exchange.clone(),
             throttle: self.throttle.clone(),
             log: self.log.clone(),
+            delays_commits: self.delays_commits.clone(),
         }
     }
 }
@@ -357,6 +362,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let peer: &'s Peer = self;
+        let input = CommitDelay::new(input, peer.delays_commits.clone());
         let input = input.enumerate().then(move |(nth, request)| async move {
             let previous = request.prev_log_id;
             let last = request.entries.last().map(|e| e.log_id()).or(previous);
