@@ -22,6 +22,12 @@ use tonic::server::NamedService;
 /// The path of the call whose bodies are ours.
 const EXCHANGE: &str = "/logd.rpc.v1.Broker/Exchange";
 
+/// Each piece is an HTTP/2 frame and a system call, which cost more than copying this much.
+const BY_REFERENCE_BYTES_MIN: usize = 16 << 10;
+
+/// Queued messages, of any groups, are encoded together up to this size.
+const COALESCED_BYTES_MAX: usize = 120 << 10;
+
 /// A body on its way between a call and its layer.
 #[derive(Clone)]
 pub(super) struct Passed(Arc<Mutex<Option<Body>>>);
@@ -111,8 +117,13 @@ impl HttpBody for Calls {
             let Some(envelope) = ready!(self.calls.poll_recv(cx)) else {
                 return Poll::Ready(None);
             };
-            let mut encoder = Encoder::new(1 << 10);
+            let mut encoder = Encoder::new(BY_REFERENCE_BYTES_MIN);
             encoder.push(envelope);
+            while encoder.bytes() < COALESCED_BYTES_MAX
+                && let Ok(envelope) = self.calls.try_recv()
+            {
+                encoder.push(envelope);
+            }
             self.pieces = encoder.finish();
         }
         let piece = self.pieces.pop_front();

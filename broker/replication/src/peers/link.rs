@@ -45,8 +45,9 @@ const REDIAL_MAX: Duration = Duration::from_secs(1);
 /// How long an introduction may take.
 const INTRODUCTION: Duration = Duration::from_secs(2);
 
-/// Calls that wait to be written.
-const CALLS: usize = 1_024;
+/// Calls that wait to be written: enough for the appends in flight of 16,000 groups. Beyond it, a group's appends can
+/// change their order, and are then sent again.
+const CALLS: usize = 65_536;
 
 /// Numbers connections across links, because a peer that changes its address gets a new link.
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);

@@ -9,18 +9,21 @@ use super::fit::{Misfit, fit};
 use super::incoming::Caller;
 use super::{MESSAGE_BYTES_MAX, Served, disk_id};
 use crate::raft::DiskId;
+use futures_util::future::BoxFuture;
 use futures_util::stream::poll_fn;
 use futures_util::{FutureExt, Stream, StreamExt};
 use logd_proto::rpc::peer::Envelope;
 use logd_proto::rpc::peer::broker_server::Broker;
 use logd_proto::rpc::peer::envelope::Body;
+use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{
     Done, GroupMessage, IdentifyRequest, IdentifyResponse, Identity, JoinRequest, JoinResponse,
     Lineage, ProposeRequest, ProposeResponse,
 };
+use std::future::ready;
 use std::pin::Pin;
-use std::sync::Arc;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
+use tokio::task::coop::unconstrained;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, info};
@@ -28,8 +31,8 @@ use tracing::{debug, info};
 /// Messages of one exchange that are being worked on; beyond it the peer's stream is not read.
 const AT_ONCE: usize = 4_096;
 
-/// Answers that wait to be written.
-const ANSWERS: usize = 1_024;
+/// Started requests on their way from the reader to the response stream.
+const QUEUED_RESPONSES_MAX: usize = 1_024;
 
 /// The caller of an exchange says who it is in these headers.
 pub(super) const CLUSTER: &str = "logd-cluster";
@@ -225,25 +228,30 @@ impl Broker for Service {
         self.vouch(&request, disk, None)?;
         let body = request.extensions().get::<Passed>().and_then(Passed::take);
         let body = body.ok_or_else(|| Status::internal("the exchange has no body"))?;
-        let (answers, mut written) = mpsc::channel(ANSWERS);
         info!(disk, "a peer opened an exchange");
-        tokio::spawn(read(
-            disk,
-            self.0.clone(),
-            Messages::new(body, MESSAGE_BYTES_MAX),
-            answers,
-        ));
-        let written = poll_fn(move |cx| written.poll_recv(cx)).map(Ok);
-        Ok(Response::new(Box::pin(written)))
+        let (sender, mut pending) = mpsc::channel(QUEUED_RESPONSES_MAX);
+        let requests = Messages::new(body, MESSAGE_BYTES_MAX);
+        tokio::spawn(read(disk, self.0.clone(), requests, sender));
+        // tonic writes all responses that are ready as one frame.
+        let responses = poll_fn(move |cx| pending.poll_recv(cx))
+            .map(|(id, body)| unconstrained(body).map(move |body| Ok(Envelope { id, body })))
+            .buffer_unordered(AT_ONCE);
+        Ok(Response::new(Box::pin(responses)))
     }
 }
 
-/// Reads until the peer is gone. Messages are handed to their groups in the order of their arrival,
-/// and worked on in parallel.
-async fn read(disk: DiskId, served: Served, mut from: Messages, answers: mpsc::Sender<Envelope>) {
-    let room = Arc::new(Semaphore::new(AT_ONCE));
+/// Resolves to `None` if the handler panicked.
+type PendingResponse = BoxFuture<'static, Option<Body>>;
+
+/// Starts the requests in the order of their arrival, until the peer is gone.
+async fn read(
+    disk: DiskId,
+    served: Served,
+    mut requests: Messages,
+    responses: mpsc::Sender<(u64, PendingResponse)>,
+) {
     loop {
-        let envelope = match from.next().await {
+        let Envelope { id, body } = match requests.next().await {
             Ok(Some(envelope)) => envelope,
             Ok(None) => return,
             Err(status) => {
@@ -251,69 +259,63 @@ async fn read(disk: DiskId, served: Served, mut from: Messages, answers: mpsc::S
                 return;
             }
         };
-        let Ok(permit) = room.clone().acquire_owned().await else {
+        if responses
+            .send((id, start(disk, &served, body)))
+            .await
+            .is_err()
+        {
             return;
-        };
-        let (id, answers) = (envelope.id, answers.clone());
-        let answer = move |body| Envelope {
-            id,
-            body: Some(body),
-        };
-        match envelope.body {
-            Some(Body::Group(message)) => {
-                let mut taken = served.exchange.deliver(message);
-                // The first poll hands the message to its group. Done here, it keeps appends in the
-                // order of their arrival.
-                let ready = (&mut taken).now_or_never();
-                tokio::spawn(async move {
-                    let kind = Some(match ready {
-                        Some(kind) => kind,
-                        None => taken.await,
-                    });
-                    let body = Body::Group(GroupMessage {
-                        kind,
-                        ..GroupMessage::default()
-                    });
-                    // The peer may be gone.
-                    let _ = answers.send(answer(body)).await;
-                    drop(permit);
-                });
-            }
-            Some(Body::Leaders(leaders)) => {
-                served.household.leaders(leaders);
-                let _ = answers.send(answer(Body::Done(Done {}))).await;
-            }
-            Some(Body::Orphans(orphans)) => {
-                let outlooks = served.household.outlooks(orphans);
-                let _ = answers.send(answer(Body::Outlooks(outlooks))).await;
-            }
-            Some(Body::Acknowledged(said)) => {
-                let noted = served.household.acknowledged(disk, said);
-                tokio::spawn(async move {
-                    noted.await;
-                    let _ = answers.send(answer(Body::Done(Done {}))).await;
-                    drop(permit);
-                });
-            }
-            Some(Body::Ping(ping)) => {
-                served.hearing.heard(disk, ping.disk_is_slow, &ping.hears);
-                if !ping.disk_is_slow {
-                    served.exchange.keeps_up(disk);
-                }
-                let _ = answers.send(answer(Body::Done(Done {}))).await;
-            }
-            Some(other) => match served.household.asked(other) {
-                Some(asked) => drop(tokio::spawn(async move {
-                    let _ = answers.send(answer(asked.await)).await;
-                    drop(permit);
-                })),
-                None => drop(answers.send(answer(Body::Done(Done {}))).await),
-            },
-            None => {
-                let _ = answers.send(answer(Body::Done(Done {}))).await;
-            }
         }
     }
+}
+
+fn start(disk: DiskId, served: &Served, request: Option<Body>) -> PendingResponse {
+    const DONE: Body = Body::Done(Done {});
+    let response = match request {
+        Some(Body::Group(message)) => return deliver(served, message),
+        Some(Body::Leaders(leaders)) => {
+            served.household.leaders(leaders);
+            DONE
+        }
+        Some(Body::Orphans(orphans)) => Body::Outlooks(served.household.outlooks(orphans)),
+        Some(Body::Acknowledged(said)) => {
+            return spawned(served.household.acknowledged(disk, said).map(|()| DONE));
+        }
+        Some(Body::Ping(ping)) => {
+            served.hearing.heard(disk, ping.disk_is_slow, &ping.hears);
+            if !ping.disk_is_slow {
+                served.exchange.keeps_up(disk);
+            }
+            DONE
+        }
+        Some(other) => match served.household.asked(other) {
+            Some(handler) => return spawned(handler),
+            None => DONE,
+        },
+        None => DONE,
+    };
+    Box::pin(ready(Some(response)))
+}
+
+fn deliver(served: &Served, message: GroupMessage) -> PendingResponse {
+    let is_append = matches!(message.kind, Some(Kind::Append(_)));
+    let mut response = served.exchange.deliver(message).map(|kind| {
+        Body::Group(GroupMessage {
+            kind: Some(kind),
+            ..GroupMessage::default()
+        })
+    });
+    // The first poll queues the message at its group, which keeps appends in order.
+    match (&mut response).now_or_never() {
+        Some(response) => Box::pin(ready(Some(response))),
+        None if is_append => Box::pin(response.map(Some)),
+        None => spawned(response),
+    }
+}
+
+/// Runs a handler to its end even if the connection is lost.
+fn spawned(handler: impl Future<Output = Body> + Send + 'static) -> PendingResponse {
+    Box::pin(tokio::spawn(handler).map(Result::ok))
 }
 
 #[cfg(test)]
