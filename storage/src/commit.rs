@@ -348,7 +348,7 @@ fn complete(engine: &Engine, first_op: u64, staged: Vec<Staged>) {
         if let Some(done) = one.done.take() {
             done(Ok(()));
         }
-        jobs.extend(jobs_of(one));
+        add_jobs(&mut jobs, one);
     }
     engine.copies.push(jobs);
 }
@@ -373,7 +373,7 @@ fn note_durable(first_op: u64, staged: &[Staged]) {
     }
 }
 
-fn jobs_of(staged: Staged) -> Vec<Job> {
+fn add_jobs(jobs: &mut Vec<Job>, staged: Staged) {
     let drops = staged.dropped.into_iter().map(Job::Drop);
     match (staged.operation, staged.segment) {
         (
@@ -396,10 +396,10 @@ fn jobs_of(staged: Staged) -> Vec<Job> {
                     Default::default()
                 },
             };
-            vec![Job::Copy(staged.log, copy)]
+            jobs.push(Job::Copy(staged.log, copy));
         }
-        (Operation::Delete, _) => drops.chain([Job::Trash(staged.log)]).collect(),
-        _ => drops.collect(),
+        (Operation::Delete, _) => jobs.extend(drops.chain([Job::Trash(staged.log)])),
+        _ => jobs.extend(drops),
     }
 }
 

@@ -3,8 +3,7 @@
 //! Promise: entries of a segment are written in order, one call per segment and round; a full disk
 //! keeps them in memory until there is space. Nothing here is durable before a checkpoint has
 //! synced it, but writing it to the medium is begun, so that the checkpoint has less to do.
-//! A round begins a moment after its first entry came: whoever needs new entries (followers, the state
-//! machine, consumers that keep up) finds them in memory, and writes are fewer and longer.
+//! A round waits for more entries, so that a segment gets many of them in one write.
 //! Files of dropped segments are removed here too: only here is it certain that nothing is being
 //! written to them.
 //! Not here: what is present (see `state`).
@@ -14,6 +13,7 @@ use crate::commit::Step;
 use crate::engine::Engine;
 use crate::log::LogInner;
 use crate::segment::{Copy, SegmentFile, Written, damage};
+use crate::tail_cache::{RETAIN_FOR, TailCache};
 use crate::trash;
 use crate::vfs::is_shortage;
 use parking_lot::{Condvar, Mutex};
@@ -25,12 +25,12 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
-/// How long entries stay in memory for those that need them now: some round trips of a busy cluster.
-const LINGER: Duration = Duration::from_millis(50);
+/// How long a round waits at most. It costs two system calls per segment, however few its entries are.
+const LINGER: Duration = Duration::from_millis(500);
 /// How often to check whether somebody waits for the copies or for the memory.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 /// Jobs of one round: enough for long writes, few enough that memory is given back soon.
-const ROUND_JOBS_MAX: usize = 4096;
+const ROUND_JOBS_MAX: usize = 32_768;
 
 pub(crate) enum Job {
     Copy(Arc<LogInner>, Copy),
@@ -95,11 +95,19 @@ impl CopyQueue {
         queue.drain(..count).collect()
     }
 
-    pub fn wait(&self, over: impl Fn() -> bool) {
+    /// Sleeps until a job is queued, `over` or the deadline.
+    fn wait(&self, deadline: Option<Instant>, over: impl Fn() -> bool) {
         let mut queue = self.jobs.lock();
-        while queue.is_empty() && !over() {
-            self.filled.wait(&mut queue);
+        let is_idle = |queue: &mut VecDeque<Job>| queue.is_empty() && !over();
+        match deadline {
+            Some(deadline) => _ = self.filled.wait_while_until(&mut queue, is_idle, deadline),
+            None => self.filled.wait_while(&mut queue, is_idle),
         }
+    }
+
+    /// Whether a round is worth waiting for: it has begun to fill, and is not full.
+    fn is_filling(&self) -> bool {
+        (1..ROUND_JOBS_MAX).contains(&self.jobs.lock().len())
     }
 
     pub fn wake(&self) {
@@ -118,6 +126,8 @@ struct Batch {
 pub(crate) struct Copier {
     /// Jobs that found no space. They come before everything that is queued.
     held: Vec<Job>,
+    /// Absent during recovery, whose entries may lack their payloads.
+    cache: Option<TailCache>,
 }
 
 impl Copier {
@@ -128,6 +138,7 @@ impl Copier {
             held => held,
         };
         if jobs.is_empty() || engine.is_poisoned() {
+            self.clear_cache();
             return Step::Idle;
         }
         let mut jobs = VecDeque::from(jobs);
@@ -190,7 +201,7 @@ impl Copier {
                 continue;
             };
             match write(engine, &batch) {
-                Ok(()) => {}
+                Ok(()) => self.release(engine, &batch),
                 Err(e) if is_shortage(&e) => {
                     self.hold(batch);
                     for id in &order[at + 1..] {
@@ -207,6 +218,46 @@ impl Copier {
             }
         }
         true
+    }
+
+    /// Moves copied entries into the cache, which gets what the uncopied ones leave of the tail budget.
+    fn release(&mut self, engine: &Engine, batch: &Batch) {
+        let bytes: usize = batch.copies.iter().map(|c| c.row.length as usize).sum();
+        let last_index = batch.copies.last().map_or(0, |c| c.row.index);
+        match &mut self.cache {
+            Some(cache) => cache.insert(&batch.log, last_index, batch.copies.len(), bytes),
+            None => batch.log.state.lock().evict(last_index),
+        }
+        engine.tail_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        engine
+            .stats
+            .copied_bytes
+            .fetch_add(bytes as u64, Ordering::Relaxed);
+        self.fit_cache(engine);
+    }
+
+    fn fit_cache(&mut self, engine: &Engine) {
+        if let Some(cache) = &mut self.cache {
+            let uncopied = engine.tail_bytes.load(Ordering::Relaxed);
+            cache.shrink_to(engine.options.tail_budget_bytes.saturating_sub(uncopied));
+        }
+    }
+
+    pub fn start_caching(&mut self) {
+        self.cache.get_or_insert_default();
+    }
+
+    fn clear_cache(&mut self) {
+        if let Some(cache) = &mut self.cache {
+            cache.shrink_to(0);
+        }
+    }
+
+    /// Returns when to call again, if entries remain cached.
+    fn expire_cache(&mut self) -> Option<Instant> {
+        let (cache, now) = (self.cache.as_mut()?, Instant::now());
+        cache.expire(now);
+        (!cache.is_empty()).then_some(now + RETAIN_FOR)
     }
 
     fn hold(&mut self, batch: Batch) {
@@ -255,13 +306,6 @@ fn write(engine: &Engine, batch: &Batch) -> io::Result<()> {
         trim(engine, &segment);
         sync_if_many(engine);
     }
-    let bytes: usize = batch.copies.iter().map(|c| c.row.length as usize).sum();
-    batch.log.state.lock().evict();
-    engine.tail_bytes.fetch_sub(bytes, Ordering::Relaxed);
-    engine
-        .stats
-        .copied_bytes
-        .fetch_add(bytes as u64, Ordering::Relaxed);
     Ok(())
 }
 
@@ -346,7 +390,8 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
 
 fn linger(engine: &Engine) {
     let begun = Instant::now();
-    while begun.elapsed() < LINGER && !engine.wants_copies() {
+    while begun.elapsed() < LINGER && engine.copies.is_filling() && !engine.wants_copies() {
+        engine.copier.lock().fit_cache(engine);
         std::thread::sleep(LOOK_AGAIN);
     }
 }
@@ -357,9 +402,10 @@ pub(crate) fn run(engine: &Engine) {
     let mut held = false;
     while !engine.is_closed() {
         if !held {
+            let expiry = engine.copier.lock().expire_cache();
             engine
                 .copies
-                .wait(|| engine.is_closed() || engine.is_poisoned());
+                .wait(expiry, || engine.is_closed() || engine.is_poisoned());
             linger(engine);
         }
         let (step, holds_back) = {
@@ -447,6 +493,7 @@ mod tests {
         // A deletion that found no descriptor just before.
         let mut copier = Copier {
             held: vec![Job::Trash(log.0.clone())],
+            cache: None,
         };
         engine.copier_full.store(true, Ordering::Release);
         assert_eq!(copier.free(engine), Step::Moved);

@@ -175,6 +175,7 @@ impl Disk {
         }
         fs.sync_dir(root).map_err(failed("sync"))?;
         let (engine, logs) = recovery::recover(fs, root, options, identity, format, progress)?;
+        engine.copier.lock().start_caching();
         let inner = DiskInner {
             engine,
             format: Mutex::new(format),

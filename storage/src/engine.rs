@@ -381,7 +381,7 @@ impl Engine {
     /// Somebody waits for progress, or memory grows faster than it is given back.
     pub fn wants_copies(&self) -> bool {
         self.waiting.load(Ordering::SeqCst) > 0
-            || self.tail_bytes.load(Ordering::Relaxed) > self.options.tail_budget_bytes / 4
+            || self.tail_bytes.load(Ordering::Relaxed) > self.options.tail_budget_bytes / 2
             || self.is_closed()
             || self.is_poisoned()
     }

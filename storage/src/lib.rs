@@ -50,6 +50,7 @@ mod room;
 mod segment;
 mod state;
 mod stats;
+mod tail_cache;
 mod trash;
 pub mod vfs;
 mod wal;

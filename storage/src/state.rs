@@ -131,7 +131,7 @@ impl Segment {
     }
 }
 
-/// An entry on its way to its segment.
+/// An entry on its way to its segment, or recently copied there (see `tail_cache`).
 #[derive(Debug, Clone)]
 pub(crate) struct TailEntry {
     pub file: Arc<SegmentFile>,
@@ -388,10 +388,17 @@ impl State {
         staged
     }
 
-    /// Removes entries from the tail that are in their segments by now.
-    pub fn evict(&mut self) {
-        while self.tail.front().is_some_and(|t| t.file.holds(&t.row)) {
+    /// Removes the entries up to an index from the tail, as far as they are in their segments.
+    pub fn evict(&mut self, last_index: u64) {
+        while self
+            .tail
+            .front()
+            .is_some_and(|t| t.row.index <= last_index && t.file.holds(&t.row))
+        {
             self.tail.pop_front();
+        }
+        if self.tail.is_empty() {
+            self.tail.shrink_to_fit();
         }
     }
 
