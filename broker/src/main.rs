@@ -24,6 +24,9 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// SIGTERM".
 const CUT_SHORT: u8 = 143;
 
+/// For cold reads, compaction and recompression. Further work queues, instead of taking up to 512 threads.
+const BLOCKING_THREADS_PER_CORE: usize = 8;
+
 /// The commit is embedded here and not in the library, which a new commit must not recompile.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let (version, commit) = (env!("CARGO_PKG_VERSION"), logd_build_info::commit!());
@@ -111,23 +114,24 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         }
         Some(Command::RecoverMetadata { accept_data_loss }) => {
             let config = cli.settings.resolve()?;
-            let runtime = tokio::runtime::Builder::new_multi_thread()
-                .enable_all()
-                .build()
-                .context("the runtime cannot start")?;
-            runtime.block_on(recover(&config, *accept_data_loss))
+            runtime()?.block_on(recover(&config, *accept_data_loss))
         }
         None => {
             let mut config = cli.settings.resolve()?;
             logging::start(&config)?;
             open_files::fit(&mut config, open_files::raise_limit());
-            let runtime = tokio::runtime::Builder::new_multi_thread()
-                .enable_all()
-                .build()
-                .context("the runtime cannot start")?;
-            runtime.block_on(serve(config))
+            runtime()?.block_on(serve(config))
         }
     }
+}
+
+fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    tokio::runtime::Builder::new_multi_thread()
+        .max_blocking_threads(BLOCKING_THREADS_PER_CORE * cores.max(2))
+        .enable_all()
+        .build()
+        .context("the runtime cannot start")
 }
 
 fn say(text: &str) -> anyhow::Result<ExitCode> {
