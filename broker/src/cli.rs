@@ -149,6 +149,8 @@ impl Flags {
         let insists = loaded.origins.get("auth.required") != Some(&Origin::Default);
         let mut config = Config::try_from(loaded.raw).context(UNUSABLE)?;
         config.rpc.by_flag = self.rpc_tls.is_some();
+        config.limits.requests_in_flight_is_set =
+            loaded.origins.get("limits.requests_in_flight") != Some(&Origin::Default);
         if insists && config.written.auth.required && !config.asks() {
             config
                 .warnings

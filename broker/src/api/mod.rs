@@ -96,6 +96,11 @@ pub trait Handler: Send + Sync + 'static {
     /// what it queues is in order. The future it returns may run beside later requests, if they are
     /// of kinds that overlap.
     fn take(&self, context: Context, request: Request) -> impl Future<Output = Answering> + Send;
+
+    /// Whether a produce quota applies to the client.
+    fn has_produce_quota(&self, _context: &Context) -> bool {
+        false
+    }
 }
 
 /// What a broker knows of itself from its start on.
@@ -145,6 +150,10 @@ fn later<R: Into<Response>>(future: impl Future<Output = R> + Send + 'static) ->
 }
 
 impl Handler for Api {
+    fn has_produce_quota(&self, context: &Context) -> bool {
+        self.0.has_produce_quota(context)
+    }
+
     async fn take(&self, context: Context, request: Request) -> Answering {
         let services = self.0.clone();
         let order = Order::of(&request).map(|order| (order, context.clone()));

@@ -53,6 +53,15 @@ fn names(context: &Context) -> (&Principal, &str) {
 }
 
 impl Services {
+    pub(super) fn has_produce_quota(&self, context: &Context) -> bool {
+        let (user, client) = names(context);
+        self.cluster
+            .view()
+            .quotas
+            .limit(user, client, PRODUCED)
+            .is_some()
+    }
+
     /// Counts what a client has produced. Returns how long it has to wait.
     pub(super) fn produced(&self, context: &Context) -> Duration {
         let view = self.cluster.view();

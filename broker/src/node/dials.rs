@@ -168,6 +168,7 @@ fn connection_limits(config: &Config, listener: &ListenerConfig) -> ConnectionLi
     ConnectionLimits {
         frame_bytes_max: listener.max_frame_bytes,
         in_flight_max: l.requests_in_flight,
+        extra_produce_max: l.produce_requests_in_flight(),
         patience: Patience {
             idle: l.idle_timeout,
             handshake: l.handshake_timeout,

@@ -9,7 +9,8 @@
 use super::deadlines::{Deadlines, Late, Patience, Situation};
 use super::limits::{FREE_BYTES, Held, Limits};
 use super::listener::turned_away;
-use super::turns::{Turns, kind};
+use super::outbox::Outbox;
+use super::pipeline::{Depth, Pipeline, kind};
 use super::visitors::Visit;
 use crate::access::Principal;
 use crate::api::{Answer, Context, Handler};
@@ -24,9 +25,8 @@ use logd_proto::api::served::{
 use logd_proto::api::unsupported_api_versions;
 use logd_proto::frame::{FrameError, SIZE_BYTES, check_size};
 use parking_lot::Mutex;
-use std::collections::VecDeque;
 use std::future::Future;
-use std::io::{self, IoSlice};
+use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -42,9 +42,6 @@ const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 /// How far the buffer grows ahead of the bytes that have arrived.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
-/// Slices handed to one vectored write: the kernel takes 1,024 at most.
-const SLICES_PER_WRITE: usize = 64;
-
 /// When a connection ends, how long its client may read nothing, and then how long it may take to
 /// close.
 const PARTING: Duration = Duration::from_secs(1);
@@ -57,6 +54,8 @@ const WITHOUT_TLS: &str =
 pub struct ConnectionLimits {
     pub frame_bytes_max: usize,
     pub in_flight_max: usize,
+    /// Produce requests in flight beyond `in_flight_max`.
+    pub extra_produce_max: usize,
     pub patience: Patience,
 }
 
@@ -229,64 +228,6 @@ fn is_counted(frame_bytes: usize) -> bool {
     frame_bytes > FREE_BYTES
 }
 
-/// Answers on their way to the client.
-#[derive(Default)]
-struct Outbox {
-    chunks: VecDeque<Bytes>,
-    bytes: usize,
-    /// An encrypted stream may hold back what was written until it is flushed.
-    unflushed: bool,
-}
-
-impl Outbox {
-    fn push(&mut self, chunks: Vec<Bytes>) {
-        self.bytes += chunks.iter().map(Bytes::len).sum::<usize>();
-        self.chunks
-            .extend(chunks.into_iter().filter(|c| !c.is_empty()));
-    }
-
-    /// Whether the client has been sent everything.
-    fn is_done(&self) -> bool {
-        self.chunks.is_empty() && !self.unflushed
-    }
-
-    /// Writes what the socket takes. Returns how much that was.
-    async fn write(&mut self, socket: &mut (impl AsyncWrite + Unpin)) -> io::Result<usize> {
-        if self.chunks.is_empty() {
-            socket.flush().await?;
-            self.unflushed = false;
-            return Ok(0);
-        }
-        let slices: Vec<IoSlice<'_>> = self
-            .chunks
-            .iter()
-            .take(SLICES_PER_WRITE)
-            .map(|c| IoSlice::new(c))
-            .collect();
-        let taken = socket.write_vectored(&slices).await?;
-        let mut written = taken;
-        if written == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
-        }
-        metrics::bytes_sent(written);
-        self.bytes -= written;
-        while let Some(front) = self.chunks.front_mut() {
-            if written < front.len() {
-                front.advance(written);
-                break;
-            }
-            written -= front.len();
-            self.chunks.pop_front();
-        }
-        // Nearly always there is room in the socket, and this is the end of it.
-        self.unflushed = match self.chunks.is_empty() {
-            true => socket.flush().now_or_never().transpose()?.is_none(),
-            false => true,
-        };
-        Ok(taken)
-    }
-}
-
 /// A connection and everything it holds.
 pub struct Connection<S, H> {
     pub socket: S,
@@ -351,7 +292,9 @@ where
         let (mut reader, mut writer) = tokio::io::split(socket);
         let (mut inbox, mut outbox) = (Inbox::new(), Outbox::default());
         let mut in_flight: FuturesOrdered<InFlight> = FuturesOrdered::new();
-        let mut turns = Turns::default();
+        let mut pipeline = Pipeline::default();
+        // A quota is charged with the response, so extra requests would be a burst beyond it.
+        let mut has_quota = false;
         let mut deadlines = Deadlines::new(bounds.patience, Instant::now());
         let mut reading = limits.watch_reading();
         let visitors = limits.visitors();
@@ -385,13 +328,20 @@ where
                 (muted, held_back) = (None, None);
                 deadlines.resume(Instant::now());
             }
+            let depth = Depth {
+                base: bounds.in_flight_max,
+                extra_produce: if has_quota {
+                    0
+                } else {
+                    bounds.extra_produce_max
+                },
+            };
             let takes = !draining
                 && muted.is_none()
                 && (!throttled || in_flight.is_empty())
-                && in_flight.len() < turns.most(bounds.in_flight_max)
+                && pipeline.has_capacity(depth)
                 && outbox.bytes <= UNWRITTEN_BYTES_MAX;
-            if takes && let Some((frame, held)) = turns.begin(in_flight.len(), bounds.in_flight_max)
-            {
+            if takes && let Some((frame, held)) = pipeline.take_next(depth, &limits) {
                 match door.judge(kind(&frame), Instant::now()) {
                     Judgement::Serve => {}
                     Judgement::Refuse(why) => {
@@ -417,13 +367,14 @@ where
                     }
                 }
                 let who = (door.principal(), peer, &mut visit);
-                match take(&*handler, who, &listener, frame, held).await {
+                pipeline.started(&frame);
+                match take(&*handler, who, &listener, frame, held, &mut has_quota).await {
                     Ok(answer) => in_flight.push_back(answer),
                     Err(ended) => return ended,
                 }
                 continue;
             }
-            let takes = takes && !turns.is_taken();
+            let takes = takes && !pipeline.is_blocked();
             if takes {
                 match inbox.next(door.frame_bytes_max(bounds.frame_bytes_max)) {
                     Ok(Some((frame, held))) => {
@@ -433,7 +384,7 @@ where
                         }
                         deadlines.request(Instant::now(), inbox.buffer.len());
                         metrics::bytes_received(SIZE_BYTES + frame.len());
-                        turns.put(frame, held);
+                        pipeline.put(frame, held);
                         continue;
                     }
                     Ok(None) => {}
@@ -481,10 +432,21 @@ where
                     }
                     Err(e) => return e.into(),
                 },
-                Some(answer) = in_flight.next(), if !in_flight.is_empty() => match answer {
-                    Ok(ready) => {
-                        let now = Instant::now();
-                        deadlines.progress(now);
+                Some(answer) = in_flight.next(), if !in_flight.is_empty() => {
+                    let now = Instant::now();
+                    deadlines.progress(now);
+                    // All responses that are ready go out in one write.
+                    let more = std::iter::from_fn(|| in_flight.next().now_or_never().flatten());
+                    for answer in std::iter::once(answer).chain(more) {
+                        let ready = match answer {
+                            Ok(ready) => ready,
+                            Err(ended) => {
+                                // The responses before it, as far as the socket takes them.
+                                drop(outbox.write(&mut writer).now_or_never());
+                                return ended;
+                            }
+                        };
+                        pipeline.completed();
                         if let Some(settled) = ready.settled {
                             metrics::produce_stage(metrics::Stage::Respond, now - settled);
                         }
@@ -494,8 +456,7 @@ where
                         }
                         outbox.push(ready.chunks);
                     }
-                    Err(ended) => return ended,
-                },
+                }
                 read = inbox.fill(&mut reader, &limits), if takes => match read {
                     Ok(bytes) => {
                         deadlines.arrived(Instant::now(), bytes);
@@ -562,6 +523,7 @@ async fn take<H: Handler>(
     listener: &Arc<str>,
     frame: Bytes,
     held: Held,
+    has_quota: &mut bool,
 ) -> Result<InFlight, Ended> {
     let request_bytes = frame.len();
     let (header, body) = match split_request(frame) {
@@ -599,6 +561,9 @@ async fn take<H: Handler>(
         version,
         request_bytes,
     };
+    if api == ApiKey::Produce {
+        *has_quota = handler.has_produce_quota(&context);
+    }
     let begun = Instant::now();
     let answer = handler.take(context, request).await;
     Ok(Box::pin(async move {

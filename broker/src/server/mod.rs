@@ -10,9 +10,10 @@ mod deadlines;
 mod entrance;
 mod limits;
 mod listener;
+mod outbox;
+mod pipeline;
 #[cfg(test)]
 mod tests;
-mod turns;
 mod unread;
 mod visitors;
 

@@ -90,6 +90,7 @@ fn bounds() -> ConnectionLimits {
     ConnectionLimits {
         frame_bytes_max: 1 << 20,
         in_flight_max: 3,
+        extra_produce_max: 0,
         patience: Patience {
             idle: Duration::from_secs(60),
             handshake: Duration::from_secs(60),

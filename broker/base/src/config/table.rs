@@ -545,7 +545,16 @@ pub const TABLE: &[Row] = &[
         Kind::Int,
         Applies::AtOnce,
         "Requests processed concurrently per connection; three times as many for Produce requests \
-         above 16 KiB, which mostly wait for the disk.",
+         above 16 KiB, which mostly wait for the disk. See also limits.produce_requests_in_flight.",
+    ),
+    row(
+        "limits.produce_requests_in_flight",
+        "logd.limits.produce_requests_in_flight",
+        Kind::Int,
+        Applies::AtRestart,
+        "Produce requests that a connection without a quota may have in flight beyond \
+         limits.requests_in_flight, while they total at most 4 MiB and fit into \
+         limits.in_flight_bytes. -1: 1024, or none if limits.requests_in_flight is set.",
     ),
     row(
         "limits.fetch_sessions",

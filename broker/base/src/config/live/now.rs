@@ -47,6 +47,8 @@ impl Now {
             throttled::limit(changed.rpc_learner_bytes_per_second, &said, node);
         one.retain(|name, _| !left_out.contains_key(name));
         all.retain(|name, _| !left_out.contains_key(name));
+        let is_set = |name| one.contains_key(name) || all.contains_key(name);
+        changed.limits.requests_in_flight_is_set |= is_set("logd.limits.requests_in_flight");
         let layers = [
             (Source::BrokerNow, &one),
             (Source::AllBrokersNow, &all),

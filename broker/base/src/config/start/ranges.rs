@@ -276,6 +276,12 @@ fn limits(raw: &Raw) -> Vec<Row> {
             1_000,
         ),
         from_to(
+            "limits.produce_requests_in_flight",
+            l.produce_requests_in_flight,
+            -1,
+            100_000,
+        ),
+        from_to(
             "limits.fetch_sessions",
             l.fetch_sessions as i128,
             0,

@@ -376,6 +376,8 @@ pub struct Limits {
     /// Requests of one connection that are worked on at once. Those that produce more than 16 KiB mostly wait for a
     /// disk: of them three times as many.
     pub requests_in_flight: usize,
+    /// Additional Produce requests per connection; -1 chooses automatically.
+    pub produce_requests_in_flight: i32,
     /// Fetch sessions (KIP-227), and the partitions of all of them; a client without one sends whole requests.
     pub fetch_sessions: usize,
     pub fetch_session_partitions: usize,
@@ -402,6 +404,7 @@ impl Default for Limits {
             in_flight_bytes: 128 << 20,
             unread_bytes: 256 << 20,
             requests_in_flight: 5,
+            produce_requests_in_flight: -1,
             fetch_sessions: 1_000,
             fetch_session_partitions: 200_000,
             group_lag_series: 1_000,

@@ -114,6 +114,9 @@ pub struct LimitsConfig {
     pub in_flight_bytes: usize,
     pub unread_bytes: usize,
     pub requests_in_flight: usize,
+    /// The operator chose `requests_in_flight`, even if it equals the default.
+    pub requests_in_flight_is_set: bool,
+    produce_requests_in_flight: Option<usize>,
     pub fetch_sessions: usize,
     pub fetch_session_partitions: usize,
     pub group_lag_series: usize,
@@ -230,6 +233,18 @@ impl TryFrom<Raw> for Config {
     }
 }
 
+impl LimitsConfig {
+    /// How many Produce requests a connection may have in flight beyond `requests_in_flight`.
+    pub fn produce_requests_in_flight(&self) -> usize {
+        let automatic = if self.requests_in_flight_is_set {
+            0
+        } else {
+            1_024
+        };
+        self.produce_requests_in_flight.unwrap_or(automatic)
+    }
+}
+
 impl Config {
     /// Whether any listener asks who connects.
     pub fn asks(&self) -> bool {
@@ -269,6 +284,7 @@ impl Config {
         not_exposed("rpc.addr", self.rpc_addr, safe)?;
         let mut limits = limits(&raw.limits);
         limits.max_connections = limits.max_connections.min(self.connections_room);
+        limits.requests_in_flight_is_set |= self.limits.requests_in_flight_is_set;
         let interval = raw.storage.retention_check_interval_ms;
         Ok(Self {
             node: NodeConfig {
@@ -354,6 +370,9 @@ fn limits(l: &raw::Limits) -> LimitsConfig {
         in_flight_bytes: l.in_flight_bytes,
         unread_bytes: l.unread_bytes,
         requests_in_flight: l.requests_in_flight,
+        requests_in_flight_is_set: l.requests_in_flight
+            != raw::Limits::default().requests_in_flight,
+        produce_requests_in_flight: l.produce_requests_in_flight.try_into().ok(),
         fetch_sessions: l.fetch_sessions,
         fetch_session_partitions: l.fetch_session_partitions,
         group_lag_series: l.group_lag_series,
