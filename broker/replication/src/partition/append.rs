@@ -6,6 +6,7 @@
 //! nobody polls that future; so nobody waits for it in a future that its owner may stop polling
 //! (see [`Waiting`]).
 
+pub use super::append_error::AppendError;
 use super::joining::{Answered, InTransaction, NotPart};
 use super::line::Place;
 use super::producers::{Flights, Sequence, Verdict};
@@ -19,7 +20,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -103,72 +104,6 @@ pub struct Appended {
     pub duplicate_of: Option<i64>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum AppendError {
-    #[error("this broker does not lead the partition (leader: {leader:?}, epoch {epoch})")]
-    NotLeader { leader: Option<i32>, epoch: i32 },
-    #[error("producer {producer_id} sent sequence {found}, expected {expected}")]
-    OutOfOrderSequence {
-        producer_id: i64,
-        found: i32,
-        expected: i32,
-    },
-    #[error("producer {producer_id} sent epoch {found}, the current one is {current}")]
-    InvalidProducerEpoch {
-        producer_id: i64,
-        found: i16,
-        current: i16,
-    },
-    /// Both are -1 for a client that does not number its batches.
-    #[error("{}a batch{} that comes before this one was refused; send both again",
-        if *.producer_id < 0 { String::new() } else { format!("producer {producer_id}: ") },
-        if *.missing < 0 { String::new() } else { format!(" (sequence {missing})") })]
-    Behind { producer_id: i64, missing: i32 },
-    /// Of a batch in a transaction.
-    #[error("{0}")]
-    NotPart(#[from] NotPart),
-    #[error("producer {producer_id} has a transaction open, and the batch belongs to none")]
-    OutsideTransaction { producer_id: i64 },
-    #[error("epoch {found} of the transaction's coordinator is over, the current one is {current}")]
-    OutdatedCoordinator { found: i32, current: i32 },
-    #[error("min.insync.replicas is {wanted}, and {there} replica(s) keep up")]
-    TooFewReplicas { wanted: i64, there: usize },
-    #[error(
-        "the batch is written, but min.insync.replicas is {wanted} and {there} replica(s) keep up"
-    )]
-    WrittenByTooFew { wanted: i64, there: usize },
-    #[error("the disk has no room for more data: free space or shorten retention")]
-    DiskFull,
-    #[error("the disk does not keep up; try again")]
-    Overloaded,
-    #[error("the batch may or may not be committed")]
-    Unknown,
-    #[error("the partition has stopped: {0}")]
-    Stopped(String),
-}
-
-impl AppendError {
-    /// The same batch may be taken when it is sent again.
-    fn sends_back(&self) -> bool {
-        match self {
-            AppendError::NotLeader { .. }
-            | AppendError::Behind { .. }
-            | AppendError::TooFewReplicas { .. }
-            | AppendError::DiskFull
-            | AppendError::Overloaded
-            | AppendError::Unknown
-            | AppendError::NotPart(NotPart::StillEnds | NotPart::Away)
-            | AppendError::Stopped(_) => true,
-            AppendError::OutOfOrderSequence { .. }
-            | AppendError::InvalidProducerEpoch { .. }
-            | AppendError::NotPart(_)
-            | AppendError::OutsideTransaction { .. }
-            | AppendError::OutdatedCoordinator { .. }
-            | AppendError::WrittenByTooFew { .. } => false,
-        }
-    }
-}
-
 /// How long an append waits for a leader that is just taking over, before its client is sent to look for one.
 const TAKEOVER_PATIENCE: Duration = Duration::from_millis(500);
 
@@ -211,6 +146,8 @@ enum State {
         pending: Pending,
     },
     Waiting(Waiting),
+    /// A task holds the queue, renews the leader's lease and then proposes the batch.
+    RenewingLease(JoinHandle<Result<Appending, AppendError>>),
 }
 
 /// A batch that waits for earlier ones in flight, on a task of its own. Its owner may be a
@@ -242,6 +179,10 @@ impl Future for Appending {
             State::Waiting(waiting) => Pin::new(&mut waiting.0)
                 .poll(cx)
                 .map(|ended| ended.unwrap_or(Err(AppendError::Unknown))),
+            State::RenewingLease(task) => {
+                *self = ready!(Pin::new(task).poll(cx)).unwrap_or(Err(AppendError::Unknown))?;
+                self.poll(cx)
+            }
             State::Flying {
                 partition,
                 sender,
@@ -354,12 +295,42 @@ impl Partition {
     }
 
     async fn queue_batch(self: &Arc<Self>, offered: Offered) -> Result<Appending, AppendError> {
-        let mut queue = self.queue.lock().await;
+        // `try_lock` overtakes no waiter, and does not make a wide request yield halfway.
+        let mut queue = match self.queue.clone().try_lock_owned() {
+            Ok(queue) => queue,
+            Err(_) => self.queue.clone().lock_owned().await,
+        };
         let leadership = self.lead().await?;
         if offered.for_all {
             self.check_in_sync()?;
         }
-        self.keep_lease(&mut queue, leadership).await?;
+        if self.extend_lease(&mut queue, leadership) {
+            return self.propose_in_order(&mut queue, leadership, offered).await;
+        }
+        // The caller goes on with other partitions, instead of waiting a round trip for each idle one.
+        let partition = self.clone();
+        Ok(Appending(State::RenewingLease(tokio::spawn(async move {
+            let sender = offered.sender;
+            let proposed = match partition.keep_lease(&mut queue, leadership).await {
+                Ok(()) => {
+                    partition
+                        .propose_in_order(&mut queue, leadership, offered)
+                        .await
+                }
+                Err(error) => Err(error),
+            };
+            // Noted while the queue is held, so that the sender's next batch cannot overtake this one.
+            proposed.inspect_err(|error| partition.note_refusal(sender, error))
+        }))))
+    }
+
+    /// Proposes the batch, unless its sender's earlier batches make it a duplicate, a gap or too early.
+    async fn propose_in_order(
+        self: &Arc<Self>,
+        queue: &mut Queue,
+        leadership: Leadership,
+        offered: Offered,
+    ) -> Result<Appending, AppendError> {
         let sequence = match offered.sender {
             Sender::Numbered(sequence) => sequence,
             Sender::Unnumbered(origin) if self.unnumbered.is_behind(&origin) => {
@@ -377,7 +348,7 @@ impl Partition {
             Verdict::Wait
         } else {
             let transaction = offered.transaction.as_ref();
-            match self.judge(&mut queue, leadership, &sequence) {
+            match self.judge(queue, leadership, &sequence) {
                 Verdict::Append => {
                     self.admit(&queue.flights, leadership, &sequence, transaction, None)
                 }
@@ -385,7 +356,7 @@ impl Partition {
             }
         };
         match verdict {
-            Verdict::Append => self.take_off(&mut queue, offered.batch, sequence).await,
+            Verdict::Append => self.take_off(queue, offered.batch, sequence).await,
             Verdict::Wait | Verdict::Ask => {
                 // The client may give this batch up while it waits. The note then keeps the next
                 // ones from being taken first.
@@ -447,22 +418,26 @@ impl Partition {
         queue: &mut Queue,
         leadership: Leadership,
     ) -> Result<(), AppendError> {
-        let now = Instant::now();
-        let kept = queue
-            .proposed
-            .is_some_and(|(term, at)| term == leadership.epoch && now - at < LEASE_KEPT);
-        if self.group.is_alone() {
-            queue.forget_lease();
-            return Ok(());
-        }
-        if !kept {
-            // Until it is renewed there is none, also if the caller gives up meanwhile.
-            queue.forget_lease();
+        if !self.extend_lease(queue, leadership) {
+            let asked = Instant::now();
             let renewed = self.group.renew_lease(LEASE_PATIENCE).await;
             renewed.map_err(|e| self.append_failed(e))?;
+            queue.proposed = Some((leadership.epoch, asked));
         }
-        queue.proposed = Some((leadership.epoch, now));
         Ok(())
+    }
+
+    /// Counts a proposal that is about to be made. False if the lease must be renewed first.
+    fn extend_lease(&self, queue: &mut Queue, leadership: Leadership) -> bool {
+        let last = queue.proposed.take();
+        if self.group.is_alone() {
+            return true;
+        }
+        let now = Instant::now();
+        let kept =
+            last.is_some_and(|(epoch, at)| epoch == leadership.epoch && now - at < LEASE_KEPT);
+        queue.proposed = kept.then_some((leadership.epoch, now));
+        kept
     }
 
     pub(super) fn judge(

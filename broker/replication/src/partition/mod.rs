@@ -6,6 +6,7 @@
 
 mod admission;
 mod append;
+mod append_error;
 mod batches;
 mod committed;
 mod compaction;
@@ -182,7 +183,7 @@ pub struct Partition {
     log: Log,
     group: Group<Replica>,
     progress: Arc<Progress>,
-    queue: Mutex<Queue>,
+    queue: Arc<Mutex<Queue>>,
     lines: Arc<Lines>,
     sent_back: SentBack,
     unnumbered: Unnumbered,
@@ -258,7 +259,7 @@ impl Partition {
             log,
             group,
             progress,
-            queue: Mutex::new(Queue::default()),
+            queue: Arc::default(),
             lines,
             sent_back: SentBack::default(),
             unnumbered: Unnumbered::default(),
@@ -465,17 +466,17 @@ impl Partition {
     /// True if we lead as far as we know, and a majority has heard us a moment ago.
     pub fn is_heard(&self) -> bool {
         let heard = |voter| voter == self.replica || (self.heard_by)(voter);
-        self.leadership().serving && self.group.has_majority(heard)
+        self.group.is_serving() && self.group.has_majority(heard)
     }
 
     /// True if we lead and nobody else can have been elected: a majority was asked in this term, and has
     /// heard us without a break since.
     pub async fn is_current(&self) -> bool {
         if self.is_alone() {
-            return self.leadership().serving;
+            return self.group.is_serving();
         }
         // Read before a majority is asked: a lapse during the question makes the next caller ask again.
-        let now = (self.leadership().epoch, (self.lapses)());
+        let now = (self.epoch_of(self.group.role().term), (self.lapses)());
         if !self.is_heard() || self.is_transferring() {
             return false;
         }

@@ -146,20 +146,20 @@ impl Exchange {
 
     /// Hands a message to its group; the answer is a message too.
     pub fn deliver(&self, message: GroupMessage) -> BoxFuture<'static, Kind> {
-        match self.find(&message) {
+        match self.find(message) {
             Ok((member, kind)) => member.receive(kind),
             Err(why) => Box::pin(std::future::ready(Kind::Refused(why))),
         }
     }
 
-    fn find(&self, message: &GroupMessage) -> Result<(Arc<dyn Member>, Kind), String> {
+    fn find(&self, message: GroupMessage) -> Result<(Arc<dyn Member>, Kind), String> {
         let topic = <[u8; 16]>::try_from(&message.topic_id[..])
             .map_err(|_| format!("a topic id of {} bytes", message.topic_id.len()))?;
         let key = LogKey {
             topic,
             partition: message.partition,
         };
-        let kind = message.kind.clone().ok_or("a message of no kind")?;
+        let kind = message.kind.ok_or("a message of no kind")?;
         let member = self.groups.read().get(&key).cloned();
         let member = member.ok_or("the group is not open here")?;
         if member.replica() != message.to {
@@ -260,8 +260,8 @@ impl<A: Apply> Member for GroupEndpoint<A> {
     fn votes(&self, replica: DiskId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let mut voters = metrics.membership_config.membership().voter_ids();
-        voters.any(|voter| voter == replica)
+        let configs = metrics.membership_config.membership().get_joint_config();
+        configs.iter().any(|voters| voters.contains(&replica))
     }
 
     fn receive(&self, mut kind: Kind) -> BoxFuture<'static, Kind> {

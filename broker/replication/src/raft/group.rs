@@ -11,8 +11,10 @@ use super::throttle::Throttle;
 use super::types::{DiskId, Proposal, Stamp, Timers, TypeConfig};
 use crate::metrics;
 use logd_storage::{Log, LogKey};
+use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::impls::BasicNode;
+use openraft::metrics::RaftServerMetrics;
 use openraft::{Config, Raft, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -67,6 +69,7 @@ pub struct Group<A: Apply> {
     name: String,
     pub(super) replica: DiskId,
     pub(super) raft: Raft<TypeConfig, Machine<A>>,
+    pub(super) server_metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     pub(super) machine: Machine<A>,
     pub(super) role: Arc<RoleCell>,
     key: LogKey,
@@ -143,6 +146,7 @@ impl<A: Apply> Group<A> {
         let group = Self {
             name: spec.name.clone(),
             replica: spec.replica,
+            server_metrics: raft.server_metrics(),
             raft,
             machine,
             role,
@@ -182,6 +186,11 @@ impl<A: Apply> Group<A> {
 
     pub fn role(&self) -> Role {
         self.role.role()
+    }
+
+    /// [`Role::serving`], without computing the rest.
+    pub fn is_serving(&self) -> bool {
+        self.role.is_serving()
     }
 
     /// A disk has restarted, or says itself that it does not lead this group any more.

@@ -98,7 +98,12 @@ impl<A: Apply> Group<A> {
 
     /// True if this replica is the group's only voter.
     pub fn is_alone(&self) -> bool {
-        self.raft.voter_ids().eq([self.replica])
+        let metrics = self.server_metrics.borrow_watched();
+        let configs = metrics.membership_config.membership().get_joint_config();
+        !configs.is_empty()
+            && configs
+                .iter()
+                .all(|voters| voters.len() == 1 && voters.contains(&self.replica))
     }
 
     /// The voters; two sets while they change: an election takes a majority of each.
@@ -111,8 +116,7 @@ impl<A: Apply> Group<A> {
 
     /// True if a majority of the voters passes; of both sets while they change.
     pub fn has_majority(&self, passes: impl Fn(DiskId) -> bool) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.server_metrics.borrow_watched();
         let configs = metrics.membership_config.membership().get_joint_config();
         configs.iter().all(|voters| {
             let passing = voters.iter().filter(|v| passes(**v)).count();

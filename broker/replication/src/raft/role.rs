@@ -159,6 +159,10 @@ impl RoleCell {
         self.changed.subscribe()
     }
 
+    pub fn is_serving(&self) -> bool {
+        self.leads_in(self.began.load(Ordering::Acquire))
+    }
+
     pub fn role(&self) -> Role {
         let (term, leader) = *self.vote.lock();
         let abandoned = term <= self.abandoned.load(Ordering::Acquire);

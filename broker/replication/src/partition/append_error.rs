@@ -1,0 +1,69 @@
+//! Why a batch was not appended, or is not known to be.
+
+use super::joining::NotPart;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AppendError {
+    #[error("this broker does not lead the partition (leader: {leader:?}, epoch {epoch})")]
+    NotLeader { leader: Option<i32>, epoch: i32 },
+    #[error("producer {producer_id} sent sequence {found}, expected {expected}")]
+    OutOfOrderSequence {
+        producer_id: i64,
+        found: i32,
+        expected: i32,
+    },
+    #[error("producer {producer_id} sent epoch {found}, the current one is {current}")]
+    InvalidProducerEpoch {
+        producer_id: i64,
+        found: i16,
+        current: i16,
+    },
+    /// Both are -1 for a client that does not number its batches.
+    #[error("{}a batch{} that comes before this one was refused; send both again",
+        if *.producer_id < 0 { String::new() } else { format!("producer {producer_id}: ") },
+        if *.missing < 0 { String::new() } else { format!(" (sequence {missing})") })]
+    Behind { producer_id: i64, missing: i32 },
+    /// Of a batch in a transaction.
+    #[error("{0}")]
+    NotPart(#[from] NotPart),
+    #[error("producer {producer_id} has a transaction open, and the batch belongs to none")]
+    OutsideTransaction { producer_id: i64 },
+    #[error("epoch {found} of the transaction's coordinator is over, the current one is {current}")]
+    OutdatedCoordinator { found: i32, current: i32 },
+    #[error("min.insync.replicas is {wanted}, and {there} replica(s) keep up")]
+    TooFewReplicas { wanted: i64, there: usize },
+    #[error(
+        "the batch is written, but min.insync.replicas is {wanted} and {there} replica(s) keep up"
+    )]
+    WrittenByTooFew { wanted: i64, there: usize },
+    #[error("the disk has no room for more data: free space or shorten retention")]
+    DiskFull,
+    #[error("the disk does not keep up; try again")]
+    Overloaded,
+    #[error("the batch may or may not be committed")]
+    Unknown,
+    #[error("the partition has stopped: {0}")]
+    Stopped(String),
+}
+
+impl AppendError {
+    /// The same batch may be taken when it is sent again.
+    pub(super) fn sends_back(&self) -> bool {
+        match self {
+            AppendError::NotLeader { .. }
+            | AppendError::Behind { .. }
+            | AppendError::TooFewReplicas { .. }
+            | AppendError::DiskFull
+            | AppendError::Overloaded
+            | AppendError::Unknown
+            | AppendError::NotPart(NotPart::StillEnds | NotPart::Away)
+            | AppendError::Stopped(_) => true,
+            AppendError::OutOfOrderSequence { .. }
+            | AppendError::InvalidProducerEpoch { .. }
+            | AppendError::NotPart(_)
+            | AppendError::OutsideTransaction { .. }
+            | AppendError::OutdatedCoordinator { .. }
+            | AppendError::WrittenByTooFew { .. } => false,
+        }
+    }
+}
