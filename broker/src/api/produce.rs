@@ -12,7 +12,8 @@ use crate::metrics::{self, Stage};
 use crate::partition::{AppendError, Appended, Appending, Client, InTransaction, Partition};
 use crate::transactions::VerifyPartition;
 use check::{check, explained};
-use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use logd_proto::api::served::ApiKey;
 use logd_proto::produce::{
     ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
@@ -22,6 +23,7 @@ use logd_proto::record_batch::BatchHeader;
 use logd_proto::{ErrorCode, StrBytes};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::task::coop::{consume_budget, unconstrained};
 
 /// From here on a producer's records add their partitions to its transaction (KIP-890).
 const ADDS_SINCE: i16 = 12;
@@ -37,19 +39,12 @@ const LEADER_DEADLINE: Duration = Duration::from_secs(30);
 /// takes a sync, so shorter limits are raised to this.
 const DEADLINE_MIN: Duration = Duration::from_secs(1);
 
+/// With tokio's budget of 128, a connection yields after about 2,000 batches.
+const BATCHES_PER_BUDGET_UNIT: usize = 16;
+
 const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
 const ACKS_ALL: i16 = -1;
-
-/// A batch that was queued, or why it was not.
-enum Queued {
-    Flying {
-        index: i32,
-        append_time: i64,
-        flying: Flying,
-    },
-    Refused(ProducePartitionResponse),
-}
 
 pub async fn take(services: Arc<Services>, context: Context, request: ProduceRequest) -> Answering {
     let (acks, version) = (request.acks, context.version);
@@ -69,44 +64,53 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
     let begun = Instant::now();
     let deadline = begun + patience(&request);
     let checked_by = deadline.max(begun + LEADER_DEADLINE);
-    let mut queued = Vec::with_capacity(request.topics.len());
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let commits = FuturesUnordered::new();
     for mut topic in request.topics {
         let allowed = match context.version >= BY_TOPIC_ID {
             true => writable.check_id(&topic.topic_id),
             false => writable.check(&topic.name),
         };
         let partitions = std::mem::take(&mut topic.partitions);
-        let mut parts = Vec::with_capacity(partitions.len());
+        let mut responses = Vec::with_capacity(partitions.len());
         for partition in partitions {
-            if let Err(code) = allowed {
-                let refused = ProducePartitionResponse::failed(partition.index, code);
-                parts.push(Queued::Refused(refused));
-                continue;
+            let (index, slot) = (partition.index, (topics.len(), responses.len()));
+            if responses.len().is_multiple_of(BATCHES_PER_BUDGET_UNIT) {
+                consume_budget().await;
             }
-            parts.push(
-                queue(
-                    &services,
-                    &context,
-                    &topic,
-                    partition,
-                    request.transactional_id.as_ref(),
-                    acks == ACKS_ALL,
-                    checked_by,
-                )
-                .await,
-            );
+            let (id, for_all) = (request.transactional_id.as_ref(), acks == ACKS_ALL);
+            let queued = match allowed {
+                Ok(()) => {
+                    queue(
+                        &services, &context, &topic, partition, id, for_all, checked_by,
+                    )
+                    .await
+                }
+                Err(code) => Err(ProducePartitionResponse::failed(index, code)),
+            };
+            responses.push(match queued {
+                Ok(batch) => {
+                    commits.push(
+                        batch
+                            .response(version)
+                            .map(move |response| (slot, response)),
+                    );
+                    // Replaced when the outcome is known. After a timeout the batch may still be committed.
+                    ProducePartitionResponse::failed(index, ErrorCode::RequestTimedOut)
+                }
+                Err(refusal) => refusal,
+            });
         }
-        queued.push((topic, parts));
+        topics.push(topic_response(&topic, responses));
     }
+    // Even after a long check there is time left for the commit.
+    let deadline = deadline.max(Instant::now() + DEADLINE_MIN);
     Box::pin(async move {
-        // All at once: none of them waits for another's commit, and they share one deadline.
-        let settled = join_all(queued.into_iter().map(|(topic, parts)| async move {
-            let parts = parts
-                .into_iter()
-                .map(|part| settle(part, deadline, version));
-            topic_response(&topic, join_all(parts).await)
-        }));
-        let topics = settled.await;
+        let all = commits.for_each(|((topic, partition), response)| {
+            topics[topic].partitions[partition] = response;
+            std::future::ready(())
+        });
+        let _ = unconstrained(tokio::time::timeout_at(deadline.into(), all)).await;
         let errors = topics
             .iter()
             .flat_map(|t| &t.partitions)
@@ -182,7 +186,7 @@ fn topic_response(
     }
 }
 
-/// Phase one for one partition.
+/// Validates one partition's batch and proposes it.
 async fn queue(
     services: &Services,
     context: &Context,
@@ -191,9 +195,9 @@ async fn queue(
     transactional_id: Option<&StrBytes>,
     for_all: bool,
     checked_by: Instant,
-) -> Queued {
+) -> Result<PendingBatch, ProducePartitionResponse> {
     let index = part.index;
-    let refused = |code| Queued::Refused(ProducePartitionResponse::failed(index, code));
+    let refused = |code| Err(ProducePartitionResponse::failed(index, code));
     let found = if context.version >= BY_TOPIC_ID {
         services.partition_by_id(&topic.topic_id, index)
     } else {
@@ -204,7 +208,7 @@ async fn queue(
         Err(code) => return refused(code),
     };
     if services.is_internal(&partition.topic_id()) {
-        return Queued::Refused(explained(
+        return Err(explained(
             index,
             ErrorCode::InvalidTopic,
             "the topic is internal: only group requests write to it",
@@ -215,14 +219,14 @@ async fn queue(
     let checked = check(services, &partition, records, version, checked_by).await;
     let (batch, append_time) = match checked {
         Ok(checked) => checked,
-        Err(refusal) => return Queued::Refused(ProducePartitionResponse { index, ..refusal }),
+        Err(refusal) => return Err(ProducePartitionResponse { index, ..refusal }),
     };
     let checked = Instant::now();
     metrics::produce_stage(Stage::Validate, checked - begun);
     let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
     if let Err(why) = services.cluster.view().admits_batch(batch.bytes.len()) {
         let why = why.to_string();
-        return Queued::Refused(explained(index, ErrorCode::MessageTooLarge, &why));
+        return Err(explained(index, ErrorCode::MessageTooLarge, &why));
     }
     let client = Client {
         connection: context.peer,
@@ -230,27 +234,23 @@ async fn queue(
     };
     let transaction = match of_transaction(services, transactional_id, &batch.header) {
         Ok(of) => of.map(|of| in_transaction(services, &partition, of, version)),
-        Err((code, why)) => return Queued::Refused(explained(index, code, &why)),
+        Err((code, why)) => return Err(explained(index, code, &why)),
     };
     match partition.append_from(batch, client, transaction).await {
         Ok(appending) => {
             let queued_at = Instant::now();
             metrics::produce_stage(Stage::Queue, queued_at - checked);
-            let flying = Flying {
+            Ok(PendingBatch {
                 queued_at,
+                append_time,
                 records,
                 bytes,
                 partition,
                 appending,
                 for_all,
-            };
-            Queued::Flying {
-                index,
-                append_time,
-                flying,
-            }
+            })
         }
-        Err(error) => Queued::Refused(append_failed(index, &error, version)),
+        Err(error) => Err(append_failed(index, &error, version)),
     }
 }
 
@@ -301,42 +301,11 @@ fn in_transaction(
     }
 }
 
-/// Phase two: the outcome of a queued batch. When time runs out the batch may still be committed.
-async fn settle(queued: Queued, deadline: Instant, version: i16) -> ProducePartitionResponse {
-    let (index, append_time, flying) = match queued {
-        Queued::Refused(response) => return response,
-        Queued::Flying {
-            index,
-            append_time,
-            flying,
-        } => (index, append_time, flying),
-    };
-    let queued_at = flying.queued_at;
-    // Even after a long check there is time left for the commit.
-    let deadline = deadline.max(queued_at + DEADLINE_MIN);
-    let outcome = tokio::time::timeout_at(deadline.into(), flying.land()).await;
-    metrics::produce_stage(Stage::Commit, queued_at.elapsed());
-    match outcome {
-        Ok(Ok(appended)) => {
-            let Appended {
-                base_offset,
-                log_start,
-                duplicate_of,
-            } = appended;
-            let stamped = append_time >= 0;
-            ProducePartitionResponse {
-                log_append_time_ms: duplicate_of.filter(|_| stamped).unwrap_or(append_time),
-                ..ProducePartitionResponse::appended(index, base_offset, log_start)
-            }
-        }
-        Ok(Err(error)) => append_failed(index, &error, version),
-        Err(_) => ProducePartitionResponse::failed(index, ErrorCode::RequestTimedOut),
-    }
-}
-
-/// A batch that is to be committed.
-struct Flying {
+/// A proposed batch.
+struct PendingBatch {
     queued_at: Instant,
+    /// -1 unless the topic uses LogAppendTime.
+    append_time: i64,
     records: u64,
     bytes: u64,
     partition: Arc<Partition>,
@@ -345,17 +314,40 @@ struct Flying {
     for_all: bool,
 }
 
-impl Flying {
-    async fn land(self) -> Result<Appended, AppendError> {
-        let appended = self.appending.await?;
+impl PendingBatch {
+    async fn response(mut self, version: i16) -> ProducePartitionResponse {
+        let index = self.partition.index();
+        match self.committed().await {
+            Ok(Appended {
+                base_offset,
+                log_start,
+                duplicate_of,
+            }) => ProducePartitionResponse {
+                log_append_time_ms: duplicate_of
+                    .filter(|_| self.append_time >= 0)
+                    .unwrap_or(self.append_time),
+                ..ProducePartitionResponse::appended(index, base_offset, log_start)
+            },
+            Err(error) => append_failed(index, &error, version),
+        }
+    }
+
+    async fn committed(&mut self) -> Result<Appended, AppendError> {
+        let appended = (&mut self.appending).await?;
         if appended.duplicate_of.is_none() {
-            let traffic = self.partition.traffic();
-            traffic.produced(self.records, self.bytes);
+            self.partition.traffic().produced(self.records, self.bytes);
         }
         if self.for_all {
             self.partition.synced(appended.base_offset).await?;
         }
         Ok(appended)
+    }
+}
+
+/// On drop, so that batches that time out are measured too.
+impl Drop for PendingBatch {
+    fn drop(&mut self) {
+        metrics::produce_stage(Stage::Commit, self.queued_at.elapsed());
     }
 }
 
