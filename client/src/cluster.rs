@@ -403,7 +403,7 @@ impl Cluster {
             let (cluster, name) = (Arc::clone(self), name.to_owned());
             tokio::spawn(async move {
                 if let Err(error) = cluster.topic_now(&name).await {
-                    tracing::debug!(%error, "a topic's metadata is old");
+                    tracing::debug!(%error, "topic metadata is stale");
                 }
             });
         }

@@ -41,10 +41,10 @@ pub enum RequestError {
         after: Duration,
     },
     /// The broker and the client have no version of this API in common.
-    #[error("{addr} offers no version of {api} that this client speaks")]
+    #[error("{addr} offers no version of {api} that this client supports")]
     Unsupported { addr: Arc<str>, api: &'static str },
     /// The response could not be decoded.
-    #[error("{addr} sent a malformed answer: {source}")]
+    #[error("{addr} sent a malformed response: {source}")]
     Malformed { addr: Arc<str>, source: DecodeError },
     /// The request could not be encoded: the negotiated API version cannot represent a value.
     #[error("cannot encode the request: {0}")]
@@ -57,10 +57,10 @@ pub enum RequestError {
         code: ErrorCode,
     },
     /// The TLS handshake or certificate verification failed.
-    #[error("no TLS with {addr}: {source}")]
+    #[error("TLS handshake with {addr} failed: {source}")]
     Tls { addr: Arc<str>, source: TlsError },
     /// SASL authentication failed.
-    #[error("no login at {addr}: {source}")]
+    #[error("SASL authentication with {addr} failed: {source}")]
     Login { addr: Arc<str>, source: LoginError },
 }
 
@@ -105,45 +105,50 @@ impl RequestError {
 #[non_exhaustive]
 pub enum TlsError {
     /// The broker requires TLS, but the client used plaintext.
-    #[error("the broker expects TLS, and this client was not told to speak it")]
+    #[error("the broker expects TLS, but this client is configured for plaintext")]
     Expected,
     /// The broker responded with a protocol other than TLS.
-    #[error("the broker has none there: name the port that has, or leave TLS out")]
+    #[error(
+        "the listener does not use TLS: connect to a TLS listener, or disable TLS in the client"
+    )]
     NotSpoken,
     /// The broker closed the connection at the start of the handshake.
-    #[error("the broker hung up at the first word: it may have none there")]
+    #[error("the broker closed the connection; the listener may not use TLS")]
     HungUp,
     /// The host is not a valid TLS server name.
-    #[error("{0:?} is no name that a certificate could have")]
+    #[error("{0:?} is not a valid TLS server name")]
     NoName(String),
     /// Hostname verification failed: the certificate is for other hosts.
     #[error(
-        "the broker's certificate names {}, not {host}: use an address that it names, or issue one that names {host}",
+        "the broker's certificate names {}, not {host}: connect by one of its subject alternative names, or \
+         reissue it for {host}",
         if names.is_empty() { "no host".to_owned() } else { names.join(", ") }
     )]
     OtherName { host: String, names: Vec<String> },
     /// The certificate was not issued by a trusted certificate authority (CA).
     #[error(
-        "the broker's certificate comes from none of the authorities that this client was given, or the broker does not \
-         send those between"
+        "the broker's certificate is not signed by a trusted certificate authority (CA), or an intermediate \
+         certificate is missing"
     )]
     UnknownAuthority,
     /// The certificate has expired.
-    #[error("the broker's certificate has expired {}, by this machine's clock: renew it", ago(*days))]
+    #[error("the broker's certificate expired {}, by this machine's clock: renew it", ago(*days))]
     Expired { days: u64 },
     /// The certificate is not valid yet.
     #[error("the broker's certificate is not valid yet, by this machine's clock")]
     NotValidYet,
     /// The certificate is X.509 version 1, which `openssl x509 -req` creates unless it is given extensions.
-    #[error("the broker's certificate has version 1: make one with extensions (openssl: -extfile)")]
+    #[error(
+        "the broker's certificate is X.509 version 1: reissue it with extensions (openssl: -extfile)"
+    )]
     Version1,
     /// The broker presented a self-signed CA certificate as its server certificate.
     #[error(
-        "the broker's certificate is an authority's: it needs one of its own that the authority has issued"
+        "the broker presented a CA certificate: it needs a server certificate issued by that CA"
     )]
     AuthorityItself,
     /// The broker rejected the client during the handshake.
-    #[error("the broker refuses: {0}")]
+    #[error("the broker rejected the client: {0}")]
     Refused(String),
     /// Any other TLS error.
     #[error("{0}")]
@@ -164,7 +169,7 @@ fn ago(days: u64) -> String {
 pub enum LoginError {
     /// The user is unknown or the password is wrong. Brokers do not reveal which.
     #[error(
-        "{user:?} is refused by {mechanism}: the name or the password is wrong{}",
+        "wrong user name or password for {user:?} with {mechanism}{}",
         message.as_deref().map(|said| format!(" ({said})")).unwrap_or_default()
     )]
     Refused {
@@ -175,7 +180,7 @@ pub enum LoginError {
     },
     /// The broker does not offer the requested SASL mechanism.
     #[error(
-        "the broker does not offer {wanted}, but {}",
+        "the broker does not offer {wanted}; it offers {}",
         if offered.is_empty() { "nothing".to_owned() } else { offered.join(", ") }
     )]
     NotOffered {
@@ -183,9 +188,7 @@ pub enum LoginError {
         offered: Vec<String>,
     },
     /// The listener does not use SASL.
-    #[error(
-        "the broker asks nobody to log in there: name the port where it does, or leave the user out"
-    )]
+    #[error("the listener does not use SASL: connect to a SASL listener, or omit the user")]
     NotWanted,
     /// The SCRAM exchange failed: the server did not prove that it has the user's credentials, so it may be an
     /// impostor.
@@ -323,7 +326,7 @@ pub enum AdminError {
         message: Option<String>,
     },
     /// The response has no result for the requested resource.
-    #[error("the broker's answer says nothing about {subject}")]
+    #[error("the broker's response omits {subject}")]
     Missing { subject: String },
     /// A group's offsets were changed, but not those of these partitions.
     #[error("group {group:?}: {}", list(refused))]
@@ -441,7 +444,7 @@ pub enum DeliveryError {
         last: Arc<str>,
     },
     /// An earlier batch for the partition failed permanently, so this one was failed to preserve ordering.
-    #[error("{topic}/{partition}: given up because an earlier batch failed: {cause}")]
+    #[error("{topic}/{partition}: abandoned because an earlier batch failed: {cause}")]
     Behind {
         topic: Arc<str>,
         partition: i32,
@@ -508,8 +511,8 @@ pub enum TransactionError {
     Fenced { id: Arc<str> },
     /// The cluster does not support `transaction.version` 2: it is too old or not fully upgraded.
     #[error(
-        "the cluster has no transactions by the rules of this client (transaction.version 2): Kafka has them from 4.0 on, logd \
-         once each broker is upgraded"
+        "the cluster does not support transaction.version 2, which this client requires: it needs Kafka 4.0 or \
+         later, or logd at feature level 6"
     )]
     Unsupported,
     /// The transaction coordinator returned an error code.

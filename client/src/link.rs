@@ -179,7 +179,7 @@ impl Link {
     }
 
     fn give_up(&self) {
-        self.close("an answer did not come in time");
+        self.close("a request timed out");
         self.stop();
     }
 
@@ -249,7 +249,7 @@ impl Link {
             Ok(Ok(())) => {}
             // The writer is gone; waiting for the answer tells why.
             Ok(Err(_)) => {}
-            Err(_) => self.shared.close("the broker does not read"),
+            Err(_) => self.shared.close("the broker is not reading requests"),
         }
         Ok(Reply {
             link: Arc::clone(self),
@@ -286,7 +286,7 @@ impl<R: RequestResponsePair> Reply<R> {
                 let over = link.shared.lock().over.clone();
                 Err(over.unwrap_or_else(|| RequestError::Closed {
                     addr: Arc::clone(&link.addr),
-                    reason: "the answer was lost".into(),
+                    reason: "the response was lost".into(),
                 }))
             }
             Err(_) => {
@@ -343,7 +343,7 @@ async fn read_answers(socket: impl AsyncRead + Unpin, shared: Arc<Shared>) {
             break End::Closed("a frame without a correlation id".to_owned());
         };
         let Some(awaited) = shared.lock().answers.remove(&correlation) else {
-            let reason = format!("an answer to request {correlation}, which was never sent");
+            let reason = format!("a response with the unknown correlation id {correlation}");
             break End::Closed(reason);
         };
         answered += 1;
@@ -357,8 +357,10 @@ async fn read_answers(socket: impl AsyncRead + Unpin, shared: Arc<Shared>) {
 /// everybody gets it.
 fn hung_up(answered: u64, logs_in: bool) -> &'static str {
     match answered {
-        0 => "the broker closed it before it said anything; it may expect TLS",
-        1 if !logs_in => "the broker closed it at the first question; it may want a login",
+        0 => "the broker closed it before its first response; it may expect TLS",
+        1 if !logs_in => {
+            "the broker closed it at the first request; it may require SASL authentication"
+        }
         _ => "the broker closed it",
     }
 }
@@ -382,7 +384,7 @@ async fn read_frame(socket: &mut (impl AsyncRead + Unpin)) -> Result<Option<Byte
     let mut body = socket.take(size as u64);
     while frame.len() < size {
         if body.read_buf(&mut frame).await? == 0 {
-            let reason = "the broker closed it in the middle of an answer";
+            let reason = "the broker closed it in the middle of a response";
             return Err(End::Closed(reason.to_owned()));
         }
     }

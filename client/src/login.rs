@@ -136,7 +136,7 @@ impl Session {
                 Ok(Some(next)) => lifetime = next,
                 Ok(None) => return,
                 Err(error) => {
-                    tracing::warn!(addr = %self.link.addr, %error, "the login is not renewed");
+                    tracing::warn!(addr = %self.link.addr, %error, "SASL re-authentication failed");
                     // Whoever waits may ask again on a new connection, and learn there whether it is for good.
                     return self.link.close(&error.to_string());
                 }
@@ -164,7 +164,9 @@ impl Session {
             code => return Err(self.refused("SaslHandshake", code)),
         }
         let Some(nonce) = nonce() else {
-            return Err(self.failed(LoginError::Here("this machine has no random numbers")));
+            return Err(self.failed(LoginError::Here(
+                "the random number generator is unavailable",
+            )));
         };
         let Login { user, password, .. } = &self.login;
         let (begun, first) = scram::Login::new(self.mechanism, user, password, &nonce);
@@ -172,7 +174,7 @@ impl Session {
         // Thousands of rounds: other tasks go on meanwhile.
         let proving = tokio::task::spawn_blocking(move || begun.prove(&challenge));
         let Ok(proof) = proving.await else {
-            return Err(self.failed(LoginError::Here("this program is about to end")));
+            return Err(self.failed(LoginError::Here("the runtime is shutting down")));
         };
         let (proven, proof) = proof.map_err(|error| self.refuted(error))?;
         let answer = self.say(proof).await?;

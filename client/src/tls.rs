@@ -324,22 +324,22 @@ fn of_alert(alert: AlertDescription) -> TlsError {
     use AlertDescription as Alert;
     TlsError::Refused(match alert {
         Alert::CertificateRequired | Alert::NoCertificate => {
-            "it wants a certificate of this client".to_owned()
+            "it requires a client certificate (mTLS)".to_owned()
         }
-        Alert::UnknownCA => {
-            "it does not trust the authority of this client's certificate".to_owned()
-        }
+        Alert::UnknownCA => "it does not trust the CA of this client's certificate".to_owned(),
         Alert::CertificateExpired => "this client's certificate has expired".to_owned(),
         Alert::BadCertificate
         | Alert::UnsupportedCertificate
         | Alert::CertificateUnknown
         | Alert::CertificateRevoked
-        | Alert::AccessDenied => format!("it does not take this client's certificate ({alert:?})"),
+        | Alert::AccessDenied => {
+            format!("it does not accept this client's certificate ({alert:?})")
+        }
         // Before TLS 1.3 that is also how a missing certificate is told.
         Alert::HandshakeFailure => {
-            "it wants a certificate of this client, or other ciphers".to_owned()
+            "it requires a client certificate, or other cipher suites".to_owned()
         }
-        Alert::ProtocolVersion => "it speaks neither TLS 1.2 nor 1.3".to_owned(),
+        Alert::ProtocolVersion => "it supports neither TLS 1.2 nor 1.3".to_owned(),
         other => format!("{other:?}"),
     })
 }

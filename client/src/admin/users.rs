@@ -68,8 +68,8 @@ fn salt() -> Result<[u8; SALT_BYTES], RequestError> {
     let mut salt = [0; SALT_BYTES];
     let drawn = tls::cryptography().secure_random.fill(&mut salt);
     drawn.map_err(|_| RequestError::Connect {
-        addr: "the source of random numbers".into(),
-        source: Arc::new(io::Error::other("it gives none")),
+        addr: "the random number generator".into(),
+        source: Arc::new(io::Error::other("it is unavailable")),
     })?;
     Ok(salt)
 }

@@ -271,7 +271,7 @@ async fn watch_topics(
         for (topic, count) in &assigned {
             match partition_count(&cluster, topic).await {
                 Ok(now) if now != *count => {
-                    tracing::debug!(topic, count, now, "its partitions are assigned anew");
+                    tracing::debug!(topic, count, now, "its partitions will be reassigned");
                     end.send_replace(Some(ErrorCode::RebalanceInProgress));
                     return;
                 }

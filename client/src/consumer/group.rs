@@ -426,7 +426,7 @@ impl GroupConsumer {
         tracing::debug!(group = %self.joiner.coordinator.group, code = code.name(), "rebalance");
         if code == ErrorCode::RebalanceInProgress && self.commit_interval.is_some() {
             if let Err(error) = self.commit().await {
-                tracing::warn!(%error, "not committed before the rebalance; records will repeat");
+                tracing::warn!(%error, "offsets were not committed before the rebalance; records will be redelivered");
             }
         } else if code != ErrorCode::RebalanceInProgress {
             self.joiner.id().clear();

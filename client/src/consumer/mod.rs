@@ -476,7 +476,7 @@ impl Consumer {
             }
             Err(Trouble::Refused(ErrorCode::OffsetOutOfRange)) => match reset {
                 Some(at) => {
-                    tracing::warn!(%topic, partition, offset, "offset out of range, moved on");
+                    tracing::warn!(%topic, partition, offset, "offset out of range; position reset");
                     place.position = Position::Sought(at);
                     Ok(())
                 }

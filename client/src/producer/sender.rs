@@ -146,7 +146,9 @@ impl Sender {
     fn abandon(&mut self) -> bool {
         self.shared.queues().flush();
         if self.oldest().is_some() {
-            tracing::warn!("producer dropped with records under way; close it to learn their fate");
+            tracing::warn!(
+                "producer dropped with records in flight; close it to wait for their delivery"
+            );
         }
         true
     }
@@ -447,7 +449,7 @@ impl Sender {
         let Some(lane) = self.lanes.get_mut(key) else {
             return;
         };
-        tracing::debug!(topic = %key.topic, partition = key.partition, %why, "batch will be repeated");
+        tracing::debug!(topic = %key.topic, partition = key.partition, %why, "batch will be retried");
         if let Some(failures) = lane.again(id, why) {
             lane.rest(Instant::now(), retry.backoff(failures));
             self.refresh(&key.topic);

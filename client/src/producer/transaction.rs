@@ -166,7 +166,7 @@ impl TransactionalProducer {
         ended.map_err(|error| match doubt.into_inner() {
             // That attempt may have ended it, whatever was said to the later ones.
             Some(doubt) if commits => {
-                tracing::debug!(%error, "the last answer to a commit whose first one left doubts");
+                tracing::debug!(%error, "result of retrying a commit whose outcome was unknown");
                 doubt
             }
             _ => error,

@@ -178,7 +178,7 @@ fn take_apart(items: Vec<Item>, response: Result<ProduceResponse, RequestError>)
                 .remove(&((&*item.lane.topic).into(), item.lane.partition))
                 .ok_or_else(|| RequestError::Closed {
                     addr: Arc::clone(&item.lane.topic),
-                    reason: "the answer left the partition out".into(),
+                    reason: "the response omits the partition".into(),
                 }),
         };
         let Item { lane, flight, .. } = item;

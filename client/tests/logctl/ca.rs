@@ -69,7 +69,7 @@ fn a_broker_and_a_user_know_each_other_by_their_certificates() {
 
     run(&list).code(1).says("expects TLS").says("--tls");
     let without = run(&[&list[..], &["--tls", "pki/ca.crt"]].concat());
-    without.code(1).says("wants a certificate");
+    without.code(1).says("requires a client certificate");
     let other = broker(&folder.path().join("pki/kafka-2"));
     let other = ["topic", "list", "--brokers", &other, "--tls", "pki/admin"];
     run(&other).code(1).says("names kafka-2, not 127.0.0.1");

@@ -83,13 +83,15 @@ fn users_and_operators_come_in_by_certificate_and_by_password() {
     let listed = run(&[&by("password")[..], &["topic", "list"]].concat());
     assert!(listed.code(0).out.contains("orders"));
     let refused = run(&[&by("wrong")[..], &["topic", "list"]].concat());
-    refused.code(1).says("\"ann\" is refused by SCRAM-SHA-512");
+    refused
+        .code(1)
+        .says("wrong user name or password for \"ann\" with SCRAM-SHA-512");
 
     run(&[&at[..], &["topic", "list"]].concat())
         .code(5)
         .says("may expect TLS");
     let nobody = [&at[..], &["--tls", "pki/ca.crt", "topic", "list"]].concat();
-    run(&nobody).code(5).says("may want a login");
+    run(&nobody).code(5).says("may require SASL");
 
     let security = |rest: &[&str]| run(&[&admin[..], &["security"], rest].concat());
     security(&["check"]).code(0);

@@ -90,7 +90,10 @@ async fn a_certificate_is_shown_to_who_asks_for_one() {
     client.connect().await.expect("a connection");
 
     let error = tls_error(builder(&broker).tls(pki.tls())).await;
-    assert!(error.to_string().contains("wants a certificate"), "{error}");
+    assert!(
+        error.to_string().contains("requires a client certificate"),
+        "{error}"
+    );
 
     let (_, others) = pki.user("bob");
     let mixed = pki
@@ -124,11 +127,11 @@ async fn who_is_not_let_in_learns_why() {
     }
     let chosen = login().mechanism(Mechanism::Sha512);
     let error = login_error(builder(&broker).login(chosen)).await;
-    let expected = "the broker does not offer SCRAM-SHA-512, but SCRAM-SHA-256";
+    let expected = "the broker does not offer SCRAM-SHA-512; it offers SCRAM-SHA-256";
     assert_eq!(error.to_string(), expected);
 
     let error = builder(&broker).connect().await.expect_err("no login");
-    assert!(error.to_string().contains("may want a login"), "{error}");
+    assert!(error.to_string().contains("may require SASL"), "{error}");
 
     let open = Guarded::new().start().await;
     let error = login_error(builder(&open).login(login())).await;

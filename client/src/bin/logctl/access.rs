@@ -98,7 +98,7 @@ impl Options {
             Some(path) => Some(Tls::read(path).map_err(|error| {
                 let hint =
                     "check the path in --tls, LOGCTL_TLS or the profile; `logctl ca` creates certificates";
-                Failure::usage(format!("no TLS: {error}")).hint(hint)
+                Failure::usage(format!("invalid TLS configuration: {error}")).hint(hint)
             })?),
             None => None,
         };

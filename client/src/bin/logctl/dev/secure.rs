@@ -52,7 +52,9 @@ pub fn tls(home: &Home, cluster: &Cluster) -> Result<Option<Tls>, Failure> {
         return Ok(None);
     }
     let tls = Tls::read(home.admin());
-    let tls = tls.map_err(|error| Failure::new(Exit::Failed, format!("no TLS: {error}")))?;
+    let tls = tls.map_err(|error| {
+        Failure::new(Exit::Failed, format!("invalid TLS configuration: {error}"))
+    })?;
     Ok(Some(tls))
 }
 

@@ -78,15 +78,15 @@ fn open(port: &api::Port, acls: &str) -> Vec<String> {
     if port.kind != "admin" {
         match port.tls.as_str() {
             "on" => {}
-            "optional" => wrong.push("it also takes who speaks no TLS".to_owned()),
-            _ => wrong.push("everybody can read along".to_owned()),
+            "optional" => wrong.push("plaintext connections are also accepted".to_owned()),
+            _ => wrong.push("traffic is not encrypted".to_owned()),
         }
     }
     if !port.closed {
-        wrong.push("everybody is let in".to_owned());
+        wrong.push("authentication is not required".to_owned());
     }
     if port.kind == "kafka" && acls != "on" {
-        wrong.push("everybody may do everything (auth.acls)".to_owned());
+        wrong.push("ACLs are not enforced (auth.acls)".to_owned());
     }
     wrong
 }
@@ -105,7 +105,7 @@ async fn shown(context: &Context, tls: &Tls, port: &api::Port) -> Result<i64, St
     let stream = stream.map_err(|error| error.to_string())?;
     let certificates = stream.get_ref().1.peer_certificates();
     let first = certificates.and_then(<[_]>::first);
-    let first = first.ok_or("it shows no certificate")?;
+    let first = first.ok_or("it presents no certificate")?;
     Ok(days_left(&Said::of(first)?))
 }
 
@@ -115,7 +115,8 @@ pub(super) async fn run(
 ) -> Result<Exit, Failure> {
     let tls = context.access.tls.as_ref();
     let anonymous = tls.map(Tls::without_certificate).transpose();
-    let anonymous = anonymous.map_err(|error| Failure::usage(format!("no TLS: {error}")))?;
+    let anonymous =
+        anonymous.map_err(|error| Failure::usage(format!("invalid TLS configuration: {error}")))?;
     let mut ports = Vec::new();
     for broker in told.brokers {
         for port in broker.ports {
@@ -125,7 +126,7 @@ pub(super) async fn run(
             if let Some(tls) = tls.filter(|_| port.tls != "off" && reached) {
                 match shown(context, tls, &port).await {
                     Ok(days) if days < SOON_DAYS => {
-                        wrong.push("its certificate ends soon".to_owned());
+                        wrong.push("its certificate expires soon".to_owned());
                         left = Some(days);
                     }
                     Ok(days) => left = Some(days),
@@ -166,7 +167,7 @@ pub(super) async fn run(
     if tls.is_none() {
         context
             .out
-            .note("certificates were not looked at: --tls says whom to trust");
+            .note("certificates were not checked: pass --tls with the CA certificate");
     }
     Ok(match report.closed {
         true => Exit::Done,
