@@ -35,7 +35,7 @@ pub fn read_token(path: &Path) -> io::Result<String> {
     let token = fs::read_to_string(path)?.trim().to_owned();
     match token.is_empty() {
         true => Err(io::Error::other(
-            "it is empty: write a token into it, such as one of `openssl rand -hex 32`",
+            "it is empty: write a token into it, for example from `openssl rand -hex 32`",
         )),
         false => Ok(token),
     }
@@ -57,7 +57,8 @@ pub(super) async fn check(State(guard): State<Guard>, request: Request, next: Ne
             return (StatusCode::UNAUTHORIZED, wants, why).into_response();
         }
         None if guard.probes_only => {
-            let why = "this port is open beyond this machine: set admin.token_file to read more than probes\n";
+            let why = "this port binds a non-loopback address: set admin.token_file to access routes other than the health \
+                 probes\n";
             return (StatusCode::FORBIDDEN, why).into_response();
         }
         None => {}

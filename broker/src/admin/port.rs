@@ -105,7 +105,7 @@ async fn enter(
     let own = socket.local_addr().map_err(|error| error.to_string())?;
     match is_here(peer.ip(), own.ip()) {
         true => Ok(Stream::Plain(socket)),
-        false => Err("it speaks no TLS, which admin.tls wants (https://)".into()),
+        false => Err("plaintext connection, but admin.tls requires TLS (https://)".into()),
     }
 }
 

@@ -31,7 +31,7 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
         line(
             "kafka",
             format!(
-                "{} (listener {}), clients are told {}{}",
+                "{} (listener {}), advertised as {}{}",
                 l.address,
                 l.name,
                 join_host_port(host, *port),
@@ -54,7 +54,7 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
     );
     line(
         "durability",
-        "acknowledged = synced on a majority of replicas (acks=1 and acks=all alike)".into(),
+        "acknowledged after fsync on a majority of replicas (both acks=1 and acks=all)".into(),
     );
     let first = facts.bound.kafka.first();
     let bootstrap = first.map_or_else(String::new, |l| {
@@ -63,13 +63,13 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
     let version = env!("CARGO_PKG_VERSION");
     if first.is_some_and(|l| l.terms.required || l.terms.tls == TlsMode::On) {
         return format!(
-            "logd {version} serves\n{out}\ntry, with a folder that `logctl ca issue` has made:\n  logctl --brokers \
-             {bootstrap} --tls FOLDER topic list\n"
+            "logd {version} is ready\n{out}\ntry, with a certificate directory from `logctl ca issue`:\n  logctl \
+             --brokers {bootstrap} --tls DIR topic list\n"
         );
     }
     format!(
-        "logd {version} serves\n{out}\ntry:\n  echo hello | kcat -b {bootstrap} -P -t greetings\n  kcat -b {bootstrap} \
-         -C -t greetings -e\n  kcat -b {bootstrap} -L\n"
+        "logd {version} is ready\n{out}\ntry:\n  echo hello | kcat -b {bootstrap} -P -t greetings\n  kcat -b \
+         {bootstrap} -C -t greetings -e\n  kcat -b {bootstrap} -L\n"
     )
 }
 
@@ -101,10 +101,10 @@ mod tests {
         let text = text(&facts);
         for said in [
             "127.0.0.1:41000",
-            "clients are told broker.example.org:9092",
+            "advertised as broker.example.org:9092",
             "http://127.0.0.1:9644",
             "./logd-data",
-            "synced on a majority",
+            "fsync on a majority",
             "kcat -b broker.example.org:9092 -L",
         ] {
             assert!(text.contains(said), "{said} is missing in\n{text}");

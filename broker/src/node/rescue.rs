@@ -28,7 +28,7 @@ pub enum RecoverError {
     Unclosed(#[from] CheckpointError),
     #[error("TLS cannot be used: {0}")]
     Tls(#[from] crate::tls::TlsError),
-    #[error("opening the disk ended badly: {0}")]
+    #[error("the task that opens the data directory failed: {0}")]
     Task(#[from] tokio::task::JoinError),
     #[error(transparent)]
     Rescue(#[from] RescueError),

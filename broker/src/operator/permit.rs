@@ -69,7 +69,7 @@ impl Permit {
         };
         let who = &who.subject.name;
         Err(Status::permission_denied(format!(
-            "{what}, and {who:?} is not allowed it"
+            "{what}, and {who:?} is not authorized"
         )))
     }
 }

@@ -97,8 +97,8 @@ impl Ready {
         wanted: &api::RecoverPartitionRequest,
     ) -> Result<api::RecoverPartitionResponse, Status> {
         if !wanted.accept_data_loss && !wanted.dry_run {
-            let why = "recovering a partition from one replica loses what only the others had: \
-                       accept this loss, or ask for a dry run";
+            let why = "recovering a partition from one replica loses the records held only by other replicas: accept this \
+                 loss, or request a dry run";
             return Err(Status::invalid_argument(why));
         }
         let index = wanted.partition;

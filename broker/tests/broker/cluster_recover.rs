@@ -144,7 +144,7 @@ async fn one_replica_goes_on_and_what_the_others_had_comes_never_back() {
     loss.see(&[bystander]).await;
     let alone = loss.recover("lost", true).await.expect_err("no metadata");
     assert_eq!(alone.code(), Code::Unavailable, "{alone}");
-    assert!(alone.message().contains("metadata group"), "{alone}");
+    assert!(alone.message().contains("metadata quorum"), "{alone}");
     loss.member(survivor).restart();
     loss.see(&[survivor, bystander]).await;
 

@@ -188,7 +188,7 @@ async fn two_of_three_are_lost_and_the_third_goes_on() {
     brokers.kill(&[2]);
 
     let shown = brokers.at(3).recover_metadata(false);
-    let names = ["last entry: term", "does not answer", "--accept-data-loss"];
+    let names = ["last entry: term", "unreachable:", "--accept-data-loss"];
     ended(&shown, 2, &names);
     ended(&shown, 2, &[&others[0], &others[1], "broker 3"]);
     assert_eq!(brokers.at(3).card(), card, "it is only shown");

@@ -143,7 +143,7 @@ fn the_first_start_frightens_nobody() {
     let serves = stdout
         .lines()
         .map_while(Result::ok)
-        .any(|l| l.contains("serves"));
+        .any(|l| l.contains("is ready"));
     broker.kill().expect("it runs");
     broker.wait().expect("it ends");
     let mut said = String::new();
@@ -293,7 +293,7 @@ fn a_founder_that_is_killed_in_its_first_moments_comes_back_to_its_cluster() {
             broker.wait().expect("it ends");
         };
         let mut founder = start();
-        let founded = cluster_named(&mut founder, "cluster founded");
+        let founded = cluster_named(&mut founder, "cluster bootstrapped");
         kill(founder);
         if data.path().join("cluster.json").exists() {
             continue;

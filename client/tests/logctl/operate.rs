@@ -278,7 +278,7 @@ fn what_is_not_there_is_said(cluster: &Cluster) {
     let refused = cluster.run(&[&recover[..], &["--accept-data-loss"]].concat());
     refused.code(1).says("it has a leader");
     let dry = cluster.run(&[&recover[..], &["--dry-run"]].concat());
-    dry.code(1).says("nothing is to be recovered");
+    dry.code(1).says("no recovery is needed");
     // Bound, so that nobody else answers there, and not listening.
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");

@@ -46,7 +46,7 @@ const ID_PATIENCE: Duration = Duration::from_secs(5);
 const COMPACT_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("no producer id can be handed out now: {0}")]
+#[error("cannot allocate a producer id: {0}")]
 pub struct ProducerIdError(String);
 
 pub struct Cluster {
@@ -394,7 +394,7 @@ impl Cluster {
     /// If the metadata group does not answer.
     pub async fn next_producer_id(self: &Arc<Self>) -> Result<i64, ProducerIdError> {
         let given = tokio::time::timeout(ID_PATIENCE, self.take_producer_id()).await;
-        given.unwrap_or_else(|_| Err(ProducerIdError("nobody leads the metadata".into())))
+        given.unwrap_or_else(|_| Err(ProducerIdError("there is no active controller".into())))
     }
 
     async fn take_producer_id(self: &Arc<Self>) -> Result<i64, ProducerIdError> {

@@ -28,13 +28,13 @@ const ASK_AGAIN: Duration = Duration::from_millis(5);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AlterAccessError {
     #[error(
-        "there would be more than {ACLS_MAX} ACLs; one for a prefix can replace many for single names"
+        "the limit of {ACLS_MAX} ACLs would be exceeded; one prefixed ACL can replace many literal ones"
     )]
     TooManyAcls,
     #[error("there would be more than {USERS_MAX} users")]
     TooManyUsers,
     #[error(
-        "more than {QUOTAS_MAX} users and clients would have quotas; one for all of them needs only one"
+        "more than {QUOTAS_MAX} users and clients would have quotas; use a default quota instead"
     )]
     TooManyQuotas,
     #[error(transparent)]

@@ -37,9 +37,9 @@ pub enum CreatePartitionsError {
     InvalidReplication(String),
     #[error("topic '{0}' is named twice in the request")]
     Twice(String),
-    #[error("Excessively large number of partitions per request: at most {0}. Ask in several.")]
+    #[error("Excessively large number of partitions per request: at most {0}. Split the request.")]
     TooMuchAtOnce(i32),
-    #[error("the partitions are added, but do not serve yet")]
+    #[error("the partitions were added, but are not online yet")]
     TimedOut,
     #[error("{0}")]
     Unavailable(String),
@@ -59,7 +59,7 @@ fn plan(
         None => place(state, more, width, alive).map_err(
             |PlacementError::TooFewBrokers { wanted, brokers }| {
                 CreatePartitionsError::InvalidReplication(format!(
-                    "The topic's replication factor, {wanted}, is larger than the number of brokers that take \
+                    "The topic's replication factor, {wanted}, is larger than the number of brokers that accept \
                      replicas, {brokers}."
                 ))
             },
@@ -79,21 +79,21 @@ fn check_count(topic: &Topic, count: i32) -> Result<usize, CreatePartitionsError
     let now = topic.partitions.len();
     if topic.internal {
         return invalid(format!(
-            "Topic {} is internal: its number of partitions must not change, because brokers find \
-             its records by it.",
+            "Topic {} is internal: its partition count must not change, because it determines the coordinator of \
+             each key.",
             topic.name
         ));
     }
     if count > PARTITIONS_PER_TOPIC_MAX {
         return invalid(format!(
-            "A topic has at most {PARTITIONS_PER_TOPIC_MAX} partitions, {count} are asked for."
+            "A topic has at most {PARTITIONS_PER_TOPIC_MAX} partitions, but {count} were requested."
         ));
     }
     match usize::try_from(count).unwrap_or(0).checked_sub(now) {
         Some(more) if more > 0 => Ok(more),
         Some(_) => invalid(format!("The topic has {now} partitions already.")),
         None => invalid(format!(
-            "The topic has {now} partitions, which cannot become {count}: partitions are never taken away."
+            "The topic has {now} partitions; the partition count cannot be reduced to {count}."
         )),
     }
 }
@@ -114,7 +114,7 @@ fn assigned(
     for replicas in assignments {
         if replicas.len() != width {
             return wrong(format!(
-                "{replicas:?} are {} replicas, the topic's partitions have {width}.",
+                "The assignment {replicas:?} has {} replicas, but the topic's replication factor is {width}.",
                 replicas.len()
             ));
         }

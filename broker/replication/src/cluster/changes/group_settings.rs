@@ -29,17 +29,17 @@ const NAME_BYTES_MAX: usize = 255;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AlterGroupError {
-    #[error("the group has no name; there are no settings for all groups together")]
+    #[error("the group id is empty; there is no default group configuration")]
     NoName,
     #[error(
-        "the group's name has {0} bytes; a group that has settings has {NAME_BYTES_MAX} at most"
+        "the group id has {0} bytes; the limit for a group with configuration is {NAME_BYTES_MAX}"
     )]
     NameTooLong(usize),
     #[error(transparent)]
     Config(#[from] GroupConfigError),
     #[error(
-        "{GROUPS_MAX} groups have settings, and no more may have any; delete the settings of \
-         groups that need none (ListConfigResources names the groups)"
+        "{GROUPS_MAX} groups have settings, which is the limit; delete unused group configurations \
+         (ListConfigResources lists them)"
     )]
     TooManyGroups,
     #[error(transparent)]

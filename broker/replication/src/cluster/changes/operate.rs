@@ -44,17 +44,17 @@ pub enum MoveError {
 pub enum ElectError {
     #[error("there is no such partition")]
     UnknownPartition,
-    #[error("the wanted replica leads already")]
+    #[error("the requested replica is already the leader")]
     NotNeeded,
-    #[error("the partition has no leader that could hand over")]
+    #[error("the partition has no leader to transfer leadership from")]
     NoLeader,
-    #[error("broker {node} is not reachable, or has no replica that keeps up")]
+    #[error("broker {node} is not reachable, or has no in-sync replica")]
     Away { node: i32 },
-    #[error("leadership was not handed over: {0}")]
+    #[error("the leadership transfer failed: {0}")]
     NotTaken(String),
     #[error(
-        "unclean elections are not possible: only a majority of the replicas can elect a leader, \
-         and it has everything that was acknowledged"
+        "unclean elections are not supported: electing a leader requires a majority of the replicas. If the \
+         majority is permanently lost, use `logctl partition recover`"
     )]
     Unclean,
     #[error("there is no election of type {0}")]
@@ -241,7 +241,7 @@ impl Cluster {
         let handed = self.transfer_when_ready(&partition, wanted.to);
         match tokio::time::timeout(HAND_OVER_PATIENCE, handed).await {
             Ok(handed) => handed.map_err(|e| e.to_string()),
-            Err(_) => Err(format!("not within {HAND_OVER_PATIENCE:?}")),
+            Err(_) => Err(format!("timed out after {HAND_OVER_PATIENCE:?}")),
         }
     }
 
@@ -323,8 +323,8 @@ impl Cluster {
                 .ask(here.leader, question, QUORUM_PATIENCE.min(ANSWER_DEADLINE));
             match asked.await {
                 Ok(Body::Quorum(quorum)) if quorum.leads => quorum,
-                Ok(_) => return Err("the metadata group's leader has just changed".into()),
-                Err(error) => return Err(format!("the metadata group's leader: {error}")),
+                Ok(_) => return Err("the controller has just changed".into()),
+                Err(error) => return Err(format!("the controller: {error}")),
             }
         };
         let view = self.view();

@@ -29,7 +29,7 @@ pub enum AlterBrokerError {
     #[error(transparent)]
     Setting(#[from] SettingError),
     #[error(
-        "min.insync.replicas is a promise of the whole cluster: set it for all brokers, or for topics"
+        "min.insync.replicas cannot be set per broker: set it for the whole cluster, or for topics"
     )]
     OfAllOnly,
     #[error(
@@ -119,7 +119,7 @@ fn warn_of_unused(set: &[String]) {
         let (name, why) = (unused.name, unused.meaning);
         warn!(
             name,
-            why, "a setting was stored for tools, but has no effect here"
+            why, "a setting was stored for compatibility, but has no effect in logd"
         );
     }
 }

@@ -29,7 +29,7 @@ pub enum AlterTopicError {
     UnknownTopic,
     #[error("{0}")]
     InvalidConfig(String),
-    #[error("{0} is no list, so nothing can be appended to it or subtracted from it; set it")]
+    #[error("{0} is not a list, so APPEND and SUBTRACT do not apply; use SET")]
     NotAList(String),
     #[error(transparent)]
     AboveLevel(#[from] AboveLevel),
@@ -78,7 +78,7 @@ fn altered(
     };
     match overrides.iter().find(|(k, v)| since(k, v) > level.number()) {
         Some((name, value)) => Err(AlterTopicError::InvalidConfig(format!(
-            "{name}={value} is not understood by every broker's build yet"
+            "{name}={value} is not supported by every broker yet"
         ))),
         None => Ok((overrides, config)),
     }
@@ -135,7 +135,9 @@ pub(super) fn tell_unused<'a>(topic: &str, names: impl IntoIterator<Item = &'a S
     for (name, why) in topic_config::without_effect(names) {
         info!(
             topic,
-            name, why, "a topic's configuration was stored for tools, but has no effect here"
+            name,
+            why,
+            "a topic configuration was stored for compatibility, but has no effect in logd"
         );
     }
 }

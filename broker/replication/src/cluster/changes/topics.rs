@@ -64,11 +64,11 @@ pub enum CreateTopicError {
     InvalidConfig(String),
     #[error("{0}")]
     InvalidRequest(String),
-    #[error("Excessively large number of partitions per request: at most {0}. Ask in several.")]
+    #[error("Excessively large number of partitions per request: at most {0}. Split the request.")]
     TooMuchAtOnce(i32),
     #[error(transparent)]
     AboveLevel(#[from] AboveLevel),
-    #[error("the topic is created, but its partitions do not serve yet")]
+    #[error("the topic was created, but its partitions are not online yet")]
     TimedOut,
     #[error("{0}")]
     Unavailable(String),
@@ -254,7 +254,7 @@ fn assigned(
     let wrong = |why: String| Err(CreateTopicError::InvalidAssignment(why));
     if partitions.is_some() || replication.is_some() {
         return Err(CreateTopicError::InvalidRequest(
-            "A manual assignment excludes a number of partitions and a replication factor.".into(),
+            "A manual assignment cannot be combined with a partition count or a replication factor.".into(),
         ));
     }
     check_partitions(assignments.len() as i64)?;

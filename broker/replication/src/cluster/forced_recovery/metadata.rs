@@ -31,7 +31,7 @@ const TERMS_APART: u64 = 1_000;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RescueError {
-    #[error("{0} holds no broker that belongs to a cluster: there is no metadata to recover")]
+    #[error("{0} is not the data directory of a cluster member: there is no metadata to recover")]
     NoCard(String),
     #[error(transparent)]
     Card(#[from] CardError),
@@ -40,13 +40,12 @@ pub enum RescueError {
          broker"
     )]
     Empty,
-    #[error("this broker's metadata log is damaged ({0}); run this on another broker")]
+    #[error("this broker's metadata log is corrupt ({0}); run this on another broker")]
     Damaged(String),
     #[error("nothing was changed: {0}")]
     Refused(#[from] RescueRefusal),
     #[error(
-        "the recovery has begun and is not finished, and this broker does not start before it is; \
-         run the recovery again: {0}"
+        "the recovery is not finished, and this broker cannot start until it is; run the recovery again: {0}"
     )]
     Interrupted(String),
 }
@@ -65,16 +64,16 @@ pub enum RescueRefusal {
         ours: u32,
     },
     #[error(
-        "the metadata group has a leader, which the broker at {0} hears. Start this broker instead"
+        "the metadata quorum has a leader, according to the broker at {0}. Start this broker instead"
     )]
     Led(String),
     #[error(
-        "this broker and the voters that answer ({0}) are a majority: they elect a leader as soon \
-         as this broker is started, so nothing need be recovered"
+        "this broker and the reachable voters ({0}) are a majority: start this broker and they will elect a \
+         controller; no recovery is needed"
     )]
     Majority(String),
     #[error(
-        "this disk is the metadata group's only voter: it leads as soon as this broker is started"
+        "this broker is the metadata quorum's only voter: start it and it becomes the controller"
     )]
     Alone,
 }
@@ -284,17 +283,21 @@ impl Plan {
 
     fn said_at(&self, disk: DiskId, address: &str) -> String {
         match self.answers.get(address) {
-            Some(Ok(h)) if h.disk != disk => "another disk answers there".to_owned(),
+            Some(Ok(h)) if h.disk != disk => {
+                "reachable, but has a different data directory".to_owned()
+            }
             Some(Ok(h)) if h.cluster_id != self.card.cluster_id => {
-                "answers, but belongs to no cluster, or to another one".to_owned()
+                "reachable, but not a member of this cluster".to_owned()
             }
             Some(Ok(h)) if h.lineage != self.card.lineage => {
                 let generation = h.lineage.generation;
-                format!("answers, but has metadata of another recovery, of generation {generation}")
+                format!(
+                    "reachable, but has metadata from another recovery (generation {generation})"
+                )
             }
-            Some(Ok(_)) => "answers".to_owned(),
-            Some(Err(why)) => format!("does not answer: {why}"),
-            None => "was not asked".to_owned(),
+            Some(Ok(_)) => "reachable".to_owned(),
+            Some(Err(why)) => format!("unreachable: {why}"),
+            None => "not contacted".to_owned(),
         }
     }
 
@@ -308,7 +311,7 @@ impl Plan {
                 let said = self.said_at(disk, address);
                 format!("broker {node} (disk {disk}) at {address}: {said}")
             }
-            None => format!("disk {disk}, whose broker and address are not known here"),
+            None => format!("disk {disk}: broker id and address unknown"),
         }
     }
 }
@@ -327,7 +330,7 @@ impl fmt::Display for Plan {
         let generation = lineage.generation;
         writeln!(
             f,
-            "cluster {cluster_id}, metadata of generation {generation}, as broker {node_id} has it"
+            "cluster {cluster_id}, metadata generation {generation}, as stored on broker {node_id}"
         )?;
         writeln!(f, "last entry: term {term}, index {index}")?;
         if matches!(unfinished, Some(Unfinished::Recovery { .. })) {
@@ -347,10 +350,10 @@ impl fmt::Display for Plan {
         }
         writeln!(
             f,
-            "what is lost: every later change of the metadata that only other brokers have: \
-             topics created or deleted, partitions moved or recovered by force, settings, brokers \
-             added or removed. To lose least, recover from the broker whose last entry has the \
-             highest term, and of those the highest index"
+            "data loss: recovery discards all later metadata changes that only other brokers have: topics \
+             created or deleted, reassignments, forced partition recoveries, configuration, users, ACLs, quotas, \
+             and brokers added or removed. To minimize the loss, recover from the broker whose last entry has \
+             the highest term and, among those, the highest index"
         )
     }
 }

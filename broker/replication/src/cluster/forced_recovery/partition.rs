@@ -22,10 +22,9 @@ const LED_PATIENCE: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
     #[error(
-        "the metadata group has no leader, so nothing can be decided: a majority of its voters \
-         (brokers {voters:?}) must run. Start those that are away, with their disks. If they are \
-         gone for good, stop the broker with the latest metadata and run `logd recover-metadata` \
-         there"
+        "there is no controller: a majority of the metadata quorum's voters (brokers {voters:?}) must be \
+         running. Start the stopped ones with their data directories. If they are permanently lost, stop the \
+         broker with the latest metadata and run `logd recover-metadata` there"
     )]
     NoMetadata { voters: Vec<i32> },
     #[error("the partition was recovered meanwhile, by another command")]

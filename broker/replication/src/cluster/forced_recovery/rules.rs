@@ -128,25 +128,24 @@ impl Held {
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryRefusal {
-    #[error("it has a leader, broker {0}: nothing is to be recovered")]
+    #[error("it has a leader, broker {0}: no recovery is needed")]
     Led(i32),
     #[error(
-        "brokers {0:?} have replicas that vote, and are a majority: they elect a leader by themselves; \
-         `logctl cluster health` says what delays them"
+        "brokers {0:?} have voting replicas and are a majority, so they can elect a leader; run `logctl cluster \
+         health` to find the cause of the delay"
     )]
     Majority(Vec<i32>),
     #[error(
-        "brokers {0:?} are running and have not said what they have; try again, or stop them if \
-         they cannot answer"
+        "brokers {0:?} are running but have not reported their replica state; try again, or stop them if they \
+         are unresponsive"
     )]
     Silent(Vec<i32>),
     #[error("broker {0} has no replica with data of this partition, or does not answer")]
     NoReplica(i32),
-    #[error("the replica of broker {node} is damaged: {why}")]
+    #[error("the replica on broker {node} is corrupt: {why}")]
     Damaged { node: i32, why: String },
     #[error(
-        "no broker that answers has a replica with data; start one of the partition's brokers \
-         again, or delete the topic"
+        "no reachable broker has a replica with data; restart one of the partition's brokers, or delete the topic"
     )]
     NothingLeft,
 }

@@ -64,9 +64,9 @@ pub async fn avoid_slow_disk(cluster: Arc<Cluster>, syncs: Arc<Syncs>, disk: Dis
             (false, true) => warn!(
                 full,
                 slower_than_ms = SLOW.as_millis() as u64,
-                "the disk is slow or full: what this broker leads is handed to others"
+                "the disk is slow or full: transferring leadership to other brokers"
             ),
-            (true, false) => info!("the disk keeps up again"),
+            (true, false) => info!("the disk is no longer slow or full"),
             _ => {}
         }
         if slow {

@@ -124,7 +124,7 @@ pub fn outlooks(
             // message from us mends both.
             tokio::spawn(async move {
                 if let Err(error) = partition.hail().await {
-                    debug!(%error, "a member was not told that this replica leads");
+                    debug!(%error, "cannot notify a follower of the new leader");
                 }
             });
             return Some(rpc::Outlook {
@@ -300,7 +300,7 @@ impl Takeover {
             {
                 info!(
                     disk,
-                    start, "a peer has restarted; what it led has no leader"
+                    start, "a peer has restarted; the partitions that it led need an election"
                 );
                 for partition in self.registry.all() {
                     partition.abandoned_by(*disk);

@@ -66,10 +66,9 @@ pub(super) async fn bind(cluster: &Cluster) {
             first: true,
         };
         match tokio::time::timeout(PATIENCE, cluster.propose(command)).await {
-            Ok(Ok(Answer::Done)) => info!(
-                node,
-                identity, "from now on this broker is who shows this certificate"
-            ),
+            Ok(Ok(Answer::Done)) => {
+                info!(node, identity, "bound a broker to its certificate identity")
+            }
             other => debug!(?other, "a broker is not bound to its certificate yet"),
         }
     }

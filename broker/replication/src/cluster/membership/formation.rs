@@ -152,12 +152,12 @@ pub(super) fn decide(
     let told: BTreeSet<&String> = own.seeds.iter().collect();
     let objection = |h: &Heard, search: Option<&Result<Search, String>>| {
         match search {
-        None => Some("it was not asked".to_owned()),
+        None => Some("not contacted yet".to_owned()),
         Some(Err(why)) => Some(why.clone()),
-        Some(Ok(Search::Over)) => Some("it has yet to say to which cluster it belongs".to_owned()),
+        Some(Ok(Search::Over)) => Some("it has not reported its cluster id yet".to_owned()),
         Some(Ok(Search::Unsaid { start: 2.. })) => Some(
-            "its build is older, and it was started before: it cannot be told from a member that comes back; start it \
-             with this build, or once more with an empty data directory"
+            "it runs an older version and has been started before, so it may be a returning member; upgrade it, \
+             or restart it with an empty data directory"
                 .to_owned(),
         ),
         Some(Ok(_)) if by_texts => (h.seeds.iter().collect::<BTreeSet<_>>() != told).then(|| {
@@ -165,11 +165,11 @@ pub(super) fn decide(
             format!("its seeds are {seeds}: all must have the same list while one runs an older build")
         }),
         Some(Ok(Search::UnderWay(theirs))) if theirs.disks.is_empty() => {
-            Some("it waits for its own seeds".to_owned())
+            Some("it is waiting for its own seeds".to_owned())
         }
         Some(Ok(Search::UnderWay(theirs))) => (theirs.disks != ours.disks).then(|| {
             let seeds = h.seeds.join(",");
-            format!("its seeds, {seeds}, lead to other brokers than ours: all must lead to the same ones")
+            format!("its seeds, {seeds}, resolve to different brokers: node.seeds must identify the same brokers everywhere")
         }),
         Some(Ok(Search::Unsaid { .. })) => None,
     }
@@ -194,7 +194,7 @@ pub(super) fn decide(
     };
     match first {
         Some((_, disk)) if disk == own.disk => Verdict::Found,
-        Some((address, _)) => Verdict::Wait(format!("{address} to found the cluster")),
+        Some((address, _)) => Verdict::Wait(format!("{address} to bootstrap the cluster")),
         None => Verdict::Wait("a seed".into()),
     }
 }

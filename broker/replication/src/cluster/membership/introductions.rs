@@ -123,9 +123,9 @@ pub(in crate::cluster) async fn introduce(
         .identify(IdentifyRequest { caller }, SEED_PATIENCE)
         .await;
     let broker = answer.map_err(|e| e.to_string())?.broker;
-    let broker = broker.ok_or("it does not say who it is")?;
+    let broker = broker.ok_or("its response has no broker identity")?;
     let disk = <[u8; 16]>::try_from(&broker.disk_incarnation[..])
-        .map_err(|_| "it does not say which disk it has")?;
+        .map_err(|_| "its response has no disk id")?;
     Ok(Heard {
         disk: disk_id(u128::from_be_bytes(disk)),
         cluster_id: broker.cluster_id,

@@ -51,7 +51,7 @@ pub async fn follow_brokers(cluster: Arc<Cluster>, data_dir: PathBuf) {
             match tokio::task::spawn_blocking(move || new.write(&to)).await {
                 Ok(Ok(())) => written = Some(card),
                 Ok(Err(error)) => {
-                    warn!(%error, "cluster.json cannot be updated; it stays as it was")
+                    warn!(%error, "cannot update cluster.json; keeping the previous version")
                 }
                 Err(_) => return,
             }
@@ -81,7 +81,7 @@ pub async fn hand_over_all(cluster: &Cluster, patience: Duration) {
                 match partition.hand_over(there).await {
                     Ok(()) => true,
                     Err(error) => {
-                        debug!(topic = partition.topic(), partition = partition.index(), %error, "not handed over");
+                        debug!(topic = partition.topic(), partition = partition.index(), %error, "leadership transfer failed");
                         false
                     }
                 }
@@ -99,11 +99,11 @@ pub async fn hand_over_all(cluster: &Cluster, patience: Duration) {
         handed
     };
     match tokio::time::timeout(patience, all).await {
-        Ok(handed) if led.is_empty() => debug!(handed, "nothing to hand over"),
-        Ok(handed) => info!(handed, of = led.len(), "leaderships handed over"),
+        Ok(handed) if led.is_empty() => debug!(handed, "no leadership to transfer"),
+        Ok(handed) => info!(handed, of = led.len(), "leadership transferred"),
         Err(_) => warn!(
             of = led.len(),
-            "handing over took too long; the others take over what is left"
+            "leadership transfer timed out; the remaining partitions will elect new leaders"
         ),
     }
 }
@@ -149,7 +149,7 @@ async fn step(cluster: &Cluster) {
         // The log is cut behind the forced recovery first. Otherwise a former voter that receives
         // the older entries would think that it still votes, perhaps alone.
         if let Err(error) = cluster.compact().await {
-            debug!(%error, "the metadata's log is not cut behind its recovery yet");
+            debug!(%error, "the metadata log is not yet purged up to its forced recovery");
         }
         return;
     }
@@ -185,8 +185,8 @@ async fn step(cluster: &Cluster) {
         Step::HandOver(heir) => cluster.group.hand_over(heir).await,
     };
     match done {
-        Ok(()) => info!(?step, "metadata group changed"),
-        Err(error) => debug!(?step, %error, "a change of the metadata group put off"),
+        Ok(()) => info!(?step, "metadata quorum changed"),
+        Err(error) => debug!(?step, %error, "metadata quorum change postponed"),
     }
 }
 
@@ -201,10 +201,10 @@ pub(super) async fn raise(cluster: &Cluster) {
     match ask(&cluster.group, &command).await {
         Ok((Answer::Done, _)) => {
             let level = cluster.view().features;
-            info!(%level, "every broker understands it: the cluster's feature level is raised, a downgrade is no longer possible");
+            info!(%level, "the cluster's feature level is raised; a downgrade to a release without this level is no longer possible");
         }
-        Ok((answer, _)) => debug!(?answer, "raising the feature level put off"),
-        Err(error) => debug!(%error, "raising the feature level put off"),
+        Ok((answer, _)) => debug!(?answer, "raising the feature level postponed"),
+        Err(error) => debug!(%error, "raising the feature level postponed"),
     }
 }
 

@@ -46,9 +46,8 @@ impl Lineage {
 /// The metadata group was recovered by force without this broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this broker's metadata is of generation {ours}, and another broker's of generation {theirs}: \
-     the metadata group was recovered by force without this broker. It restarts, replaces its \
-     metadata with theirs, and keeps its partitions"
+    "this broker has metadata generation {ours}, and another broker has generation {theirs}: the metadata was \
+     recovered by force without this broker. It restarts, replaces its metadata, and keeps its partitions"
 )]
 pub struct Surpassed {
     pub ours: u32,

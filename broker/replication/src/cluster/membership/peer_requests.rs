@@ -94,10 +94,10 @@ async fn take_in(
     mut request: JoinRequest,
 ) -> JoinResponse {
     let Some(caller) = request.caller.take() else {
-        return not_in("the request does not say who asks");
+        return not_in("the request has no broker identity");
     };
     let Ok(disk) = <[u8; 16]>::try_from(&caller.disk_incarnation[..]) else {
-        return not_in("the request does not say which disk asks");
+        return not_in("the request has no disk id");
     };
     if let Err(misfit) = fit(&us, &caller) {
         return not_in(misfit);

@@ -43,12 +43,11 @@ fn judge(ours: &Card, answers: &Answers) -> Verdict {
     match (led.first(), led.len()) {
         (Some(lineage), 1) => Verdict::GiveUp(*lineage),
         (None, _) => Verdict::Wait(format!(
-            "a leader of the metadata of generation {newest}, which was recovered by force \
-             without this broker"
+            "the controller of metadata generation {newest}, which was recovered by force without this broker"
         )),
         (Some(_), _) => Verdict::Wait(format!(
-            "an operator to choose one of two metadata groups of generation {newest}, which were \
-             recovered by force apart from each other"
+            "an operator to choose one of two metadata quorums of generation {newest}, which were recovered by \
+             force independently"
         )),
     }
 }
@@ -79,8 +78,7 @@ pub(super) async fn back(
                 warn!(
                     from = card.lineage.generation,
                     to = lineage.generation,
-                    "the metadata group was recovered by force without this broker; it gives up \
-                     its own metadata"
+                    "the metadata was recovered by force without this broker; discarding the local metadata"
                 );
                 card.lineage = lineage;
                 card.unfinished = Some(Unfinished::Adoption);
@@ -167,7 +165,7 @@ async fn again(
     let empty = log.bounds().last.is_none() && log.vote().is_none();
     if empty && card.peers.is_empty() {
         warn!(
-            "this broker belongs to a cluster and has no metadata; it does not found a new cluster"
+            "this broker belongs to a cluster but has no metadata; it will not bootstrap a new cluster"
         );
     }
     if !empty || card.lineage.is_first() {

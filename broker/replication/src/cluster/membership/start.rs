@@ -152,8 +152,7 @@ async fn taken_in(cluster: &Cluster, older: &BTreeSet<DiskId>) {
     let all = view.wait_for(|state| older.iter().all(|d| state.node_of(*d).is_some()));
     if tokio::time::timeout(OLDER_PATIENCE, all).await.is_err() {
         warn!(
-            "a broker of an older build was there when the cluster was founded, but has not \
-             joined it"
+            "a seed with an older version took part in bootstrapping the cluster, but has not joined it"
         );
     }
 }
@@ -166,7 +165,7 @@ async fn begin_at_own_level(cluster: &Cluster) {
         .next_level(cluster.may_rise_to(), &BTreeMap::new());
     let Some(command) = told else { return };
     if let Err(error) = crate::cluster::handle::ask(&cluster.group, &command).await {
-        debug!(%error, "the feature level is raised later");
+        debug!(%error, "raising the feature level postponed");
     }
 }
 
@@ -215,7 +214,7 @@ async fn founded(group: &Group<Metadata>, view: &View) -> Result<String, StartEr
         Answer::Refused(Refusal::Founded(born)) => Ok(born),
         Answer::Refused(other) => Err(StartError::Refused(other)),
         _ => {
-            info!(cluster_id = id, "cluster founded");
+            info!(cluster_id = id, "cluster bootstrapped");
             Ok(id)
         }
     }
@@ -291,7 +290,7 @@ async fn ask_searches(
     });
     let asked = others.map(|(address, _)| async move {
         let answer = tokio::time::timeout(SEED_PATIENCE, search_of(address, by)).await;
-        let answer = answer.unwrap_or_else(|_| Err("it did not say whom it found".to_owned()));
+        let answer = answer.unwrap_or_else(|_| Err("it did not report its seeds".to_owned()));
         (address.clone(), answer)
     });
     let all = futures_util::future::join_all(asked).await;
@@ -314,7 +313,7 @@ async fn search_of(address: &str, by: &Connector) -> Result<Search, String> {
                 .map_err(|e| e.to_string())?;
             let answer = client.identify(IdentifyRequest { caller: None }, SEED_PATIENCE);
             let broker = answer.await.map_err(|e| e.to_string())?.broker;
-            let start = broker.ok_or("it does not say who it is")?.start;
+            let start = broker.ok_or("its response has no broker identity")?.start;
             Ok(Search::Unsaid { start })
         }
         Err(status) => Err(status.message().to_owned()),
@@ -354,7 +353,7 @@ async fn register(
                 Err(ProposeError::Stopped(why)) => return Err(ProposeError::Stopped(why).into()),
                 Err(error) => say(
                     &mut said,
-                    &format!("a majority of the metadata group ({error})"),
+                    &format!("a majority of the metadata quorum ({error})"),
                 ),
             }
             follow(cluster, around);
@@ -371,7 +370,7 @@ async fn register(
         }
         let changed = tokio::time::timeout(SAY_EVERY, view.changed()).await;
         if let Ok(Err(_)) = changed {
-            return Err(ProposeError::Stopped("the metadata group is gone".into()).into());
+            return Err(ProposeError::Stopped("the metadata Raft group has stopped".into()).into());
         }
         if changed.is_err() {
             info!(

@@ -11,8 +11,8 @@ use crate::raft::DiskId;
 /// Somebody speaks for a broker with a certificate that is not its own.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "your certificate is that of {shown}, and broker {node} is known as {known}; if it has a new one: `logctl node trust \
-     {node} --identity {shown}`"
+    "the certificate identifies {shown}, but broker {node} is bound to {known}; to accept the new certificate, \
+     run `logctl node trust {node} --identity {shown}`"
 )]
 pub struct OtherCertificate {
     node: i32,

@@ -119,20 +119,20 @@ pub enum Refusal {
     TopicExists,
     #[error("there is no such topic")]
     UnknownTopic,
-    #[error("the topic has {now} partitions by now")]
+    #[error("the topic now has {now} partitions")]
     OtherPartitions { now: i32 },
-    #[error("the cluster has been founded already, as {0}")]
+    #[error("the cluster is already bootstrapped, with id {0}")]
     Founded(String),
     #[error(
-        "this is start {start} of the disk, but start {known} has been seen: the data directory \
-         is an older copy (restored from a backup?), and must not vote because it lacks what came \
-         later; move it away and let the broker join as a new one"
+        "the data directory is an older copy (restored from a backup?): its start counter is {start}, but the \
+         cluster has seen {known}. It may lack acknowledged records and must not vote; move it away and let the \
+         broker join as a new one"
     )]
     OldDisk { start: u64, known: u64 },
     #[error("there is no broker {0}")]
     UnknownBroker(i32),
     #[error(
-        "broker {node} is still needed: it was not told to leave, or is to hold {partitions} partitions"
+        "broker {node} is still needed: it is not being decommissioned, or is assigned {partitions} partitions"
     )]
     StillNeeded { node: i32, partitions: usize },
     #[error(

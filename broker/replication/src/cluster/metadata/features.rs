@@ -360,9 +360,9 @@ mod tests {
         assert_eq!(s.admits(&raise(TWO)), Err(refused.clone()));
         assert_eq!(
             refused.to_string(),
-            "this needs feature level 2, the cluster is at level 1: the build of broker 2 understands 1, the build \
-             of broker 3 understands 1; start the newer binary there (or decommission the broker), and the level \
-             rises by itself"
+            "this needs feature level 2, the cluster is at level 1: broker 2 supports level 1, \
+             broker 3 supports level 1; start the newer binary there (or decommission the broker), and the level \
+             rises automatically"
         );
         start(&mut s, 2, 2, TWO);
         start(&mut s, 3, 2, TWO);

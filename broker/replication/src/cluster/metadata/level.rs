@@ -75,14 +75,14 @@ impl fmt::Display for AboveLevel {
         )?;
         if self.older.is_empty() {
             return f.write_str(
-                "every broker understands it by now, and the level is about to rise; try again",
+                "every broker now supports it, and the level is about to rise; try again",
             );
         }
         for (nth, (node, build)) in self.older.iter().enumerate() {
             let comma = if nth == 0 { "" } else { ", " };
-            write!(f, "{comma}the build of broker {node} understands {build}")?;
+            write!(f, "{comma}broker {node} supports level {build}")?;
         }
-        f.write_str("; start the newer binary there (or decommission the broker), and the level rises by itself")
+        f.write_str("; start the newer binary there (or decommission the broker), and the level rises automatically")
     }
 }
 

@@ -162,10 +162,10 @@ impl Moves {
                     info!(topic = name, partition = index, step = ?due.step, "members changed")
                 }
                 Err(error) => {
-                    debug!(topic = name, partition = index, step = ?due.step, %error, "a change of members put off");
+                    debug!(topic = name, partition = index, step = ?due.step, %error, "replica membership change postponed");
                     let leadership = due.partition.leadership();
                     if matches!(due.step, Step::HandOver(_)) && due.partition.is_transferring() {
-                        warn!(topic = name, partition = index, %error, "leadership was not taken over; offering it to the others");
+                        warn!(topic = name, partition = index, %error, "leadership transfer failed; trying the other replicas");
                         failed.insert((topic, index), leadership.epoch);
                     }
                 }
@@ -180,8 +180,8 @@ impl Moves {
         }
         let partitions = over.len();
         match self.cluster.propose(Command::MovesOver { over }).await {
-            Ok(_) => info!(partitions, "moves are over"),
-            Err(error) => debug!(%error, "the end of moves was not recorded; trying again later"),
+            Ok(_) => info!(partitions, "reassignments completed"),
+            Err(error) => debug!(%error, "cannot record completed reassignments; retrying later"),
         }
     }
 }

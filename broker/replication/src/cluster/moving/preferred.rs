@@ -76,7 +76,9 @@ pub async fn keep_preferred_leaders(cluster: Arc<Cluster>, registry: Arc<Registr
                     partition = index,
                     "led by its preferred leader again"
                 ),
-                Err(error) => debug!(topic, partition = index, %error, "not handed over"),
+                Err(error) => {
+                    debug!(topic, partition = index, %error, "leadership transfer failed")
+                }
             }
         }
     }

@@ -23,8 +23,8 @@ pub enum DutyError {
     #[error("there is no broker {0}")]
     Unknown(i32),
     #[error(
-        "broker {node} cannot be decommissioned: topic {topic:?} has {replicas} replicas, and {left} other brokers \
-         take replicas; add a broker first, or give the topic fewer replicas"
+        "broker {node} cannot be decommissioned: topic {topic:?} has {replicas} replicas, and {left} other \
+         brokers accept replicas; add a broker first, or lower the topic's replication factor"
     )]
     NoRoom {
         node: i32,
@@ -32,7 +32,7 @@ pub enum DutyError {
         replicas: usize,
         left: usize,
     },
-    #[error("broker {0} is the only one that takes replicas; there is nowhere to go")]
+    #[error("broker {0} is the only one that accepts replicas; add a broker first")]
     Last(i32),
     #[error("{0}")]
     Unavailable(String),
@@ -46,13 +46,15 @@ pub enum UnregisterError {
     #[error("there is no broker {0}")]
     Unknown(i32),
     #[error(
-        "broker {node} is to hold {partitions} partitions, which unregistering would not move; decommission it instead \
-         (logctl node decommission {node})"
+        "broker {node} is assigned {partitions} partitions, which unregistering would not move; decommission it \
+         instead (logctl node decommission {node})"
     )]
     StillNeeded { node: i32, partitions: usize },
     #[error(transparent)]
     Duty(#[from] DutyError),
-    #[error("broker {0} is leaving, and is forgotten as soon as no group has it for a member")]
+    #[error(
+        "broker {0} is being decommissioned, and is unregistered once it has left all Raft groups"
+    )]
     NotYet(i32),
 }
 
@@ -94,7 +96,7 @@ impl Cluster {
         }
         match self.propose(Command::SetDuty { node, duty }).await {
             Ok(Answer::Done) => {
-                info!(node, duty = duty.name(), "a broker's duty changed");
+                info!(node, duty = duty.name(), "broker lifecycle state changed");
                 Ok(())
             }
             Ok(Answer::Refused(_)) => Err(DutyError::Unknown(node)),
@@ -202,7 +204,7 @@ pub async fn retire_brokers(cluster: Arc<Cluster>) {
                 break;
             }
             if let Err(error) = cluster.retire(&state, node).await {
-                debug!(node, %error, "decommissioning goes on later");
+                debug!(node, %error, "decommissioning will be retried");
             }
         }
         if state.duty(cluster.node_id()) == Duty::Leaving {

@@ -68,7 +68,7 @@ async fn tell(cluster: Arc<Cluster>, registry: Arc<Registry>, disk: DiskId) {
             complete: rest.is_empty(),
         };
         if let Err(error) = cluster.peers.acknowledged(disk, message, ANSWER).await {
-            debug!(%error, "a peer was not told what it has acknowledged");
+            debug!(%error, "cannot send a peer its acknowledged log positions");
             return;
         }
         if rest.is_empty() {

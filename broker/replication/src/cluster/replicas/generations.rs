@@ -214,7 +214,7 @@ pub(super) async fn bring(
     // What was written by then does no harm: the next try does all of it again.
     let forced = tokio::time::timeout(FORCE_PATIENCE, forced).await;
     let forced = forced.map_err(|_| format!("its disk took more than {FORCE_PATIENCE:?}"))?;
-    let term = forced.map_err(|e| format!("it cannot survive alone: {e}"))?;
+    let term = forced.map_err(|e| format!("it cannot become the only voter: {e}"))?;
     let era = Era {
         generation: replica.told().generation,
         begins: term,
@@ -234,7 +234,7 @@ pub(super) async fn bring(
         generation,
         term,
         end_offset = bounds.end_offset,
-        "a partition was recovered by force from this replica: what only the others had is lost"
+        "a partition was recovered by force from this replica: records held only by other replicas are lost"
     );
     let floor = 0;
     Ok(Some(Ready { log, floor, era }))
@@ -248,7 +248,7 @@ async fn off_the_loop<T: Send + 'static>(
 }
 
 fn said(error: io::Error) -> String {
-    format!("its note about its generation: {error}")
+    format!("its generation marker file: {error}")
 }
 
 fn prepare(
@@ -285,8 +285,7 @@ fn prepare(
                 warn!(
                     log = %key,
                     generation = era.generation,
-                    "the metadata no longer knows that this replica was recovered by force; it \
-                     goes on"
+                    "the metadata has no record of this replica's forced recovery; keeping the replica"
                 );
             }
             if known.begins == 0 && era.begins > 0 {
@@ -320,7 +319,7 @@ fn prepare(
 /// Whether a replica may be opened of which nothing is here. If it must hold some entry before it
 /// votes, that is noted first.
 fn may_begin(data_dir: &Path, replica: &Replica, era: Era) -> Result<bool, String> {
-    let said = |e: io::Error| format!("its note about healing: {e}");
+    let said = |e: io::Error| format!("its rebuild marker file: {e}");
     if !replica.may_have_left || heal::remembers(data_dir, replica.key).map_err(said)? {
         return Ok(true);
     }

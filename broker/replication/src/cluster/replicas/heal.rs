@@ -117,7 +117,7 @@ pub fn open(
     key: LogKey,
     options: LogOptions,
 ) -> Result<(Log, u64), String> {
-    let said = |e: io::Error| format!("its note about healing: {e}");
+    let said = |e: io::Error| format!("its rebuild marker file: {e}");
     let path = path_of(data_dir, key);
     let Some(note) = read(&path).map_err(said)? else {
         let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
@@ -125,7 +125,7 @@ pub fn open(
     };
     if !note.replaced && disk.log(key).is_some() {
         disk.delete_log(key).map_err(|e| e.to_string())?;
-        warn!(log = %key, floor = note.floor, "a replica's log is thrown away; the leader writes it again");
+        warn!(log = %key, floor = note.floor, "discarding a replica's log to rebuild it from the leader");
     }
     let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
     if !note.replaced {
@@ -155,7 +155,7 @@ fn save_vote(log: &Log, vote: Bytes) -> Result<(), String> {
 /// Forgets a note whose replica is as far as it must be.
 pub fn end(data_dir: &Path, key: LogKey) {
     if forget(data_dir, key) {
-        info!(log = %key, "a replica is whole again");
+        info!(log = %key, "replica rebuilt");
     }
 }
 
@@ -172,7 +172,7 @@ pub fn forget(data_dir: &Path, key: LogKey) -> bool {
     match notes::remove(&path_of(data_dir, key)) {
         Ok(there) => there,
         Err(error) => {
-            warn!(%error, "a note about healing stays; the replica waits once more after a restart");
+            warn!(%error, "cannot remove a rebuild marker file; after a restart the replica must catch up again before it votes");
             false
         }
     }

@@ -160,7 +160,7 @@ impl Reconciler {
                     topic = partition.topic(),
                     partition = partition.index(),
                     why,
-                    "a partition's group ended; opening it anew"
+                    "a partition's Raft group stopped; reopening it"
                 );
                 self.registry
                     .remove(&partition.topic_id(), partition.index());
@@ -240,7 +240,7 @@ impl Reconciler {
             return;
         };
         if let Err(error) = heal::begin(&self.data_dir, &log) {
-            error!(%error, "a damaged replica cannot be replaced: its note cannot be written");
+            error!(%error, "cannot rebuild a corrupt replica: its marker file cannot be written");
         }
     }
 
@@ -297,7 +297,7 @@ impl Reconciler {
                 Action::Release { topic, index } => {
                     let done = self.delete(topic, index, Why::Elsewhere).await;
                     if done {
-                        info!(topic_id = %TopicId(topic), partition = index, "a replica that is elsewhere now moved to the trash");
+                        info!(topic_id = %TopicId(topic), partition = index, "a reassigned replica moved to the trash");
                     }
                     clean &= done;
                 }
@@ -364,7 +364,7 @@ impl Reconciler {
                         topic = topic.0,
                         partition = index,
                         why,
-                        "a partition cannot be opened; it serves nothing"
+                        "a partition cannot be opened; this replica is offline"
                     );
                 }
                 self.registry.fail(topic.1, index, why);
@@ -436,7 +436,7 @@ impl Reconciler {
             generations::forget_topics(&data_dir, &topics)
         });
         if let Ok(Err(error)) = forgotten.await {
-            warn!(%error, "notes about deleted topics stay for another round");
+            warn!(%error, "cannot remove the marker files of deleted topics; retrying later");
             return;
         }
         let node = Some(node);

@@ -102,9 +102,10 @@ impl Vetting {
         if last >= acknowledged || self.done.load(Ordering::Acquire) {
             return;
         }
-        warn!(log = %key, last, acknowledged, "this log ends before what it had acknowledged: an older copy of the disk? it votes again when it has caught up");
+        warn!(log = %key, last, acknowledged, "this log lacks entries that it had acknowledged (an older copy of the disk?); the replica will not vote \
+             until it has caught up");
         if let Err(error) = heal::set_floor(&self.data_dir, key, acknowledged) {
-            warn!(%error, "this could not be noted, so a restart will not know it");
+            warn!(%error, "cannot write the stale replica's marker file; the voting restriction will not survive a restart");
         }
         raise_floor(key, acknowledged);
     }

@@ -388,7 +388,10 @@ fn each_may_be_given_the_others_alone() {
     ]);
     assert_eq!(decided(&others, found(&[1, 2, 3], "b:1")), Verdict::Found);
     let verdict = decided(&others, found(&[1, 2, 3], "a:0"));
-    assert_eq!(verdict, Verdict::Wait("a:0 to found the cluster".into()));
+    assert_eq!(
+        verdict,
+        Verdict::Wait("a:0 to bootstrap the cluster".into())
+    );
 }
 
 #[test]
@@ -405,11 +408,11 @@ fn what_holds_the_founding_back_is_named() {
     ]);
     let why = waits(&both, found(&[2, 4], "b:1"));
     assert!(
-        why.starts_with("b:1 (its seeds, b:1,d:1, lead to other brokers"),
+        why.starts_with("b:1 (its seeds, b:1,d:1, resolve to different brokers"),
         "{why}"
     );
-    assert!(waits(&both, found(&[], "b:1")).contains("waits for its own seeds"));
-    assert!(waits(&both, Search::Over).contains("to which cluster it belongs"));
+    assert!(waits(&both, found(&[], "b:1")).contains("waiting for its own seeds"));
+    assert!(waits(&both, Search::Over).contains("not reported its cluster id"));
     assert!(waits(&both, Search::Unsaid { start: 1 }).contains("must have the same list"));
     assert!(waits(&both, Search::Unsaid { start: 2 }).contains("empty data directory"));
 }
