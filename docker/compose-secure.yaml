@@ -1,16 +1,16 @@
-# Three closed brokers: TLS everywhere, certificates and passwords. README.md beside this file says how to use it.
+# Three secured brokers: TLS, with mTLS or SASL/SCRAM authentication. See README.md for usage.
 name: logd-secure
 
 x-broker: &broker
   image: logd
-  build: { context: .., dockerfile: docker/Dockerfile }
+  pull_policy: never
   restart: unless-stopped
-  # A broker gives itself 30 seconds to finish what is in flight.
+  # A graceful shutdown can take 30 seconds.
   stop_grace_period: 45s
 
 x-settings: &settings
   LOGD_NODE__SEEDS: kafka-1:9645,kafka-2:9645,kafka-3:9645
-  # The image says true. Here nothing is open, and a broker that were would not start.
+  # Overrides the image's default, so that a broker with an unsecured listener refuses to start.
   LOGD_NODE__INSECURE: "false"
   LOGD_AUTH__MECHANISMS: SCRAM-SHA-512,SCRAM-SHA-256
   LOGD_AUTH__SUPER_USERS: User:CN=admin
@@ -21,6 +21,8 @@ x-settings: &settings
 services:
   kafka-1:
     <<: *broker
+    # Only one service builds the image: parallel builds of one tag can fail with "already exists".
+    build: { context: .., dockerfile: docker/Dockerfile }
     hostname: kafka-1
     environment:
       <<: *settings
@@ -56,10 +58,10 @@ services:
     ports: ["39092:39092"]
     volumes: ["kafka-3:/var/lib/logd", "pki:/pki:ro"]
 
-  # Makes certificates, before anything else starts. The volume is mounted where it gets the image's user by itself.
+  # Issues the certificates before the brokers start. A volume mounted at /var/lib/logd is owned by the image's user.
   ca:
     image: logd
-    build: { context: .., dockerfile: docker/Dockerfile }
+    pull_policy: never
     profiles: [ca]
     entrypoint: ["/usr/local/bin/logctl", "ca"]
     working_dir: /var/lib/logd

@@ -1,11 +1,11 @@
-# Three brokers, Prometheus and Grafana. README.md beside this file says how to use it.
+# Three brokers, Prometheus and Grafana. See README.md for usage.
 name: logd
 
 x-broker: &broker
   image: logd
-  build: { context: .., dockerfile: docker/Dockerfile }
+  pull_policy: never
   restart: unless-stopped
-  # A broker gives itself 30 seconds to finish what is in flight.
+  # A graceful shutdown can take 30 seconds.
   stop_grace_period: 45s
 
 x-settings: &settings
@@ -17,6 +17,8 @@ services:
   # on loopback only: clients are not authenticated.
   kafka-1:
     <<: *broker
+    # Only one service builds the image: parallel builds of one tag can fail with "already exists".
+    build: { context: .., dockerfile: docker/Dockerfile }
     hostname: kafka-1
     environment:
       <<: *settings
@@ -62,7 +64,7 @@ services:
     restart: unless-stopped
     ports: ["127.0.0.1:3000:3000"]
     environment:
-      # Anybody on this machine may look; changes need admin/admin.
+      # Anonymous access is read-only; changes need admin/admin.
       GF_AUTH_ANONYMOUS_ENABLED: "true"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /etc/grafana/dashboards/overview.json
     volumes:
@@ -77,9 +79,10 @@ services:
       timeout: 5s
       retries: 6
 
-  # Something to look at: docker compose --profile load up -d
+  # Sample load for the dashboard: docker compose --profile load up -d
   load:
     image: logd
+    pull_policy: never
     profiles: [load]
     entrypoint: ["/usr/local/bin/logctl"]
     command: bench produce load --partitions 12 --rate 2000 --duration 1h
