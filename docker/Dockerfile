@@ -8,7 +8,7 @@ WORKDIR /src
 COPY . .
 # Shown by --version; the build context has no .git.
 ARG SOURCE_COMMIT
-# Statically linked only with a target named: macros of the compiler's own cannot be.
+# --target keeps crt-static away from procedural macros, which cannot be linked statically.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
     target=$(rustc --version --verbose | sed -n 's/^host: //p') && \
     RUSTFLAGS="-C target-feature=+crt-static" \
@@ -20,8 +20,8 @@ RUN install -d -o 65532 -g 65532 /out/var/lib/logd
 FROM scratch
 COPY --from=build /out/ /
 USER 65532:65532
-# What is published decides who reaches a container; LOGD_NODE__INSECURE confirms that this is intended. One
-# broker alone is reached at localhost; other addresses are LOGD_KAFKA__LISTENERS' business.
+# LOGD_NODE__INSECURE allows unauthenticated listeners: only the container network and published ports limit access.
+# The broker advertises localhost; set LOGD_KAFKA__LISTENERS for other addresses.
 ENV PATH=/usr/local/bin \
     LOGD_NODE__DATA_DIR=/var/lib/logd \
     LOGD_NODE__INSECURE=true \

@@ -1,9 +1,9 @@
 # A cluster of three brokers:
 #   kubectl apply -f docker/kubernetes/logd.yaml
-# Clients in Kubernetes connect to logd:9092, from other namespaces to logd.NAMESPACE:9092. Brokers do not ask who
-# connects: whoever reaches the ports can read and write everything.
+# Clients in Kubernetes connect to logd:9092, from other namespaces to logd.NAMESPACE:9092. There is no
+# authentication: anyone who can reach the ports can read and write everything.
 
-# The brokers' own names, such as logd-0.logd-brokers. Also before they are ready: they meet by these names.
+# Headless Service for names such as logd-0.logd-brokers. Brokers need these to form a cluster, before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -18,7 +18,7 @@ spec:
     - { name: admin, port: 9644 }
     - { name: rpc, port: 9645 }
 ---
-# Any broker that is ready, for a client's first question. The answer names the brokers.
+# The address for bootstrap.servers: any ready broker.
 apiVersion: v1
 kind: Service
 metadata:
@@ -48,7 +48,7 @@ metadata:
 spec:
   serviceName: logd-brokers
   replicas: 3
-  # All at once: a new cluster begins when all its seeds are there. Updates still go one by one.
+  # A new cluster forms only when all its seeds are running. Rolling updates still restart one pod at a time.
   podManagementPolicy: Parallel
   # Time to catch up before an update takes the next broker.
   minReadySeconds: 30
@@ -60,7 +60,7 @@ spec:
     spec:
       # Variables that Kubernetes sets for the Service logd look like settings.
       enableServiceLinks: false
-      # A broker gives itself 30 seconds to finish what is in flight.
+      # A graceful shutdown can take 30 seconds.
       terminationGracePeriodSeconds: 45
       affinity:
         podAntiAffinity:
@@ -86,7 +86,7 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
-            # The first brokers. These names stay when there are more replicas; later ones join by them.
+            # The initial brokers. Keep this list when scaling up: new brokers join through it.
             - name: LOGD_NODE__SEEDS
               value: logd-0.logd-brokers:9645,logd-1.logd-brokers:9645,logd-2.logd-brokers:9645
             - name: LOGD_RPC__ADVERTISE
@@ -97,7 +97,7 @@ spec:
             - { name: kafka, containerPort: 9092 }
             - { name: admin, containerPort: 9644 }
             - { name: rpc, containerPort: 9645 }
-          # Alive also while it recovers or waits for the others, so a long start is not cut off.
+          # Also succeeds during log recovery and cluster formation, so a slow startup is not killed.
           livenessProbe:
             httpGet: { path: /livez, port: admin }
             periodSeconds: 10
