@@ -161,10 +161,9 @@ async fn recover(config: &Config, accepted: bool) -> anyhow::Result<ExitCode> {
     };
     let generation = lineage.generation;
     say(&format!(
-        "done: this disk is the metadata group's only voter now, in generation {generation}. \
-         Start this broker, then all others that are left: any of them may have a partition's newest \
-         records. Only then recover partitions that have lost their majority with `logctl partition \
-         recover`\n"
+        "done: this broker is now the metadata quorum's only voter, in generation {generation}. Start this \
+         broker, then all other survivors: any of them may have a partition's newest records. Only then recover \
+         partitions that have lost their majority with `logctl partition recover`\n"
     ))
 }
 
@@ -202,7 +201,7 @@ async fn serve(config: Config) -> anyhow::Result<ExitCode> {
         _ = int.recv() => info!("SIGINT: stopping; a second one exits at once"),
         () = node.removed() => info!("this broker has been decommissioned: stopping; its data directory is not needed any more"),
         why = node.failed() => {
-            error!(why, "nothing can be acknowledged any more, so this process ends");
+            error!(why, "the broker can no longer acknowledge writes and exits");
             // At once: a thread that hangs in a read of that disk must not keep the process.
             std::process::exit(1);
         }

@@ -43,8 +43,7 @@ fn check_permission(
     operation: Operation,
 ) -> Result<(), Refused> {
     if !services.has_acls() {
-        let why =
-            "this cluster has no authorizer: everybody may do everything, as `auth.acls` is off";
+        let why = "this cluster has no authorizer: `auth.acls` is off";
         return Err((ErrorCode::SecurityDisabled, why.into()));
     }
     match services.may(context, operation, Resource::CLUSTER) {

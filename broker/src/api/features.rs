@@ -132,7 +132,8 @@ fn decide(view: &ClusterState, wanted: &FeatureUpdateKey) -> Result<Option<Featu
     let (level, now) = (FeatureLevel::new(level), view.features);
     if level < now || wanted.max_version_level < 1 {
         return refused(format!(
-            "the cluster is at level {now} and never goes back: older builds could not read what is written since"
+            "the cluster is at level {now}, which cannot be lowered: older releases could not read the data \
+             written since"
         ));
     }
     let older = view.brokers.values().filter(|b| b.features < level);

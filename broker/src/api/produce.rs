@@ -268,7 +268,7 @@ fn of_transaction<'a>(
         return Err((ErrorCode::TransactionalIdAuthorizationFailed, why.into()));
     };
     if !batch.has_producer() || batch.base_sequence < 0 {
-        let why = "a transaction's records have a producer id and a sequence";
+        let why = "transactional records need a producer id and a sequence number";
         return Err((ErrorCode::InvalidRecord, why.into()));
     }
     admitted(services)?;

@@ -145,14 +145,14 @@ fn filter(component: &asked::ComponentData) -> Result<Filter, String> {
         (EXACT, Some(name)) => Some(Who::Named(name.to_string())),
         (DEFAULT, None) => Some(Who::Any),
         (ANY, None) => None,
-        _ => return Err("a filter names somebody, or the default, or any".to_owned()),
+        _ => return Err("a filter must match an exact name, the default, or any name".to_owned()),
     };
     Ok(Filter { entity_type, who })
 }
 
 fn unknown_entity(kind: &str) -> String {
     match kind {
-        IP => "quotas of addresses are not kept here".to_owned(),
+        IP => "IP quotas are not supported".to_owned(),
         kind => format!("{kind:?} has no quotas; {USER} and {CLIENT} have"),
     }
 }
@@ -260,7 +260,7 @@ fn entity(parts: &[EntityData]) -> Result<Entity, String> {
         }
     }
     match (&entity.user, &entity.client) {
-        (None, None) => Err("nobody is named".to_owned()),
+        (None, None) => Err("the quota entity is empty".to_owned()),
         _ => Ok(entity),
     }
 }
@@ -269,7 +269,7 @@ fn change(entity: &Entity, op: &OpData) -> Result<QuotaChange, String> {
     let key = op.key.as_str();
     if NOT_KEPT.contains(&key) {
         return Err(format!(
-            "{key} is not kept here yet; {PRODUCED} and {CONSUMED} are"
+            "{key} is not supported; only {PRODUCED} and {CONSUMED} are"
         ));
     }
     if key != PRODUCED && key != CONSUMED {

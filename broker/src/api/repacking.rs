@@ -27,7 +27,7 @@ pub struct Repacking {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the broker stops before it has looked at the batch")]
+#[error("the broker is shutting down and has not validated the batch")]
 pub struct Stopped;
 
 impl Repacking {

@@ -209,7 +209,7 @@ fn mechanism(name: &StrBytes, code: i8) -> Result<Mechanism, Refused> {
 fn deletion(users: &Users, wanted: &ScramCredentialDeletion) -> Result<UserChange, Refused> {
     let mechanism = mechanism(&wanted.name, wanted.mechanism)?;
     if users.keys(&wanted.name, mechanism).is_none() {
-        let why = format!("the user has no keys for {}", mechanism.name());
+        let why = format!("the user has no credential for {}", mechanism.name());
         return Err((ErrorCode::ResourceNotFound, why));
     }
     Ok(UserChange {
@@ -236,7 +236,7 @@ fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<UserChange, Refused> {
     let salted = SaltedPassword::from_bytes(mechanism, &wanted.salted_password);
     let wrong = || {
         unacceptable(format!(
-            "the salted password is none of {}",
+            "the salted password is not valid for {}",
             mechanism.name()
         ))
     };

@@ -127,7 +127,7 @@ impl Group {
             Some(old_id) => {
                 let new_id = join.fresh_member_id.clone();
                 self.rename(&old_id, &new_id, out);
-                self.update_member(now, &new_id, ticket, join, "a static member came back", out);
+                self.update_member(now, &new_id, ticket, join, "a static member rejoined", out);
             }
         }
     }
@@ -259,7 +259,14 @@ impl Group {
                 self.update_member(now, &id, ticket, join, "the leader asked for it", out);
             }
             Phase::Empty | Phase::Preparing { .. } | Phase::Completing | Phase::Stable => {
-                self.update_member(now, &id, ticket, join, "a member's offer changed", out);
+                self.update_member(
+                    now,
+                    &id,
+                    ticket,
+                    join,
+                    "a member's protocols or subscription changed",
+                    out,
+                );
             }
         }
     }

@@ -455,7 +455,10 @@ impl Group {
             self.remove_member(id, out);
         }
         if let Some(first) = silent.first() {
-            let reason = format!("{} member(s) fell silent, first {first}", silent.len());
+            let reason = format!(
+                "the session of {} member(s) timed out, first {first}",
+                silent.len()
+            );
             self.membership_shrank(now, &reason, out);
         } else if self.pending.len() < pending_before {
             self.complete_join_if_all_came(now, out);

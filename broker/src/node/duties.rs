@@ -100,8 +100,8 @@ async fn write_once(cluster: Arc<Cluster>, disk: Disk) {
     }
     match tokio::task::spawn_blocking(move || disk.write_once()).await {
         Ok(Ok(())) => info!("large writes go straight to their segments while the disk is busy"),
-        Ok(Err(error)) => warn!(%error, "everything is written twice until the next start"),
-        Err(error) => warn!(%error, "everything is written twice until the next start"),
+        Ok(Err(error)) => warn!(%error, "the WAL bypass is disabled until the next start"),
+        Err(error) => warn!(%error, "the WAL bypass is disabled until the next start"),
     }
 }
 

@@ -55,7 +55,7 @@ fn tell(state: &str) {
         return;
     };
     if let Err(error) = send(&socket, state) {
-        warn!(%error, state, "systemd could not be told");
+        warn!(%error, state, "cannot notify systemd");
     }
 }
 

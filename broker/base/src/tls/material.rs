@@ -299,8 +299,8 @@ fn chain_warning(
     let known = authorities.iter().filter_map(parsed);
     let leads_to_one = issuer == subject || known.map(|(_, s)| s).any(|s| s == issuer);
     (!authorities.is_empty() && !leads_to_one).then(|| {
-        "the certificates in tls.cert_file do not lead to an authority of tls.ca_file: clients that know only that \
-         authority will refuse this broker; put those between them behind the broker's own"
+        "the certificates in tls.cert_file do not chain to a CA in tls.ca_file: clients that trust only that CA \
+         will refuse this broker; append the intermediate certificates to tls.cert_file"
             .to_owned()
     })
 }

@@ -28,15 +28,15 @@ pub enum AppendError {
     NotPart(#[from] NotPart),
     #[error("producer {producer_id} has a transaction open, and the batch belongs to none")]
     OutsideTransaction { producer_id: i64 },
-    #[error("epoch {found} of the transaction's coordinator is over, the current one is {current}")]
+    #[error("transaction coordinator epoch {found} is fenced, the current one is {current}")]
     OutdatedCoordinator { found: i32, current: i32 },
-    #[error("min.insync.replicas is {wanted}, and {there} replica(s) keep up")]
+    #[error("min.insync.replicas is {wanted}, but the ISR has {there} replica(s)")]
     TooFewReplicas { wanted: i64, there: usize },
     #[error(
-        "the batch is written, but min.insync.replicas is {wanted} and {there} replica(s) keep up"
+        "the batch is written, but min.insync.replicas is {wanted} and the ISR has {there} replica(s)"
     )]
     WrittenByTooFew { wanted: i64, there: usize },
-    #[error("the disk has no room for more data: free space or shorten retention")]
+    #[error("the disk is full: free space or shorten retention")]
     DiskFull,
     #[error("the disk does not keep up; try again")]
     Overloaded,

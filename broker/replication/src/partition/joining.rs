@@ -14,7 +14,7 @@ pub enum NotPart {
     Fenced,
     #[error("the partition does not belong to the producer's transaction, or that is over")]
     NotAdded,
-    #[error("the producer's last transaction still ends; try again")]
+    #[error("the producer's previous transaction is still completing; try again")]
     StillEnds,
     #[error("the transaction's coordinator does not answer; try again")]
     Away,

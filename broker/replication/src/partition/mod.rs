@@ -458,7 +458,7 @@ impl Partition {
         match self.group.heir(passes).await {
             Some(heir) => self.group.hand_over(heir).await,
             None => Err(ProposeError::ChangeRefused(
-                "no other voter is there that has the records, or room for them".into(),
+                "no other voter is reachable, in sync and has free disk space".into(),
             )),
         }
     }

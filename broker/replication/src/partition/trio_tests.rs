@@ -290,7 +290,7 @@ async fn a_full_follower_that_lacks_records_is_not_made_the_leader() {
     timeout(PATIENCE, until_refused).await.expect("it is full");
     let handed = leader.hand_over(|disk| disk == 3).await;
     let refused = handed.expect_err("it could not take over").to_string();
-    assert!(refused.contains("room for them"), "{refused}");
+    assert!(refused.contains("free disk space"), "{refused}");
     assert_eq!(trio.append(b"value").await, Ok(1));
 }
 

@@ -18,7 +18,7 @@ pub enum RpcError {
     Address(String),
     #[error("{address} cannot be reached: {why}")]
     Unreachable { address: String, why: String },
-    #[error("{address} refuses connections: nobody is there")]
+    #[error("{address} refuses connections")]
     NobodyThere { address: String },
     #[error("{address} did not answer within {patience:?}")]
     TimedOut { address: String, patience: Duration },

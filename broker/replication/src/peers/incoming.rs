@@ -190,16 +190,16 @@ async fn enter(
     };
     let mode = *security.mode.borrow();
     match (mode, tls::speaks_tls(&socket).await?) {
-        (TlsMode::On, false) => return Err("it speaks no TLS, which rpc.tls wants".into()),
+        (TlsMode::On, false) => return Err("plaintext connection, but rpc.tls requires TLS".into()),
         (_, false) => {
             let (stream, closed) = (Stream::Plain(socket), is_on(security.mode));
             return Ok(Arrived::new(stream, anybody, closed, place));
         }
-        (TlsMode::Off, true) => return Err("it speaks TLS, and rpc.tls is off".into()),
+        (TlsMode::Off, true) => return Err("TLS connection, but rpc.tls is off".into()),
         _ => {}
     }
     let stream = tls::encrypted(socket, security.certificates.now().server_of_brokers()).await?;
-    let shown = stream.certificate().ok_or("it showed no certificate")?;
+    let shown = stream.certificate().ok_or("it presented no certificate")?;
     let certified = Certified {
         subject: subject(shown).ok_or("the subject of its certificate cannot be read")?,
         names: broker_names(shown, &security.peers).into(),

@@ -228,7 +228,7 @@ impl Broker for Service {
         self.vouch(&request, disk, None)?;
         let body = request.extensions().get::<Passed>().and_then(Passed::take);
         let body = body.ok_or_else(|| Status::internal("the exchange has no body"))?;
-        info!(disk, "a peer opened an exchange");
+        info!(disk, "a peer opened a stream");
         let (sender, mut pending) = mpsc::channel(QUEUED_RESPONSES_MAX);
         let requests = Messages::new(body, MESSAGE_BYTES_MAX);
         tokio::spawn(read(disk, self.0.clone(), requests, sender));

@@ -30,7 +30,7 @@ const SUBTRACT: i8 = 3;
 pub enum AlterConfigsError {
     #[error("this needs AlterConfigs on it, which you do not have")]
     Denied(Kind),
-    #[error("{0} decides who may do what: only super users (`auth.super_users`) change it")]
+    #[error("{0} controls access: only super users (`auth.super_users`) can change it")]
     SuperUsersOnly(String),
     #[error(transparent)]
     Topic(#[from] AlterTopicError),

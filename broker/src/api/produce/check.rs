@@ -199,7 +199,7 @@ fn unfit(error: &RecordsError) -> ProducePartitionResponse {
 fn each_named(error: &RecordsError) -> Vec<RecordError> {
     match error {
         RecordsError::Keyless { indexes } => {
-            let why = "a compacted topic takes no record without a key";
+            let why = "a compacted topic does not accept a record without a key";
             indexes.iter().map(|index| named(*index, why)).collect()
         }
         RecordsError::Timestamp { index, .. } | RecordsError::OffsetDelta { index, .. } => {
