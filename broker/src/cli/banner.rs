@@ -63,12 +63,12 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
     let version = env!("CARGO_PKG_VERSION");
     if first.is_some_and(|l| l.terms.required || l.terms.tls == TlsMode::On) {
         return format!(
-            "logd {version} is ready\n{out}\ntry, with a certificate directory from `logctl ca issue`:\n  logctl \
+            "logd {version} serves\n{out}\ntry, with a certificate directory from `logctl ca issue`:\n  logctl \
              --brokers {bootstrap} --tls DIR topic list\n"
         );
     }
     format!(
-        "logd {version} is ready\n{out}\ntry:\n  echo hello | kcat -b {bootstrap} -P -t greetings\n  kcat -b \
+        "logd {version} serves\n{out}\ntry:\n  echo hello | kcat -b {bootstrap} -P -t greetings\n  kcat -b \
          {bootstrap} -C -t greetings -e\n  kcat -b {bootstrap} -L\n"
     )
 }

@@ -143,7 +143,7 @@ fn the_first_start_frightens_nobody() {
     let serves = stdout
         .lines()
         .map_while(Result::ok)
-        .any(|l| l.contains("is ready"));
+        .any(|l| l.contains("serves"));
     broker.kill().expect("it runs");
     broker.wait().expect("it ends");
     let mut said = String::new();

@@ -79,11 +79,7 @@ fn a_broker_outlives_its_command_a_kill_and_a_stop() {
     assert_eq!(read.code(0).out, "hello\n");
 
     let logs = cluster.dev(&["logs", "1", "-n", "1000"]);
-    assert_eq!(
-        logs.code(0).out.matches(" is ready\n").count(),
-        2,
-        "{logs:?}"
-    );
+    assert_eq!(logs.code(0).out.matches(" serves\n").count(), 2, "{logs:?}");
     let logs = cluster.dev(&["logs", "-n", "1", "-o", "json"]);
     assert_eq!(logs.code(0).json()["node"], 1);
 
