@@ -28,6 +28,7 @@ use sessions::NO_SESSION;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 /// From here on topics are named by id (KIP-516).
@@ -84,8 +85,11 @@ fn count(bytes: i32) -> usize {
 }
 
 /// One pass over the request's partitions.
+#[derive(Default)]
 struct Pass {
     found: Vec<Found>,
+    /// One for each of `found`, subscribed before its read so that no commit is missed.
+    high_watermarks: Vec<Option<watch::Receiver<i64>>>,
     bytes: usize,
     /// What counts towards the client's minimum: `bytes`, and room that was too small for the next
     /// batch. Kafka fills that room with the beginning of the batch.
@@ -174,33 +178,21 @@ async fn read_or_wait(
     let reader = Reader::of(services, context, request);
     // An answer never holds more than `max_bytes`, so nobody waits for more.
     let enough = count(request.min_bytes).min(reader.max_bytes);
-    let mut watching: Option<Vec<watch::Receiver<i64>>> = None;
-    loop {
-        let pass = read_all(&reader, wanted).await;
-        if pass.filled >= enough || pass.urgent || wanted.is_empty() || Instant::now() >= deadline {
-            return pass;
+    let mut pass = read_all(&reader, wanted, Pass::default()).await;
+    while pass.filled < enough && !pass.urgent && !wanted.is_empty() && Instant::now() < deadline {
+        let since = Instant::now();
+        let changed = tokio::select! {
+            changed = pass.any_change(deadline) => changed,
+            () = services.stop() => false,
+        };
+        metrics::fetch_waited(since.elapsed());
+        *parked += since.elapsed();
+        if !changed {
+            break;
         }
-        match &mut watching {
-            Some(receivers) => {
-                let since = Instant::now();
-                let woken = tokio::select! {
-                    woken = any_progress(receivers, deadline) => woken,
-                    () = services.stop() => Woken::InVain,
-                };
-                metrics::fetch_waited(since.elapsed());
-                *parked += since.elapsed();
-                match woken {
-                    Woken::ByProgress => {}
-                    // The topic's name may belong to a new topic now. Watch that one: the old one's
-                    // channel, which is closed, would wake us for ever.
-                    Woken::ByAnEnd => watching = None,
-                    Woken::InVain => return pass,
-                }
-            }
-            // Watch first, then read again: a commit between the two is not missed.
-            None => watching = Some(watch_all(services, wanted)),
-        }
+        pass = read_all(&reader, wanted, pass).await;
     }
+    pass
 }
 
 fn respond(
@@ -247,40 +239,35 @@ fn check(readable: &mut Question<'_>, topic: &Topic) -> Result<(), ErrorCode> {
     }
 }
 
-fn watch_all(services: &Services, wanted: &[Wanted]) -> Vec<watch::Receiver<i64>> {
-    let partitions = wanted.iter().filter_map(|w| find(services, w).ok());
-    partitions.map(|p| p.progress()).collect()
-}
-
-/// Why a parked fetch wakes up.
-enum Woken {
-    /// A high watermark has moved.
-    ByProgress,
-    /// A partition is not served here any more.
-    ByAnEnd,
-    /// The deadline has passed, or the broker stops.
-    InVain,
-}
-
-/// Waits until one partition's high watermark has moved.
-async fn any_progress(receivers: &mut [watch::Receiver<i64>], deadline: Instant) -> Woken {
-    let mut changes: FuturesUnordered<_> =
-        receivers.iter_mut().map(watch::Receiver::changed).collect();
-    match tokio::time::timeout_at(deadline, changes.next()).await {
-        Ok(Some(Ok(()))) => Woken::ByProgress,
-        Ok(Some(Err(_))) => Woken::ByAnEnd,
-        Ok(None) | Err(_) => Woken::InVain,
+impl Pass {
+    /// Waits until a high watermark has moved or a partition has closed. False at the deadline.
+    async fn any_change(&mut self, deadline: Instant) -> bool {
+        let watches = self.high_watermarks.iter_mut().flatten();
+        let mut changes: FuturesUnordered<_> = watches.map(watch::Receiver::changed).collect();
+        let first = unconstrained(changes.next());
+        matches!(tokio::time::timeout_at(deadline, first).await, Ok(Some(_)))
     }
 }
 
-async fn read_all(reader: &Reader<'_>, wanted: &[Wanted]) -> Pass {
+/// Whether the consumer is at the end of a partition that is still open and has not grown since it was read.
+fn is_unchanged(
+    wanted: &Wanted,
+    found: &Found,
+    high_watermark: Option<&watch::Receiver<i64>>,
+) -> bool {
+    let end = found.partition.high_watermark;
+    wanted.partition.fetch_offset == end
+        && high_watermark.is_some_and(|now| now.has_changed().is_ok() && *now.borrow() == end)
+}
+
+/// Reads the partitions, except those that have not changed since the `previous` pass.
+async fn read_all(reader: &Reader<'_>, wanted: &[Wanted], previous: Pass) -> Pass {
     let mut left = reader.max_bytes;
+    let mut previous = previous.found.into_iter().zip(previous.high_watermarks);
     let mut pass = Pass {
         found: Vec::with_capacity(wanted.len()),
-        bytes: 0,
-        filled: 0,
-        urgent: false,
-        served: Vec::new(),
+        high_watermarks: Vec::with_capacity(wanted.len()),
+        ..Pass::default()
     };
     // Asked anew each time: a session, or a wait, may last longer than a permission.
     let Reader {
@@ -289,10 +276,21 @@ async fn read_all(reader: &Reader<'_>, wanted: &[Wanted]) -> Pass {
     let mut readable = services.question(context, Operation::Read, Kind::Topic);
     let refused = reader.is_follower && !services.are_open();
     for want in wanted {
-        let found = match refused {
+        let allowed = match refused {
             true => Err(ErrorCode::TopicAuthorizationFailed),
-            false => check(&mut readable, &want.topic).and_then(|()| find(services, want)),
+            false => check(&mut readable, &want.topic),
         };
+        if let Some((found, high_watermark)) = previous.next()
+            && allowed.is_ok()
+            && is_unchanged(want, &found, high_watermark.as_ref())
+        {
+            pass.found.push(found);
+            pass.high_watermarks.push(high_watermark);
+            continue;
+        }
+        let found = allowed.and_then(|()| find(services, want));
+        pass.high_watermarks
+            .push(found.as_ref().ok().map(|partition| partition.progress()));
         let mut response = match found {
             Ok(partition) => read_one(reader, &partition, &want.partition, left, &mut pass).await,
             Err(code) => FetchPartitionResponse::failed(want.partition.partition, code),
