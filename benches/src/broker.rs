@@ -181,8 +181,12 @@ impl Target {
     }
 }
 
-fn cpu_of(pid: u32) -> Result<Duration> {
-    let path = format!("/proc/{pid}/stat");
+pub(crate) fn cpu_of(pid: u32) -> Result<Duration> {
+    cpu_in(format!("/proc/{pid}/stat"))
+}
+
+/// User and system time from the `stat` file of a process or a thread.
+pub(crate) fn cpu_in(path: String) -> Result<Duration> {
     let stat = std::fs::read_to_string(&path).with_context(|| path.clone())?;
     // Fields 14 and 15 (proc(5)), counted behind the command, which may hold spaces.
     let fields: Vec<&str> = stat

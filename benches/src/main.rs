@@ -3,12 +3,14 @@
 //! Absolute figures move with the machine; the ratio of two brokers that took turns does not. So
 //! every command takes any number of brokers, interleaves their rounds and reports medians with
 //! their spread. The client is a real one (librdkafka), because with our own client the figures
-//! would show how well our two halves fit together.
+//! would show how well our two halves fit together. Only the saturating workloads of `compare`
+//! write their own Produce requests, to fix their shape.
 //! Not here: `logctl bench`, which tells what one cluster does for one program that uses our client.
 
 mod broker;
 mod catch_up;
 mod compaction;
+mod compare;
 mod failover;
 mod latency;
 mod lifecycle;
@@ -22,7 +24,9 @@ mod throughput;
 
 use broker::Target;
 use clap::{Parser, Subcommand};
+use std::ffi::OsString;
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 #[derive(Parser)]
 #[command(
@@ -43,6 +47,12 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Start logd and Kafka, run workloads against both, verify every record, and write a report
+    Compare(compare::Options),
+    /// Regenerate the tables, the HTML report and the charts from results of `compare`
+    Report(compare::report::Options),
+    #[command(hide = true)]
+    ExecChild { parent: u32, command: Vec<OsString> },
     /// Produce and consume with librdkafka's rdkafka_performance: MB/s, broker CPU seconds per GB, memory
     Throughput(throughput::Options),
     /// Single records on an open-loop schedule, timed from the intended send to the consumer
@@ -88,12 +98,21 @@ struct Client {
 }
 
 #[tokio::main]
-async fn main() -> anyhow::Result<()> {
-    let args = Args::parse();
+async fn main() -> ExitCode {
+    run(Args::parse()).await.unwrap_or_else(|error| {
+        eprintln!("Error: {error:#}");
+        ExitCode::FAILURE
+    })
+}
+
+async fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(dir) = &args.disk {
         println!("{}\n", logd_storage::disk_speed(dir)?);
     }
     match args.command {
+        Command::Compare(options) => return compare::run(&options).await,
+        Command::Report(options) => compare::report::run(&options),
+        Command::ExecChild { parent, command } => compare::exec_child(parent, &command),
         Command::Throughput(options) => throughput::run(&options).await,
         Command::Latency(options) => latency::run(&options).await,
         Command::Failover(options) => failover::run(&options).await,
@@ -103,5 +122,6 @@ async fn main() -> anyhow::Result<()> {
         Command::Logins(options) => logins::run(&options).await,
         Command::Start(options) => lifecycle::start(&options),
         Command::Recovery(options) => lifecycle::recovery(&options).await,
-    }
+    }?;
+    Ok(ExitCode::SUCCESS)
 }

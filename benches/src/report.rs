@@ -4,6 +4,12 @@
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rounds(Vec<f64>);
 
+impl FromIterator<f64> for Rounds {
+    fn from_iter<I: IntoIterator<Item = f64>>(values: I) -> Self {
+        Self(values.into_iter().collect())
+    }
+}
+
 impl Rounds {
     pub fn push(&mut self, value: f64) {
         self.0.push(value);
@@ -23,6 +29,12 @@ impl Rounds {
             (n, half) if n % 2 == 1 => sorted[half],
             (_, half) => f64::midpoint(sorted[half - 1], sorted[half]),
         }
+    }
+
+    /// The least and the greatest round.
+    pub fn range(&self) -> Option<(f64, f64)> {
+        let sorted = self.sorted();
+        Some((*sorted.first()?, *sorted.last()?))
     }
 
     /// `median (least to greatest)`.

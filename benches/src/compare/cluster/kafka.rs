@@ -1,0 +1,226 @@
+//! Fetches and configures Apache Kafka, with every node as both broker and KRaft controller.
+
+use super::node::Node;
+use super::process::{self, Process};
+use crate::compare::wait::TIMEOUT;
+use anyhow::{Context, Result, ensure};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+use std::{env, fs};
+
+const CLUSTER_ID: &str = "bG9nZC1iZW5jaC1rYWZrYQ";
+const FETCH_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+/// The performance options of Kafka's start script.
+const JVM_OPTIONS: [&str; 6] = [
+    "-server",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:+ExplicitGCInvokesConcurrent",
+    "-XX:MaxInlineLevel=15",
+];
+
+#[derive(clap::Args)]
+pub struct KafkaOptions {
+    /// The Kafka release that Maven fetches into ~/.cache/logd-bench
+    #[arg(long, value_name = "VERSION", default_value = "4.3.1")]
+    kafka_version: String,
+    /// An existing Kafka installation, or a directory with its jars, instead of fetching one
+    #[arg(long, value_name = "DIR", conflicts_with = "kafka_version")]
+    kafka_home: Option<PathBuf>,
+    /// The heap of each Kafka broker
+    #[arg(long, value_name = "SIZE", default_value = "1G")]
+    kafka_heap: String,
+}
+
+pub struct Kafka {
+    java: PathBuf,
+    jars: PathBuf,
+    heap: String,
+    pub version: String,
+}
+
+impl Kafka {
+    pub async fn locate(options: &KafkaOptions) -> Result<Self> {
+        const ADVICE: &str = "Kafka needs Java 17 or later: install it, set JAVA_HOME, or leave Kafka out with --system logd";
+        let java = env_path("JAVA_HOME").map_or("java".into(), |home| home.join("bin/java"));
+        let runtime = process::version_of(&java)
+            .with_context(|| format!("cannot run {}. {ADVICE}", java.display()))?;
+        let major = runtime
+            .split([' ', '.', '-'])
+            .find_map(|word| word.parse::<u32>().ok());
+        ensure!(
+            major.is_none_or(|major| major >= 17),
+            "found {runtime}. {ADVICE}"
+        );
+
+        let jars = match &options.kafka_home {
+            Some(home) if home.join("libs").is_dir() => home.join("libs"),
+            Some(jars) => jars.clone(),
+            None => fetch(&options.kafka_version)
+                .await
+                .context("cannot fetch Kafka; pass --kafka-home to use an existing installation")?,
+        };
+        let release = release_in(&jars).with_context(|| {
+            format!(
+                "{} is not a Kafka installation: it has no kafka_2.13-*.jar",
+                jars.display()
+            )
+        })?;
+        let heap = options.kafka_heap.clone();
+        let version = format!("Apache Kafka {release} ({runtime}, {heap} heap)");
+        Ok(Self {
+            java,
+            jars,
+            heap,
+            version,
+        })
+    }
+
+    /// Formats the node's storage, and returns the command that starts its broker.
+    pub(super) async fn format(
+        &self,
+        node: &Node,
+        cluster: &[Node],
+        settings: &BTreeMap<String, String>,
+        log: &Path,
+    ) -> Result<Command> {
+        let parent = node.directory.as_path();
+        let config = parent.join("server.properties");
+        fs::create_dir(parent)
+            .and_then(|()| fs::write(&config, properties(node, cluster, settings)))
+            .with_context(|| format!("cannot write {}", config.display()))?;
+
+        let mut format = self.java(node)?;
+        format
+            .args([
+                "-XX:TieredStopAtLevel=1",
+                "kafka.tools.StorageTool",
+                "format",
+                "-t",
+                CLUSTER_ID,
+                "-c",
+            ])
+            .arg(&config);
+        Process::spawn("Kafka's storage tool", format, log)?
+            .wait_for_success(TIMEOUT)
+            .await?;
+
+        let mut broker = self.java(node)?;
+        broker
+            .args(JVM_OPTIONS)
+            .args(["-Xms", "-Xmx"].map(|flag| format!("{flag}{}", self.heap)))
+            .arg("kafka.Kafka")
+            .arg(&config);
+        Ok(broker)
+    }
+
+    fn java(&self, node: &Node) -> Result<Command> {
+        let mut command = process::command(&self.java);
+        command
+            .current_dir(&node.directory)
+            .arg("-cp")
+            .arg(self.jars.canonicalize()?.join("*"));
+        Ok(command)
+    }
+}
+
+/// Kafka's defaults, except for majority replication and for delays that would carry work into the next trial.
+fn properties(node: &Node, cluster: &[Node], settings: &BTreeMap<String, String>) -> String {
+    let Node {
+        id,
+        client_address,
+        peer_address,
+        ..
+    } = node;
+    let voters: Vec<_> = cluster
+        .iter()
+        .map(|voter| format!("{}@{}", voter.id, voter.peer_address))
+        .collect();
+    let voters = voters.join(",");
+    let replicas = cluster.len().min(3);
+    let majority = replicas / 2 + 1;
+    let mut text = format!(
+        "process.roles=broker,controller\n\
+         node.id={id}\n\
+         controller.quorum.voters={voters}\n\
+         controller.listener.names=CONTROLLER\n\
+         listeners=PLAINTEXT://{client_address},CONTROLLER://{peer_address}\n\
+         log.dirs=data\n\
+         auto.create.topics.enable=false\n\
+         offsets.topic.replication.factor={replicas}\n\
+         min.insync.replicas={majority}\n\
+         group.initial.rebalance.delay.ms=0\n\
+         log.initial.task.delay.ms=100\n\
+         log.segment.delete.delay.ms=100\n"
+    );
+    text.extend(
+        settings
+            .iter()
+            .map(|(key, value)| format!("{key}={value}\n")),
+    );
+    text
+}
+
+/// Counts the directories of `topics`, which Kafka removes long after it confirms a deletion. Zero for other brokers.
+pub(super) fn partition_directories(node: &Node, topics: &[String]) -> u64 {
+    let Ok(entries) = fs::read_dir(node.directory.join("data")) else {
+        return 0;
+    };
+    let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    names
+        .filter(|name| topics.iter().any(|topic| name.starts_with(topic)))
+        .count() as u64
+}
+
+/// Returns the cached jars of a release. Maven fetches them, so the user's mirrors and proxies apply.
+async fn fetch(version: &str) -> Result<PathBuf> {
+    let cache = env_path("XDG_CACHE_HOME")
+        .or_else(|| Some(env::home_dir()?.join(".cache")))
+        .context("HOME is not set")?
+        .join("logd-bench");
+    let jars = cache.join(format!("kafka-{version}"));
+    if jars.is_dir() {
+        return Ok(jars);
+    }
+    process::version_of("mvn").context("cannot run mvn; install Maven")?;
+    eprintln!("Fetching Kafka {version} into {}", jars.display());
+    fs::create_dir_all(&cache).with_context(|| format!("cannot create {}", cache.display()))?;
+    let staging = tempfile::tempdir_in(&cache)?;
+    fs::write(
+        staging.path().join("pom.xml"),
+        include_str!("kafka-pom.xml"),
+    )?;
+    let mut maven = process::command("mvn");
+    maven
+        .current_dir(&staging)
+        .args(["--batch-mode", "--quiet", "--strict-checksums"])
+        .arg("org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies")
+        .args(["-DincludeScope=runtime", "-DoutputDirectory=jars"])
+        .arg(format!("-Dkafka.version={version}"));
+    Process::spawn("Maven", maven, &cache.join("maven.log"))?
+        .wait_for_success(FETCH_TIMEOUT)
+        .await?;
+    // The rename keeps incomplete downloads out of the cache. A concurrent run may have finished first.
+    match fs::rename(staging.path().join("jars"), &jars) {
+        Err(error) if !jars.is_dir() => Err(error.into()),
+        _ => Ok(jars),
+    }
+}
+
+fn release_in(jars: &Path) -> Option<String> {
+    fs::read_dir(jars).ok()?.flatten().find_map(|entry| {
+        let name = entry.file_name().into_string().ok()?;
+        Some(
+            name.strip_prefix("kafka_2.13-")?
+                .strip_suffix(".jar")?
+                .into(),
+        )
+    })
+}
+
+fn env_path(name: &str) -> Option<PathBuf> {
+    std::path::absolute(env::var_os(name)?).ok()
+}

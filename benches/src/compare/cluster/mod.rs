@@ -1,0 +1,193 @@
+//! A running cluster: local processes with a temporary data directory, or a remote address.
+
+pub mod kafka;
+mod logd;
+mod node;
+pub mod process;
+pub mod system;
+
+use super::machine::Machine;
+use super::topics::{self, Topics};
+use super::workload::Workload;
+use super::{usage, wait};
+use anyhow::{Context, Result, ensure};
+use node::Node;
+use process::Process;
+use rustix::process::Signal;
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use system::{Backend, Installation, System};
+use tempfile::TempDir;
+
+/// Time for the heartbeat and election timeouts that expired during a suspension to take effect.
+const RESUME_DELAY: Duration = Duration::from_secs(3);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct Cluster {
+    pub name: String,
+    bootstrap: String,
+    nodes: Vec<Node>,
+    // Declared before `directory`, so that the processes are gone when their data is removed.
+    brokers: Vec<Process>,
+    directory: Option<TempDir>,
+    is_suspended: Cell<bool>,
+    /// The topics of the current trial.
+    topics: RefCell<Option<Arc<Topics>>>,
+}
+
+impl Cluster {
+    pub async fn start(
+        system: &System,
+        size: u32,
+        data_dir: &Path,
+        log_dir: &Path,
+    ) -> Result<Self> {
+        let (name, settings) = (system.info.name.clone(), &system.info.settings);
+        let installation = match &system.backend {
+            Backend::Local(installation) => installation,
+            Backend::Remote(address) => {
+                return Ok(Self {
+                    name,
+                    bootstrap: address.clone(),
+                    ..Self::default()
+                });
+            }
+        };
+        let directory = TempDir::with_prefix_in("logd-bench-", data_dir)
+            .with_context(|| format!("cannot write to {}", data_dir.display()))?;
+        let nodes = Node::allocate(size, directory.path())?;
+        let mut brokers = Vec::new();
+        for node in &nodes {
+            let log = log_dir.join(format!("{name}-{}-of-{size}.log", node.id));
+            let command = match installation {
+                Installation::Logd(logd) => logd.command(node, &nodes, settings),
+                Installation::Kafka(kafka) => kafka.format(node, &nodes, settings, &log).await?,
+            };
+            brokers.push(Process::spawn(
+                &format!("broker {}", node.id),
+                command,
+                &log,
+            )?);
+        }
+        let addresses: Vec<_> = nodes
+            .iter()
+            .map(|node| node.client_address.as_str())
+            .collect();
+        Ok(Self {
+            name,
+            bootstrap: addresses.join(","),
+            nodes,
+            brokers,
+            directory: Some(directory),
+            ..Self::default()
+        })
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.brokers.iter().map(Process::id).collect()
+    }
+
+    /// Fails if the disk is full or a broker has exited.
+    pub fn check_health(&self, machine: &Machine) -> Result<()> {
+        if let Some(directory) = &self.directory {
+            machine.check_free_space(directory.path())?;
+        }
+        self.brokers.iter().try_for_each(Process::check_running)
+    }
+
+    /// Waits until each local broker lists all of them as live.
+    pub async fn wait_ready(&self) -> Result<()> {
+        let expected = self.brokers.len();
+        for address in self.bootstrap.split(',').take(expected) {
+            wait::until("the cluster to form", async || {
+                let cluster = topics::client(address).admin().describe_cluster().await?;
+                let live = cluster.brokers.len();
+                ensure!(
+                    live == expected,
+                    "{address} lists {live} of {expected} brokers"
+                );
+                Ok(())
+            })
+            .await?;
+        }
+        usage::settle(&self.pids()).await
+    }
+
+    /// Stops the brokers from using CPU time while keeping them warm.
+    pub fn suspend(&self) {
+        self.is_suspended.set(!self.brokers.is_empty());
+        self.signal(Signal::STOP);
+    }
+
+    pub async fn resume(&self) -> Result<()> {
+        if self.is_suspended.take() {
+            self.signal(Signal::CONT);
+            tokio::time::sleep(RESUME_DELAY).await;
+            self.wait_ready().await?;
+        }
+        Ok(())
+    }
+
+    pub async fn create_topics(&self, workload: &Workload) -> Result<Arc<Topics>> {
+        let topics = Arc::new(Topics::new(
+            &self.bootstrap,
+            workload.topics,
+            workload.partitions_per_topic,
+        ));
+        self.topics.replace(Some(topics.clone()));
+        topics.create(workload.replication_factor()).await?;
+        usage::settle(&self.pids()).await?;
+        Ok(topics)
+    }
+
+    /// Deletes the current trial's topics and flushes dirty pages, so that the next trial pays for neither.
+    pub async fn delete_topics(&self) -> Result<()> {
+        let Some(topics) = self.topics.borrow().clone() else {
+            return Ok(());
+        };
+        topics.delete().await?;
+        self.topics.take();
+        let remaining = || {
+            Ok(self
+                .nodes
+                .iter()
+                .map(|node| kafka::partition_directories(node, &topics.names))
+                .sum())
+        };
+        if let Err(error) =
+            wait::until_zero("deleted partitions are still on disk", remaining).await
+        {
+            eprintln!("{}: warning: {error}", self.name);
+        }
+        usage::settle(&self.pids()).await?;
+        if let Some(directory) = &self.directory {
+            let directory = std::fs::File::open(directory)?;
+            tokio::task::spawn_blocking(|| rustix::fs::syncfs(directory))
+                .await?
+                .context("cannot sync the data directory")?;
+        }
+        Ok(())
+    }
+
+    /// Like dropping the cluster, but also deletes the topics of an unfinished trial from a remote one.
+    pub async fn shut_down(self) {
+        if self.brokers.is_empty() {
+            let deleted = tokio::time::timeout(CLEANUP_TIMEOUT, self.delete_topics()).await;
+            if !matches!(deleted, Ok(Ok(()))) {
+                eprintln!(
+                    "{}: topics named logd-bench-* may be left; delete them by hand",
+                    self.name
+                );
+            }
+        }
+    }
+
+    fn signal(&self, signal: Signal) {
+        for broker in &self.brokers {
+            broker.signal(signal);
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! `logd-bench compare`: starts brokers, runs workloads against them in alternating rounds, and writes a report.
+//!
+//! [`runner`] schedules the rounds. A [`trial`] is one [`workload`] on one [`cluster`]; its [`load`] is checked by the
+//! [`verifier`]. The [`report`] is a function of the saved [`results`] alone.
+
+mod cluster;
+mod load;
+mod machine;
+mod options;
+mod payload;
+pub mod report;
+mod results;
+mod runner;
+mod sweep;
+mod topics;
+mod trial;
+mod usage;
+mod verifier;
+mod wait;
+mod workload;
+
+pub use cluster::process::exec_child;
+pub use options::Options;
+
+use anyhow::{Result, ensure};
+use runner::Runner;
+use std::process::ExitCode;
+use tokio::signal::unix::{SignalKind, signal};
+
+pub async fn run(options: &Options) -> Result<ExitCode> {
+    let workloads = options.load_workloads()?;
+    let systems = options.configured_systems()?;
+    if options.dry_run {
+        println!("{}", serde_json::to_string_pretty(&workloads)?);
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    let mut runner = Runner::new(options, &workloads)?;
+    let outcome = tokio::select! {
+        outcome = runner.run(&systems) => outcome.map(|()| None),
+        _ = interrupt.recv() => Ok(Some(130)),
+        _ = terminate.recv() => Ok(Some(143)),
+        _ = hangup.recv() => Ok(Some(129)),
+    };
+    let mut results = runner.shut_down().await;
+    let signal_status = outcome?;
+    if signal_status.is_some() {
+        results
+            .failures
+            .push("Interrupted before all rounds had finished.".into());
+    }
+    if !results.trials.is_empty() {
+        results.save(&options.out)?;
+        report::write(std::slice::from_ref(&results), &options.out)?;
+    }
+    if let Some(status) = signal_status {
+        eprintln!("Interrupted: stopped the brokers and removed their data.");
+        return Ok(ExitCode::from(status));
+    }
+    ensure!(
+        results.failures.is_empty(),
+        "the comparison is incomplete; see the failures above"
+    );
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,104 @@
+//! The command line of `logd-bench compare`.
+
+use super::cluster::system::{SystemKind, SystemSpec};
+use super::workload::{self, Workload};
+use anyhow::{Context, Result, bail, ensure};
+use std::collections::HashSet;
+use std::path::PathBuf;
+
+#[derive(clap::Args)]
+pub struct Options {
+    /// YAML files or built-in workloads: sync-producers, partitions-100, partitions-1000, replicated-100,
+    /// replicated-1000 (these five together: small-batches), single-record, load-sweep, large-batches,
+    /// partitions-10000, or all
+    #[arg(value_name = "WORKLOAD", default_values = ["small-batches", "load-sweep"])]
+    workloads: Vec<String>,
+    /// A system to measure; repeat for each. KIND is logd, logd:PATH, kafka, kafka-sync (fsync on every append) or
+    /// remote:HOST:PORT,... The first system is compared with each of the others
+    #[arg(long = "system", value_name = "[NAME=]KIND", default_values = ["logd", "kafka"])]
+    systems: Vec<SystemSpec>,
+    /// A broker setting for one system, such as logd:limits.requests_in_flight=64 or kafka:num.io.threads=4
+    #[arg(long = "set", value_name = "NAME:KEY=VALUE")]
+    settings: Vec<String>,
+    /// Cluster size, instead of each workload's own. The replication factor is the same, up to 3
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=9))]
+    brokers: Option<u32>,
+    /// How often each system runs each workload
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rounds: u32,
+    /// Measured time per workload, or per rate of a sweep, instead of each workload's own
+    #[arg(long, value_name = "SECONDS", value_parser = seconds(0.1))]
+    duration: Option<f64>,
+    /// Unmeasured load on each new topic, instead of each workload's own
+    #[arg(long, value_name = "SECONDS", value_parser = seconds(0.0))]
+    warmup: Option<f64>,
+    /// Unmeasured load on each new cluster, for the JIT compiler. logd has none, and gets a tenth of this
+    #[arg(long, value_name = "SECONDS", default_value_t = 30.0, value_parser = seconds(0.0))]
+    pub cluster_warmup: f64,
+    /// Where the brokers store data, in a subdirectory that is removed afterwards; /dev/shm is a RAM disk
+    #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
+    pub data_dir: PathBuf,
+    /// Where to write results.json, report.html, the charts and the brokers' logs
+    #[arg(long, value_name = "DIR", default_value = "target/compare")]
+    pub out: PathBuf,
+    /// Validate the workloads and print them as JSON, without starting anything
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub kafka: super::cluster::kafka::KafkaOptions,
+}
+
+impl Options {
+    /// Loads the selected workloads and applies the flags that override them.
+    pub fn load_workloads(&self) -> Result<Vec<Workload>> {
+        let mut workloads = Vec::new();
+        for argument in &self.workloads {
+            workloads.extend(workload::load(argument)?);
+        }
+        if let Some(name) = first_repeated(workloads.iter().map(|workload| &workload.name)) {
+            bail!("two workloads are named {name:?}; leave one out or change its name field");
+        }
+        for workload in &mut workloads {
+            workload.brokers = self.brokers.unwrap_or(workload.brokers);
+            workload.duration_seconds = self.duration.unwrap_or(workload.duration_seconds);
+            workload.warmup_seconds = self.warmup.unwrap_or(workload.warmup_seconds);
+        }
+        Ok(workloads)
+    }
+
+    /// The selected systems, each with its `--set` settings.
+    pub fn configured_systems(&self) -> Result<Vec<SystemSpec>> {
+        let mut systems = self.systems.clone();
+        if let Some(name) = first_repeated(systems.iter().map(|system| &system.name)) {
+            bail!("two systems are named {name:?}; name one of them, as in --system old=logd:PATH");
+        }
+        for setting in &self.settings {
+            let (name, (key, value)) = setting
+                .split_once(':')
+                .and_then(|(name, rest)| Some((name, rest.split_once('=')?)))
+                .with_context(|| format!("--set {setting}: expected NAME:KEY=VALUE"))?;
+            let system = systems
+                .iter_mut()
+                .find(|system| system.name == name)
+                .with_context(|| format!("--set {setting}: no system is named {name:?}"))?;
+            ensure!(
+                !matches!(system.kind, SystemKind::Remote(_)),
+                "--set {setting}: a remote cluster keeps its own settings"
+            );
+            system.settings.insert(key.into(), value.into());
+        }
+        Ok(systems)
+    }
+}
+
+fn first_repeated<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<&'a String> {
+    let mut seen = HashSet::new();
+    names.find(|name| !seen.insert(*name))
+}
+
+fn seconds(min: f64) -> impl Fn(&str) -> Result<f64> + Clone {
+    move |text| {
+        let seconds = text.parse().context("expected a number of seconds")?;
+        workload::in_range("the time", seconds, min..=workload::SECONDS_MAX)
+    }
+}

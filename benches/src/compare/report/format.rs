@@ -1,0 +1,88 @@
+//! Numbers and workloads in words.
+
+use crate::compare::workload::{KeyDistributor, Rate, Traffic, Workload};
+
+/// A non-negative number with thousands separators, and with decimals only below 100.
+pub fn number(value: f64) -> String {
+    if !value.is_finite() {
+        return "-".into();
+    }
+    if value < 100.0 && value.fract() != 0.0 {
+        return format!("{value:.*}", if value < 10.0 { 2 } else { 1 });
+    }
+    let mut text = format!("{value:.0}");
+    for position in (1..text.len().saturating_sub(2)).rev().step_by(3) {
+        text.insert(position, ',');
+    }
+    text
+}
+
+pub fn count(value: impl Into<f64>, noun: &str) -> String {
+    let value = value.into();
+    let plural = if value == 1.0 { "" } else { "s" };
+    format!("{} {noun}{plural}", number(value))
+}
+
+pub fn setup(workload: &Workload) -> String {
+    format!(
+        "{}, RF {}, {} B records",
+        count(workload.brokers, "broker"),
+        workload.replication_factor(),
+        number(workload.message_size as f64)
+    )
+}
+
+pub fn describe(workload: &Workload) -> String {
+    let mut parts = vec![setup(workload), count(workload.partitions(), "partition")];
+    match &workload.traffic {
+        Traffic::Saturating(shape) => parts.extend([
+            count(shape.records_per_batch.get(), "record") + " per batch",
+            count(shape.connections_per_broker.get(), "connection") + " per broker",
+            "saturated".into(),
+        ]),
+        Traffic::Paced { clients, rate } => {
+            parts.extend((clients.keys != KeyDistributor::NoKey).then(|| "keyed".into()));
+            parts.push(count(
+                workload.topics * clients.producers_per_topic,
+                "librdkafka producer",
+            ));
+            parts.extend(
+                clients
+                    .producer_config
+                    .iter()
+                    .map(|(key, value)| format!("{key}={value}")),
+            );
+            parts.push(count(
+                workload.topics * clients.groups_per_topic * clients.consumers_per_group,
+                "consumer",
+            ));
+            parts.push(match rate {
+                Rate::Fixed { rate, .. } => count(*rate, "record") + "/s",
+                Rate::Sweep(_) => "each rate".into(),
+            });
+        }
+    }
+    format!("{} for {} s.", parts.join(", "), workload.duration_seconds)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn numbers_are_rounded_and_grouped() {
+        let formatted = [
+            0.0,
+            0.456,
+            12.34,
+            123.4,
+            999.9,
+            123_456.0,
+            1_234_567.0,
+            f64::NAN,
+        ]
+        .map(super::number);
+        assert_eq!(
+            formatted.join(" "),
+            "0 0.46 12.3 123 1,000 123,456 1,234,567 -"
+        );
+    }
+}

@@ -1,0 +1,208 @@
+//! The figures reported for each kind of workload, and how they derive from a trial's measurements.
+
+use crate::compare::results::Measurement;
+use crate::compare::usage::{BrokerUsage, Usage};
+use crate::compare::workload::{Rate, RequestShape, Sweep, Traffic, Workload};
+
+type Extractor = Box<dyn Fn(&[Measurement]) -> Option<f64>>;
+
+pub struct Metric {
+    pub label: String,
+    /// Whether to report the highest round, because the median would hide a single incident.
+    pub worst_round: bool,
+    pub value: Extractor,
+}
+
+impl Metric {
+    fn new(label: &str, value: impl Fn(&[Measurement]) -> Option<f64> + 'static) -> Self {
+        Self {
+            label: label.into(),
+            worst_round: false,
+            value: Box::new(value),
+        }
+    }
+
+    /// For trials that have one measurement.
+    fn single(label: &str, value: impl Fn(&Measurement) -> Option<f64> + 'static) -> Self {
+        Self::new(label, move |all| value(all.first()?))
+    }
+
+    fn peak(label: &str, value: fn(&BrokerUsage) -> f64) -> Self {
+        Self::new(label, move |all| {
+            all.iter()
+                .flat_map(|m| &m.usage.brokers)
+                .map(value)
+                .reduce(f64::max)
+        })
+        .worst()
+    }
+
+    fn total(label: &str, value: fn(&Measurement) -> f64) -> Self {
+        Self::new(label, move |all| Some(all.iter().map(value).sum())).worst()
+    }
+
+    fn worst(self) -> Self {
+        Self {
+            worst_round: true,
+            ..self
+        }
+    }
+}
+
+/// The first metric is the workload's headline.
+pub fn of(workload: &Workload) -> Vec<Metric> {
+    let mut metrics = match workload.traffic {
+        Traffic::Saturating(shape) => saturating(shape, workload.message_size),
+        Traffic::Paced { rate, .. } => match rate {
+            Rate::Fixed { .. } => fixed_rate(),
+            Rate::Sweep(search) => sweep(search),
+        },
+    };
+    metrics.extend([
+        Metric::peak("peak threads per broker", |b| b.peak_threads.into()),
+        Metric::peak("peak RSS per broker, MB", |b| b.peak_rss_mb),
+        Metric::peak("peak anonymous RSS per broker, MB", |b| b.peak_anonymous_mb),
+        Metric::total("leader changes", |m| m.leader_changes as f64),
+        Metric::total("failed records", |m| m.load.failed as f64),
+        Metric::new("JIT compiler CPU, cores", |all| {
+            average_cores(all, |usage| {
+                usage
+                    .brokers
+                    .iter()
+                    .filter_map(|b| b.jit_cpu_seconds)
+                    .reduce(|a, b| a + b)
+            })
+        }),
+        Metric::new("other CPU on the machine, cores", |all| {
+            average_cores(all, |usage| {
+                Some(
+                    (usage.machine_cpu_seconds - usage.client_cpu_seconds - broker_cpu(usage))
+                        .max(0.0),
+                )
+            })
+        }),
+    ]);
+    metrics
+}
+
+fn saturating(shape: RequestShape, message_size: usize) -> Vec<Metric> {
+    let per_batch = f64::from(shape.records_per_batch.get());
+    let mut metrics = vec![
+        Metric::single("batches/s", move |m| {
+            Some(m.load.records_per_second / per_batch)
+        }),
+        Metric::single("MB/s", move |m| {
+            Some(m.load.records_per_second * message_size as f64 / 1e6)
+        }),
+        Metric::single("broker CPU per batch, µs", move |m| {
+            Some(cpu_per_record(m)? * per_batch)
+        }),
+        Metric::single("client CPU, cores", client_cores),
+    ];
+    if per_batch > 1.0 {
+        metrics.swap(0, 1);
+    }
+    metrics
+}
+
+fn fixed_rate() -> Vec<Metric> {
+    vec![
+        Metric::single("latency p99, ms", p99),
+        Metric::single("latency p50, ms", p50),
+        Metric::single("latency p99.9, ms", |m| Some(m.load.latency()?.p999_ms)),
+        Metric::single("ack p50, ms", |m| Some(m.load.ack_latency?.p50_ms)),
+        Metric::single("ack p99, ms", |m| Some(m.load.ack_latency?.p99_ms)),
+        Metric::single("records/s", throughput),
+        Metric::single("records due but not sent", |m| Some(m.load.unsent as f64)),
+        Metric::single("backlog drained in, s", |m| m.load.backlog_drain_seconds),
+        Metric::single("broker CPU per record, µs", cpu_per_record),
+        Metric::single("client CPU, cores", client_cores),
+    ]
+}
+
+fn sweep(sweep: Sweep) -> Vec<Metric> {
+    type Value = fn(&Measurement) -> Option<f64>;
+    let at_best = |label, value: Value| {
+        Metric::new(&format!("at that rate: {label}"), move |all| {
+            value(sweep.best(all)?)
+        })
+    };
+    let at_twice = |label, value: Value| {
+        Metric::new(&format!("at twice the rate: {label}"), move |all| {
+            value(sweep.overload(all)?)
+        })
+    };
+    let peak = |all: &[Measurement]| all.iter().filter_map(throughput).reduce(f64::max);
+    let headline = match sweep.p99_limit_ms {
+        Some(limit) => format!("highest records/s with p99 under {limit} ms"),
+        None => "highest sustained records/s".into(),
+    };
+    vec![
+        Metric::new(&headline, move |all| {
+            Some(
+                sweep
+                    .best(all)
+                    .and_then(|m| m.load.offered_rate)
+                    .map_or(0.0, f64::from),
+            )
+        }),
+        at_best("p50, ms", p50),
+        at_best("p99, ms", p99),
+        at_best("broker CPU per record, µs", cpu_per_record),
+        at_best("client CPU, cores", client_cores),
+        at_twice("records/s", throughput),
+        Metric::new("at twice the rate: % of the peak up to there", move |all| {
+            let overload = &sweep.overload(all)?.load;
+            let lower = all
+                .iter()
+                .filter(|m| m.load.offered_rate <= overload.offered_rate);
+            Some(
+                overload.records_per_second / lower.filter_map(throughput).reduce(f64::max)?
+                    * 100.0,
+            )
+        }),
+        at_twice("p99, ms", p99),
+        at_twice("anonymous RSS per broker, MB", |m| {
+            m.usage
+                .brokers
+                .iter()
+                .map(|b| b.peak_anonymous_mb)
+                .reduce(f64::max)
+        }),
+        Metric::new("highest records/s at any offered rate", peak),
+    ]
+}
+
+pub fn throughput(m: &Measurement) -> Option<f64> {
+    Some(m.load.records_per_second)
+}
+
+pub fn p99(m: &Measurement) -> Option<f64> {
+    Some(m.load.latency()?.p99_ms)
+}
+
+fn p50(m: &Measurement) -> Option<f64> {
+    Some(m.load.latency()?.p50_ms)
+}
+
+/// Microseconds, summed over the brokers.
+fn cpu_per_record(m: &Measurement) -> Option<f64> {
+    let seconds = broker_cpu(&m.usage);
+    (!m.usage.brokers.is_empty()).then(|| seconds * 1e6 / m.load.acknowledged as f64)
+}
+
+fn broker_cpu(usage: &Usage) -> f64 {
+    usage.brokers.iter().map(|b| b.cpu_seconds).sum()
+}
+
+fn average_cores(all: &[Measurement], cpu_seconds: fn(&Usage) -> Option<f64>) -> Option<f64> {
+    let cpu: f64 = all
+        .iter()
+        .map(|m| cpu_seconds(&m.usage))
+        .sum::<Option<_>>()?;
+    Some(cpu / all.iter().map(|m| m.usage.elapsed_seconds).sum::<f64>())
+}
+
+fn client_cores(m: &Measurement) -> Option<f64> {
+    Some(m.usage.client_cpu_seconds / m.usage.elapsed_seconds)
+}

@@ -1,0 +1,124 @@
+//! The contents of `results.json`.
+
+use super::machine::Machine;
+use super::usage::Usage;
+use super::workload::Workload;
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+#[derive(Serialize, Deserialize)]
+pub struct Results {
+    /// Start time and command line; several after results were merged.
+    pub invocations: Vec<String>,
+    pub machine: Machine,
+    pub systems: Vec<SystemInfo>,
+    pub workloads: Vec<Workload>,
+    /// Only trials that passed verification.
+    pub trials: Vec<Trial>,
+    pub failures: Vec<String>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct SystemInfo {
+    pub name: String,
+    pub version: String,
+    pub settings: BTreeMap<String, String>,
+}
+
+/// One round of one workload on one system.
+#[derive(Serialize, Deserialize)]
+pub struct Trial {
+    pub system: String,
+    pub workload: String,
+    /// One per rate for a sweep, otherwise exactly one.
+    pub measurements: Vec<Measurement>,
+    /// Includes the warm-up.
+    pub verified_records: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Measurement {
+    #[serde(flatten)]
+    pub load: LoadStats,
+    #[serde(flatten)]
+    pub usage: Usage,
+    /// Partitions whose leader or leader epoch changed since the previous measurement, or since the topic was ready.
+    pub leader_changes: usize,
+    /// How many partitions each broker led at the end.
+    pub leader_counts: Vec<usize>,
+}
+
+/// What the clients observed.
+#[derive(Default, Serialize, Deserialize)]
+pub struct LoadStats {
+    pub offered_rate: Option<u32>,
+    pub records_per_second: f64,
+    /// Per consumer group.
+    pub consumed_per_second: Option<f64>,
+    pub acknowledged: u64,
+    pub failed: u64,
+    pub first_error: Option<String>,
+    /// Records that were due but never sent, because the producers had fallen behind.
+    pub unsent: u64,
+    pub ack_latency: Option<Latency>,
+    pub end_to_end_latency: Option<Latency>,
+    pub backlog_drain_seconds: Option<f64>,
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Latency {
+    pub p50_ms: f64,
+    pub p99_ms: f64,
+    pub p999_ms: f64,
+    pub max_ms: f64,
+}
+
+impl LoadStats {
+    /// Latency up to the consumer, or up to the acknowledgement in a workload without consumers.
+    pub fn latency(&self) -> Option<Latency> {
+        self.end_to_end_latency.or(self.ack_latency)
+    }
+}
+
+impl Results {
+    pub fn load(path: &Path) -> Result<Self> {
+        let name = path.display();
+        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {name}"))?;
+        serde_json::from_str(text.trim_start_matches('\u{feff}'))
+            .with_context(|| format!("{name} is not a results.json of `logd-bench compare`"))
+    }
+
+    /// Replaces `results.json` atomically, so that a full disk does not destroy earlier trials.
+    pub fn save(&self, directory: &Path) -> Result<()> {
+        let path = directory.join("results.json");
+        let temporary = path.with_extension("tmp");
+        std::fs::write(&temporary, serde_json::to_vec_pretty(self)?)
+            .and_then(|()| std::fs::rename(&temporary, &path))
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    pub fn trials_of(&self, workload: &Workload, system: &SystemInfo) -> Vec<&Trial> {
+        self.trials
+            .iter()
+            .filter(|trial| trial.workload == workload.name && trial.system == system.name)
+            .collect()
+    }
+
+    /// Whether `other` ran different workloads on the same setup. Merging then keeps every ratio within one run.
+    pub fn can_merge(&self, other: &Results) -> bool {
+        let is_new =
+            |workload: &Workload| self.workloads.iter().all(|own| own.name != workload.name);
+        self.machine == other.machine
+            && self.systems == other.systems
+            && other.workloads.iter().all(is_new)
+    }
+
+    pub fn merge(&mut self, other: Results) {
+        self.invocations.extend(other.invocations);
+        self.workloads.extend(other.workloads);
+        self.trials.extend(other.trials);
+        self.failures.extend(other.failures);
+    }
+}

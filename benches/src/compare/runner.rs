@@ -1,0 +1,213 @@
+//! The schedule of a comparison.
+//!
+//! For each cluster size, every system is started and warmed once. In each round the systems take turns at running all
+//! workloads of that size, while the others are suspended. A system that fails drops out for that size.
+
+use super::cluster::Cluster;
+use super::cluster::system::{System, SystemSpec};
+use super::machine::Machine;
+use super::options::Options;
+use super::results::Results;
+use super::trial;
+use super::workload::Workload;
+use crate::broker::turns;
+use anyhow::{Context, Result};
+use rustix::process::{Resource, getrlimit, setrlimit};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+pub struct Runner<'a> {
+    options: &'a Options,
+    workloads: &'a [Workload],
+    /// The running clusters, by the index of their system.
+    clusters: BTreeMap<usize, Cluster>,
+    results: Results,
+    started: Instant,
+}
+
+impl<'a> Runner<'a> {
+    pub fn new(options: &'a Options, workloads: &'a [Workload]) -> Result<Self> {
+        for directory in [&options.data_dir, &options.out.join("logs")] {
+            std::fs::create_dir_all(directory)
+                .with_context(|| format!("cannot create {}", directory.display()))?;
+        }
+        let machine = Machine::detect(&options.data_dir)?;
+        // Hundreds of clients need more than the usual soft limit of 1,024 descriptors.
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        setrlimit(Resource::Nofile, limit).context("cannot raise the open file limit")?;
+
+        let arguments: Vec<_> = std::env::args_os()
+            .skip(1)
+            .map(|word| word.display().to_string())
+            .collect();
+        let now = jiff::Timestamp::now().strftime("%F %R UTC");
+        let results = Results {
+            invocations: vec![format!("{now}: logd-bench {}", arguments.join(" "))],
+            machine,
+            systems: Vec::new(),
+            workloads: workloads.to_vec(),
+            trials: Vec::new(),
+            failures: Vec::new(),
+        };
+        Ok(Self {
+            options,
+            workloads,
+            clusters: BTreeMap::new(),
+            results,
+            started: Instant::now(),
+        })
+    }
+
+    /// Runs all rounds. The future may be dropped at any time; [`Self::shut_down`] cleans up either way.
+    pub async fn run(&mut self, specs: &[SystemSpec]) -> Result<()> {
+        let mut systems = Vec::new();
+        for spec in specs {
+            let system = System::prepare(spec, &self.options.kafka).await?;
+            self.log(&format!("{}: {}", spec.name, system.info.version));
+            self.results.systems.push(system.info.clone());
+            systems.push(system);
+        }
+        let sizes: BTreeSet<_> = self
+            .workloads
+            .iter()
+            .map(|workload| workload.brokers)
+            .collect();
+        for size in sizes {
+            let workloads: Vec<_> = self
+                .workloads
+                .iter()
+                .filter(|workload| workload.brokers == size)
+                .collect();
+            for (index, system) in systems.iter().enumerate() {
+                if let Err(error) = self.start(index, system, size, &workloads).await {
+                    self.fail(index, error).await;
+                }
+            }
+            for round in 0..self.options.rounds as usize {
+                // The first round begins with the cluster that was started last and is still running.
+                for index in turns(round + 1, systems.len()) {
+                    if let Err(error) = self.take_turn(index, round, &workloads).await {
+                        self.fail(index, error).await;
+                    }
+                }
+            }
+            self.clusters.clear();
+        }
+        Ok(())
+    }
+
+    pub async fn shut_down(self) -> Results {
+        for cluster in self.clusters.into_values() {
+            cluster.shut_down().await;
+        }
+        self.results
+    }
+
+    async fn start(
+        &mut self,
+        index: usize,
+        system: &System,
+        size: u32,
+        workloads: &[&Workload],
+    ) -> Result<()> {
+        let name = &system.info.name;
+        self.suspend_all_but(index);
+        self.log(&format!("{name}: preparing a cluster of {size}"));
+        let cluster = Cluster::start(
+            system,
+            size,
+            &self.options.data_dir,
+            &self.options.out.join("logs"),
+        )
+        .await?;
+        self.clusters.insert(index, cluster);
+        let cluster = &self.clusters[&index];
+        self.supervise(cluster, cluster.wait_ready()).await?;
+
+        let seconds = self.options.cluster_warmup * system.warmup_share();
+        if seconds > 0.0 {
+            self.log(&format!("{name}: warming up for {seconds:.1} s"));
+            for workload in workloads {
+                let workload = workload.for_cluster_warmup(seconds / workloads.len() as f64);
+                self.supervise(cluster, trial::run(cluster, &workload, &|_| {}))
+                    .await
+                    .context("warm-up")?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn take_turn(
+        &mut self,
+        index: usize,
+        round: usize,
+        workloads: &[&Workload],
+    ) -> Result<()> {
+        let Some(cluster) = self.clusters.get(&index) else {
+            return Ok(());
+        };
+        self.suspend_all_but(index);
+        self.supervise(cluster, cluster.resume()).await?;
+        for workload in workloads {
+            let label = format!(
+                "round {}/{}, {}",
+                round + 1,
+                self.options.rounds,
+                workload.name
+            );
+            let progress = |text: &str| self.log(&format!("{}: {label}: {text}", cluster.name));
+            let trial = self
+                .supervise(cluster, trial::run(cluster, workload, &progress))
+                .await;
+            self.results.trials.push(trial.context(label)?);
+            self.results.save(&self.options.out)?;
+        }
+        Ok(())
+    }
+
+    /// Runs `work` until it finishes, a broker exits or the disk fills up.
+    async fn supervise<T>(
+        &self,
+        cluster: &Cluster,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        const INTERVAL: Duration = Duration::from_millis(100);
+        let check = || cluster.check_health(&self.results.machine);
+        let mut work = Box::pin(work);
+        let error = loop {
+            check()?;
+            match tokio::time::timeout(INTERVAL, &mut work).await {
+                Ok(Ok(output)) => return Ok(output),
+                Ok(Err(error)) => break error,
+                Err(_still_running) => {}
+            }
+        };
+        // Connections break before a broker's exit status is available. Prefer the cause to the symptom.
+        for _ in 0..20 {
+            tokio::time::sleep(INTERVAL).await;
+            check()?;
+        }
+        Err(error)
+    }
+
+    fn suspend_all_but(&self, active: usize) {
+        for (_, cluster) in self.clusters.iter().filter(|(index, _)| **index != active) {
+            cluster.suspend();
+        }
+    }
+
+    async fn fail(&mut self, index: usize, error: anyhow::Error) {
+        let message = format!("{} failed: {error:#}", self.results.systems[index].name);
+        self.log(&message);
+        self.results.failures.push(message);
+        if let Some(cluster) = self.clusters.remove(&index) {
+            cluster.shut_down().await;
+        }
+    }
+
+    fn log(&self, message: &str) {
+        let seconds = self.started.elapsed().as_secs();
+        eprintln!("[{:02}:{:02}] {message}", seconds / 60, seconds % 60);
+    }
+}

@@ -1,0 +1,119 @@
+//! One workload on one cluster: create topics, warm up, measure, verify, delete the topics.
+
+use super::cluster::Cluster;
+use super::load::{LoadContext, PacedLoad, SaturatingLoad};
+use super::results::{LoadStats, Measurement, Trial};
+use super::topics::Topics;
+use super::usage;
+use super::workload::{Rate, Traffic, Workload};
+use anyhow::{Result, bail};
+use logd_client::PartitionInfo;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub async fn run(cluster: &Cluster, workload: &Workload, progress: &dyn Fn(&str)) -> Result<Trial> {
+    let topics = cluster.create_topics(workload).await?;
+    let context = Arc::new(LoadContext::new(workload, topics.clone())?);
+    let warmup = Duration::from_secs_f64(workload.warmup_seconds);
+    let duration = Duration::from_secs_f64(workload.duration_seconds);
+    let mut meter = Meter {
+        pids: cluster.pids(),
+        leaders: topics.describe().await?,
+        topics,
+        progress,
+        measurements: Vec::new(),
+    };
+    progress("running");
+    let verified_records = match &workload.traffic {
+        Traffic::Saturating(shape) => {
+            let mut load = SaturatingLoad::connect(&context, *shape).await?;
+            load.run(warmup).await?;
+            meter.measure(load.run(duration)).await?;
+            context.read_back().await?
+        }
+        Traffic::Paced { clients, rate } => {
+            let load = PacedLoad::connect(&context, clients).await?;
+            match *rate {
+                Rate::Fixed { rate, backlog } => {
+                    load.run(rate, warmup, None).await?;
+                    meter.measure(load.run(rate, duration, backlog)).await?;
+                }
+                Rate::Sweep(sweep) => {
+                    load.run(sweep.start_rate, warmup, None).await?;
+                    while let Some(rate) = sweep.next_rate(&meter.measurements) {
+                        meter.measure(load.run(rate, duration, None)).await?;
+                    }
+                }
+            }
+            load.finish().await?
+        }
+    };
+    cluster.delete_topics().await?;
+    Ok(Trial {
+        system: cluster.name.clone(),
+        workload: workload.name.clone(),
+        measurements: meter.measurements,
+        verified_records,
+    })
+}
+
+/// Combines the clients' figures with the brokers'.
+struct Meter<'a> {
+    pids: Vec<u32>,
+    topics: Arc<Topics>,
+    leaders: Vec<PartitionInfo>,
+    progress: &'a dyn Fn(&str),
+    measurements: Vec<Measurement>,
+}
+
+impl Meter<'_> {
+    async fn measure(&mut self, load: impl Future<Output = Result<LoadStats>>) -> Result<()> {
+        let (load, usage) = usage::during(&self.pids, load).await?;
+        if let (0, Some(error)) = (load.acknowledged, &load.first_error) {
+            bail!("no record was acknowledged: {error}");
+        }
+        let before = std::mem::replace(&mut self.leaders, self.topics.describe().await?);
+        let leader_changes = before
+            .iter()
+            .zip(&self.leaders)
+            .filter(|(old, new)| (old.leader, old.leader_epoch) != (new.leader, new.leader_epoch))
+            .count();
+        let mut leader_counts = BTreeMap::new();
+        for leader in self.leaders.iter().filter_map(|partition| partition.leader) {
+            *leader_counts.entry(leader).or_default() += 1;
+        }
+        let measurement = Measurement {
+            load,
+            usage,
+            leader_changes,
+            leader_counts: leader_counts.into_values().collect(),
+        };
+        (self.progress)(&summary(&measurement));
+        self.measurements.push(measurement);
+        Ok(())
+    }
+}
+
+fn summary(
+    Measurement {
+        load,
+        leader_changes,
+        ..
+    }: &Measurement,
+) -> String {
+    let mut text = format!("{:.0} records/s", load.records_per_second);
+    if let (Some(rate), Some(latency)) = (load.offered_rate, load.latency()) {
+        text += &format!(
+            " of {rate}, p50 {:.1} ms, p99 {:.1} ms",
+            latency.p50_ms, latency.p99_ms
+        );
+    }
+    if let Some(error) = &load.first_error {
+        text += &format!(", {} failed ({error})", load.failed);
+    }
+    if *leader_changes > 0 {
+        text += &format!(", {leader_changes} leader changes");
+    }
+    text
+}

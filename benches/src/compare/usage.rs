@@ -1,0 +1,117 @@
+//! CPU time, threads and memory of the brokers, from /proc.
+
+use super::machine::{proc_field, proc_megabytes};
+use crate::broker::{cpu_in, cpu_of};
+use anyhow::Result;
+use serde::{Deserialize, Serialize};
+use std::time::{Duration, Instant};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Usage {
+    /// Includes the wait for outstanding records.
+    pub elapsed_seconds: f64,
+    pub client_cpu_seconds: f64,
+    /// All processes, and the time that a hypervisor took away.
+    pub machine_cpu_seconds: f64,
+    /// Empty for a remote cluster.
+    pub brokers: Vec<BrokerUsage>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct BrokerUsage {
+    pub cpu_seconds: f64,
+    /// The part of `cpu_seconds` in a JVM's compiler threads. It is small once the JVM is warm.
+    pub jit_cpu_seconds: Option<f64>,
+    pub peak_threads: u32,
+    pub peak_rss_mb: f64,
+    /// RSS without mapped files.
+    pub peak_anonymous_mb: f64,
+}
+
+impl BrokerUsage {
+    fn sample(&mut self, pid: u32) -> Option<()> {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        let threads = proc_field(&status, "Threads")?.parse().ok()?;
+        self.peak_threads = self.peak_threads.max(threads);
+        self.peak_rss_mb = self.peak_rss_mb.max(proc_megabytes(&status, "VmRSS")?);
+        self.peak_anonymous_mb = self
+            .peak_anonymous_mb
+            .max(proc_megabytes(&status, "RssAnon")?);
+        Some(())
+    }
+}
+
+/// Runs `work`, and measures the processes `pids` and this process meanwhile.
+pub async fn during<T>(pids: &[u32], work: impl Future<Output = Result<T>>) -> Result<(T, Usage)> {
+    let started = Instant::now();
+    let machine_before = machine_cpu()?;
+    let jit_before: Vec<_> = pids.iter().copied().map(jit_cpu).collect();
+    let client_before = cpu_of(std::process::id())?;
+    let brokers_before: Vec<_> = pids.iter().copied().map(cpu_of).collect::<Result<_>>()?;
+    let mut brokers = vec![BrokerUsage::default(); pids.len()];
+    let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
+    tokio::pin!(work);
+    let output = loop {
+        tokio::select! {
+            output = &mut work => break output?,
+            _ = ticks.tick() => {}
+        }
+        for (broker, &pid) in brokers.iter_mut().zip(pids) {
+            // Sampling fails only for a broker that has exited, which the runner reports.
+            broker.sample(pid);
+        }
+    };
+    for (n, (broker, &pid)) in brokers.iter_mut().zip(pids).enumerate() {
+        broker.jit_cpu_seconds = jit_cpu(pid)
+            .zip(jit_before[n])
+            .map(|(now, before)| now.saturating_sub(before).as_secs_f64());
+        broker.cpu_seconds = cpu_of(pid)?.saturating_sub(brokers_before[n]).as_secs_f64();
+    }
+    let usage = Usage {
+        elapsed_seconds: started.elapsed().as_secs_f64(),
+        client_cpu_seconds: (cpu_of(std::process::id())? - client_before).as_secs_f64(),
+        machine_cpu_seconds: machine_cpu()?.saturating_sub(machine_before).as_secs_f64(),
+        brokers,
+    };
+    Ok((output, usage))
+}
+
+fn machine_cpu() -> Result<Duration> {
+    // The columns user, nice, system, irq, softirq and steal of proc_stat(5), in hundredths of a second.
+    const BUSY: [usize; 6] = [1, 2, 3, 6, 7, 8];
+    let stat = std::fs::read_to_string("/proc/stat")?;
+    let column = |&n: &usize| stat.split_whitespace().nth(n)?.parse::<u64>().ok();
+    Ok(Duration::from_millis(
+        BUSY.iter().filter_map(column).sum::<u64>() * 10,
+    ))
+}
+
+/// Returns `None` for a process that is not a JVM.
+fn jit_cpu(pid: u32) -> Option<Duration> {
+    std::fs::read_dir(format!("/proc/{pid}/task"))
+        .ok()?
+        .flatten()
+        .map(|thread| thread.path())
+        .filter(|thread| {
+            std::fs::read_to_string(thread.join("comm"))
+                .is_ok_and(|name| name.contains("CompilerThre"))
+        })
+        .filter_map(|thread| cpu_in(format!("{}/stat", thread.display())).ok())
+        .reduce(|a, b| a + b)
+}
+
+/// Lets background work finish: waits until the processes average under 15 % of a core each, for at most ten seconds.
+pub async fn settle(pids: &[u32]) -> Result<()> {
+    const WINDOW: Duration = Duration::from_millis(250);
+    let cpu = || pids.iter().copied().map(cpu_of).sum::<Result<Duration>>();
+    for _ in 0..40 {
+        let before = cpu()?;
+        tokio::time::sleep(WINDOW).await;
+        if cpu()?.saturating_sub(before) <= WINDOW.mul_f64(0.15 * pids.len() as f64) {
+            break;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! Validated workloads, and the built-in set.
+
+mod yaml;
+
+use anyhow::{Context, Result, ensure};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::num::NonZeroU16;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+pub const SECONDS_MAX: f64 = 86_400.0;
+
+macro_rules! embed {
+    ($($name:literal),*) => {
+        &[$(($name, include_str!(concat!("../../../workloads/", $name, ".yaml")))),*]
+    };
+}
+
+const SMALL_BATCHES: &[(&str, &str)] = embed![
+    "sync-producers",
+    "partitions-100",
+    "partitions-1000",
+    "replicated-100",
+    "replicated-1000"
+];
+const OTHERS: &[(&str, &str)] = embed![
+    "single-record",
+    "load-sweep",
+    "large-batches",
+    "partitions-10000"
+];
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Workload {
+    pub name: String,
+    pub brokers: u32,
+    pub topics: u32,
+    pub partitions_per_topic: u32,
+    pub message_size: usize,
+    pub payload: Payload,
+    pub warmup_seconds: f64,
+    pub duration_seconds: f64,
+    pub traffic: Traffic,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Payload {
+    File(PathBuf),
+    /// `pool_size` values, each random for the first `ratio` of its length and zero after that.
+    Random {
+        ratio: f64,
+        pool_size: usize,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Traffic {
+    /// Closed loop: Produce requests of one shape, as fast as the brokers respond.
+    Saturating(RequestShape),
+    /// Open loop: librdkafka clients on a schedule.
+    Paced { clients: Clients, rate: Rate },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RequestShape {
+    pub connections_per_broker: NonZeroU16,
+    pub requests_in_flight: NonZeroU16,
+    pub partitions_per_request: NonZeroU16,
+    #[serde(default = "one")]
+    pub records_per_batch: NonZeroU16,
+}
+
+fn one() -> NonZeroU16 {
+    NonZeroU16::MIN
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Clients {
+    pub keys: KeyDistributor,
+    pub producers_per_topic: u32,
+    pub groups_per_topic: u32,
+    pub consumers_per_group: u32,
+    pub producer_config: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum KeyDistributor {
+    NoKey,
+    KeyRoundRobin,
+    RandomNano,
+}
+
+/// Records per second over all producers.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Rate {
+    Fixed { rate: u32, backlog: Option<Backlog> },
+    Sweep(Sweep),
+}
+
+/// Consumers pause until they lag by `records`, summed over the groups, and have caught up at a lag of `drained_at`.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Backlog {
+    pub records: u64,
+    pub drained_at: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Sweep {
+    pub start_rate: u32,
+    pub p99_limit_ms: Option<f64>,
+}
+
+impl Workload {
+    pub fn partitions(&self) -> u32 {
+        self.topics * self.partitions_per_topic
+    }
+
+    pub fn replication_factor(&self) -> u32 {
+        self.brokers.min(3)
+    }
+
+    pub fn sweep(&self) -> Option<Sweep> {
+        match self.traffic {
+            Traffic::Paced {
+                rate: Rate::Sweep(sweep),
+                ..
+            } => Some(sweep),
+            _ => None,
+        }
+    }
+
+    /// A variant that exercises the same broker code for `seconds` and is quick to set up.
+    pub fn for_cluster_warmup(&self, seconds: f64) -> Workload {
+        let mut traffic = self.traffic.clone();
+        if let Traffic::Paced {
+            rate: schedule,
+            clients,
+        } = &mut traffic
+        {
+            // A short queue keeps a cold cluster from falling minutes behind.
+            clients
+                .producer_config
+                .insert("queue.buffering.max.messages".into(), "500".into());
+            let rate = match *schedule {
+                Rate::Fixed { rate, .. } => rate,
+                Rate::Sweep(sweep) => sweep.start_rate * 4,
+            };
+            *schedule = Rate::Fixed {
+                rate,
+                backlog: None,
+            };
+        }
+        Workload {
+            topics: 1,
+            partitions_per_topic: self.partitions().min(100),
+            warmup_seconds: 0.0,
+            duration_seconds: seconds,
+            traffic,
+            ..self.clone()
+        }
+    }
+}
+
+/// Loads a built-in workload, a built-in set, or a file.
+pub fn load(argument: &str) -> Result<Vec<Workload>> {
+    let all = SMALL_BATCHES.iter().chain(OTHERS);
+    let built_in: Vec<_> = match argument {
+        "all" => all.collect(),
+        "small-batches" => SMALL_BATCHES.iter().collect(),
+        _ => all.filter(|(name, _)| *name == argument).collect(),
+    };
+    if !built_in.is_empty() {
+        return built_in
+            .iter()
+            .map(|(name, text)| yaml::parse(text.as_bytes(), Path::new(name)))
+            .collect();
+    }
+    let bytes = std::fs::read(argument).with_context(|| {
+        format!("{argument} is neither a built-in workload (see --help) nor a readable file")
+    })?;
+    let workload = yaml::parse(&bytes, Path::new(argument))
+        .with_context(|| format!("invalid workload {argument}"))?;
+    Ok(vec![workload])
+}
+
+pub fn in_range<T: PartialOrd + Display>(
+    name: &str,
+    value: T,
+    range: RangeInclusive<T>,
+) -> Result<T> {
+    let (min, max) = (range.start(), range.end());
+    ensure!(
+        range.contains(&value),
+        "{name} must be from {min} to {max}, not {value}"
+    );
+    Ok(value)
+}

@@ -1,0 +1,11 @@
+# One record per batch and many partitions per request, as the Java client sends keyed records.
+name: partitions-100
+brokers: 1
+partitionsPerTopic: 100
+messageSize: 1024
+warmupSeconds: 2
+durationSeconds: 5
+saturate:
+  connectionsPerBroker: 4
+  requestsInFlight: 5
+  partitionsPerRequest: 100
