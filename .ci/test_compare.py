@@ -1,0 +1,170 @@
+"""Tests `logd-bench compare` as its users run it: every kind of workload, the report, and cleanup after failures."""
+
+import argparse
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import tempfile
+import unittest
+from xml.etree import ElementTree
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+from harness.broker import Logd
+from harness.disk import small_disk
+from harness.report import until
+
+DEADLINE = 300
+SATURATE = {"connectionsPerBroker": 2, "requestsInFlight": 2, "partitionsPerRequest": 3}
+
+
+class CompareTest(unittest.TestCase):
+    def setUp(self):
+        self.home = pathlib.Path(tempfile.mkdtemp(dir=args.scratch))
+        self.data, self.out, self.log = self.home / "data", self.home / "out", self.home / "output"
+        self.logd = f"--system=logd:{args.logd}"
+
+    def workload(self, **fields):
+        path = self.home / f"{len(list(self.home.glob('*.yaml')))}.yaml"
+        common = {"brokers": 1, "partitionsPerTopic": 4, "messageSize": 100, "warmupSeconds": 0.1, "durationSeconds": 0.3}
+        path.write_text(json.dumps(common | fields))
+        return path
+
+    def start(self, *arguments, rounds=1, warmup=0, **environment):
+        command = [args.bench, "compare", f"--data-dir={self.data}", f"--out={self.out}", f"--rounds={rounds}", f"--cluster-warmup={warmup}", *arguments]
+        with self.log.open("w") as log:
+            self.bench = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | environment)
+        self.addCleanup(self.bench.wait)
+        self.addCleanup(self.bench.kill)
+
+    def start_endless(self, *arguments):
+        self.start(*arguments, self.workload(name="endless", producerRate=200, durationSeconds=3600))
+        until(DEADLINE, "the load runs", lambda: "endless: running" in self.log.read_text() or self.bench.poll() is not None)
+        self.assertIsNone(self.bench.poll(), self.log.read_text())
+
+    def brokers(self):
+        pids = []
+        for path in pathlib.Path("/proc").glob("[0-9]*/cmdline"):
+            with contextlib.suppress(OSError):
+                if bytes(self.data / "logd-bench-") in path.read_bytes():
+                    pids.append(int(path.parent.name))
+        return pids
+
+    def expect_exit(self, status, message):
+        self.assertEqual(self.bench.wait(DEADLINE), status, self.log.read_text())
+        self.assertIn(message, self.log.read_text())
+        self.assertEqual(self.brokers(), [])
+        self.assertEqual(list(self.data.glob("logd-bench-*")), [])
+
+    def trials(self):
+        return json.loads((self.out / "results.json").read_text())["trials"]
+
+    def test_workloads_and_report(self):
+        self.start(
+            f"--system=<b>&=logd:{args.logd}",
+            self.workload(saturate=SATURATE, warmupSeconds=0),
+            self.workload(saturate=SATURATE, topics=2),
+            self.workload(producerRate=500, topics=2, producersPerTopic=2, subscriptionsPerTopic=2, consumerPerSubscription=2, keyDistributor="RANDOM_NANO"),
+            self.workload(producerRate=5000, consumerBacklogSizeGB=0.0003, keyDistributor="KEY_ROUND_ROBIN"),
+            self.workload(name="<b>sweep", sweep={"startRate": 800, "p99LimitMs": 0.001}, subscriptionsPerTopic=0),
+        )
+        self.expect_exit(0, "batches/s")
+        saturated, _, groups, backlog, sweep = self.trials()
+        self.assertEqual(saturated["verified_records"], saturated["measurements"][0]["acknowledged"])
+        self.assertGreater(saturated["measurements"][0]["brokers"][0]["peak_threads"], 1)
+        self.assertGreater(groups["measurements"][0]["end_to_end_latency"]["p99_ms"], 0)
+        self.assertGreater(backlog["verified_records"], 3000)
+        self.assertEqual([step["offered_rate"] for step in sweep["measurements"][-3:]], [400, 200, 100])
+
+        page = (self.out / "report.html").read_text()
+        self.assertNotRegex(page, "<b>|src=|href=")
+        for chart in "1-throughput-by-partitions.svg", "2-latency-by-load.svg":
+            self.assertIn("<b>&", "".join(ElementTree.parse(self.out / chart).getroot().itertext()))
+
+        # The same trials, split over two files, merge into one section.
+        results = json.loads((self.out / "results.json").read_text())
+        for name, part in ("a.json", slice(1)), ("b.json", slice(1, None)):
+            (self.home / name).write_text(json.dumps(results | {key: results[key][part] for key in ("workloads", "trials")}))
+        subprocess.run([args.bench, "report", "a.json", "b.json", "--out=."], cwd=self.home, check=True, capture_output=True)
+        for tag in "<section", "<tr", "<circle":
+            self.assertEqual((self.home / "report.html").read_text().count(tag), page.count(tag))
+
+    def test_clusters_alternate(self):
+        self.start(self.logd, f"--system=other=logd:{args.logd}", self.workload(saturate=SATURATE, brokers=3), rounds=2, warmup=1)
+        self.expect_exit(0, "logd / other")
+        self.assertEqual([trial["system"] for trial in self.trials()], ["other", "logd", "logd", "other"])
+
+    def test_kafka(self):
+        if args.full:
+            self.start("--system=kafka", "--system=kafka-sync", "--brokers=3", self.workload(producerRate=100), XDG_CACHE_HOME=str(self.home))
+        else:
+            self.start("--system=kafka-sync", f"--kafka-home={args.tools / 'java'}", self.workload(saturate=SATURATE))
+        self.expect_exit(0, "Apache Kafka")
+
+    def test_malformed_workload(self):
+        self.start(self.logd, self.workload(producerRat=1))
+        self.expect_exit(1, "unknown field `producerRat`")
+
+    def test_missing_java(self):
+        self.start(self.logd, "--system=kafka", PATH=str(self.home), JAVA_HOME="")
+        self.expect_exit(1, "Kafka needs Java 17")
+
+    def test_failed_system_does_not_stop_the_others(self):
+        self.start(f"--system=bad=logd:{args.logd}", self.logd, "--set=bad:limits.requests_in_flight=many", self.workload(saturate=SATURATE))
+        self.expect_exit(1, "bad failed: broker 1 exited")
+        self.assertEqual([trial["system"] for trial in self.trials()], ["logd"])
+
+    def test_dying_broker(self):
+        self.start_endless(self.logd, "--brokers=3")
+        os.kill(self.brokers()[0], signal.SIGKILL)
+        self.expect_exit(1, "exited with signal: 9")
+
+    def test_full_disk(self):
+        with small_disk(self.home, 1024) as disk:
+            self.data = disk.mountpoint
+            self.start_endless(self.logd)
+            disk.fill(leave_mb=100)
+            self.expect_exit(1, "the disk is full")
+
+    def test_interrupt_keeps_finished_trials(self):
+        self.start_endless(self.logd, f"--system=other=logd:{args.logd}", self.workload(saturate=SATURATE))
+        self.bench.send_signal(signal.SIGINT)
+        self.expect_exit(130, "Interrupted")
+        self.assertEqual(len(self.trials()), 1)
+        self.assertIn("Interrupted", (self.out / "report.html").read_text())
+
+    def test_running_and_suspended_brokers_die_with_the_harness(self):
+        self.start_endless(self.logd, f"--system=other=logd:{args.logd}")
+        suspended = ["(stopped)" in pathlib.Path(f"/proc/{pid}/status").read_text() for pid in self.brokers()]
+        self.assertCountEqual(suspended, [True, False])
+        self.bench.kill()
+        until(DEADLINE, "the brokers are gone", lambda: not self.brokers())
+
+    def test_duplicate_on_a_remote_cluster(self):
+        broker = Logd(args.logd, self.home, {"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"}, auto_create=False).start()
+        self.addCleanup(broker.discard)
+        config = {"bootstrap.servers": broker.bootstrap}
+        producer = Producer(config)
+
+        def topics():
+            return [name for name in producer.list_topics(timeout=DEADLINE).topics if name.startswith("logd-bench-")]
+
+        self.start_endless(f"--system=remote:{broker.bootstrap}")
+        [topic] = topics()
+        with contextlib.closing(Consumer(config | {"group.id": "copier"})) as consumer:
+            consumer.assign([TopicPartition(topic, 0, 0)])
+            producer.produce(topic, consumer.poll(DEADLINE).value())
+        producer.flush(DEADLINE)
+        self.expect_exit(1, "verification failed: duplicated record")
+        self.assertEqual(topics(), [])
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    for option in "--bench", "--logd", "--tools", "--scratch":
+        parser.add_argument(option, required=True, type=lambda text: pathlib.Path(text).resolve())
+    parser.add_argument("--full", action="store_true", help="fetch Kafka, and run it with three brokers")
+    args, rest = parser.parse_known_args()
+    unittest.main(argv=[parser.prog, *rest], verbosity=2)
