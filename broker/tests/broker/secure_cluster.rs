@@ -169,7 +169,7 @@ async fn a_broker_is_known_by_its_certificate_and_all_answer_for_one() {
     members[2].kill();
     members[2].set(&pki.closed(&stolen));
     members[2].begin_again();
-    pki.until_said("is known as logd://broker/kafka-3");
+    pki.until_said("is bound to logd://broker/kafka-3");
     let third = cluster.brokers.iter().find(|broker| {
         let (_, port) = broker.rpc_address.rsplit_once(':').expect("a port");
         port == places[2][2].port().to_string()

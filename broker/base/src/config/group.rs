@@ -112,7 +112,7 @@ fn unknown(name: &str) -> GroupConfigError {
 /// The value in the form in which it is kept.
 ///
 /// ```
-/// use logd::config::group::check;
+/// use logd_base::config::group::check;
 ///
 /// assert_eq!(check("consumer.session.timeout.ms", " 050000 ").unwrap(), "50000");
 /// let why = check("consumer.session.timeout.ms", "6000").unwrap_err();

@@ -421,7 +421,7 @@ impl Default for Limits {
 pub struct Log {
     /// `text` or `json`.
     pub format: String,
-    /// As `tracing` filters are written: `info`, or `info,logd::server=debug`.
+    /// As `tracing` filters are written: `info`, or `info,logd_base::server=debug`.
     pub level: String,
     /// Empty: there is none.
     pub audit_file: String,

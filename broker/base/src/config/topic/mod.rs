@@ -96,7 +96,7 @@ fn did_you_mean(suggestion: &Option<&'static str>) -> String {
 /// A topic's configuration, checked and resolved.
 ///
 /// ```
-/// use logd::config::topic::TopicConfig;
+/// use logd_base::config::topic::TopicConfig;
 /// use std::collections::BTreeMap;
 ///
 /// let asked = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
