@@ -7,10 +7,12 @@
 //! only one.
 //! Not here: how that is found out (`cluster::replicas::vetting`, `cluster::replicas::heal`).
 
-use super::exchange::Vetted;
 use super::role::RoleCell;
 use logd_storage::Log;
 use std::sync::Arc;
+
+/// Whether this broker's disk may vote at all.
+pub type Vetted = Arc<dyn Fn() -> bool + Send + Sync>;
 
 #[derive(Clone)]
 pub(super) struct Candidacy {

@@ -9,7 +9,7 @@
 //! hear each other would depose each other for ever.
 //! Not here: bytes and sockets, and who may connect at all (`peers`).
 
-use super::candidacy::Candidacy;
+use super::candidacy::{Candidacy, Vetted};
 use super::files::{Inbox, Travelling};
 use super::parcels::Parcels;
 use super::role::RoleCell;
@@ -39,9 +39,6 @@ trait Member: Send + Sync {
 
 /// Whether a disk's broker has been heard a moment ago.
 pub type Hears = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
-
-/// Whether this broker's disk may vote at all.
-pub type Vetted = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// Whether the disk takes new client data.
 pub type Room = Arc<dyn Fn() -> bool + Send + Sync>;

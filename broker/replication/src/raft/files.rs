@@ -7,8 +7,8 @@
 //! for a while.
 //! Not here: the files themselves (storage), and when a snapshot is sent (openraft).
 
-use super::network::CallError;
 use super::runtime::off_the_loop;
+use super::types::CallError;
 use super::wire::entry_id_in;
 use crate::metrics;
 use bytes::Bytes;

@@ -46,7 +46,7 @@ pub use leadership::Outlook;
 pub use members::Members;
 #[cfg(feature = "mutants")]
 pub use mutants::restore_leaders;
-pub use network::{Alone, CallError, Transport};
+pub use network::{Alone, Transport};
 pub use parcels::together_bytes_max;
 pub use proposal::{Pending, ProposeError, Refusal};
 pub use replay::replay_local;
@@ -54,4 +54,6 @@ pub use role::{OnRole, Role};
 pub use runtime::{off_the_loop, off_the_loop_in_steps, seed_randomness};
 pub use state_machine::{Apply, Committed};
 pub use throttle::Throttle;
-pub use types::{ControlKind, DiskId, EntryKind, Outcome, Proposal, Stamp, Timers, unstamped};
+pub use types::{
+    CallError, ControlKind, DiskId, EntryKind, Outcome, Proposal, Stamp, Timers, unstamped,
+};

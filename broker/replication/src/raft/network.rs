@@ -15,7 +15,7 @@ use super::files::{self, SendError, Travelling};
 use super::parcels;
 use super::room::{FullDisks, NO_ROOM};
 use super::throttle::Throttle;
-use super::types::{DiskId, LogId, RaftVote, TypeConfig};
+use super::types::{CallError, DiskId, LogId, RaftVote, TypeConfig};
 use super::wire::{self, WireError};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -53,17 +53,6 @@ const TRY_AGAIN: Duration = Duration::from_millis(100);
 
 /// One whose disk is full is sent a megabyte of records each time, for each group.
 const TRY_FULL_AGAIN: Duration = Duration::from_secs(1);
-
-/// Why a call has no answer.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum CallError {
-    #[error("replica {to} cannot be reached: {why}")]
-    Unreachable { to: DiskId, why: String },
-    #[error("replica {to} did not answer within {patience:?}")]
-    TimedOut { to: DiskId, patience: Duration },
-    #[error("replica {to} refuses: {why}")]
-    Refused { to: DiskId, why: String },
-}
 
 /// Carries messages to replicas on other brokers' disks.
 pub trait Transport: Send + Sync + 'static {

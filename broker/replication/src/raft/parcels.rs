@@ -7,7 +7,7 @@
 //! thrown away when no more of them comes.
 //! Not here: appends (`network`, `exchange`), and the files of snapshots (`files`).
 
-use super::network::CallError;
+use super::types::CallError;
 use super::wire::entry_id_in;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;

@@ -5,9 +5,21 @@ use openraft::impls::{BasicNode, Entry, EntryPayload, InlineBatch, Vote, leader_
 use openraft::vote::RaftLeaderId;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A disk's incarnation, which is what votes. A wiped disk is another voter.
 pub type DiskId = u64;
+
+/// Why a call has no answer.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    #[error("replica {to} cannot be reached: {why}")]
+    Unreachable { to: DiskId, why: String },
+    #[error("replica {to} did not answer within {patience:?}")]
+    TimedOut { to: DiskId, patience: Duration },
+    #[error("replica {to} refuses: {why}")]
+    Refused { to: DiskId, why: String },
+}
 
 /// Who notices that a leader is gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
