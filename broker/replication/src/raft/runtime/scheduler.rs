@@ -141,20 +141,25 @@ impl Shared {
         }
     }
 
-    /// The tasks of one turn. If there are none, the worker counts as idle from now on.
-    fn next_turn(&self, worker: &Arc<Notify>) -> Vec<Runnable> {
+    fn next_turn(&self) -> Vec<Runnable> {
+        let mut ready = self.ready.lock();
+        let count = ready.tasks.len().min(TASKS_PER_TURN);
+        ready.tasks.drain(..count).collect()
+    }
+
+    /// Counts the worker as idle, unless tasks are queued.
+    fn try_idle(&self, worker: &Arc<Notify>) -> bool {
         let mut ready = self.ready.lock();
         if ready.tasks.is_empty() {
             ready.awake_workers -= 1;
             ready.idle_workers.push(worker.clone());
         }
-        let count = ready.tasks.len().min(TASKS_PER_TURN);
-        ready.tasks.drain(..count).collect()
+        ready.tasks.is_empty()
     }
 
-    fn run_turn(self: &Arc<Self>, tasks: Vec<Runnable>) {
+    fn run_turn(self: &Arc<Self>) {
         let _entered = self.enter();
-        for task in tasks {
+        for task in self.next_turn() {
             task.run();
             for (nth, task) in std::iter::from_fn(next_woken).enumerate() {
                 if nth < CHAIN_MAX {
@@ -189,14 +194,13 @@ impl WorkerPool {
     async fn work(self: Arc<Self>) {
         let wake = Arc::new(Notify::new());
         loop {
-            let tasks = self.0.next_turn(&wake);
-            if tasks.is_empty() {
-                wake.notified().await;
-                continue;
-            }
             // tokio's budget is meant for one task; a turn has a limit of its own.
-            tokio::task::coop::unconstrained(async { self.0.run_turn(tasks) }).await;
-            tokio::task::yield_now().await;
+            tokio::task::coop::unconstrained(async { self.0.run_turn() }).await;
+            if self.0.try_idle(&wake) {
+                wake.notified().await;
+            } else {
+                tokio::task::yield_now().await;
+            }
         }
     }
 }
