@@ -7,6 +7,7 @@
 //! Not here: HTTP, and who observes what.
 
 mod access;
+mod histograms;
 mod lags;
 mod process;
 mod table;
@@ -22,14 +23,13 @@ pub use transactions::{
     set_transaction_open, set_transactional_ids, transaction_ended, transaction_timed_out,
 };
 
+use histograms::{Histogram, Histograms};
 use lags::Lags;
 pub use lags::{GroupLag, HiddenLags};
 use logd_proto::ErrorCode;
 use logd_proto::api::served::ApiKey;
-use metrics::{Counter, Gauge, Histogram};
-use metrics_exporter_prometheus::{
-    Matcher, PrometheusBuilder, PrometheusHandle, PrometheusRecorder,
-};
+use metrics::{Counter, Gauge};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 use parking_lot::Mutex;
 pub use process::{max_fds, open_fds};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,18 +38,8 @@ use std::time::{Duration, Instant};
 use table::*;
 use topics::Topics;
 
-/// 100 microseconds to 10 seconds: below is noise of the scheduler, above it clients give up.
-const SECONDS_BUCKETS: [f64; 16] = [
-    0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
-    5.0, 10.0,
-];
-
 /// How many topics have series of their own: three each, in two metrics.
 const TOPICS_SHOWN_MAX: usize = 100;
-
-/// Histograms keep single observations until they are folded into buckets. In a second there are
-/// few.
-const UPKEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// Room for every key of the Kafka protocol so far, and some.
 const API_KEYS_MAX: usize = 128;
@@ -120,6 +110,7 @@ struct Core {
     recorder: PrometheusRecorder,
     exporter: PrometheusHandle,
     handles: Handles,
+    histograms: Histograms,
     samplers: Mutex<Vec<(u64, Arc<Sampler>)>>,
     topics: Topics,
     lags: Lags,
@@ -131,21 +122,14 @@ static CORE: LazyLock<Core> = LazyLock::new(Core::new);
 
 impl Core {
     fn new() -> Self {
-        let builder = PrometheusBuilder::new();
-        // Fails on an empty list of buckets only; ours is not.
-        let builder = match builder
-            .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), &SECONDS_BUCKETS)
-        {
-            Ok(builder) => builder,
-            Err(_) => PrometheusBuilder::new(),
-        };
-        let recorder = builder.build_recorder();
+        let recorder = PrometheusBuilder::new().build_recorder();
         describe(&recorder);
         access::register(&recorder);
-        fold_for_ever(recorder.handle());
+        let histograms = Histograms::default();
         Self {
             exporter: recorder.handle(),
-            handles: Handles::new(&recorder),
+            handles: Handles::new(&recorder, &histograms),
+            histograms,
             samplers: Mutex::default(),
             topics: Topics::new(TOPICS_SHOWN_MAX),
             lags: Lags::default(),
@@ -161,7 +145,7 @@ fn describe(recorder: &PrometheusRecorder) {
         match metric.kind {
             Kind::Counter => metrics::Recorder::describe_counter(recorder, name, None, help),
             Kind::Gauge => metrics::Recorder::describe_gauge(recorder, name, None, help),
-            Kind::Histogram => metrics::Recorder::describe_histogram(recorder, name, None, help),
+            Kind::Histogram => {}
         }
     }
 }
@@ -189,27 +173,23 @@ fn gauge(recorder: &PrometheusRecorder, metric: &Metric, labels: &[&str]) -> Gau
     metrics::Recorder::register_gauge(recorder, &key(metric, labels), &METADATA)
 }
 
-fn histogram(recorder: &PrometheusRecorder, metric: &Metric, labels: &[&str]) -> Histogram {
-    metrics::Recorder::register_histogram(recorder, &key(metric, labels), &METADATA)
-}
-
 impl Handles {
-    fn new(r: &PrometheusRecorder) -> Self {
+    fn new(r: &PrometheusRecorder, h: &Histograms) -> Self {
         Self {
             apis: [const { OnceLock::new() }; API_KEYS_MAX],
             errors: [const { OnceLock::new() }; ERROR_CODES_MAX],
-            fetch_wait: histogram(r, &FETCH_WAIT_SECONDS, &[]),
+            fetch_wait: h.register(&FETCH_WAIT_SECONDS, &[]),
             follower_bytes: counter(r, &FOLLOWER_BYTES, &[]),
             sent_nearer: counter(r, &SENT_NEARER, &[]),
             bytes_in: counter(r, &BYTES, &["in"]),
             bytes_out: counter(r, &BYTES, &["out"]),
             connections: gauge(r, &CONNECTIONS, &[]),
             connections_opened: counter(r, &CONNECTIONS_OPENED, &[]),
-            stages: Stage::ALL.map(|(_, stage)| histogram(r, &PRODUCE_STAGE_SECONDS, &[stage])),
-            repack_turn: histogram(r, &REPACK_SECONDS, &["turn"]),
-            repack_work: histogram(r, &REPACK_SECONDS, &["work"]),
+            stages: Stage::ALL.map(|(_, stage)| h.register(&PRODUCE_STAGE_SECONDS, &[stage])),
+            repack_turn: h.register(&REPACK_SECONDS, &["turn"]),
+            repack_work: h.register(&REPACK_SECONDS, &["work"]),
             raft_proposals: counter(r, &RAFT_PROPOSALS, &[]),
-            raft_commit: histogram(r, &RAFT_COMMIT_SECONDS, &[]),
+            raft_commit: h.register(&RAFT_COMMIT_SECONDS, &[]),
             raft_elections: counter(r, &RAFT_ELECTIONS, &[]),
             raft_files_sent: counter(r, &RAFT_FILES_BYTES, &["sent"]),
             compaction: CompactionCounters::new(r),
@@ -217,8 +197,8 @@ impl Handles {
             partition_forced: counter(r, &PARTITION_FORCED_RECOVERIES, &[]),
             sequence_gaps: counter(r, &PARTITION_SEQUENCES_REFUSED, &["gap"]),
             sequences_late: counter(r, &PARTITION_SEQUENCES_REFUSED, &["late"]),
-            storage_commit: histogram(r, &STORAGE_COMMIT_SECONDS, &[]),
-            storage_sync: histogram(r, &STORAGE_SYNC_SECONDS, &[]),
+            storage_commit: h.register(&STORAGE_COMMIT_SECONDS, &[]),
+            storage_sync: h.register(&STORAGE_SYNC_SECONDS, &[]),
             storage_commits: counter(r, &STORAGE_COMMITS, &[]),
             storage_commit_bytes: counter(r, &STORAGE_COMMIT_BYTES, &[]),
             group_rebalances: counter(r, &GROUP_REBALANCES, &[]),
@@ -241,7 +221,7 @@ pub fn request_answered(api: ApiKey, took: Duration) {
     };
     let handles = slot.get_or_init(|| Api {
         requests: counter(&core.recorder, &REQUESTS, &[api.name()]),
-        seconds: histogram(&core.recorder, &REQUEST_SECONDS, &[api.name()]),
+        seconds: core.histograms.register(&REQUEST_SECONDS, &[api.name()]),
     });
     handles.requests.increment(1);
     handles.seconds.record(took);
@@ -596,25 +576,10 @@ pub fn render() -> String {
         cpu.help,
         process::cpu_seconds()
     ));
+    core.histograms.render(&mut page);
     core.topics.render(&mut page);
     core.lags.render(&mut page);
     page
-}
-
-/// Folds observations into buckets for as long as the process lives: also where nobody scrapes, they
-/// must not pile up. On a thread of its own, started with the first observation, so that nobody can
-/// forget to start it.
-fn fold_for_ever(exporter: PrometheusHandle) {
-    let fold = move || {
-        loop {
-            std::thread::sleep(UPKEEP_EVERY);
-            exporter.run_upkeep();
-        }
-    };
-    let thread = std::thread::Builder::new().name("metrics".to_owned());
-    if let Err(error) = thread.spawn(fold) {
-        tracing::warn!(%error, "observations pile up in memory until /metrics is read");
-    }
 }
 
 #[cfg(test)]
