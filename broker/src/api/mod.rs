@@ -212,7 +212,7 @@ impl Handler for Api {
             }
             Request::DescribeTransactions(r) => later(transactions::describe(services, context, r)),
             Request::ListTransactions(r) => later(transactions::list(services, context, r)),
-            other => groups::take(services, context, other).await,
+            other => Box::pin(groups::take(services, context, other)).await,
         };
         let Some((order, context)) = order else {
             return answering;

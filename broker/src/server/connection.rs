@@ -18,7 +18,7 @@ use crate::login::{self, Admission, Door, Failures, Judgement};
 use crate::metrics;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::FutureExt;
-use futures_util::stream::{FuturesOrdered, StreamExt};
+use futures_util::stream::{BoxStream, FuturesOrdered, StreamExt, select_all, unfold};
 use logd_proto::api::served::{
     ApiKey, HeaderError, Request, RequestHeader, Response, split_request,
 };
@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -286,7 +286,7 @@ where
             mut door,
             failures,
             bounds: mut changing,
-            mut stopping,
+            stopping,
         } = self;
         let mut bounds = *changing.borrow_and_update();
         let (mut reader, mut writer) = tokio::io::split(socket);
@@ -305,6 +305,13 @@ where
         let mut throttled = false;
         // Why the connection ends as soon as what is in flight is answered.
         let mut parting: Option<login::Ended> = None;
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        // All connections share these channels. `SelectAll` touches one only when it has changed.
+        let mut changes = select_all([
+            changes_of(&stopping),
+            changes_of(&changing),
+            changes_of(&admission),
+        ]);
         loop {
             if admission.has_changed().unwrap_or(false) {
                 let now = admission.borrow_and_update().clone();
@@ -378,11 +385,12 @@ where
             if takes {
                 match inbox.next(door.frame_bytes_max(bounds.frame_bytes_max)) {
                     Ok(Some((frame, held))) => {
-                        if door.has_expired(kind(&frame), Instant::now()) {
+                        let now = Instant::now();
+                        if door.has_expired(kind(&frame), now) {
                             parting.get_or_insert(login::Ended::Expired);
                             continue;
                         }
-                        deadlines.request(Instant::now(), inbox.buffer.len());
+                        deadlines.request(now, inbox.buffer.len());
                         metrics::bytes_received(SIZE_BYTES + frame.len());
                         pipeline.put(frame, held);
                         continue;
@@ -402,26 +410,27 @@ where
                 waiting: !in_flight.is_empty() || muted.is_some(),
                 unread: !outbox.is_done(),
             };
-            if door.deadline().is_some_and(|at| at <= Instant::now()) {
+            let now = Instant::now();
+            if door.deadline().is_some_and(|at| at <= now) {
                 return login::Ended::Late.into();
             }
             let deadline = deadlines.next(situation);
-            if deadline.is_some_and(|at| at <= Instant::now())
-                && let Some(late) = deadlines.late(Instant::now(), situation)
+            if deadline.is_some_and(|at| at <= now)
+                && let Some(late) = deadlines.late(now, situation)
             {
                 return late.into();
             }
-            reading.waits(Instant::now(), outbox.bytes);
+            reading.waits(now, outbox.bytes);
             // One that is past was looked at just now, and moved on.
             let deadline = deadlines.next(situation).into_iter();
             let deadline = deadline.chain(reading.next()).chain(door.deadline());
             let deadline = deadline.chain(muted).min();
-            let due = async {
-                match deadline {
-                    Some(at) => tokio::time::sleep_until(at).await,
-                    None => std::future::pending().await,
-                }
-            };
+            // Most deadlines only move away, and waking too early is harmless.
+            if let Some(at) = deadline
+                && (at < timer.deadline() || timer.deadline() <= now)
+            {
+                timer.as_mut().reset(at);
+            }
             tokio::select! {
                 biased;
                 () = reading.shed() => return Ended::Unread,
@@ -459,18 +468,23 @@ where
                 }
                 read = inbox.fill(&mut reader, &limits), if takes => match read {
                     Ok(bytes) => {
-                        deadlines.arrived(Instant::now(), bytes);
-                        door.heard(Instant::now());
+                        let now = Instant::now();
+                        deadlines.arrived(now, bytes);
+                        door.heard(now);
                     }
                     Err(ended) => return ended,
                 },
-                _ = stopping.changed(), if !draining => {}
-                Ok(()) = changing.changed() => changing.mark_changed(),
-                Ok(()) = admission.changed() => admission.mark_changed(),
-                () = due => {}
+                Some(()) = changes.next() => {}
+                () = &mut timer, if deadline.is_some() => {}
             }
         }
     }
+}
+
+fn changes_of<T: Send + Sync + 'static>(channel: &watch::Receiver<T>) -> BoxStream<'static, ()> {
+    Box::pin(unfold(channel.clone(), |mut channel| async {
+        channel.changed().await.ok().map(|()| ((), channel))
+    }))
 }
 
 /// What a broker adds to a client's random number in a login.
