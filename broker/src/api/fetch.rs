@@ -348,7 +348,7 @@ async fn read_one(
     };
     if outcome.bytes > 0 {
         pass.served.push(Served {
-            traffic: partition.traffic(),
+            traffic: partition.traffic().clone(),
             bytes: outcome.bytes as u64,
             by: outcome.by,
         });

@@ -7,6 +7,7 @@ use super::errors::understood;
 use super::level::admitted;
 use super::{Answer, Answering, Context, Services, errors, throttle};
 use crate::access::{Kind, Operation, Resource};
+use crate::cluster::{ClusterState, Topic};
 use crate::coordinators::Producer;
 use crate::metrics::{self, Stage};
 use crate::partition::{AppendError, Appended, Appending, Client, InTransaction, Partition};
@@ -67,9 +68,16 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
     let mut topics = Vec::with_capacity(request.topics.len());
     let commits = FuturesUnordered::new();
     for mut topic in request.topics {
-        let allowed = match context.version >= BY_TOPIC_ID {
-            true => writable.check_id(&topic.topic_id),
-            false => writable.check(&topic.name),
+        let view = services.cluster.view();
+        let found = match context.version >= BY_TOPIC_ID {
+            true => writable.check_id(&topic.topic_id).and_then(|()| {
+                view.topic_by_id(&topic.topic_id)
+                    .ok_or(ErrorCode::UnknownTopicId)
+            }),
+            false => writable.check(&topic.name).and_then(|()| {
+                view.topic(&topic.name)
+                    .ok_or(ErrorCode::UnknownTopicOrPartition)
+            }),
         };
         let partitions = std::mem::take(&mut topic.partitions);
         let mut responses = Vec::with_capacity(partitions.len());
@@ -79,10 +87,16 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
                 consume_budget().await;
             }
             let (id, for_all) = (request.transactional_id.as_ref(), acks == ACKS_ALL);
-            let queued = match allowed {
-                Ok(()) => {
+            let queued = match found {
+                Ok(topic) => {
                     queue(
-                        &services, &context, &topic, partition, id, for_all, checked_by,
+                        &services,
+                        &context,
+                        (&view, topic),
+                        partition,
+                        id,
+                        for_all,
+                        checked_by,
                     )
                     .await
                 }
@@ -190,24 +204,16 @@ fn topic_response(
 async fn queue(
     services: &Services,
     context: &Context,
-    topic: &ProduceTopic,
+    (view, topic): (&ClusterState, &Topic),
     part: ProducePartition,
     transactional_id: Option<&StrBytes>,
     for_all: bool,
     checked_by: Instant,
 ) -> Result<PendingBatch, ProducePartitionResponse> {
     let index = part.index;
-    let refused = |code| Err(ProducePartitionResponse::failed(index, code));
-    let found = if context.version >= BY_TOPIC_ID {
-        services.partition_by_id(&topic.topic_id, index)
-    } else {
-        services.partition_by_name(&topic.name, index)
-    };
-    let partition = match found {
-        Ok(partition) => partition,
-        Err(code) => return refused(code),
-    };
-    if services.is_internal(&partition.topic_id()) {
+    let partition = services.partition_of(&topic.id, topic.partitions.len(), index);
+    let partition = partition.map_err(|code| ProducePartitionResponse::failed(index, code))?;
+    if topic.internal {
         return Err(explained(
             index,
             ErrorCode::InvalidTopic,
@@ -224,7 +230,7 @@ async fn queue(
     let checked = Instant::now();
     metrics::produce_stage(Stage::Validate, checked - begun);
     let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
-    if let Err(why) = services.cluster.view().admits_batch(batch.bytes.len()) {
+    if let Err(why) = view.admits_batch(batch.bytes.len()) {
         let why = why.to_string();
         return Err(explained(index, ErrorCode::MessageTooLarge, &why));
     }

@@ -69,7 +69,7 @@ impl ValidBatch {
     }
 }
 
-/// A batch to append, and on what terms.
+/// A batch to append, and on what terms. Passed in a box, because each nested future would hold a copy.
 struct Offered {
     batch: ValidBatch,
     sender: Sender,
@@ -205,15 +205,17 @@ impl Partition {
     ///
     /// # Errors
     /// What is known before the proposal: leadership, room, and the producer's sequence.
-    pub async fn append(self: &Arc<Self>, batch: ValidBatch) -> Result<Appending, AppendError> {
+    pub fn append(
+        self: &Arc<Self>,
+        batch: ValidBatch,
+    ) -> impl Future<Output = Result<Appending, AppendError>> {
         let sender = batch.sender(None);
-        self.append_of(Offered {
+        self.queue_batch(Box::new(Offered {
             batch,
             sender,
             for_all: false,
             transaction: None,
-        })
-        .await
+        }))
     }
 
     /// The same for a client. Its batches keep their order when some are refused, even without
@@ -221,37 +223,28 @@ impl Partition {
     ///
     /// # Errors
     /// As [`Partition::append`], and too few replicas that keep up, if the client waits for them.
-    pub async fn append_from(
+    pub fn append_from(
         self: &Arc<Self>,
         batch: ValidBatch,
         client: Client,
         transaction: Option<InTransaction>,
-    ) -> Result<Appending, AppendError> {
+    ) -> impl Future<Output = Result<Appending, AppendError>> {
         let sender = batch.sender(Some(client.connection));
-        self.append_of(Offered {
+        self.queue_batch(Box::new(Offered {
             batch,
             sender,
             for_all: client.waits_for_all,
             transaction,
-        })
-        .await
+        }))
     }
 
-    async fn append_of(self: &Arc<Self>, offered: Offered) -> Result<Appending, AppendError> {
-        let sender = offered.sender;
-        let queued = self.queue_if_there_is_room(offered).await;
-        if let Err(error) = &queued {
-            self.note_refusal(sender, error);
-        }
-        queued
-    }
-
-    async fn queue_if_there_is_room(
+    async fn queue_batch(
         self: &Arc<Self>,
-        offered: Offered,
+        offered: Box<Offered>,
     ) -> Result<Appending, AppendError> {
-        self.check_capacity().await?;
-        self.queue_batch(offered).await
+        let sender = offered.sender;
+        let queued = self.try_queue_batch(offered).await;
+        queued.inspect_err(|error| self.note_refusal(sender, error))
     }
 
     /// Refuses user data on a full disk, and holds it back while the disk is saturated.
@@ -294,7 +287,11 @@ impl Partition {
         }
     }
 
-    async fn queue_batch(self: &Arc<Self>, offered: Offered) -> Result<Appending, AppendError> {
+    async fn try_queue_batch(
+        self: &Arc<Self>,
+        offered: Box<Offered>,
+    ) -> Result<Appending, AppendError> {
+        self.check_capacity().await?;
         // `try_lock` overtakes no waiter, and does not make a wide request yield halfway.
         let mut queue = match self.queue.clone().try_lock_owned() {
             Ok(queue) => queue,
@@ -329,7 +326,7 @@ impl Partition {
         self: &Arc<Self>,
         queue: &mut Queue,
         leadership: Leadership,
-        offered: Offered,
+        offered: Box<Offered>,
     ) -> Result<Appending, AppendError> {
         let sequence = match offered.sender {
             Sender::Numbered(sequence) => sequence,
@@ -492,7 +489,7 @@ impl Partition {
     /// Waits in the producer's line, proposes the batch, and waits for its commit.
     async fn after_flights(
         self: Arc<Self>,
-        offered: Offered,
+        offered: Box<Offered>,
         sequence: Sequence,
         place: Place,
     ) -> Result<Appended, AppendError> {
@@ -509,7 +506,7 @@ impl Partition {
     /// it is the producer's first in line. The first batch of a transaction keeps that place while its coordinator is asked.
     async fn turn(
         self: &Arc<Self>,
-        offered: Offered,
+        offered: Box<Offered>,
         sequence: Sequence,
         place: &Place,
     ) -> Result<Appending, AppendError> {

@@ -35,13 +35,7 @@ impl Partition {
     fn wanted_in_sync(&self) -> Option<i64> {
         let configured = usize::try_from(self.config.read().min_insync_replicas()).ok();
         let configured = configured.filter(|replicas| *replicas > 1)?;
-        let voters = self
-            .group
-            .electorates()
-            .iter()
-            .map(|voters| voters.len())
-            .max()
-            .unwrap_or(0);
+        let voters = self.group.voter_count();
         // During a reassignment, or while this broker's metadata lags, there can be more voters than assigned replicas.
         let cap = self.replication_factor.load(Ordering::Acquire).max(voters);
         let wanted = configured.min(cap);
@@ -72,6 +66,14 @@ impl Partition {
     /// # Errors
     /// If fewer replicas than that keep up, or this one does not lead any more.
     pub async fn synced(&self, base_offset: i64) -> Result<(), AppendError> {
+        match self.wanted_in_sync() {
+            // Boxed, to keep the future of every batch in flight small.
+            Some(_) => Box::pin(self.wait_for_replicas(base_offset)).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn wait_for_replicas(&self, base_offset: i64) -> Result<(), AppendError> {
         let mut pause = FIRST_LOOK;
         loop {
             let Some(wanted) = self.wanted_in_sync() else {

@@ -541,8 +541,8 @@ impl Partition {
     }
 
     /// Counts what clients move in and out of the topic.
-    pub fn traffic(&self) -> Arc<TopicTraffic> {
-        self.traffic.clone()
+    pub fn traffic(&self) -> &Arc<TopicTraffic> {
+        &self.traffic
     }
 
     pub fn size_bytes(&self) -> u64 {
@@ -603,7 +603,7 @@ pub fn epoch_of(term: u64, epochs_after: i32) -> i32 {
 /// so the records behind it need no copy.
 fn stamp_batch(batch: &Bytes, base_offset: i64, epoch: i32) -> (Bytes, Bytes) {
     match patched_header(batch, base_offset, epoch) {
-        Some(head) => (Bytes::copy_from_slice(&head), batch.slice(HEADER_BYTES..)),
+        Some(head) => (Bytes::from_owner(head), batch.slice(HEADER_BYTES..)),
         // Shorter than a header: validation lets none through, and applying it will stop the group.
         None => (Bytes::new(), batch.clone()),
     }

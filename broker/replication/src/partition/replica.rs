@@ -97,10 +97,12 @@ impl Progress {
     }
 
     fn advance(&self, to: i64) {
-        let moved = self.high_watermark.send_if_modified(|hw| {
-            let forward = to > *hw;
+        let mut moved = false;
+        self.high_watermark.send_if_modified(|hw| {
+            moved = to > *hw;
             *hw = to.max(*hw);
-            forward
+            // Notifying takes eight locks even without receivers. A later subscriber reads the new value.
+            moved && self.high_watermark.receiver_count() > 0
         });
         if moved {
             self.lines.wake();

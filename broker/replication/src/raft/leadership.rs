@@ -114,6 +114,13 @@ impl<A: Apply> Group<A> {
         membership.get_joint_config().clone()
     }
 
+    /// The number of voters; of the larger set while they change.
+    pub fn voter_count(&self) -> usize {
+        let metrics = self.server_metrics.borrow_watched();
+        let configs = metrics.membership_config.membership().get_joint_config();
+        configs.iter().map(BTreeSet::len).max().unwrap_or(0)
+    }
+
     /// True if a majority of the voters passes; of both sets while they change.
     pub fn has_majority(&self, passes: impl Fn(DiskId) -> bool) -> bool {
         let metrics = self.server_metrics.borrow_watched();

@@ -56,7 +56,7 @@ pub(super) async fn check(
     let rules = config.record_rules(now);
     let found = match look_at_once(&records, &header, &rules) {
         Some(found) => found,
-        None => in_time(until, look_in_turn(services, &records, rules)).await?,
+        None => in_time(until, Box::pin(look_in_turn(services, &records, rules))).await?,
     };
     let found = found.map_err(|e| unfit(&e))?;
     let (bytes, append_time) = if config.log_append_time() {
@@ -68,7 +68,11 @@ pub(super) async fn check(
     };
     let bytes = match (header.attributes.compression(), config.stored_as()) {
         (Some(from), Some(to)) if from != to.compression => {
-            in_time(until, repacked(services, partition, bytes, found.bytes)).await?
+            in_time(
+                until,
+                Box::pin(repacked(services, partition, bytes, found.bytes)),
+            )
+            .await?
         }
         _ => bytes,
     };
