@@ -314,11 +314,15 @@ impl WalFiles {
         Ok(())
     }
 
+    /// Recycling renames a file and rewrites its header, and a power cut may keep either change alone.
+    /// The checksum seed of a group tells under which of the two numbers it was written.
     fn check_headless(&self, number: u64, from: Position) -> Result<(), OpenError> {
         let other = self.head(number)?.map(|h| h.number);
         for as_number in [Some(number), other].into_iter().flatten() {
             let seed = file_seed(self.disk, as_number);
-            let needed = |h: &GroupHeader| h.sequence >= from.sequence;
+            // A file before the checkpoint's may end with a torn group, whose sequence number
+            // recovery has given to the first group after the checkpoint.
+            let needed = |h: &GroupHeader| (h.sequence, as_number) >= (from.sequence, from.file);
             if let Some(found) = self.scan(number, FIRST_GROUP_AT, seed, needed)? {
                 let what = format!(
                     "the head is not that of this file, but group {} in it is needed",
