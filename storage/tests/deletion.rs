@@ -11,9 +11,9 @@
 mod common;
 
 use common::offer::Offer;
-use common::{ROOT, append_one, disk_options, entry, key, log_options, open, overwrite};
+use common::{ROOT, append_one, key, log_options, open, overwrite};
 use logd_storage::vfs::{Fault, SimFs, Vfs};
-use logd_storage::{Disk, DiskOptions, Done, Entry, Kind, Log};
+use logd_storage::{Disk, Done, Kind, Log};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -70,26 +70,19 @@ fn restarts(fs: &SimFs, when: &str) -> Vec<u8> {
     found
 }
 
-/// Room for a group of more copies than the copier makes in one round.
-fn open_wide(fs: &SimFs) -> Disk {
-    let options = DiskOptions {
-        wal_file_bytes: 1 << 20,
-        wal_budget_bytes: 64 << 20,
-        ..disk_options()
-    };
-    Disk::open(Arc::new(fs.clone()), Path::new(ROOT), options, &|_| {}).unwrap()
-}
-
-/// The deletion is durable, but the copier has other things to do first: the old files are still there.
-fn delete_behind_much_work(disk: &Disk) {
-    let busy = disk.open_log(key(1), log_options()).unwrap();
-    let small = |index| Entry {
-        body: vec![1; 8].into(),
-        ..entry(index)
-    };
-    let many = (0..5_000).map(small).collect();
-    busy.append(many, nothing()).unwrap();
+/// Makes the deletion durable while its job stays queued behind a copy: the old files are still there.
+fn delete_behind_other_work(fs: &SimFs, disk: &Disk) {
+    let [retried, queued] = [1, 2].map(|n| disk.open_log(key(n), log_options()).unwrap());
+    append_one(&retried, 1, 8);
+    while disk.pump_wal() {}
+    // The retry of this failed copy takes up the one round that `delete_log` runs.
+    fs.inject(Fault::Descriptors(true));
+    pump(disk);
+    fs.inject(Fault::Descriptors(false));
+    append_one(&queued, 1, 8);
+    let old = files_of_log(fs);
     disk.delete_log(key(0)).unwrap();
+    assert_eq!(files_of_log(fs), old);
 }
 
 /// The copier comes to the old files before this piece of the new ones.
@@ -97,17 +90,17 @@ fn old_files_go_before(turn: usize, checkpoint: bool, damaged: bool) -> bool {
     let when = format!("before piece {turn}, checkpoint {checkpoint}, damaged {damaged}");
     let fs = SimFs::new(turn as u64 + 1);
     let offer = Offer::sample(0, 2);
-    let mut disk = open_wide(&fs);
+    let mut disk = open(&fs).unwrap();
     (0..30).for_each(|_| append_one(&log(&disk), 1, 700));
     disk.checkpoint().unwrap();
     if damaged {
         drop(disk);
         let cut = files_of_log(&fs).remove(0);
         overwrite(&fs, &cut, b"");
-        disk = open_wide(&fs);
+        disk = open(&fs).unwrap();
         assert!(disk.open_log(key(0), log_options()).is_err(), "fenced");
     }
-    delete_behind_much_work(&disk);
+    delete_behind_other_work(&fs, &disk);
     let old = files_of_log(&fs);
     assert!(!old.is_empty(), "{when}: they are gone already");
     let again = log(&disk);
@@ -256,18 +249,18 @@ fn power_may_go_at_any_step_of_a_log_that_is_deleted_again_and_again() {
 fn what_a_deleted_log_had_goes_although_a_restart_came_first() {
     for made_again in [false, true] {
         let fs = SimFs::new(1);
-        let disk = open_wide(&fs);
+        let disk = open(&fs).unwrap();
         (0..30).for_each(|_| append_one(&log(&disk), 1, 700));
         disk.checkpoint().unwrap();
-        delete_behind_much_work(&disk);
+        delete_behind_other_work(&fs, &disk);
         if made_again {
             append_one(&log(&disk), 2, 10);
-            disk.pump();
+            disk.pump_wal();
         }
         drop(disk);
         let old = files_of_log(&fs);
         assert!(!old.is_empty());
-        let disk = open_wide(&fs);
+        let disk = open(&fs).unwrap();
         pump(&disk);
         let left = files_of_log(&fs);
         assert!(old.iter().all(|f| !left.contains(f)), "{left:?}");
@@ -295,10 +288,10 @@ fn without_descriptors_the_old_files_wait_and_go_later() {
 #[test]
 fn on_a_full_disk_the_old_files_go_from_between_the_new_ones() {
     let fs = SimFs::new(1);
-    let disk = open_wide(&fs);
+    let disk = open(&fs).unwrap();
     (0..30).for_each(|_| append_one(&log(&disk), 1, 700));
     disk.checkpoint().unwrap();
-    delete_behind_much_work(&disk);
+    delete_behind_other_work(&fs, &disk);
     let offer = Offer::sample(0, 2);
     let again = log(&disk);
     let files = offer.copy(&again, |_| {}).unwrap();
