@@ -141,6 +141,7 @@ impl Copier {
             self.clear_cache();
             return Step::Idle;
         }
+        self.fit_cache(engine);
         let mut jobs = VecDeque::from(jobs);
         while !jobs.is_empty() {
             let (batches, order) = gather(&mut jobs);
@@ -401,8 +402,8 @@ pub(crate) fn run(engine: &Engine) {
     let _guard = engine.poison_on_panic("copier");
     let mut held = false;
     while !engine.is_closed() {
+        let expiry = engine.copier.lock().expire_cache();
         if !held {
-            let expiry = engine.copier.lock().expire_cache();
             engine
                 .copies
                 .wait(expiry, || engine.is_closed() || engine.is_poisoned());
