@@ -170,7 +170,9 @@ impl Stretch {
             Arc::ptr_eq(&t.file, &self.segment) && t.row.length > 0 && t.row.position >= stored
         };
         let before = |t: &&crate::state::TailEntry| t.row.position < self.first.position;
-        for entry in state.tail.iter().filter(ours).take_while(before) {
+        let first_uncopied = self.segment.base_index + self.segment.written_rows();
+        let cached = state.tail.partition_point(|t| t.row.index < first_uncopied);
+        for entry in state.tail.range(cached..).filter(ours).take_while(before) {
             if entry.row.position != end {
                 return None;
             }

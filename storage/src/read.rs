@@ -579,13 +579,16 @@ impl LogInner {
         may: impl Fn(&Segment) -> bool,
         mut wanted: impl FnMut(&Row, i64) -> bool,
     ) -> Result<Option<Row>, ReadError> {
-        let (base, segments, tail, first) = {
-            let state = self.state.lock();
-            let tail: Vec<Row> = state.tail.iter().map(|t| t.row).collect();
-            let base = state.base.clone();
-            (base, state.segments.clone(), tail, state.first_index())
-        };
         let before = |row: &Row| row.end_offset() <= from_offset;
+        let (base, segments, tail, tail_first, first) = {
+            let state = self.state.lock();
+            let skipped = state.tail.partition_point(|t| before(&t.row));
+            let rows = state.tail.range(skipped..).map(|t| t.row);
+            let tail: Vec<Row> = rows.take_while(|r| r.base_offset < limit_offset).collect();
+            let tail_first = state.tail_first().unwrap_or(u64::MAX);
+            let (base, segments) = (state.base.clone(), state.segments.clone());
+            (base, segments, tail, tail_first, state.first_index())
+        };
         let mut hit = |row: &Row| {
             let inside = !before(row) && row.base_offset < limit_offset;
             let holds = row.records > 0 && row.length > 0;
@@ -608,7 +611,6 @@ impl LogInner {
             }
         }
         let mut hit = |row: &Row| row.index >= first && hit(row);
-        let tail_first = tail.first().map_or(u64::MAX, |r| r.index);
         for segment in segments {
             let wanted = segment.next_offset > from_offset
                 && segment.file.base_offset < limit_offset
