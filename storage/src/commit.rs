@@ -4,7 +4,7 @@
 //! write that carried its operation. There is no timer: the write under way is the batching delay.
 //! Not here: files (see `wal`), bytes (see `wal_group`), what goes to segments afterwards (see `copier`).
 
-use crate::copier::Job;
+use crate::copy_queue::Job;
 use crate::engine::Engine;
 use crate::log::LogInner;
 use crate::segment::{Copy, SegmentFile};

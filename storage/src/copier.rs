@@ -10,111 +10,21 @@
 
 use crate::checkpoint;
 use crate::commit::Step;
+use crate::copy_queue::Job;
 use crate::engine::Engine;
 use crate::log::LogInner;
 use crate::segment::{Copy, SegmentFile, Written, damage};
 use crate::tail_cache::{RETAIN_FOR, TailCache};
 use crate::trash;
 use crate::vfs::is_shortage;
-use parking_lot::{Condvar, Mutex};
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
-/// How long a round waits at most. It costs two system calls per segment, however few its entries are.
-const LINGER: Duration = Duration::from_millis(500);
-/// How often to check whether somebody waits for the copies or for the memory.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
-/// Jobs of one round: enough for long writes, few enough that memory is given back soon.
-const ROUND_JOBS_MAX: usize = 32_768;
-
-pub(crate) enum Job {
-    Copy(Arc<LogInner>, Copy),
-    Seal(Arc<SegmentFile>),
-    Drop(Arc<SegmentFile>),
-    /// The files of a deleted log.
-    Trash(Arc<LogInner>),
-    /// Somebody waits until all jobs before it are done.
-    Mark(Arc<AtomicBool>),
-}
-
-impl Job {
-    /// Gives space back and needs none.
-    fn frees(&self) -> bool {
-        !matches!(self, Job::Copy(..) | Job::Mark(_))
-    }
-}
-
-#[derive(Default)]
-pub(crate) struct CopyQueue {
-    jobs: Mutex<VecDeque<Job>>,
-    filled: Condvar,
-}
-
-impl CopyQueue {
-    pub fn push(&self, jobs: Vec<Job>) {
-        if jobs.is_empty() {
-            return;
-        }
-        let mut queue = self.jobs.lock();
-        let was_empty = queue.is_empty();
-        queue.extend(jobs);
-        drop(queue);
-        if was_empty {
-            self.filled.notify_one();
-        }
-    }
-
-    /// Is set when all jobs that are queued now are done. To count jobs would not do: a later one may be done before.
-    pub fn mark(&self) -> Arc<AtomicBool> {
-        // Whoever waited last may have left theirs, if the disk is full.
-        if let Some(Job::Mark(reached)) = self.jobs.lock().back() {
-            return reached.clone();
-        }
-        let reached = Arc::new(AtomicBool::new(false));
-        self.push(vec![Job::Mark(reached.clone())]);
-        reached
-    }
-
-    /// The queued jobs that need no space, also from behind others.
-    fn take_freeing(&self) -> Vec<Job> {
-        let mut queue = self.jobs.lock();
-        let jobs = std::mem::take(&mut *queue);
-        let (freeing, rest): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(Job::frees);
-        *queue = rest.into();
-        freeing
-    }
-
-    fn take(&self) -> Vec<Job> {
-        let mut queue = self.jobs.lock();
-        let count = queue.len().min(ROUND_JOBS_MAX);
-        queue.drain(..count).collect()
-    }
-
-    /// Sleeps until a job is queued, `over` or the deadline.
-    fn wait(&self, deadline: Option<Instant>, over: impl Fn() -> bool) {
-        let mut queue = self.jobs.lock();
-        let is_idle = |queue: &mut VecDeque<Job>| queue.is_empty() && !over();
-        match deadline {
-            Some(deadline) => _ = self.filled.wait_while_until(&mut queue, is_idle, deadline),
-            None => self.filled.wait_while(&mut queue, is_idle),
-        }
-    }
-
-    /// Whether a round is worth waiting for: it has begun to fill, and is not full.
-    fn is_filling(&self) -> bool {
-        (1..ROUND_JOBS_MAX).contains(&self.jobs.lock().len())
-    }
-
-    pub fn wake(&self) {
-        let _queue = self.jobs.lock();
-        self.filled.notify_all();
-    }
-}
 
 /// What one segment gets in a round.
 struct Batch {
@@ -389,14 +299,6 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
     None
 }
 
-fn linger(engine: &Engine) {
-    let begun = Instant::now();
-    while begun.elapsed() < LINGER && engine.copies.is_filling() && !engine.wants_copies() {
-        engine.copier.lock().fit_cache(engine);
-        std::thread::sleep(LOOK_AGAIN);
-    }
-}
-
 /// The copier's thread.
 pub(crate) fn run(engine: &Engine) {
     let _guard = engine.poison_on_panic("copier");
@@ -407,7 +309,8 @@ pub(crate) fn run(engine: &Engine) {
             engine
                 .copies
                 .wait(expiry, || engine.is_closed() || engine.is_poisoned());
-            linger(engine);
+            let fit_cache = || engine.copier.lock().fit_cache(engine);
+            engine.copies.linger(|| engine.wants_copies(), fit_cache);
         }
         let (step, holds_back) = {
             let mut copier = engine.copier.lock();

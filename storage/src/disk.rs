@@ -50,6 +50,7 @@ pub struct DiskOptions {
     pub wal_budget_bytes: u64,
     pub checkpoint_every: Duration,
     /// Memory for entries that are not in their segment yet; beyond it the disk says that it is saturated.
+    /// Recently copied entries are cached in the unused part.
     pub tail_budget_bytes: usize,
     /// Free space below which [`Space::accepting`] is false.
     pub reserve_bytes: u64,

@@ -6,7 +6,8 @@
 //! Not here: the table of logs and the threads (see `disk`).
 
 use crate::commit::{CLOSED, CommitQueue, Committer};
-use crate::copier::{Copier, CopyQueue};
+use crate::copier::Copier;
+use crate::copy_queue::CopyQueue;
 use crate::error::WriteError;
 use crate::identity::FORMAT_FILE;
 use crate::open_files::OpenFiles;
@@ -150,7 +151,7 @@ impl Engine {
             identity,
             queue: CommitQueue::new(resume.next_op),
             committer: Mutex::new(Committer::new(wal, &options)),
-            copies: CopyQueue::default(),
+            copies: CopyQueue::new(options.tail_budget_bytes),
             copier: Mutex::default(),
             shelf: Mutex::new(resume.shelf),
             wal_folder,

@@ -144,6 +144,10 @@ impl Log {
             return Err(FilesError::Outdated { next_offset });
         }
         let held: Result<Vec<Held>, ReadError> = segments.iter().map(Held::of).collect();
+        if matches!(held, Err(ReadError::Moved { .. })) {
+            // Starts the missing copies, so that the caller's retry finds them.
+            self.0.engine.copies.mark();
+        }
         let terms: Vec<TermStart> = terms
             .into_iter()
             .filter(|t| t.index <= upto.index)

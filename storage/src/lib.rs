@@ -28,6 +28,7 @@ mod checkpoint;
 mod codec;
 mod commit;
 mod copier;
+mod copy_queue;
 mod disk;
 mod disk_speed;
 mod engine;

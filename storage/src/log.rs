@@ -10,7 +10,7 @@
 use crate::base::Base;
 use crate::checkpoint::encode_base;
 use crate::commit::Staged;
-use crate::copier::Job;
+use crate::copy_queue::Job;
 use crate::engine::Engine;
 use crate::error::{AppendError, Damage, ReadError, WriteError};
 use crate::files::Incoming;

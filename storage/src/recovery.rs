@@ -6,7 +6,7 @@
 
 use crate::base::Base;
 use crate::checkpoint::{self, Head};
-use crate::copier::Job;
+use crate::copy_queue::Job;
 use crate::disk::{DiskOptions, RecoveryProgress};
 use crate::engine::{Engine, Resume};
 use crate::error::{Damage, OpenError, ReadError};
