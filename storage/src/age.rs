@@ -7,56 +7,10 @@
 //! Not here: what is too old (see `retention`).
 
 use crate::log::Log;
+use crate::segment::last_write::Look;
 use crate::state::Segment;
 use std::collections::HashMap;
 use std::time::{Instant, UNIX_EPOCH};
-
-/// If the wall clock has drifted this far from the steady one since the first look, somebody set
-/// it.
-const SET_MS: u64 = 60_000;
-
-/// The first look at a segment after its last write.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Look {
-    rows: u64,
-    at: Instant,
-    idle_ms: i64,
-    /// By the wall clock. Changes only if that is set: an offer of files contains it, and must stay
-    /// the same.
-    written_ms: i64,
-}
-
-impl Look {
-    /// `of_before` says when it was last written to, if that was before this start.
-    fn new(
-        rows: u64,
-        last: Option<Look>,
-        of_before: impl FnOnce() -> Option<i64>,
-        now_ms: i64,
-        at: Instant,
-    ) -> Look {
-        let (at_first, idle_ms) = match last {
-            Some(last) if last.rows == rows => (last.at, last.idle_ms),
-            // Written to since.
-            Some(_) => (at, 0),
-            None => {
-                let idle_ms = |written| now_ms.saturating_sub(written).max(0);
-                (at, of_before().map_or(0, idle_ms))
-            }
-        };
-        let since = at.saturating_duration_since(at_first).as_millis() as i64;
-        let written_ms = now_ms.saturating_sub(idle_ms).saturating_sub(since);
-        let same = |last: &Look| last.rows == rows && last.written_ms.abs_diff(written_ms) < SET_MS;
-        Look {
-            rows,
-            at: at_first,
-            idle_ms,
-            written_ms: last
-                .filter(same)
-                .map_or(written_ms.max(0), |l| l.written_ms),
-        }
-    }
-}
 
 impl Segment {
     /// The newest record's timestamp. If no record has one: the time of the last write, or -1

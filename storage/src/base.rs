@@ -9,7 +9,7 @@
 use crate::EntryId;
 use crate::error::ReadError;
 use crate::ledger::Row;
-use crate::log::LogInner;
+use crate::log::inner::LogInner;
 use crate::read::{Limit, ReadPlan};
 use crate::segment::Ledger;
 use crate::state::{Dropped, Segment, State, TermStart};

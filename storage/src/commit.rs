@@ -4,16 +4,16 @@
 //! write that carried its operation. There is no timer: the write under way is the batching delay.
 //! Not here: files (see `wal`), bytes (see `wal_group`), what goes to segments afterwards (see `copier`).
 
+use crate::commit_queue::{CLOSED, Staged, fail};
 use crate::copy_queue::Job;
-use crate::engine::Engine;
-use crate::log::LogInner;
-use crate::segment::{Copy, SegmentFile};
+use crate::engine::{Engine, Step};
+use crate::segment::Copy;
+use crate::types::BLOCK_BYTES;
 use crate::vfs::is_shortage;
 use crate::wal::{Aligned, Wal};
-use crate::wal_group::{self, HEADER_BYTES, Operation};
-use crate::{DiskOptions, Done, EntryId, Pump, place};
-use parking_lot::{Condvar, Mutex};
-use std::collections::VecDeque;
+use crate::wal_group::{self, Operation};
+use crate::{DiskOptions, EntryId, Pump, place};
+use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,145 +26,6 @@ const GROUP_BYTES_MAX: usize = 4 << 20;
 const TAKEN_BYTES_MAX: usize = 16 << 20;
 /// How long to wait before looking for free space again.
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
-
-/// What waiters are told when the disk is closed before their operation was written.
-pub(crate) const CLOSED: &str = "the disk was closed";
-
-/// One operation that waits for its group.
-pub(crate) struct Staged {
-    pub log: Arc<LogInner>,
-    pub operation: Operation,
-    /// The segment an entry goes to afterwards.
-    pub segment: Option<Arc<SegmentFile>>,
-    /// Segments whose files go when the operation is durable.
-    pub dropped: Vec<Arc<SegmentFile>>,
-    pub done: Option<Done>,
-}
-
-struct Queue {
-    staged: VecDeque<Staged>,
-    next_op: u64,
-    refuse: Option<String>,
-}
-
-pub(crate) struct CommitQueue {
-    queue: Mutex<Queue>,
-    filled: Condvar,
-}
-
-impl CommitQueue {
-    pub fn new(next_op: u64) -> Self {
-        Self {
-            queue: Mutex::new(Queue {
-                staged: VecDeque::new(),
-                next_op,
-                refuse: None,
-            }),
-            filled: Condvar::new(),
-        }
-    }
-
-    /// Queues consecutive operations; returns the number of the last one.
-    /// On a disk that failed meanwhile they are refused through their waiters.
-    pub fn push(&self, staged: impl IntoIterator<Item = Staged>) -> u64 {
-        let mut queue = self.queue.lock();
-        if let Some(reason) = queue.refuse.clone() {
-            let last = queue.next_op;
-            drop(queue);
-            staged.into_iter().for_each(|s| fail(s.done, &reason));
-            return last;
-        }
-        let was_empty = queue.staged.is_empty();
-        for one in staged {
-            queue.staged.push_back(one);
-            queue.next_op += 1;
-        }
-        let last = queue.next_op - 1;
-        drop(queue);
-        if was_empty {
-            self.filled.notify_one();
-        }
-        last
-    }
-
-    /// The number of the last operation queued.
-    pub fn last_op(&self) -> u64 {
-        self.queue.lock().next_op - 1
-    }
-
-    /// As many as fit into one group, at least one.
-    fn take(&self, bytes_max: usize) -> (u64, Vec<Staged>) {
-        let mut queue = self.queue.lock();
-        let first_op = queue.next_op - queue.staged.len() as u64;
-        let mut weight = HEADER_BYTES;
-        let mut count = 0;
-        for one in &queue.staged {
-            weight += one.operation.weight();
-            if count > 0 && weight > bytes_max {
-                break;
-            }
-            count += 1;
-        }
-        (first_op, queue.staged.drain(..count).collect())
-    }
-
-    /// Gives back the last ones taken.
-    fn put_back(&self, staged: Vec<Staged>) {
-        let mut queue = self.queue.lock();
-        if let Some(reason) = queue.refuse.clone() {
-            drop(queue);
-            staged.into_iter().for_each(|s| fail(s.done, &reason));
-            return;
-        }
-        for one in staged.into_iter().rev() {
-            queue.staged.push_front(one);
-        }
-    }
-
-    /// Sleeps until something is queued or `over`.
-    pub fn wait(&self, over: impl Fn() -> bool) {
-        let mut queue = self.queue.lock();
-        while queue.staged.is_empty() && !over() {
-            self.filled.wait(&mut queue);
-        }
-    }
-
-    pub fn wake(&self) {
-        let _queue = self.queue.lock();
-        self.filled.notify_all();
-    }
-
-    /// Fails all operations that wait, and all that are queued later.
-    pub fn fail_all(&self, reason: &str) {
-        let waiting = {
-            let mut queue = self.queue.lock();
-            queue.refuse = Some(reason.to_owned());
-            std::mem::take(&mut queue.staged)
-        };
-        waiting.into_iter().for_each(|s| fail(s.done, reason));
-    }
-}
-
-fn fail(done: Option<Done>, reason: &str) {
-    if let Some(done) = done {
-        done(Err(io::Error::other(reason.to_owned())));
-    }
-}
-
-/// The result of a worker's step.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
-    Idle,
-    Moved,
-    /// There is work, but no space for it.
-    NoSpace,
-}
-
-impl Step {
-    pub fn moved(self) -> bool {
-        self == Step::Moved
-    }
-}
 
 pub(crate) struct Committer {
     wal: Wal,
@@ -203,11 +64,11 @@ impl Pace {
 
 impl Committer {
     pub fn new(wal: Wal, options: &DiskOptions) -> Self {
-        let blocks = options.wal_file_bytes as usize / wal_group::BLOCK_BYTES;
+        let blocks = options.wal_file_bytes as usize / BLOCK_BYTES;
         Self {
             wal,
             buffer: Aligned::default(),
-            group_bytes_max: GROUP_BYTES_MAX.min((blocks - 1) * wal_group::BLOCK_BYTES),
+            group_bytes_max: GROUP_BYTES_MAX.min((blocks - 1) * BLOCK_BYTES),
             held: None,
             pace: Pace::default(),
         }
@@ -404,7 +265,7 @@ fn add_jobs(jobs: &mut Vec<Job>, staged: Staged) {
 }
 
 /// The committer's thread.
-pub(crate) fn run(engine: &Engine) {
+pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
     let _guard = engine.poison_on_panic("committer");
     let mut held = false;
     while !engine.is_closed() {
@@ -414,7 +275,7 @@ pub(crate) fn run(engine: &Engine) {
                 .wait(|| engine.is_closed() || engine.is_poisoned());
         }
         let (step, holds_back) = {
-            let mut committer = engine.committer.lock();
+            let mut committer = committer.lock();
             (committer.step(engine), committer.holds_back())
         };
         held = holds_back;
@@ -425,7 +286,7 @@ pub(crate) fn run(engine: &Engine) {
             Step::Idle | Step::Moved => {}
         }
     }
-    engine.committer.lock().abandon(CLOSED);
+    committer.lock().abandon(CLOSED);
 }
 
 #[cfg(test)]

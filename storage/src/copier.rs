@@ -8,15 +8,15 @@
 //! written to them.
 //! Not here: what is present (see `state`).
 
-use crate::checkpoint;
-use crate::commit::Step;
 use crate::copy_queue::Job;
-use crate::engine::Engine;
-use crate::log::LogInner;
+use crate::engine::{Engine, Step};
+use crate::log::inner::LogInner;
 use crate::segment::{Copy, SegmentFile, Written, damage};
+use crate::sync::sync_segments;
 use crate::tail_cache::{RETAIN_FOR, TailCache};
 use crate::trash;
 use crate::vfs::is_shortage;
+use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::sync::Arc;
@@ -228,7 +228,7 @@ fn sync_if_many(engine: &Engine) {
         return;
     }
     // A final error poisons the disk. A folder that finds no descriptor is left for the checkpoint.
-    if let Err(error) = checkpoint::sync(engine) {
+    if let Err(error) = sync_segments(engine) {
         warn!(%error, "could not sync written segments: they stay open");
     }
 }
@@ -300,20 +300,20 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
 }
 
 /// The copier's thread.
-pub(crate) fn run(engine: &Engine) {
+pub(crate) fn run(engine: &Engine, copier: &Mutex<Copier>) {
     let _guard = engine.poison_on_panic("copier");
     let mut held = false;
     while !engine.is_closed() {
-        let expiry = engine.copier.lock().expire_cache();
+        let expiry = copier.lock().expire_cache();
         if !held {
             engine
                 .copies
                 .wait(expiry, || engine.is_closed() || engine.is_poisoned());
-            let fit_cache = || engine.copier.lock().fit_cache(engine);
+            let fit_cache = || copier.lock().fit_cache(engine);
             engine.copies.linger(|| engine.wants_copies(), fit_cache);
         }
         let (step, holds_back) = {
-            let mut copier = engine.copier.lock();
+            let mut copier = copier.lock();
             (copier.step(engine), copier.holds_back())
         };
         held = holds_back;
@@ -353,7 +353,7 @@ mod tests {
     }
 
     /// It is in the write-ahead log then, and waits for its copy.
-    fn append(log: &Log, index: u64) {
+    fn append(disk: &Disk, log: &Log, index: u64) {
         let entry = Entry {
             id: EntryId { term: 1, index },
             kind: Kind::Data,
@@ -364,8 +364,7 @@ mod tests {
             body: vec![2; 100].into(),
         };
         log.append(vec![entry], Box::new(|_| {})).unwrap();
-        let engine = &log.0.engine;
-        assert!(engine.committer.lock().step(engine).moved());
+        assert!(disk.pump_wal());
     }
 
     /// A checkpoint would say that a segment has what is not there.
@@ -374,18 +373,18 @@ mod tests {
         let fs = SimFs::new(1);
         let disk = open(&fs);
         let [busy, other] = [0, 1].map(|partition| log(&disk, partition));
-        append(&busy, 0);
+        append(&disk, &busy, 0);
         while disk.pump() {}
-        append(&busy, 1);
-        append(&other, 0);
+        append(&disk, &busy, 1);
+        append(&disk, &other, 0);
         let engine = &busy.0.engine;
         let all = engine.copies.mark();
-        (2..9).for_each(|index| append(&busy, index));
+        (2..9).for_each(|index| append(&disk, &busy, index));
         // Only the busy log has room left in its segment.
         fs.inject(Fault::Space(0));
-        assert_eq!(engine.wait_copied(&all), Err(Gone::NoSpace));
+        assert_eq!(disk.0.workers.wait_copied(&all), Err(Gone::NoSpace));
         fs.inject(Fault::Space(1 << 30));
-        assert_eq!(engine.wait_copied(&all), Ok(()));
+        assert_eq!(disk.0.workers.wait_copied(&all), Ok(()));
     }
 
     /// Nobody would take the mark away on a disk that refuses clients: no copy comes any more.
@@ -409,11 +408,11 @@ mod tests {
         let fs = SimFs::new(1);
         let disk = open(&fs);
         let [first, other] = [0, 1].map(|partition| log(&disk, partition));
-        append(&first, 0);
+        append(&disk, &first, 0);
         while disk.pump() {}
         let (free, total) = fs.free_space(Path::new("/data")).unwrap();
         fs.inject(Fault::Space(total - free + 10_000));
-        append(&other, 0);
+        append(&disk, &other, 0);
         while disk.pump() {}
         assert!(disk.space().accepting);
         disk.checkpoint().unwrap();

@@ -1,6 +1,6 @@
 //! The copier's jobs, and when its next round is due.
 
-use crate::log::LogInner;
+use crate::log::inner::LogInner;
 use crate::segment::{Copy, SegmentFile};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;

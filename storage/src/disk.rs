@@ -6,20 +6,18 @@
 //! Three threads work behind it: the committer, the copier, and the keeper (files made ready ahead, checkpoints,
 //! the trash). With [`Pump::Manual`] there are none, and the caller does their work step by step.
 
-use crate::checkpoint;
-use crate::commit;
-use crate::copier;
 use crate::engine::{Engine, Gone};
 use crate::error::{CheckpointError, OpenError, OpenLogError, WriteError};
 use crate::identity::{self, DiskIdentity};
-use crate::log::{Log, LogInner};
-use crate::open_files::OPEN_SEGMENTS_MAX;
-use crate::recovery::{self, Logs};
+use crate::log::Log;
+use crate::log::inner::{LogInner, Logs};
+use crate::recovery::{self, RecoveryProgress};
 use crate::state::{LogOptions, State};
 use crate::stats::DiskStats;
 use crate::vfs::{Vfs, is_shortage};
 use crate::wal_group::Operation;
-use crate::{LogKey, room, trash, wal};
+use crate::workers::Workers;
+use crate::{DiskOptions, LogKey, Pump, checkpoint, commit, copier, room, trash, wal};
 use parking_lot::{Mutex, MutexGuard};
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -31,59 +29,6 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 use tracing::{debug, info, warn};
-
-/// Who does the background work.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Pump {
-    /// Threads of the disk's own.
-    #[default]
-    Threads,
-    /// The caller, by [`Disk::pump`]: for simulations.
-    Manual,
-}
-
-#[derive(Debug, Clone)]
-pub struct DiskOptions {
-    /// Size of one file of the write-ahead log; an entry that does not fit into it gets a longer one.
-    pub wal_file_bytes: u64,
-    /// Space for the write-ahead log; a checkpoint is due at a quarter of it.
-    pub wal_budget_bytes: u64,
-    pub checkpoint_every: Duration,
-    /// Memory for entries that are not in their segment yet; beyond it the disk says that it is saturated.
-    /// Recently copied entries are cached in the unused part.
-    pub tail_budget_bytes: usize,
-    /// Free space below which [`Space::accepting`] is false.
-    pub reserve_bytes: u64,
-    /// What one write has for one segment goes straight there if it is at least this long, once
-    /// [`Disk::write_once`] was called.
-    pub placed_bytes_min: u64,
-    /// Segments open at once; each may take two descriptors and two maps.
-    pub open_segments_max: usize,
-    pub pump: Pump,
-}
-
-impl Default for DiskOptions {
-    fn default() -> Self {
-        Self {
-            wal_file_bytes: 64 << 20,
-            wal_budget_bytes: 1 << 30,
-            checkpoint_every: Duration::from_secs(10),
-            tail_budget_bytes: 32 << 20,
-            reserve_bytes: 256 << 20,
-            placed_bytes_min: 64 << 10,
-            open_segments_max: OPEN_SEGMENTS_MAX,
-            pump: Pump::Threads,
-        }
-    }
-}
-
-/// How far recovery is.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RecoveryProgress {
-    pub done_logs: usize,
-    pub total_logs: usize,
-    pub bytes_replayed: u64,
-}
 
 /// Room on the disk, and whether it still works.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,10 +45,11 @@ pub struct Space {
 const SPACE_LOOK: Duration = Duration::from_millis(200);
 
 pub(crate) struct DiskInner {
-    pub engine: Arc<Engine>,
+    engine: Arc<Engine>,
+    pub workers: Arc<Workers>,
     /// What the file `format` says.
     format: Mutex<u32>,
-    pub logs: Mutex<Logs>,
+    logs: Mutex<Logs>,
     /// Logs that are deleted, and with which operation. Locked after `logs`.
     leaving: Mutex<BTreeMap<LogKey, u64>>,
     /// One checkpoint at a time.
@@ -117,7 +63,7 @@ pub(crate) struct DiskInner {
 
 /// An open data directory. Clones share it.
 #[derive(Clone)]
-pub struct Disk(Arc<DiskInner>);
+pub struct Disk(pub(crate) Arc<DiskInner>);
 
 impl fmt::Debug for Disk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -175,10 +121,11 @@ impl Disk {
                 .map_err(failed("create folders in"))?;
         }
         fs.sync_dir(root).map_err(failed("sync"))?;
-        let (engine, logs) = recovery::recover(fs, root, options, identity, format, progress)?;
-        engine.copier.lock().start_caching();
+        let (workers, logs) = recovery::recover(fs, root, options, identity, format, progress)?;
+        workers.copier.lock().start_caching();
         let inner = DiskInner {
-            engine,
+            engine: workers.engine.clone(),
+            workers: Arc::new(workers),
             format: Mutex::new(format),
             logs: Mutex::new(logs),
             leaving: Mutex::default(),
@@ -201,15 +148,15 @@ impl Disk {
                 .name(name.to_owned())
                 .spawn(work)
         };
-        let (committer, copier, keeper) = (
-            self.0.engine.clone(),
-            self.0.engine.clone(),
-            self.0.engine.clone(),
-        );
+        let workers = self.0.workers.clone();
+        let committer = move || commit::run(&workers.engine, &workers.committer);
+        let workers = self.0.workers.clone();
+        let copier = move || copier::run(&workers.engine, &workers.copier);
+        let keeper = self.0.engine.clone();
         let disk = Arc::downgrade(&self.0);
         self.0.threads.lock().extend([
-            spawn("logd-committer", Box::new(move || commit::run(&committer)))?,
-            spawn("logd-copier", Box::new(move || copier::run(&copier)))?,
+            spawn("logd-committer", Box::new(committer))?,
+            spawn("logd-copier", Box::new(copier))?,
             spawn("logd-keeper", Box::new(move || keep(&keeper, &disk)))?,
         ]);
         Ok(())
@@ -361,14 +308,14 @@ impl Disk {
 
     /// Does one step of the work of the committer and the copier. Says whether there was any.
     pub fn pump(&self) -> bool {
-        self.0.engine.pump_once()
+        self.0.workers.pump_once()
     }
 
     /// As [`Disk::pump`], with the copier held back: entries become durable in the write-ahead log
     /// and stay in memory.
     pub fn pump_wal(&self) -> bool {
         let engine = &self.0.engine;
-        engine.committer.lock().step(engine).moved()
+        self.0.workers.committer.lock().step(engine).moved()
     }
 
     /// Is called once, when the disk has failed and takes nothing any more.
@@ -418,7 +365,7 @@ impl DiskInner {
 
     fn wait_durable(&self, op: u64) -> Result<(), WriteError> {
         let engine = &self.engine;
-        engine.wait_durable(op).map_err(|gone| match gone {
+        self.workers.wait_durable(op).map_err(|gone| match gone {
             Gone::Poisoned => WriteError::Poisoned(engine.poison_reason().unwrap_or_default()),
             Gone::Closed => WriteError::Closed,
             Gone::NoSpace => WriteError::NoSpace,
@@ -427,7 +374,7 @@ impl DiskInner {
 
     fn checkpoint(&self) -> Result<(), CheckpointError> {
         let _one = self.checkpointing.lock();
-        checkpoint::take(self)
+        checkpoint::take(&self.workers, &self.logs)
     }
 
     fn change_format(&self, to: u32) -> Result<(), CheckpointError> {

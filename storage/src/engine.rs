@@ -5,8 +5,7 @@
 //! they hold no queue.
 //! Not here: the table of logs and the threads (see `disk`).
 
-use crate::commit::{CLOSED, CommitQueue, Committer};
-use crate::copier::Copier;
+use crate::commit_queue::{CLOSED, CommitQueue};
 use crate::copy_queue::CopyQueue;
 use crate::error::WriteError;
 use crate::identity::FORMAT_FILE;
@@ -14,7 +13,7 @@ use crate::open_files::OpenFiles;
 use crate::segment::{Origin, SegmentFile};
 use crate::stats::Stats;
 use crate::vfs::{Open, Vfs};
-use crate::wal::{Position, Shelf, Wal, WalFolder};
+use crate::wal::{Position, Shelf, WalFolder};
 use crate::{DiskIdentity, DiskOptions, LogKey, Pump};
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeSet;
@@ -46,9 +45,7 @@ pub(crate) struct Engine {
     pub options: DiskOptions,
     pub identity: DiskIdentity,
     pub queue: CommitQueue,
-    pub committer: Mutex<Committer>,
     pub copies: CopyQueue,
-    pub copier: Mutex<Copier>,
     pub shelf: Mutex<Shelf>,
     pub wal_folder: Arc<WalFolder>,
     /// Where the next group goes, as of the last one that is durable.
@@ -100,6 +97,21 @@ impl fmt::Debug for Engine {
     }
 }
 
+/// The result of a worker's step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    Idle,
+    Moved,
+    /// There is work, but no space for it.
+    NoSpace,
+}
+
+impl Step {
+    pub fn moved(self) -> bool {
+        self == Step::Moved
+    }
+}
+
 /// Why a wait ended before its condition was met.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Gone {
@@ -110,7 +122,6 @@ pub(crate) enum Gone {
 
 /// Where a disk goes on after recovery.
 pub(crate) struct Resume {
-    pub sequence: u64,
     pub next_op: u64,
     pub shelf: Shelf,
 }
@@ -144,15 +155,12 @@ impl Engine {
             disk: identity.id,
             file_bytes: options.wal_file_bytes,
         });
-        let wal = Wal::new(wal_folder.clone(), resume.sequence);
         Arc::new(Self {
             fs,
             root: root.to_owned(),
             identity,
             queue: CommitQueue::new(resume.next_op),
-            committer: Mutex::new(Committer::new(wal, &options)),
             copies: CopyQueue::new(options.tail_budget_bytes),
-            copier: Mutex::default(),
             shelf: Mutex::new(resume.shelf),
             wal_folder,
             position: Mutex::default(),
@@ -295,22 +303,14 @@ impl Engine {
         }
     }
 
-    /// Waits until operations up to this number are durable.
-    pub fn wait_durable(&self, op: u64) -> Result<(), Gone> {
-        self.wait_until(
-            || self.durable_op.load(Ordering::Acquire) >= op,
-            &self.committer_full,
-        )
-    }
-
-    /// Waits until the copier has reached a [`CopyQueue::mark`].
-    pub fn wait_copied(&self, mark: &AtomicBool) -> Result<(), Gone> {
-        self.wait_until(|| mark.load(Ordering::Acquire), &self.copier_full)
-    }
-
-    /// Waits until `met`, unless the worker it depends on is out of space. Without threads it does the work
-    /// itself.
-    fn wait_until(&self, met: impl Fn() -> bool, full: &AtomicBool) -> Result<(), Gone> {
+    /// Waits until `met`, unless the worker it depends on is out of space. Without threads it calls
+    /// `pump` to do the work.
+    pub fn wait_until(
+        &self,
+        met: impl Fn() -> bool,
+        full: &AtomicBool,
+        pump: impl Fn() -> bool,
+    ) -> Result<(), Gone> {
         self.waiting.fetch_add(1, Ordering::SeqCst);
         let outcome = loop {
             if met() {
@@ -323,7 +323,7 @@ impl Engine {
                 break Err(Gone::Closed);
             }
             let manual = self.options.pump == Pump::Manual;
-            let moved = manual && self.pump_once();
+            let moved = manual && pump();
             if !moved && !met() && (manual || full.load(Ordering::Acquire)) {
                 break Err(self.gone().unwrap_or(Gone::NoSpace));
             }
@@ -358,13 +358,6 @@ impl Engine {
             engine: self,
             worker,
         }
-    }
-
-    /// One group and one round of copies. Says whether there was anything to do and it could be done.
-    pub fn pump_once(&self) -> bool {
-        let committed = self.committer.lock().step(self);
-        let copied = self.copier.lock().step(self);
-        committed.moved() || copied.moved()
     }
 
     /// More is staged than memory or the log's budget allow for: callers should hold new data back.

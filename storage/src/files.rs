@@ -8,9 +8,8 @@
 //! A sender keeps what it offered: files that are rewritten or dropped meanwhile stay readable for it.
 //! Not here: how pieces travel, and how fast.
 
-use crate::EntryId;
 use crate::base::Base;
-use crate::checkpoint::{SegmentImage, decode_base, encode_base};
+use crate::checkpoint::format::{SegmentImage, decode_base, encode_base, segment_of};
 use crate::error::{FilesError, ReadError};
 use crate::ledger::ROW_BYTES;
 use crate::log::Log;
@@ -18,28 +17,13 @@ use crate::new_files::{NewFiles, discard};
 use crate::segment::{SegmentFile, load};
 use crate::state::{Segment, TermStart};
 use crate::vfs::Mapped;
+use crate::{EntryId, Part, Want};
 use bytes::Bytes;
 use std::io::IoSlice;
 use std::sync::Arc;
 
 /// Far more than any log has: an offer of more is refused.
 const SEGMENTS_MAX: usize = 1 << 20;
-
-/// Where the next piece begins.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Want {
-    /// Its number in the offer.
-    pub segment: u32,
-    pub part: Part,
-    pub position: u64,
-}
-
-/// Which of a segment's two files.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
-    Ledger,
-    Log,
-}
 
 impl Want {
     const FIRST: Want = Want {
@@ -336,7 +320,7 @@ impl Incoming {
             id,
             ..image.clone()
         };
-        let segment = crate::checkpoint::segment_of(&image, self.log.key(), &self.log.0.engine);
+        let segment = segment_of(&image, self.log.key(), &self.log.0.engine);
         check_content(&segment)?;
         Ok(segment)
     }

@@ -10,16 +10,18 @@ mod placed;
 mod segment;
 mod verify;
 
-pub use crate::checkpoint::{LogImage, SegmentImage};
+pub use crate::checkpoint::format::{LogImage, SegmentImage};
 pub use segment::{SegmentReader, SegmentRow};
 pub use verify::{Payload, Place, Verified};
 
-use crate::checkpoint::{self, Head};
+use crate::checkpoint;
+use crate::checkpoint::format::{Head, decode_base, decode_segment};
 use crate::error::OpenError;
 use crate::identity::{self, SMALL_FILE_BYTES_MAX, read_file};
 use crate::ledger::Row;
+use crate::types::BLOCK_BYTES;
 use crate::vfs::Vfs;
-use crate::wal_group::{BLOCK_BYTES, Operation};
+use crate::wal_group::Operation;
 use crate::wal_reader::WalFiles;
 use crate::{DiskIdentity, EntryId, LogKey};
 use bytes::Bytes;
@@ -223,7 +225,7 @@ impl From<Operation> for Change {
             Operation::Truncate { keep, end_offset } => Change::Truncate { keep, end_offset },
             Operation::Purge { upto, start_offset } => Change::Purge { upto, start_offset },
             Operation::Delete => Change::Delete,
-            Operation::Rewrite(bytes) => Change::Rewrite(checkpoint::decode_segment(&bytes)),
+            Operation::Rewrite(bytes) => Change::Rewrite(decode_segment(&bytes)),
             Operation::Settle { upto, floor } => Change::Settle { upto, floor },
             Operation::Capture { applied, state } => Change::Capture {
                 applied,
@@ -238,7 +240,7 @@ impl From<Operation> for Change {
                 upto,
                 next_offset,
                 bytes: state.len(),
-                base: checkpoint::decode_base(&base).map(|(segments, _)| segments),
+                base: decode_base(&base).map(|(segments, _)| segments),
             },
             Operation::Snapshot {
                 upto,

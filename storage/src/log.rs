@@ -7,37 +7,23 @@
 //!
 //! [`ReadPlan`]: crate::ReadPlan
 
-use crate::base::Base;
-use crate::checkpoint::encode_base;
-use crate::commit::Staged;
+pub(crate) mod inner;
+mod snapshot;
+
+use crate::commit_queue::Staged;
 use crate::copy_queue::Job;
-use crate::engine::Engine;
 use crate::error::{AppendError, Damage, ReadError, WriteError};
-use crate::files::Incoming;
 use crate::ledger::Row;
+use crate::log::inner::{LogInner, StateSource};
 use crate::segment::{SegmentFile, SegmentInfo};
 use crate::state::{Bounds, Captured, Dropped, LogOptions, State, TermStart, entry_length};
 use crate::wal_group::{Operation, PAYLOAD_BYTES_MAX, payload_checksum};
 use crate::{Done, Entry, EntryId, LogKey};
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-
-/// Gives the owner's state to the checkpoint.
-pub trait StateSource: Send + Sync {
-    /// A point in the log and the state after it. Called from the checkpoint's thread, without any lock
-    /// of storage's.
-    fn capture(&self) -> Option<Captured>;
-}
-
-pub(crate) struct LogInner {
-    pub key: LogKey,
-    pub engine: Arc<Engine>,
-    pub state: Mutex<State>,
-    pub source: Mutex<Option<Arc<dyn StateSource>>>,
-}
 
 /// A handle to a log of an open disk. Clones share it.
 #[derive(Clone)]
@@ -50,38 +36,6 @@ impl fmt::Debug for Log {
 }
 
 impl LogInner {
-    pub fn new(engine: Arc<Engine>, state: State) -> Arc<Self> {
-        Arc::new(Self {
-            key: state.key,
-            engine,
-            state: Mutex::new(state),
-            source: Mutex::default(),
-        })
-    }
-
-    /// Closes the log to its readers and writers after damage was seen.
-    pub fn fence(&self, damage: &Damage) {
-        let mut state = self.state.lock();
-        if state.fenced.is_none() {
-            tracing::error!(log = %self.key, %damage, "a log is fenced");
-            state.fenced = Some(damage.clone());
-            state.unsaved = true;
-        }
-    }
-
-    /// The state, if the log may be changed.
-    pub fn to_write(&self) -> Result<MutexGuard<'_, State>, WriteError> {
-        self.engine.check()?;
-        let state = self.state.lock();
-        if state.deleted.is_some() {
-            Err(WriteError::Deleted)
-        } else if let Some(damage) = &state.fenced {
-            Err(WriteError::Fenced(damage.clone()))
-        } else {
-            Ok(state)
-        }
-    }
-
     pub fn stage(self: &Arc<Self>, operation: Operation, dropped: Dropped, done: Done) -> Staged {
         Staged {
             log: self.clone(),
@@ -370,109 +324,6 @@ impl Log {
         let describe = |_: &State| Operation::Settle { upto: None, floor };
         self.0.reshape(state, change, describe, done)?;
         Ok(true)
-    }
-
-    /// Whether a snapshot up to `upto` would take the place of the whole log: its entries are not here, or
-    /// they are damaged.
-    ///
-    /// # Errors
-    /// If the ledger cannot be read.
-    pub fn is_replaced_by(&self, upto: EntryId) -> Result<bool, ReadError> {
-        let replaced = self.0.state.lock().replaced_by(upto);
-        self.0.noted(replaced)
-    }
-
-    /// Puts a snapshot below the log. If `upto` is not among its entries, or differs in its term,
-    /// the snapshot and its files take the place of the whole log, and a fence is lifted: what was
-    /// damaged is replaced. Otherwise the log keeps its entries, except those that a purge would
-    /// take, and files are not needed.
-    ///
-    /// # Errors
-    /// Nothing was changed, and `done` will not be called.
-    pub fn install_snapshot(
-        &self,
-        upto: EntryId,
-        next_offset: i64,
-        snapshot: Bytes,
-        files: Option<Incoming>,
-        done: Done,
-    ) -> Result<(), WriteError> {
-        let base = files.as_ref().map_or_else(Bytes::new, Incoming::encoded);
-        self.0.check_size(snapshot.len() + base.len())?;
-        self.0.engine.check()?;
-        let state = self.0.state.lock();
-        if state.deleted.is_some() {
-            return Err(WriteError::Deleted);
-        }
-        if let Some(floor) = state.floor {
-            return self.install_above_base(state, floor, upto, next_offset, snapshot, files, done);
-        }
-        let replaces = match state.replaced_by(upto) {
-            Ok(replaces) => replaces,
-            Err(error) => {
-                drop(state);
-                return self.0.noted(Err(error)).map_err(WriteError::from);
-            }
-        };
-        let described = snapshot.clone();
-        let describe = move |s: &State| Operation::Snapshot {
-            upto,
-            next_offset: s.start_offset,
-            state: described,
-            // Recovery does not know of the fence, and must get the same result.
-            replaces: Some(replaces),
-        };
-        let change = |s: &mut State| {
-            if replaces {
-                return Ok(s.replace(upto, snapshot, next_offset, Base::default()));
-            }
-            let dropped = s.purge(upto, None)?;
-            s.capture(upto, snapshot);
-            Ok(dropped)
-        };
-        self.0.reshape(state, change, describe, done)
-    }
-
-    #[allow(
-        clippy::too_many_arguments,
-        reason = "what `install_snapshot` was given, and what it found"
-    )]
-    fn install_above_base(
-        &self,
-        state: MutexGuard<'_, State>,
-        floor: i64,
-        upto: EntryId,
-        next_offset: i64,
-        snapshot: Bytes,
-        files: Option<Incoming>,
-        done: Done,
-    ) -> Result<(), WriteError> {
-        let replaced = match state.replaced_by(upto) {
-            Ok(replaced) => replaced,
-            Err(error) => {
-                drop(state);
-                return self.0.noted(Err(error)).map_err(WriteError::from);
-            }
-        };
-        if !replaced {
-            // The state is queued first: purged entries cannot be applied again after a crash.
-            let captured = Captured {
-                applied: upto,
-                state: snapshot,
-            };
-            let state = self.0.capture(state, captured, Box::new(|_| {}));
-            return self.settle(state, upto, floor, done);
-        }
-        let base = files.map(Incoming::into_base).unwrap_or_default();
-        let encoded = encode_base(base.segments.iter(), &base.terms);
-        let operation = Operation::Replace {
-            upto,
-            next_offset,
-            state: snapshot.clone(),
-            base: encoded,
-        };
-        let change = |s: &mut State| Ok(s.replace(upto, snapshot, next_offset, base));
-        self.0.reshape(state, change, |_| operation, done)
     }
 
     /// Saves the owner's vote, behind everything appended before.

@@ -8,10 +8,11 @@
 //! Not here: what is in them (`rewrite`, `files`).
 
 use crate::engine::Engine;
+use crate::error::{FilesError, RewriteError, WriteError};
 use crate::log::Log;
 use crate::segment::SegmentFile;
+use crate::types::BLOCK_BYTES;
 use crate::vfs::{Open, VfsFile, is_shortage};
-use crate::wal_group::BLOCK_BYTES;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,26 @@ pub(crate) enum NewFilesError {
         path: PathBuf,
         source: io::Error,
     },
+}
+
+impl From<NewFilesError> for FilesError {
+    fn from(error: NewFilesError) -> Self {
+        match error {
+            NewFilesError::NoSpace => FilesError::NoSpace,
+            NewFilesError::Deleted => WriteError::Deleted.into(),
+            NewFilesError::Io { what, path, source } => FilesError::Io { what, path, source },
+        }
+    }
+}
+
+impl From<NewFilesError> for RewriteError {
+    fn from(error: NewFilesError) -> Self {
+        match error {
+            NewFilesError::NoSpace => RewriteError::NoSpace,
+            NewFilesError::Deleted => RewriteError::Changed,
+            NewFilesError::Io { what, path, source } => RewriteError::Io { what, path, source },
+        }
+    }
 }
 
 #[derive(Debug)]

@@ -6,13 +6,14 @@
 //! Not here: when it pays (see `commit`), and how files are written (see `segment`).
 
 use crate::LogKey;
-use crate::commit::Staged;
+use crate::commit_queue::Staged;
 use crate::engine::Engine;
 use crate::ledger::Row;
-use crate::log::LogInner;
+use crate::log::inner::LogInner;
 use crate::segment::SegmentFile;
+use crate::types::BLOCK_BYTES;
 use crate::vfs::is_shortage;
-use crate::wal_group::{BLOCK_BYTES, DESCRIPTOR_BYTES, HEADER_BYTES, Operation, close_edge};
+use crate::wal_group::{DESCRIPTOR_BYTES, HEADER_BYTES, Operation, close_edge};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -261,9 +262,9 @@ mod tests {
             let engine = log.0.engine.clone();
             for index in 0..30 {
                 append(&log, index);
-                engine.committer.lock().step(&engine);
+                disk.0.workers.committer.lock().step(&engine);
                 if index % late == 0 {
-                    engine.copier.lock().step(&engine);
+                    disk.0.workers.copier.lock().step(&engine);
                 }
             }
             let durable = log.bounds().durable.map_or(0, |id| id.index + 1);
@@ -287,7 +288,7 @@ mod tests {
             append(&log, index);
         }
         let engine = log.0.engine.clone();
-        let mut committer = engine.committer.lock();
+        let mut committer = disk.0.workers.committer.lock();
         let mut groups = 0;
         while committer.step(&engine).moved() {
             groups += 1;

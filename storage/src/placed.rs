@@ -5,15 +5,17 @@
 //! Not here: how they got there (see `place`).
 
 use crate::LogKey;
-use crate::engine::Engine;
 use crate::error::OpenError;
 use crate::ledger::Row;
-use crate::recovery::{Logs, Short};
+use crate::log::inner::Logs;
+use crate::recovery::short_files::Short;
 use crate::segment::{SegmentFile, damage};
 use crate::state::TailEntry;
+use crate::types::BLOCK_BYTES;
 use crate::vfs::is_shortage;
-use crate::wal_group::{BLOCK_BYTES, edge_of};
+use crate::wal_group::edge_of;
 use crate::wal_reader::io_error;
+use crate::workers::Workers;
 use bytes::Bytes;
 use std::collections::HashMap;
 use std::io;
@@ -105,14 +107,15 @@ impl Placed {
     }
 
     /// After the replay, and before anything is appended or read.
-    pub fn settle(&mut self, engine: &Engine, logs: &Logs) -> Result<(), OpenError> {
+    pub fn settle(&mut self, workers: &Workers, logs: &Logs) -> Result<(), OpenError> {
+        let engine = &workers.engine;
         for Edges { segment, all, .. } in std::mem::take(&mut self.edges).into_values() {
             if !all.is_empty() && !segment.is_dropped() {
                 let restored = segment.restore(all.iter().map(|e| (e.position, &e.bytes[..])));
                 restored.map_err(io_error("write", &segment.log_path))?;
             }
         }
-        while engine.copier.lock().step(engine).moved() {}
+        while workers.copier.lock().step(engine).moved() {}
         for log in logs.values() {
             let mut state = log.state.lock();
             let mut wrong = None;

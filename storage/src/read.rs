@@ -7,7 +7,8 @@
 
 use crate::error::ReadError;
 use crate::ledger::Row;
-use crate::log::{Log, LogInner};
+use crate::log::Log;
+use crate::log::inner::LogInner;
 use crate::segment::{Ledger, SegmentFile, load};
 use crate::state::{Segment, State, TailEntry};
 use crate::vfs::Mapped;

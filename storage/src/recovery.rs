@@ -4,30 +4,40 @@
 //! or not at all. Recovering twice gives the same result.
 //! Not here: payloads that are in their segments already (see `placed`), and which groups of the write-ahead log are a torn tail and which are damage (see `wal_reader`).
 
+pub(crate) mod short_files;
+
 use crate::base::Base;
-use crate::checkpoint::{self, Head};
+use crate::checkpoint;
+use crate::checkpoint::format::{Head, decode_base, decode_segment, segment_of};
 use crate::copy_queue::Job;
-use crate::disk::{DiskOptions, RecoveryProgress};
 use crate::engine::{Engine, Resume};
-use crate::error::{Damage, OpenError, ReadError};
+use crate::error::{OpenError, ReadError};
 use crate::identity::{DiskIdentity, FORMAT_OLDEST, read_file};
-use crate::log::LogInner;
+use crate::log::inner::{LogInner, Logs};
 use crate::placed::Placed;
+use crate::recovery::short_files::{Short, fence_short, short_file, short_files};
 use crate::segment::{Copy, Origin};
-use crate::state::{Dropped, LogOptions, Segment, State};
+use crate::state::{Dropped, LogOptions, State};
+use crate::types::BLOCK_BYTES;
 use crate::vfs::Vfs;
 use crate::wal::{Position, Shelf, Used};
-use crate::wal_group::{BLOCK_BYTES, HEADER_BYTES, Operation, to_entry};
+use crate::wal_group::{HEADER_BYTES, Operation, to_entry};
 use crate::wal_reader::{Found, WalFiles, io_error};
-use crate::{EntryId, Kind, LogKey};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use crate::workers::Workers;
+use crate::{DiskOptions, EntryId, Kind, LogKey};
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tracing::{info, warn};
 
-/// Logs by key.
-pub(crate) type Logs = BTreeMap<LogKey, Arc<LogInner>>;
+/// How far recovery is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RecoveryProgress {
+    pub done_logs: usize,
+    pub total_logs: usize,
+    pub bytes_replayed: u64,
+}
 
 /// Opens what lies in `root`. The caller holds its lock and has its identity.
 pub(crate) fn recover(
@@ -37,7 +47,7 @@ pub(crate) fn recover(
     identity: DiskIdentity,
     format: u32,
     progress: &dyn Fn(RecoveryProgress),
-) -> Result<(Arc<Engine>, Logs), OpenError> {
+) -> Result<(Workers, Logs), OpenError> {
     let path = root.join(checkpoint::FILE);
     let head = match read_file(&fs, &path, checkpoint::BYTES_MAX)
         .map_err(|e| OpenError::reading(&path, e))?
@@ -84,12 +94,9 @@ pub(crate) fn recover(
         root,
         options,
         identity,
-        Resume {
-            sequence: chain.end.sequence,
-            next_op,
-            shelf,
-        },
+        Resume { next_op, shelf },
     );
+    let workers = Workers::new(engine.clone(), chain.end.sequence);
     // Until the first group is written, a checkpoint points at the file that will get it.
     *engine.position.lock() = Position {
         sequence: chain.end.sequence,
@@ -118,6 +125,7 @@ pub(crate) fn recover(
     }
     let mut replay = Replay {
         engine: &engine,
+        workers: &workers,
         logs: Logs::new(),
         placed: Placed::default(),
         deletes: HashMap::new(),
@@ -135,7 +143,7 @@ pub(crate) fn recover(
     replay.run(&files, &chain)?;
     if format > FORMAT_OLDEST {
         let Replay { placed, logs, .. } = &mut replay;
-        placed.settle(&engine, logs)?;
+        placed.settle(&workers, logs)?;
     }
     replay.throw_away_deleted();
     let (logs, bytes) = (replay.logs, replay.bytes);
@@ -158,7 +166,7 @@ pub(crate) fn recover(
         total_logs: logs.len(),
         bytes_replayed: bytes,
     });
-    Ok((engine, logs))
+    Ok((workers, logs))
 }
 
 /// Writes the last group again. Its first write may have failed although its bytes can still be
@@ -191,54 +199,6 @@ fn refuse_forgotten_logs(fs: &Arc<dyn Vfs>, root: &Path) -> Result<(), OpenError
             position: 0,
             what: format!("the checkpoint is missing, and logs/{name} is not empty"),
         }),
-    }
-}
-
-/// A segment that is shorter than what the checkpoint, or an operation, knows to be in it.
-pub(crate) struct Short {
-    pub key: LogKey,
-    pub segment: u64,
-    pub damage: Damage,
-}
-
-fn short_files(state: &State) -> Vec<Short> {
-    let segments = state.all_segments();
-    segments.filter_map(|s| short_file(state.key, s)).collect()
-}
-
-fn short_file(key: LogKey, segment: &Segment) -> Option<Short> {
-    let (rows, bytes) = segment.file.inherited();
-    match segment.file.check_lengths(rows, bytes) {
-        Err(ReadError::Damaged(damage)) => {
-            // Either replay drops the segment, or its log is fenced: nothing more is written to it.
-            segment.file.drop_files_later();
-            Some(Short {
-                key,
-                segment: segment.file.id,
-                damage,
-            })
-        }
-        _ => None,
-    }
-}
-
-/// Fences the logs that still have such a segment. If replay dropped it, its files may rightly be
-/// gone.
-fn fence_short(logs: &Logs, short: &[Short]) {
-    for Short {
-        key,
-        segment,
-        damage,
-    } in short
-    {
-        let Some(log) = logs.get(key) else { continue };
-        let present = {
-            let state = log.state.lock();
-            state.all_segments().any(|s| s.file.id == *segment)
-        };
-        if present {
-            log.fence(damage);
-        }
     }
 }
 
@@ -282,6 +242,7 @@ fn sweep(engine: &Engine, logs: &Logs) {
 
 struct Replay<'a> {
     engine: &'a Arc<Engine>,
+    workers: &'a Workers,
     logs: Logs,
     /// The last deletion of a log: earlier operations on it are skipped.
     deletes: HashMap<LogKey, u64>,
@@ -372,7 +333,7 @@ impl Replay<'_> {
         let engine = self.engine;
         if matches!(operation, Operation::Settle { .. }) {
             // The base is read from its files alone, so its entries must not wait in memory.
-            while engine.copier.lock().step(engine).moved() {}
+            while self.workers.copier.lock().step(engine).moved() {}
         }
         let log = self
             .logs
@@ -485,13 +446,11 @@ impl Replay<'_> {
                 state: snapshot,
                 base,
             } => {
-                let (segments, terms) = checkpoint::decode_base(&base)
+                let (segments, terms) = decode_base(&base)
                     .ok_or_else(|| format!("operation {op} on log {key} does not decode"))?;
                 let segments = segments.iter();
                 let base = Base {
-                    segments: segments
-                        .map(|s| checkpoint::segment_of(s, key, engine))
-                        .collect(),
+                    segments: segments.map(|s| segment_of(s, key, engine)).collect(),
                     terms,
                 };
                 let short = base.segments.iter().filter_map(|s| short_file(key, s));
@@ -500,9 +459,9 @@ impl Replay<'_> {
             }
             Operation::Delete => Dropped::new(),
             Operation::Rewrite(segment) => {
-                let image = checkpoint::decode_segment(&segment)
+                let image = decode_segment(&segment)
                     .ok_or_else(|| format!("operation {op} on log {key} does not decode"))?;
-                let new = checkpoint::segment_of(&image, key, engine);
+                let new = segment_of(&image, key, engine);
                 let dropped = state.rewrite(&new).ok_or_else(|| {
                     format!("operation {op} on log {key} rewrites segments that it does not have")
                 })?;
@@ -523,7 +482,7 @@ impl Replay<'_> {
     fn drain(&self) {
         let engine = self.engine;
         while engine.tail_bytes.load(Ordering::Relaxed) > engine.options.tail_budget_bytes / 2 {
-            if !engine.copier.lock().step(engine).moved() {
+            if !self.workers.copier.lock().step(engine).moved() {
                 return;
             }
         }

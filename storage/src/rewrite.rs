@@ -8,7 +8,7 @@
 //! leaves nothing behind.
 //! Not here: what to keep of an entry, and when to rewrite. The caller decides both.
 
-use crate::checkpoint::encode_segment;
+use crate::checkpoint::format::encode_segment;
 use crate::error::{ReadError, RewriteError};
 use crate::ledger::{Layout, LedgerHeader, ROW_BYTES, Row, row_seed};
 use crate::log::Log;

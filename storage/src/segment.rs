@@ -7,6 +7,7 @@
 //! Not here: which rows are present (see `state`), when to write or sync (see `copier`, `checkpoint`), and what comes to the
 //! `.log` before its rows (see `segment/placed`).
 
+pub(crate) mod last_write;
 mod payloads;
 mod placed;
 mod rows;
@@ -17,8 +18,8 @@ pub(crate) use rows::Ledger;
 use crate::error::{Damage, ReadError};
 use crate::ledger::{Layout, LedgerHeader, ROW_BYTES, Row, row_seed};
 use crate::open_files::OpenFiles;
+use crate::types::BLOCK_BYTES;
 use crate::vfs::{Mapped, Open, Vfs, VfsFile, is_shortage};
-use crate::wal_group::BLOCK_BYTES;
 use crate::{EntryId, LogKey};
 use bytes::Bytes;
 use parking_lot::Mutex;

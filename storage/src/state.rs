@@ -7,9 +7,9 @@
 //! Invariant: the base is never truncated; it ends where the Raft log starts, or before.
 //! Not here: the write-ahead log, locks, threads.
 
-use crate::age::Look;
 use crate::error::{AppendError, Damage, ReadError};
 use crate::ledger::Row;
+use crate::segment::last_write::Look;
 use crate::segment::{SegmentFile, SegmentInfo, damage};
 use crate::{Entry, EntryId, Kind, LogKey};
 use bytes::Bytes;

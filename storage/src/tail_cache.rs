@@ -3,7 +3,7 @@
 //! Replication, the state machine and consumers that keep up read an entry soon after its append. Reading it from a
 //! growing segment would take a new memory map each time.
 
-use crate::log::LogInner;
+use crate::log::inner::LogInner;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};

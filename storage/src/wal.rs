@@ -10,8 +10,8 @@
 
 use crate::codec::{Put, crc, u32_at, u64_at};
 use crate::mmap::AlignedBuf;
+use crate::types::BLOCK_BYTES;
 use crate::vfs::{Open, Vfs, VfsFile};
-use crate::wal_group::BLOCK_BYTES;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};

@@ -25,12 +25,11 @@
 
 use crate::codec::{crc, kind_number, kind_of, u32_at, u64_at};
 use crate::ledger::Row;
+use crate::types::BLOCK_BYTES;
 use crate::{Entry, EntryId, Kind, LogKey};
 use bytes::Bytes;
 use std::io;
 
-/// What the disk writes at once without reading first.
-pub(crate) const BLOCK_BYTES: usize = 4096;
 pub(crate) const HEADER_BYTES: usize = 64;
 pub(crate) const DESCRIPTOR_BYTES: usize = 72;
 const MAGIC: [u8; 8] = *b"logdgrp1";

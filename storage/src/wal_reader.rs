@@ -7,9 +7,10 @@
 
 use crate::LogKey;
 use crate::error::OpenError;
+use crate::types::BLOCK_BYTES;
 use crate::vfs::{Open, Vfs, VfsFile};
 use crate::wal::{Position, WalHead, decode_header, file_name, file_number, file_seed};
-use crate::wal_group::{BLOCK_BYTES, GroupHeader, HEADER_BYTES, Operation};
+use crate::wal_group::{GroupHeader, HEADER_BYTES, Operation};
 use bytes::Bytes;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,0 +1,134 @@
+//! Operations that wait for a group commit, numbered in the order in which they become durable.
+
+use crate::Done;
+use crate::log::inner::LogInner;
+use crate::segment::SegmentFile;
+use crate::wal_group::{HEADER_BYTES, Operation};
+use parking_lot::{Condvar, Mutex};
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+/// What waiters are told when the disk is closed before their operation was written.
+pub(crate) const CLOSED: &str = "the disk was closed";
+
+/// One operation that waits for its group.
+pub(crate) struct Staged {
+    pub log: Arc<LogInner>,
+    pub operation: Operation,
+    /// The segment an entry goes to afterwards.
+    pub segment: Option<Arc<SegmentFile>>,
+    /// Segments whose files go when the operation is durable.
+    pub dropped: Vec<Arc<SegmentFile>>,
+    pub done: Option<Done>,
+}
+
+struct Queue {
+    staged: VecDeque<Staged>,
+    next_op: u64,
+    refuse: Option<String>,
+}
+
+pub(crate) struct CommitQueue {
+    queue: Mutex<Queue>,
+    filled: Condvar,
+}
+
+impl CommitQueue {
+    pub fn new(next_op: u64) -> Self {
+        Self {
+            queue: Mutex::new(Queue {
+                staged: VecDeque::new(),
+                next_op,
+                refuse: None,
+            }),
+            filled: Condvar::new(),
+        }
+    }
+
+    /// Queues consecutive operations; returns the number of the last one.
+    /// On a disk that failed meanwhile they are refused through their waiters.
+    pub fn push(&self, staged: impl IntoIterator<Item = Staged>) -> u64 {
+        let mut queue = self.queue.lock();
+        if let Some(reason) = queue.refuse.clone() {
+            let last = queue.next_op;
+            drop(queue);
+            staged.into_iter().for_each(|s| fail(s.done, &reason));
+            return last;
+        }
+        let was_empty = queue.staged.is_empty();
+        for one in staged {
+            queue.staged.push_back(one);
+            queue.next_op += 1;
+        }
+        let last = queue.next_op - 1;
+        drop(queue);
+        if was_empty {
+            self.filled.notify_one();
+        }
+        last
+    }
+
+    /// The number of the last operation queued.
+    pub fn last_op(&self) -> u64 {
+        self.queue.lock().next_op - 1
+    }
+
+    /// As many as fit into one group, at least one.
+    pub fn take(&self, bytes_max: usize) -> (u64, Vec<Staged>) {
+        let mut queue = self.queue.lock();
+        let first_op = queue.next_op - queue.staged.len() as u64;
+        let mut weight = HEADER_BYTES;
+        let mut count = 0;
+        for one in &queue.staged {
+            weight += one.operation.weight();
+            if count > 0 && weight > bytes_max {
+                break;
+            }
+            count += 1;
+        }
+        (first_op, queue.staged.drain(..count).collect())
+    }
+
+    /// Gives back the last ones taken.
+    pub fn put_back(&self, staged: Vec<Staged>) {
+        let mut queue = self.queue.lock();
+        if let Some(reason) = queue.refuse.clone() {
+            drop(queue);
+            staged.into_iter().for_each(|s| fail(s.done, &reason));
+            return;
+        }
+        for one in staged.into_iter().rev() {
+            queue.staged.push_front(one);
+        }
+    }
+
+    /// Sleeps until something is queued or `over`.
+    pub fn wait(&self, over: impl Fn() -> bool) {
+        let mut queue = self.queue.lock();
+        while queue.staged.is_empty() && !over() {
+            self.filled.wait(&mut queue);
+        }
+    }
+
+    pub fn wake(&self) {
+        let _queue = self.queue.lock();
+        self.filled.notify_all();
+    }
+
+    /// Fails all operations that wait, and all that are queued later.
+    pub fn fail_all(&self, reason: &str) {
+        let waiting = {
+            let mut queue = self.queue.lock();
+            queue.refuse = Some(reason.to_owned());
+            std::mem::take(&mut queue.staged)
+        };
+        waiting.into_iter().for_each(|s| fail(s.done, reason));
+    }
+}
+
+pub(crate) fn fail(done: Option<Done>, reason: &str) {
+    if let Some(done) = done {
+        done(Err(io::Error::other(reason.to_owned())));
+    }
+}

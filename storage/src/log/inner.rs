@@ -1,0 +1,60 @@
+//! The part of a log that its handles and the disk's workers share.
+
+use crate::LogKey;
+use crate::engine::Engine;
+use crate::error::{Damage, WriteError};
+use crate::state::{Captured, State};
+use parking_lot::{Mutex, MutexGuard};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Gives the owner's state to the checkpoint.
+pub trait StateSource: Send + Sync {
+    /// A point in the log and the state after it. Called from the checkpoint's thread, without any lock
+    /// of storage's.
+    fn capture(&self) -> Option<Captured>;
+}
+
+pub(crate) struct LogInner {
+    pub key: LogKey,
+    pub engine: Arc<Engine>,
+    pub state: Mutex<State>,
+    pub source: Mutex<Option<Arc<dyn StateSource>>>,
+}
+
+/// Logs by key.
+pub(crate) type Logs = BTreeMap<LogKey, Arc<LogInner>>;
+
+impl LogInner {
+    pub fn new(engine: Arc<Engine>, state: State) -> Arc<Self> {
+        Arc::new(Self {
+            key: state.key,
+            engine,
+            state: Mutex::new(state),
+            source: Mutex::default(),
+        })
+    }
+
+    /// Closes the log to its readers and writers after damage was seen.
+    pub fn fence(&self, damage: &Damage) {
+        let mut state = self.state.lock();
+        if state.fenced.is_none() {
+            tracing::error!(log = %self.key, %damage, "a log is fenced");
+            state.fenced = Some(damage.clone());
+            state.unsaved = true;
+        }
+    }
+
+    /// The state, if the log may be changed.
+    pub fn to_write(&self) -> Result<MutexGuard<'_, State>, WriteError> {
+        self.engine.check()?;
+        let state = self.state.lock();
+        if state.deleted.is_some() {
+            Err(WriteError::Deleted)
+        } else if let Some(damage) = &state.fenced {
+            Err(WriteError::Fenced(damage.clone()))
+        } else {
+            Ok(state)
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The settings of a disk.
+
+use crate::open_files::OPEN_SEGMENTS_MAX;
+use std::time::Duration;
+
+/// Who does the background work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Pump {
+    /// Threads of the disk's own.
+    #[default]
+    Threads,
+    /// The caller, by [`crate::Disk::pump`]: for simulations.
+    Manual,
+}
+
+#[derive(Debug, Clone)]
+pub struct DiskOptions {
+    /// Size of one file of the write-ahead log; an entry that does not fit into it gets a longer one.
+    pub wal_file_bytes: u64,
+    /// Space for the write-ahead log; a checkpoint is due at a quarter of it.
+    pub wal_budget_bytes: u64,
+    pub checkpoint_every: Duration,
+    /// Memory for entries that are not in their segment yet; beyond it the disk says that it is saturated.
+    /// Recently copied entries are cached in the unused part.
+    pub tail_budget_bytes: usize,
+    /// Free space below which [`crate::Space::accepting`] is false.
+    pub reserve_bytes: u64,
+    /// What one write has for one segment goes straight there if it is at least this long, once
+    /// [`crate::Disk::write_once`] was called.
+    pub placed_bytes_min: u64,
+    /// Segments open at once; each may take two descriptors and two maps.
+    pub open_segments_max: usize,
+    pub pump: Pump,
+}
+
+impl Default for DiskOptions {
+    fn default() -> Self {
+        Self {
+            wal_file_bytes: 64 << 20,
+            wal_budget_bytes: 1 << 30,
+            checkpoint_every: Duration::from_secs(10),
+            tail_budget_bytes: 32 << 20,
+            reserve_bytes: 256 << 20,
+            placed_bytes_min: 64 << 10,
+            open_segments_max: OPEN_SEGMENTS_MAX,
+            pump: Pump::Threads,
+        }
+    }
+}

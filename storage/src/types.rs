@@ -1,0 +1,101 @@
+//! Plain types that all layers share.
+
+use bytes::Bytes;
+use std::fmt;
+use std::io;
+use std::str::FromStr;
+
+/// Which log: a topic's id and a partition's number. Directories are named by it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LogKey {
+    pub topic: [u8; 16],
+    pub partition: u32,
+}
+
+impl fmt::Display for LogKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.topic.iter().try_for_each(|b| write!(f, "{b:02x}"))?;
+        write!(f, "-{}", self.partition)
+    }
+}
+
+/// A folder's name is not that of a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a log is named by 32 hexadecimal digits, a dash and a partition, such as 0102030405060708090a0b0c0d0e0f10-0"
+)]
+pub struct NotALogKey;
+
+impl FromStr for LogKey {
+    type Err = NotALogKey;
+
+    /// Reads what `Display` writes.
+    fn from_str(name: &str) -> Result<Self, NotALogKey> {
+        let (digits, partition) = name.split_once('-').ok_or(NotALogKey)?;
+        let topic = u128::from_str_radix(digits, 16).map_err(|_| NotALogKey)?;
+        let key = LogKey {
+            topic: topic.to_be_bytes(),
+            partition: partition.parse().map_err(|_| NotALogKey)?,
+        };
+        // One name per log: no signs, no capitals, no zeros in front.
+        if key.to_string() == name {
+            Ok(key)
+        } else {
+            Err(NotALogKey)
+        }
+    }
+}
+
+/// Where an entry stands in its log's history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct EntryId {
+    pub term: u64,
+    pub index: u64,
+}
+
+/// What an entry is to its owner. Data lies in the `.log`, byte for byte; control payloads are
+/// small, consume no offset and no byte of the `.log`, and live in the write-ahead log and the checkpoint.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Kind {
+    Data,
+    /// Only the owner knows what the number means.
+    Control(u8),
+}
+
+/// One entry. `head` and `body` are contiguous on disk; two parts so that a patched header
+/// needs no copy of the records behind it.
+#[derive(Debug, Clone)]
+pub struct Entry {
+    pub id: EntryId,
+    pub kind: Kind,
+    /// Offset of the first record; must equal the log's `end_offset` when appended.
+    pub base_offset: i64,
+    /// How far this entry advances the offset; 0 for control.
+    pub records: u32,
+    /// Milliseconds since the epoch, -1 if none.
+    pub max_timestamp: i64,
+    pub head: Bytes,
+    pub body: Bytes,
+}
+
+/// Called once, in order per log, from the committer's thread: keep it short.
+pub type Done = Box<dyn FnOnce(io::Result<()>) + Send + 'static>;
+
+/// Where the next piece begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Want {
+    /// Its number in the offer.
+    pub segment: u32,
+    pub part: Part,
+    pub position: u64,
+}
+
+/// Which of a segment's two files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Ledger,
+    Log,
+}
+
+/// What the disk writes at once without reading first.
+pub(crate) const BLOCK_BYTES: usize = 4096;

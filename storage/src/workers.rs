@@ -1,0 +1,48 @@
+//! The committer and the copier of a disk, and waiting for their progress.
+
+use crate::commit::Committer;
+use crate::copier::Copier;
+use crate::engine::{Engine, Gone};
+use crate::wal::Wal;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+pub(crate) struct Workers {
+    pub engine: Arc<Engine>,
+    pub committer: Mutex<Committer>,
+    pub copier: Mutex<Copier>,
+}
+
+impl Workers {
+    /// `sequence` is the number of the next WAL group.
+    pub fn new(engine: Arc<Engine>, sequence: u64) -> Self {
+        let wal = Wal::new(engine.wal_folder.clone(), sequence);
+        Self {
+            committer: Mutex::new(Committer::new(wal, &engine.options)),
+            copier: Mutex::default(),
+            engine,
+        }
+    }
+
+    /// One group and one round of copies. Says whether there was anything to do and it could be done.
+    pub fn pump_once(&self) -> bool {
+        let committed = self.committer.lock().step(&self.engine);
+        let copied = self.copier.lock().step(&self.engine);
+        committed.moved() || copied.moved()
+    }
+
+    /// Waits until operations up to this number are durable.
+    pub fn wait_durable(&self, op: u64) -> Result<(), Gone> {
+        let engine = &self.engine;
+        let is_durable = || engine.durable_op.load(Ordering::Acquire) >= op;
+        engine.wait_until(is_durable, &engine.committer_full, || self.pump_once())
+    }
+
+    /// Waits until the copier has reached a mark in its queue.
+    pub fn wait_copied(&self, mark: &AtomicBool) -> Result<(), Gone> {
+        let engine = &self.engine;
+        let is_reached = || mark.load(Ordering::Acquire);
+        engine.wait_until(is_reached, &engine.copier_full, || self.pump_once())
+    }
+}
