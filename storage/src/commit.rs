@@ -2,7 +2,7 @@
 //!
 //! Promise: operations are durable in the order they were queued, and a waiter is told right after the
 //! write that carried its operation. There is no timer: the write under way is the batching delay.
-//! Not here: files (see `wal`), bytes (see `wal_group`), what goes to segments afterwards (see `copier`).
+//! Not here: files (see `wal`), bytes (see `wal::group`), what goes to segments afterwards (see `copier`).
 
 use crate::commit_queue::{CLOSED, Staged, fail};
 use crate::copy_queue::Job;
@@ -10,8 +10,8 @@ use crate::engine::{Engine, Step};
 use crate::segment::Copy;
 use crate::types::BLOCK_BYTES;
 use crate::vfs::is_shortage;
+use crate::wal::group::{self, Operation};
 use crate::wal::{Aligned, Wal};
-use crate::wal_group::{self, Operation};
 use crate::{DiskOptions, EntryId, Pump, place};
 use parking_lot::Mutex;
 use std::io;
@@ -96,7 +96,7 @@ impl Committer {
             return Step::Idle;
         }
         let weight: usize = staged.iter().map(|s| s.operation.weight()).sum();
-        let len = wal_group::group_bytes(weight);
+        let len = group::group_bytes(weight);
         match self.wal.make_room(len, &engine.shelf) {
             Ok(()) => engine.committer_full.store(false, Ordering::Release),
             Err(e) if is_shortage(&e) => {
@@ -152,7 +152,7 @@ impl Committer {
             }
             Ok(())
         };
-        if let Err(e) = wal_group::encode(buffer, seed, sequence, first_op, operations, write) {
+        if let Err(e) = group::encode(buffer, seed, sequence, first_op, operations, write) {
             self.give_up(engine, staged, "the write-ahead log", &e);
             return;
         }

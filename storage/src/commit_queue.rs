@@ -3,7 +3,7 @@
 use crate::Done;
 use crate::log::inner::LogInner;
 use crate::segment::SegmentFile;
-use crate::wal_group::{HEADER_BYTES, Operation};
+use crate::wal::group::{HEADER_BYTES, Operation};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::io;

@@ -6,7 +6,7 @@
 //! A round waits for more entries, so that a segment gets many of them in one write.
 //! Files of dropped segments are removed here too: only here is it certain that nothing is being
 //! written to them.
-//! Not here: what is present (see `state`).
+//! Not here: what is present (see `log::state`).
 
 use crate::copy_queue::Job;
 use crate::engine::{Engine, Step};

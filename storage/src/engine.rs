@@ -9,7 +9,7 @@ use crate::commit_queue::{CLOSED, CommitQueue};
 use crate::copy_queue::CopyQueue;
 use crate::error::WriteError;
 use crate::identity::FORMAT_FILE;
-use crate::open_files::OpenFiles;
+use crate::segment::open_files::OpenFiles;
 use crate::segment::{Origin, SegmentFile};
 use crate::stats::Stats;
 use crate::vfs::{Open, Vfs};

@@ -11,19 +11,17 @@
 //!   format                   "logd data directory, format 1"
 //!   disk                     who the disk is: id, starts, whether it was closed cleanly   (see `identity`)
 //!   checkpoint               all logs, and where in the write-ahead log to go on from     (see `checkpoint`)
-//!   wal/NUMBER.wal           groups of operations, 64 MiB each or one larger group        (see `wal`, `wal_group`)
+//!   wal/NUMBER.wal           groups of operations, 64 MiB each or one larger group        (see `wal`, `wal::group`)
 //!   wal/NUMBER.spare         files to be used again
 //!   logs/TOPIC-PARTITION/    one log
 //!     OFFSET.ID.log          payloads, byte for byte what a fetch sends
-//!     OFFSET.ID.idx          one 64-byte row per entry                                    (see `ledger`)
+//!     OFFSET.ID.idx          one 64-byte row per entry                                    (see `segment::ledger`)
 //!   trash/                   logs deleted, on their way out
 //! ```
 //! An entry is acknowledged when its group is in `wal/`; it is copied to its segment afterwards,
 //! and the group's file is used again when a checkpoint has synced the segment. Sealed segments may
-//! be rewritten with fewer records (see `rewrite`). All numbers are little-endian.
+//! be rewritten with fewer records (see `log::rewrite`). All numbers are little-endian.
 
-mod age;
-mod base;
 mod checkpoint;
 mod codec;
 mod commit;
@@ -34,24 +32,16 @@ mod disk;
 mod disk_speed;
 mod engine;
 mod error;
-mod files;
 mod identity;
 pub mod inspect;
-mod ledger;
 mod log;
 mod mmap;
-mod new_files;
-mod open_files;
 mod options;
 mod place;
-mod placed;
-mod read;
 mod recovery;
 pub mod retention;
-mod rewrite;
 mod room;
 mod segment;
-mod state;
 mod stats;
 mod sync;
 mod tail_cache;
@@ -59,8 +49,6 @@ mod trash;
 mod types;
 pub mod vfs;
 mod wal;
-mod wal_group;
-mod wal_reader;
 mod workers;
 
 pub use disk::{Disk, Space};
@@ -69,17 +57,17 @@ pub use error::{
     AppendError, CheckpointError, Damage, FilesError, OpenError, OpenLogError, ReadError,
     RewriteError, WriteError,
 };
-pub use files::{Incoming, Outgoing};
 pub use identity::DiskIdentity;
-pub use ledger::Row;
 pub use log::Log;
+pub use log::files::{Incoming, Outgoing};
 pub use log::inner::StateSource;
+pub use log::read::ReadPlan;
+pub use log::rewrite::{BaseEntries, BaseSegment, Rewriter};
+pub use log::state::{Bounds, Captured, LogOptions, TermStart};
 pub use options::{DiskOptions, Pump};
-pub use read::ReadPlan;
 pub use recovery::RecoveryProgress;
-pub use rewrite::{BaseEntries, BaseSegment, Rewriter};
 pub use segment::SegmentInfo;
-pub use state::{Bounds, Captured, LogOptions, TermStart};
+pub use segment::ledger::Row;
 pub use stats::DiskStats;
 pub use types::{Done, Entry, EntryId, Kind, LogKey, NotALogKey, Part, Want};
-pub use wal_group::PAYLOAD_BYTES_MAX;
+pub use wal::group::PAYLOAD_BYTES_MAX;

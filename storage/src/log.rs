@@ -7,17 +7,24 @@
 //!
 //! [`ReadPlan`]: crate::ReadPlan
 
+mod age;
+pub(crate) mod base;
+pub(crate) mod files;
 pub(crate) mod inner;
+mod new_files;
+pub(crate) mod read;
+pub(crate) mod rewrite;
 mod snapshot;
+pub(crate) mod state;
 
 use crate::commit_queue::Staged;
 use crate::copy_queue::Job;
 use crate::error::{AppendError, Damage, ReadError, WriteError};
-use crate::ledger::Row;
 use crate::log::inner::{LogInner, StateSource};
+use crate::log::state::{Bounds, Captured, Dropped, LogOptions, State, TermStart, entry_length};
+use crate::segment::ledger::Row;
 use crate::segment::{SegmentFile, SegmentInfo};
-use crate::state::{Bounds, Captured, Dropped, LogOptions, State, TermStart, entry_length};
-use crate::wal_group::{Operation, PAYLOAD_BYTES_MAX, payload_checksum};
+use crate::wal::group::{Operation, PAYLOAD_BYTES_MAX, payload_checksum};
 use crate::{Done, Entry, EntryId, LogKey};
 use bytes::Bytes;
 use parking_lot::MutexGuard;

@@ -1,6 +1,6 @@
 //! The settings of a disk.
 
-use crate::open_files::OPEN_SEGMENTS_MAX;
+use crate::segment::open_files::OPEN_SEGMENTS_MAX;
 use std::time::Duration;
 
 /// Who does the background work.

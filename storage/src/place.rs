@@ -8,12 +8,12 @@
 use crate::LogKey;
 use crate::commit_queue::Staged;
 use crate::engine::Engine;
-use crate::ledger::Row;
 use crate::log::inner::LogInner;
 use crate::segment::SegmentFile;
+use crate::segment::ledger::Row;
 use crate::types::BLOCK_BYTES;
 use crate::vfs::is_shortage;
-use crate::wal_group::{DESCRIPTOR_BYTES, HEADER_BYTES, Operation, close_edge};
+use crate::wal::group::{DESCRIPTOR_BYTES, HEADER_BYTES, Operation, close_edge};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashSet};
 use std::io;
@@ -167,10 +167,10 @@ impl Stretch {
     fn missing(&self, stored: u64) -> Option<Vec<[Bytes; 2]>> {
         let state = self.log.state.lock();
         let (mut end, mut missing) = (stored, Vec::new());
-        let ours = |t: &&crate::state::TailEntry| {
+        let ours = |t: &&crate::log::state::TailEntry| {
             Arc::ptr_eq(&t.file, &self.segment) && t.row.length > 0 && t.row.position >= stored
         };
-        let before = |t: &&crate::state::TailEntry| t.row.position < self.first.position;
+        let before = |t: &&crate::log::state::TailEntry| t.row.position < self.first.position;
         let first_uncopied = self.segment.base_index + self.segment.written_rows();
         let cached = state.tail.partition_point(|t| t.row.index < first_uncopied);
         for entry in state.tail.range(cached..).filter(ours).take_while(before) {

@@ -2,29 +2,29 @@
 //!
 //! Promise: every operation that was acknowledged is there again; one that was not is there whole
 //! or not at all. Recovering twice gives the same result.
-//! Not here: payloads that are in their segments already (see `placed`), and which groups of the write-ahead log are a torn tail and which are damage (see `wal_reader`).
+//! Not here: payloads that are in their segments already (see `placed`), and which groups of the write-ahead log are a torn tail and which are damage (see `wal::reader`).
 
-pub(crate) mod short_files;
+mod placed;
+mod short_files;
 
-use crate::base::Base;
-use crate::checkpoint;
 use crate::checkpoint::format::{Head, decode_base, decode_segment, segment_of};
 use crate::copy_queue::Job;
 use crate::engine::{Engine, Resume};
 use crate::error::{OpenError, ReadError};
 use crate::identity::{DiskIdentity, FORMAT_OLDEST, read_file};
+use crate::log::base::Base;
 use crate::log::inner::{LogInner, Logs};
-use crate::placed::Placed;
+use crate::log::state::{Dropped, LogOptions, State};
+use crate::recovery::placed::Placed;
 use crate::recovery::short_files::{Short, fence_short, short_file, short_files};
 use crate::segment::{Copy, Origin};
-use crate::state::{Dropped, LogOptions, State};
 use crate::types::BLOCK_BYTES;
 use crate::vfs::Vfs;
+use crate::wal::group::{HEADER_BYTES, Operation, to_entry};
+use crate::wal::reader::{Found, WalFiles, io_error};
 use crate::wal::{Position, Shelf, Used};
-use crate::wal_group::{HEADER_BYTES, Operation, to_entry};
-use crate::wal_reader::{Found, WalFiles, io_error};
 use crate::workers::Workers;
-use crate::{DiskOptions, EntryId, Kind, LogKey};
+use crate::{DiskOptions, EntryId, Kind, LogKey, checkpoint};
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -293,9 +293,9 @@ impl Replay<'_> {
         for found in chain {
             let file = files.open(found.file)?;
             let len = HEADER_BYTES
-                + found.header.operations as usize * crate::wal_group::DESCRIPTOR_BYTES;
+                + found.header.operations as usize * crate::wal::group::DESCRIPTOR_BYTES;
             let bytes = files.read(&*file, found.file, found.at, len)?;
-            for (op, key) in (found.header.first_op..).zip(crate::wal_group::deletions(&bytes)) {
+            for (op, key) in (found.header.first_op..).zip(crate::wal::group::deletions(&bytes)) {
                 if let Some(key) = key {
                     self.deletes.insert(key, op);
                 }

@@ -4,10 +4,12 @@
 //! Invariant: a place in a segment never gets two different contents. A truncation ends the segment
 //! and a successor takes the tail, so a copy that is late can never overwrite its replacement; file
 //! names carry a number that no other segment of this disk ever has.
-//! Not here: which rows are present (see `state`), when to write or sync (see `copier`, `checkpoint`), and what comes to the
+//! Not here: which rows are present (see `log::state`), when to write or sync (see `copier`, `checkpoint`), and what comes to the
 //! `.log` before its rows (see `segment/placed`).
 
 pub(crate) mod last_write;
+pub(crate) mod ledger;
+pub(crate) mod open_files;
 mod payloads;
 mod placed;
 mod rows;
@@ -16,8 +18,8 @@ pub(crate) use payloads::load;
 pub(crate) use rows::Ledger;
 
 use crate::error::{Damage, ReadError};
-use crate::ledger::{Layout, LedgerHeader, ROW_BYTES, Row, row_seed};
-use crate::open_files::OpenFiles;
+use crate::segment::ledger::{Layout, LedgerHeader, ROW_BYTES, Row, row_seed};
+use crate::segment::open_files::OpenFiles;
 use crate::types::BLOCK_BYTES;
 use crate::vfs::{Mapped, Open, Vfs, VfsFile, is_shortage};
 use crate::{EntryId, LogKey};

@@ -6,7 +6,10 @@
 //! same bytes are never written twice, because a disk that failed once may say success the next time.
 //! Invariant: a file's number is never used again; one group is in flight at a time; a group lies in
 //! one file.
-//! Not here: what groups say (see `wal_group`), who waits for them (see `commit`).
+//! Not here: what groups say (see `wal::group`), who waits for them (see `commit`).
+
+pub(crate) mod group;
+pub(crate) mod reader;
 
 use crate::codec::{Put, crc, u32_at, u64_at};
 use crate::mmap::AlignedBuf;

@@ -2,8 +2,8 @@
 
 use crate::codec::{Put, Take, crc};
 use crate::engine::Engine;
+use crate::log::state::{Captured, LogOptions, Segment, State, TermStart};
 use crate::segment::{Origin, SegmentFile};
-use crate::state::{Captured, LogOptions, Segment, State, TermStart};
 use crate::wal::Position;
 use crate::{EntryId, LogKey};
 use bytes::Bytes;

@@ -1,11 +1,11 @@
 //! Payloads that only a segment has, behind the last checkpoint: where they lie, as the write-ahead log tells it.
 //!
-//! Not here: what recovery does with them (`crate::placed`).
+//! Not here: what recovery does with them (`crate::recovery::placed`).
 
 use super::{Directory, Finding, LogImage};
-use crate::ledger::Row;
+use crate::segment::ledger::Row;
 use crate::vfs::Open;
-use crate::wal_group::{Operation, edge_of};
+use crate::wal::group::{Operation, edge_of};
 use crate::{Kind, LogKey};
 use bytes::Bytes;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ pub(super) struct Following {
     end: u64,
     /// Placed entries that are still there.
     rows: Vec<(PathBuf, Row)>,
-    /// What recovery writes again, see [`crate::wal_group::close_edge`].
+    /// What recovery writes again, see [`crate::wal::group::close_edge`].
     edges: Vec<(PathBuf, u64, Bytes)>,
 }
 

@@ -6,7 +6,7 @@
 
 use super::Finding;
 use crate::LogKey;
-use crate::ledger::{Layout, LedgerHeader, ROW_BYTES, Row, row_seed};
+use crate::segment::ledger::{Layout, LedgerHeader, ROW_BYTES, Row, row_seed};
 use crate::vfs::{Open, Vfs, VfsFile};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};

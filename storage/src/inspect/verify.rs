@@ -7,10 +7,10 @@
 
 use super::placed::Following;
 use super::{Change, Directory, Finding, LogImage, SegmentImage, SegmentReader};
-use crate::ledger::{Layout, Row};
+use crate::segment::ledger::{Layout, Row};
 use crate::wal::Position;
-use crate::wal_group::Operation;
-use crate::wal_reader::{Chain, WalFiles};
+use crate::wal::group::Operation;
+use crate::wal::reader::{Chain, WalFiles};
 use crate::{EntryId, Kind, LogKey};
 use bytes::Bytes;
 use std::collections::{HashMap, HashSet};

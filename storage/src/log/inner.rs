@@ -3,7 +3,7 @@
 use crate::LogKey;
 use crate::engine::Engine;
 use crate::error::{Damage, WriteError};
-use crate::state::{Captured, State};
+use crate::log::state::{Captured, State};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! Installs a snapshot below a log, or in its place.
 
-use crate::base::Base;
 use crate::checkpoint::format::encode_base;
 use crate::error::{ReadError, WriteError};
-use crate::files::Incoming;
 use crate::log::Log;
-use crate::state::{Captured, State};
-use crate::wal_group::Operation;
+use crate::log::base::Base;
+use crate::log::files::Incoming;
+use crate::log::state::{Captured, State};
+use crate::wal::group::Operation;
 use crate::{Done, EntryId};
 use bytes::Bytes;
 use parking_lot::MutexGuard;

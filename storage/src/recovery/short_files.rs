@@ -3,7 +3,7 @@
 use crate::LogKey;
 use crate::error::{Damage, ReadError};
 use crate::log::inner::Logs;
-use crate::state::{Segment, State};
+use crate::log::state::{Segment, State};
 
 /// A segment that is shorter than what the checkpoint, or an operation, knows to be in it.
 pub(crate) struct Short {

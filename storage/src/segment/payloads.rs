@@ -1,10 +1,10 @@
 //! Payloads as they are read: what the disk does not give, or gives otherwise than it was written, is damage.
 //!
-//! Not here: what that does to a log (see `read`).
+//! Not here: what that does to a log (see `log::read`).
 
 use super::{SegmentFile, damage};
 use crate::error::ReadError;
-use crate::ledger::Row;
+use crate::segment::ledger::Row;
 use crate::vfs::Mapped;
 use std::ops::Range;
 use std::path::Path;

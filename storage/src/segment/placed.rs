@@ -1,9 +1,9 @@
 //! Payloads that come to a segment before their rows, and what recovery does about them there.
 //!
-//! Not here: which ones (`crate::place`), and in which order recovery goes (`crate::placed`).
+//! Not here: which ones (`crate::place`), and in which order recovery goes (`crate::recovery::placed`).
 
 use super::SegmentFile;
-use crate::ledger::Row;
+use crate::segment::ledger::Row;
 use crate::vfs::Open;
 use bytes::Bytes;
 use std::io::{self, IoSlice};

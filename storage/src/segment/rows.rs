@@ -3,7 +3,7 @@
 use super::payloads::{AHEAD_BYTES, load, lost};
 use super::{damage, row_at};
 use crate::error::ReadError;
-use crate::ledger::{Layout, ROW_BYTES, Row};
+use crate::segment::ledger::{Layout, ROW_BYTES, Row};
 use crate::vfs::Mapped;
 use std::path::PathBuf;
 

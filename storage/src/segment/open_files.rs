@@ -54,7 +54,7 @@ impl OpenFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::Row;
+    use crate::segment::ledger::Row;
     use crate::segment::{Copy, Origin};
     use crate::vfs::SimFs;
     use crate::{Kind, LogKey};

@@ -6,13 +6,13 @@
 //! Not here: what may be read (the limit is the caller's).
 
 use crate::error::ReadError;
-use crate::ledger::Row;
 use crate::log::Log;
 use crate::log::inner::LogInner;
+use crate::log::state::{Segment, State, TailEntry};
+use crate::segment::ledger::Row;
 use crate::segment::{Ledger, SegmentFile, load};
-use crate::state::{Segment, State, TailEntry};
 use crate::vfs::Mapped;
-use crate::wal_group::to_entry;
+use crate::wal::group::to_entry;
 use crate::{Entry, Kind};
 use bytes::Bytes;
 use std::ops::Range;

@@ -8,11 +8,11 @@
 
 use crate::EntryId;
 use crate::error::ReadError;
-use crate::ledger::Row;
 use crate::log::inner::LogInner;
-use crate::read::{Limit, ReadPlan};
+use crate::log::read::{Limit, ReadPlan};
+use crate::log::state::{Dropped, Segment, State, TermStart};
 use crate::segment::Ledger;
-use crate::state::{Dropped, Segment, State, TermStart};
+use crate::segment::ledger::Row;
 use bytes::Bytes;
 use std::sync::Arc;
 

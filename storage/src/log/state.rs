@@ -8,8 +8,8 @@
 //! Not here: the write-ahead log, locks, threads.
 
 use crate::error::{AppendError, Damage, ReadError};
-use crate::ledger::Row;
 use crate::segment::last_write::Look;
+use crate::segment::ledger::Row;
 use crate::segment::{SegmentFile, SegmentInfo, damage};
 use crate::{Entry, EntryId, Kind, LogKey};
 use bytes::Bytes;

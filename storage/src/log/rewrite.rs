@@ -10,13 +10,13 @@
 
 use crate::checkpoint::format::encode_segment;
 use crate::error::{ReadError, RewriteError};
-use crate::ledger::{Layout, LedgerHeader, ROW_BYTES, Row, row_seed};
 use crate::log::Log;
-use crate::new_files::NewFiles;
+use crate::log::new_files::NewFiles;
+use crate::log::state::{Segment, State};
+use crate::segment::ledger::{Layout, LedgerHeader, ROW_BYTES, Row, row_seed};
 use crate::segment::{Ledger, Origin, SegmentInfo};
-use crate::state::{Segment, State};
 use crate::vfs::{Mapped, VfsFile};
-use crate::wal_group::Operation;
+use crate::wal::group::Operation;
 use crate::{Done, Kind};
 use bytes::Bytes;
 use std::io::{self, IoSlice};

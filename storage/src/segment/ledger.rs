@@ -3,7 +3,7 @@
 //! Promise: a row that decodes is the row that was written, for this log and no other. Rows are
 //! sorted by index, offset and position at once, so one search serves all three; in the Raft log
 //! they are dense; below it, an entry of which nothing is left may have no row.
-//! Not here: the files that hold rows (see `segment`), and which rows are present (see `state`).
+//! Not here: the files that hold rows (see `segment`), and which rows are present (see `log::state`).
 
 use crate::codec::{Put, crc, kind_number, kind_of, u32_at, u64_at};
 use crate::{EntryId, Kind, LogKey};

@@ -7,8 +7,8 @@
 //! Not here: what is too old (see `retention`).
 
 use crate::log::Log;
+use crate::log::state::Segment;
 use crate::segment::last_write::Look;
-use crate::state::Segment;
 use std::collections::HashMap;
 use std::time::{Instant, UNIX_EPOCH};
 

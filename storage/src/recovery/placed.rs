@@ -6,15 +6,15 @@
 
 use crate::LogKey;
 use crate::error::OpenError;
-use crate::ledger::Row;
 use crate::log::inner::Logs;
+use crate::log::state::TailEntry;
 use crate::recovery::short_files::Short;
+use crate::segment::ledger::Row;
 use crate::segment::{SegmentFile, damage};
-use crate::state::TailEntry;
 use crate::types::BLOCK_BYTES;
 use crate::vfs::is_shortage;
-use crate::wal_group::edge_of;
-use crate::wal_reader::io_error;
+use crate::wal::group::edge_of;
+use crate::wal::reader::io_error;
 use crate::workers::Workers;
 use bytes::Bytes;
 use std::collections::HashMap;

@@ -21,10 +21,10 @@
 //! Checksums of header and descriptors start from the disk's id and the file's number, so that what an
 //! earlier life of a recycled file left behind never validates. Payloads have their own, computed once
 //! when they arrive and kept in the ledger too.
-//! Not here: files (see `wal`), and what operations do (see `state`).
+//! Not here: files (see `wal`), and what operations do (see `log::state`).
 
 use crate::codec::{crc, kind_number, kind_of, u32_at, u64_at};
-use crate::ledger::Row;
+use crate::segment::ledger::Row;
 use crate::types::BLOCK_BYTES;
 use crate::{Entry, EntryId, Kind, LogKey};
 use bytes::Bytes;

@@ -8,14 +8,14 @@
 //! A sender keeps what it offered: files that are rewritten or dropped meanwhile stay readable for it.
 //! Not here: how pieces travel, and how fast.
 
-use crate::base::Base;
 use crate::checkpoint::format::{SegmentImage, decode_base, encode_base, segment_of};
 use crate::error::{FilesError, ReadError};
-use crate::ledger::ROW_BYTES;
 use crate::log::Log;
-use crate::new_files::{NewFiles, discard};
+use crate::log::base::Base;
+use crate::log::new_files::{NewFiles, discard};
+use crate::log::state::{Segment, TermStart};
+use crate::segment::ledger::ROW_BYTES;
 use crate::segment::{SegmentFile, load};
-use crate::state::{Segment, TermStart};
 use crate::vfs::Mapped;
 use crate::{EntryId, Part, Want};
 use bytes::Bytes;
