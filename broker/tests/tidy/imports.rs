@@ -1,4 +1,4 @@
-//! Which file of the broker needs which other to be read: its imports, followed through re-exports to the file that has
+//! Which file of a crate needs which other to be read: its imports, followed through re-exports to the file that has
 //! the item.
 //!
 //! A reader of text and no compiler: it knows how this house writes Rust. Tests inside a file do not count, and neither
@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A file by its module's path: `cluster::handle`.
 pub type Module = String;
+
+/// Stands for any path into another crate.
+const OTHER_CRATE: &str = "another crate";
 
 pub struct Imports(pub BTreeMap<Module, BTreeSet<Module>>);
 
@@ -76,6 +79,9 @@ fn file_of(
 ) -> Option<Module> {
     // As often as a name may be passed on.
     for _ in 0..8 {
+        if path.first().is_some_and(|first| first == OTHER_CRATE) {
+            return None;
+        }
         let lengths = (0..=path.len()).rev();
         let length = lengths
             .into_iter()
@@ -111,7 +117,7 @@ fn absolute(files: &BTreeMap<Module, String>, module: &Module, path: &[String]) 
         _ => {
             let child = [&base[..], &path[..1]].concat().join("::");
             if !files.contains_key(&child) {
-                return vec!["another crate".to_owned()];
+                return vec![OTHER_CRATE.to_owned()];
             }
         }
     }

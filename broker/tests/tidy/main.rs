@@ -152,19 +152,30 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
     ("config::topic", &[]),
 ];
 
-/// Files that all need each other to be read: the room, and how many. Take away from it; add nothing.
+/// Known import cycles: the first top-level module in each, and its number of files. Shrink this list; add nothing.
 const CIRCLES: &[(&str, usize)] = &[
-    ("api", 4),
-    ("peers", 4),
-    ("config", 3),
-    ("config", 3),
-    ("consumer_groups", 3),
-    ("consumer_groups", 3),
-    ("consumer_groups", 2),
-    ("node", 2),
-    ("partition", 2),
-    ("raft", 2),
-    ("server", 2),
+    ("broker/base/src/config", 3),
+    ("broker/base/src/config", 3),
+    ("broker/replication/src/peers", 4),
+    ("broker/replication/src/partition", 2),
+    ("broker/replication/src/raft", 2),
+    ("broker/src/api", 4),
+    ("broker/src/consumer_groups", 3),
+    ("broker/src/consumer_groups", 3),
+    ("broker/src/consumer_groups", 2),
+    ("broker/src/node", 2),
+    ("broker/src/server", 2),
+    ("client/src/producer", 6),
+    ("client/src/consumer", 4),
+    ("client/src/bin/logctl/acl", 27),
+    ("client/src/bin/logctl/ca", 2),
+    ("client/src/bin/logctl/dev", 2),
+    ("client/src/bin/logctl/doctor", 2),
+    ("proto/src/record_batch", 3),
+    ("proto/src/api", 2),
+    ("storage/src/commit_queue", 4),
+    ("storage/src/segment", 2),
+    ("storage/src/vfs", 2),
 ];
 
 fn root() -> PathBuf {
@@ -203,17 +214,44 @@ fn sources(under: &str) -> Vec<(PathBuf, String)> {
 
 /// The broker's files by their modules' paths, with their texts.
 fn modules() -> BTreeMap<Module, String> {
+    BROKER_CRATES
+        .iter()
+        .flat_map(|dir| crate_modules(dir, "lib"))
+        .collect()
+}
+
+/// The files of one crate by module path. `root_file` is `lib` or `main`; binaries in `bin` are crates of their own.
+fn crate_modules(dir: &str, root_file: &str) -> BTreeMap<Module, String> {
     let mut modules = BTreeMap::new();
-    for dir in BROKER_CRATES {
-        for (path, text) in sources(dir) {
-            let inside = path.strip_prefix(root().join(dir)).expect("a broker file");
+    for (path, text) in sources(dir) {
+        let inside = path
+            .strip_prefix(root().join(dir))
+            .expect("a file of the crate");
+        if !inside.starts_with("bin") {
             let segments = inside.with_extension("");
             let segments = segments.iter().map(|s| s.to_string_lossy());
-            let segments = segments.filter(|s| s != "mod" && s != "lib");
+            let segments = segments.filter(|s| s != "mod" && s != root_file);
             modules.insert(segments.collect::<Vec<_>>().join("::"), text);
         }
     }
     modules
+}
+
+/// The source directory of each library and binary, with its root file. A library counts for a binary beside it.
+fn crate_roots() -> BTreeMap<String, &'static str> {
+    let mut files = Vec::new();
+    for dir in ["proto", "storage", "broker", "client", "benches"] {
+        rust_files(&root().join(dir), &mut files);
+    }
+    let mut roots = BTreeMap::new();
+    for name in ["main", "lib"] {
+        for file in files.iter().filter(|f| f.ends_with(format!("{name}.rs"))) {
+            let dir = file.parent().and_then(|dir| dir.strip_prefix(root()).ok());
+            let dir = dir.filter(|dir| dir.iter().any(|part| part == "src"));
+            roots.extend(dir.map(|dir| (dir.display().to_string(), name)));
+        }
+    }
+    roots
 }
 
 fn room_of(module: &str) -> &str {
@@ -263,13 +301,15 @@ fn rooms_use_only_what_lies_below_them() {
 
 #[test]
 fn no_new_circle_of_files() {
-    let imports = Imports::of(&modules());
-    let circles = imports.circles();
-    let found: Vec<(&str, usize)> = circles
-        .iter()
-        .map(|c| (room_of(c.first().expect("a file")), c.len()))
-        .collect();
-    let described: Vec<String> = circles.iter().map(|c| format!("{c:?}")).collect();
+    let (mut found, mut described) = (Vec::new(), Vec::new());
+    for (dir, root_file) in crate_roots() {
+        for cycle in Imports::of(&crate_modules(&dir, root_file)).circles() {
+            let first = Some(room_of(cycle.first().expect("a file"))).filter(|m| !m.is_empty());
+            found.push((format!("{dir}/{}", first.unwrap_or(root_file)), cycle.len()));
+            described.push(format!("{dir}: {cycle:?}"));
+        }
+    }
+    let found: Vec<(&str, usize)> = found.iter().map(|(at, len)| (at.as_str(), *len)).collect();
     assert_eq!(found, CIRCLES, "in full:\n{}", described.join("\n"));
 }
 
