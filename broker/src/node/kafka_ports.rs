@@ -134,7 +134,7 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
             "logd.operators.address",
             Kind::String,
             super::wiring::advertised_rpc(config, bound),
-            "Where this broker answers operators' tools, such as logctl: its broker-to-broker port.",
+            "The address of this broker's admin API, which logctl uses: its inter-broker listener.",
         ),
     ];
     Identity {

@@ -67,7 +67,11 @@ pub(super) fn of_today(filter: &str) -> String {
         depth += i32::from(matches!(c, '[' | '{')) - i32::from(matches!(c, ']' | '}'));
         c == ',' && depth == 0
     });
-    let parts: Vec<String> = parts.flat_map(renamed).flat_map(in_all_crates).collect();
+    let parts: Vec<String> = parts
+        .flat_map(renamed)
+        .map(in_storage)
+        .flat_map(in_all_crates)
+        .collect();
     parts.join(",")
 }
 
@@ -83,6 +87,12 @@ fn in_all_crates(directive: String) -> Vec<String> {
         }
     }
     all
+}
+
+fn in_storage(directive: String) -> String {
+    directive
+        .replace("logd_storage::wal_reader", "logd_storage::wal::reader")
+        .replace("logd_storage::new_files", "logd_storage::log::new_files")
 }
 
 fn renamed(directive: &str) -> Vec<String> {
@@ -114,6 +124,10 @@ mod tests {
         let now = "logd::consumer_groups::lag[joins{a=1,b=2}]=debug,\
                    logd::coordinators::lag[joins{a=1,b=2}]=debug,warn";
         assert_eq!(inner, now);
+        assert_eq!(
+            of_today("logd_storage::wal_reader=off"),
+            "logd_storage::wal::reader=off"
+        );
     }
 
     #[test]

@@ -442,7 +442,8 @@ pub const TABLE: &[Row] = &[
         "logd.storage.tail_budget_bytes",
         Kind::Long,
         Applies::AtRestart,
-        "Memory for entries that have not yet been copied to their segments.",
+        "Memory for entries that have not yet been copied to their segments. What they leave caches \
+         recently copied entries.",
     ),
     row(
         "storage.reserve_bytes",
@@ -528,8 +529,8 @@ pub const TABLE: &[Row] = &[
         "queued.max.request.bytes",
         Kind::Long,
         Applies::AtOnce,
-        "Total memory for in-flight requests above 16 KiB; each smaller in-flight request uses 16 \
-         KiB outside this limit.",
+        "Total memory for in-flight requests. Requests of up to 16 KiB count only beyond a \
+         connection's limits.requests_in_flight.",
     ),
     row(
         "limits.unread_bytes",

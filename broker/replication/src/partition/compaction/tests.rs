@@ -352,7 +352,7 @@ fn power_may_go_at_any_step_of_a_compaction() {
             if n % 2 == 0 {
                 settle(&disk);
             } else {
-                while log.is_in_memory(0) || log.segments().len() < 4 {
+                while disk.stats().tail_bytes > 0 || log.segments().len() < 4 {
                     std::thread::yield_now();
                 }
             }
