@@ -276,6 +276,26 @@ mod tests {
     }
 
     #[test]
+    fn a_configured_request_limit_also_applies_to_produce_requests() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (limits, extra) in [
+            ("", 1_024),
+            ("requests_in_flight = 5", 0),
+            ("requests_in_flight = 1\nproduce_requests_in_flight = 9", 9),
+        ] {
+            std::fs::write(&file, format!("[limits]\n{limits}")).unwrap();
+            let cli = Cli::parse_from(["logd", "--config", file.path().to_str().unwrap()]);
+            let config = cli.settings.resolve().unwrap();
+            let reloaded = config.changed(&config.written).unwrap();
+            assert_eq!(
+                reloaded.limits.produce_requests_in_flight(),
+                extra,
+                "{limits}"
+            );
+        }
+    }
+
+    #[test]
     fn seeds_come_one_by_one_or_separated_by_commas() {
         let one_by_one = ["logd", "--seed", "a:1", "--seed", "b:1", "--seed", "c:1"];
         for line in [&one_by_one[..], &["logd", "--seed", "a:1,b:1,c:1"]] {

@@ -551,3 +551,35 @@ async fn answers_that_nobody_reads_hold_no_more_than_they_may() {
         assert_eq!(client.answered().await, 1, "those that stay get all of it");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn extra_produce_requests_hold_budget_and_are_answered_in_order() {
+    let limits = Limits::new(10, 10, 1 << 20);
+    let bounds = ConnectionLimits {
+        extra_produce_max: 47,
+        ..bounds()
+    };
+    let mut client = connect_within(bounds, limits.clone());
+    for id in 1..=51 {
+        let frame = encode_request(&message!(ProduceRequest { timeout_ms: id }), 7, id, None);
+        client.write(&frame.expect("it encodes").to_bytes()).await;
+    }
+    client.handler.has_taken(50).await;
+    assert_eq!(*client.handler.taken.lock(), Vec::from_iter(1..=50));
+    assert_eq!(limits.bytes_held(), 47 * 4096);
+    for id in (1..=50).rev() {
+        let response = ProduceResponse {
+            topics: Vec::new(),
+            throttle_time_ms: 0,
+            node_endpoints: Vec::new(),
+        };
+        client
+            .handler
+            .release_with(id, Answer::Respond(response.into()));
+    }
+    for id in 1..=50 {
+        assert_eq!(client.answered().await, id);
+    }
+    client.handler.has_taken(51).await;
+    assert_eq!(limits.bytes_held(), 0);
+}

@@ -318,6 +318,26 @@ mod tests {
         }
     }
 
+    #[test]
+    fn small_appends_share_a_piece_and_decode_with_the_released_types() {
+        let sent = [
+            append(&[1_024]),
+            append(&[]),
+            append(&[5, 20_000]),
+            append(&[2_000, 1]),
+        ];
+        let mut encoder = Encoder::new(16 << 10);
+        for envelope in &sent {
+            encoder.push(peer::Envelope::decode(&envelope.encode_to_vec()[..]).unwrap());
+        }
+        let (bytes, pieces) = (encoder.bytes(), encoder.finish());
+        assert_eq!((pieces.len(), joined(pieces.clone()).len()), (3, bytes));
+        let mut arriving = Arriving::new(1 << 20);
+        pieces.into_iter().for_each(|piece| arriving.push(piece));
+        let received: Vec<_> = std::iter::from_fn(|| arriving.message().unwrap()).collect();
+        assert_eq!(received, sent);
+    }
+
     fn joined(pieces: VecDeque<Bytes>) -> Vec<u8> {
         pieces.into_iter().flatten().collect()
     }

@@ -348,3 +348,15 @@ async fn the_lease_ends_when_a_leadership_transfer_begins() {
         "nor are fetches served"
     );
 }
+
+#[tokio::test]
+async fn a_lease_renewal_keeps_the_order_without_blocking_the_caller() {
+    let trio = Trio::open().await;
+    let first = trio
+        .leader
+        .append_from(batch(b"first"), client(false), None)
+        .now_or_never();
+    // As with acks=0 and a closed connection: the batch is appended all the same.
+    drop(first.expect("the caller waits for no round trip").unwrap());
+    assert_eq!(trio.append(b"second").await, Ok(1));
+}

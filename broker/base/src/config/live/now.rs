@@ -167,6 +167,19 @@ mod tests {
     }
 
     #[test]
+    fn a_dynamic_request_limit_turns_extra_produce_requests_off() {
+        let extra = |all: &[_]| {
+            now(1, all, &[])
+                .0
+                .config
+                .limits
+                .produce_requests_in_flight()
+        };
+        assert_eq!(extra(&[]), 1_024);
+        assert_eq!(extra(&[("logd.limits.requests_in_flight", "5")]), 0);
+    }
+
+    #[test]
     fn kafkas_throttle_is_the_brokers_own_while_it_is_set() {
         let name = "leader.replication.throttled.rate";
         let rate = |of_two: &[_]| now(2, &[], of_two).0.config.rpc_learner_bytes_per_second;
