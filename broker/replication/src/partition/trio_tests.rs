@@ -360,3 +360,14 @@ async fn a_lease_renewal_keeps_the_order_without_blocking_the_caller() {
     drop(first.expect("the caller waits for no round trip").unwrap());
     assert_eq!(trio.append(b"second").await, Ok(1));
 }
+
+#[tokio::test]
+async fn a_lease_is_renewed_over_a_slow_network() {
+    let trio = Trio::open().await;
+    *trio.wires.latency.write() = Some(Duration::from_millis(900));
+    tokio::time::pause();
+    assert_eq!(
+        trio.leader.group.renew_lease(Duration::from_secs(2)).await,
+        Ok(())
+    );
+}

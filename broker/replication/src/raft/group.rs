@@ -365,9 +365,9 @@ impl<A: Apply> Group<A> {
 
 fn config(spec: &GroupSpec) -> Result<Arc<Config>, String> {
     let ticks = spec.timers == Timers::Own;
-    // Without ticks these only set the lease: how long a leader goes on without hearing from a
-    // majority.
-    let (heartbeat, election) = if ticks { (250, 1_000) } else { (500, 5_000) };
+    // Without ticks these set how long a heartbeat may take, and the lease: how long a leader goes on
+    // without hearing from a majority. Nothing repeats a heartbeat, so it gets as long as a lease renewal.
+    let (heartbeat, election) = if ticks { (250, 1_000) } else { (2_000, 5_000) };
     let config = Config {
         cluster_name: spec.name.clone(),
         enable_tick: ticks,

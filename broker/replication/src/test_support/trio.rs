@@ -30,6 +30,8 @@ pub struct Wires {
     pub spare: AtomicBool,
     /// How many more times the answer is no when somebody asks whether a disk has heard the leader.
     pub doubts: AtomicUsize,
+    /// How long a message takes to arrive.
+    pub latency: RwLock<Option<Duration>>,
 }
 
 impl Wires {
@@ -50,10 +52,13 @@ impl Transport for Line {
         message: GroupMessage,
         _: Duration,
     ) -> BoxFuture<'static, Result<Kind, CallError>> {
-        let to = message.to;
+        let (to, latency) = (message.to, *self.0.latency.read());
         let open = self.0.exchanges.read().get(&to).cloned();
         match open.filter(|_| !self.0.cut.read().contains(&to)) {
             Some(exchange) => Box::pin(async move {
+                if let Some(latency) = latency {
+                    tokio::time::sleep(latency).await;
+                }
                 match exchange.deliver(message).await {
                     Kind::Refused(why) => Err(CallError::Refused { to, why }),
                     answer => Ok(answer),
