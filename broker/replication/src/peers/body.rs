@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::iter;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -93,13 +94,19 @@ impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for Receiving
 /// A request's body: one call after another, until nobody makes any more.
 pub(super) struct Calls {
     calls: mpsc::Receiver<Envelope>,
+    is_awaited: IsAwaited,
     pieces: VecDeque<Bytes>,
 }
 
+/// Whether the caller still waits for the response to a message.
+pub(super) type IsAwaited = Box<dyn Fn(&Envelope) -> bool + Send>;
+
 impl Calls {
-    pub fn body(calls: mpsc::Receiver<Envelope>) -> Body {
+    /// Messages that are no longer awaited are dropped: on a slow link, retries would pile up behind them.
+    pub fn body(calls: mpsc::Receiver<Envelope>, is_awaited: IsAwaited) -> Body {
         Body::new(Self {
             calls,
+            is_awaited,
             pieces: VecDeque::new(),
         })
     }
@@ -113,16 +120,20 @@ impl HttpBody for Calls {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if self.pieces.is_empty() {
-            let Some(envelope) = ready!(self.calls.poll_recv(cx)) else {
+        while self.pieces.is_empty() {
+            let Some(first) = ready!(self.calls.poll_recv(cx)) else {
                 return Poll::Ready(None);
             };
+            let Self {
+                calls, is_awaited, ..
+            } = &mut *self;
+            let queued = iter::once(first).chain(iter::from_fn(|| calls.try_recv().ok()));
             let mut encoder = Encoder::new(BY_REFERENCE_BYTES_MIN);
-            encoder.push(envelope);
-            while encoder.bytes() < COALESCED_BYTES_MAX
-                && let Ok(envelope) = self.calls.try_recv()
-            {
+            for envelope in queued.filter(is_awaited) {
                 encoder.push(envelope);
+                if encoder.bytes() >= COALESCED_BYTES_MAX {
+                    break;
+                }
             }
             self.pieces = encoder.finish();
         }
@@ -166,6 +177,24 @@ impl Messages {
                 }
                 None => return Ok(None),
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn calls_that_have_timed_out_are_not_sent() {
+        let (sender, calls) = mpsc::channel(8);
+        for id in 1..=5 {
+            sender.try_send(Envelope { id, body: None }).unwrap();
+        }
+        drop(sender);
+        let mut sent = Messages::new(Calls::body(calls, Box::new(|call| call.id % 2 == 0)), 100);
+        for expected in [Some(2), Some(4), None] {
+            assert_eq!(sent.next().await.unwrap().map(|call| call.id), expected);
         }
     }
 }

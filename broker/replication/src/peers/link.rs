@@ -6,7 +6,7 @@
 //! for [`SILENCE`]; it is alive again when it has answered a ping.
 
 use super::address_book::AddressBook;
-use super::body::{Calls, Passed, Sending};
+use super::body::{Calls, IsAwaited, Passed, Sending};
 use super::call::Client;
 use super::connector::Connector;
 use super::endpoint::RpcError;
@@ -341,9 +341,14 @@ impl Dialler {
         let (channel, encrypted) = self.connector.channel(&address).await?;
         let (urgent, to_urgent) = mpsc::channel(CALLS);
         let (bulk, to_bulk) = mpsc::channel(CALLS);
+        let waiting = Waiting::default();
+        let callers = waiting.clone();
+        let is_awaited = Box::new(move |call: &Envelope| callers.lock().contains_key(&call.id));
         let opened = async {
-            let urgent = self.exchange(channel.clone(), to_urgent).await?;
-            let bulk = self.exchange(channel, to_bulk).await?;
+            let urgent = self
+                .exchange(channel.clone(), to_urgent, Box::new(|_| true))
+                .await?;
+            let bulk = self.exchange(channel, to_bulk, is_awaited).await?;
             Ok::<_, String>([urgent, bulk])
         };
         let answers = tokio::time::timeout(INTRODUCTION, opened).await;
@@ -362,7 +367,7 @@ impl Dialler {
         let lanes = Lanes {
             urgent,
             bulk,
-            waiting: Waiting::default(),
+            waiting,
         };
         Ok(Opened {
             lanes,
@@ -443,11 +448,12 @@ impl Dialler {
         &self,
         channel: Channel,
         calls: mpsc::Receiver<Envelope>,
+        is_awaited: IsAwaited,
     ) -> Result<Streaming<Envelope>, String> {
         let us = self.household.identity();
         let lineage = said(&past(&us));
         let mut request = Request::new(stream::empty::<Envelope>());
-        let body = Passed::new(Calls::body(calls));
+        let body = Passed::new(Calls::body(calls, is_awaited));
         request.extensions_mut().insert(body);
         let known = self.household.known_start(self.caller.to);
         let ours = disk_of(&us).unwrap_or(0);

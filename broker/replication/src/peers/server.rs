@@ -21,6 +21,7 @@ use logd_proto::rpc::v1::{
     Lineage, ProposeRequest, ProposeResponse,
 };
 use std::future::ready;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
@@ -308,7 +309,7 @@ fn deliver(served: &Served, message: GroupMessage) -> PendingResponse {
     // The first poll queues the message at its group, which keeps appends in order.
     match (&mut response).now_or_never() {
         Some(response) => Box::pin(ready(Some(response))),
-        None if is_append => Box::pin(response.map(Some)),
+        None if is_append => Box::pin(AssertUnwindSafe(response).catch_unwind().map(Result::ok)),
         None => spawned(response),
     }
 }
