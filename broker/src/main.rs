@@ -24,9 +24,6 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// SIGTERM".
 const CUT_SHORT: u8 = 143;
 
-/// For cold reads, compaction and recompression. Further work queues, instead of taking up to 512 threads.
-const BLOCKING_THREADS_PER_CORE: usize = 8;
-
 /// The commit is embedded here and not in the library, which a new commit must not recompile.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let (version, commit) = (env!("CARGO_PKG_VERSION"), logd_build_info::commit!());
@@ -126,9 +123,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 }
 
 fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     tokio::runtime::Builder::new_multi_thread()
-        .max_blocking_threads(BLOCKING_THREADS_PER_CORE * cores.max(2))
+        .max_blocking_threads(logd::raft::blocking_threads_max())
         .enable_all()
         .build()
         .context("the runtime cannot start")

@@ -3,7 +3,7 @@
 use super::batches::RecordBatches;
 use super::fates::Decided;
 use super::{EpochEnd, Offsets, Partition};
-use crate::raft::off_the_loop;
+use crate::raft::ReadThreads;
 use bytes::Bytes;
 use logd_proto::fetch::AbortedTransaction;
 
@@ -68,6 +68,8 @@ pub enum ReadError {
     #[error("reading the log: {0}")]
     Storage(String),
 }
+
+static CONSUMER_READS: ReadThreads = ReadThreads::new();
 
 impl Partition {
     /// A consumer was sent to a follower, whose high watermark must not lag from now on.
@@ -195,7 +197,7 @@ impl Partition {
                 return Ok((plan.slices, next_offset));
             }
             let warm = move || plan.warm().map(|()| (plan.slices, next_offset));
-            let warmed = off_the_loop(warm).await;
+            let warmed = Box::pin(CONSUMER_READS.run(warm)).await;
             match warmed.map_err(|e| storage(e.to_string()))? {
                 // The segment was compacted between the plan and the read, which happens once at
                 // most.

@@ -7,7 +7,7 @@
 
 use super::codec::{decode_membership, decode_vote, encode_membership, encode_vote};
 use super::role::RoleCell;
-use super::runtime::off_the_loop;
+use super::runtime::ReadThreads;
 use super::types::{
     ControlKind, EntryKind, LogId, Payload, Proposal, RaftEntry, RaftVote, Stamp, TypeConfig,
     log_id,
@@ -29,6 +29,8 @@ pub(super) const MEMBERSHIP: u8 = 1;
 
 /// Bytes of one answer to replication: large enough for one full batch, small enough for a frame between brokers.
 const READ_BYTES_MAX: usize = 1 << 20;
+
+static REPLICATION_READS: ReadThreads = ReadThreads::new();
 
 #[derive(Clone)]
 pub(super) struct LogStore {
@@ -100,7 +102,7 @@ impl LogStore {
         if self.log.is_in_memory(from) {
             return read();
         }
-        off_the_loop(read).await?
+        Box::pin(REPLICATION_READS.run(read)).await?
     }
 }
 

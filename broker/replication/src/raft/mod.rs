@@ -51,7 +51,8 @@ pub use parcels::together_bytes_max;
 pub use proposal::{Pending, ProposeError, Refusal};
 pub use replay::replay_local;
 pub use role::{OnRole, Role};
-pub use runtime::{off_the_loop, off_the_loop_in_steps, seed_randomness};
+pub(crate) use runtime::ReadThreads;
+pub use runtime::{blocking_threads_max, off_the_loop, off_the_loop_in_steps, seed_randomness};
 pub use state_machine::{Apply, Committed};
 pub use throttle::Throttle;
 pub use types::{

@@ -18,7 +18,9 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use std::cell::Cell;
 use std::future::Future;
+use std::sync::LazyLock;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 
 thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
@@ -43,6 +45,46 @@ pub async fn off_the_loop<T: Send + 'static>(
     tokio::task::spawn_blocking(work)
         .await
         .map_err(std::io::Error::other)
+}
+
+/// A share of the blocking threads for one kind of reads, so that a slow disk does not take them all from other
+/// reads and from name resolution.
+#[derive(Debug)]
+pub(crate) struct ReadThreads(LazyLock<Semaphore>);
+
+impl ReadThreads {
+    const PER_CORE: usize = 4;
+
+    pub const fn new() -> Self {
+        Self(LazyLock::new(|| Semaphore::new(Self::PER_CORE * cores())))
+    }
+
+    /// As [`off_the_loop`], once a thread of this share is free.
+    pub async fn run<T: Send + 'static>(
+        &'static self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> std::io::Result<T> {
+        if SEED.get().is_some() {
+            return Ok(read());
+        }
+        let permit = self.0.acquire().await;
+        off_the_loop(move || {
+            let _permit = permit;
+            read()
+        })
+        .await
+    }
+}
+
+/// The size of the blocking pool: a share each for replication, consumers and everything else.
+pub fn blocking_threads_max() -> usize {
+    3 * ReadThreads::PER_CORE * cores()
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism()
+        .map_or(0, usize::from)
+        .max(2)
 }
 
 /// Runs work that blocks, and waits in between, on a thread that may block. Whoever drops this stops the work
