@@ -12,6 +12,7 @@ use crate::coordinators::Producer;
 use crate::metrics::{self, Stage};
 use crate::partition::{AppendError, Appended, Appending, Client, InTransaction, Partition};
 use crate::transactions::VerifyPartition;
+use bytes::Bytes;
 use check::{check, explained};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -221,7 +222,10 @@ async fn queue(
         ));
     }
     let begun = Instant::now();
-    let (records, version) = (part.records.unwrap_or_default(), context.version);
+    let (records, version) = (
+        detached(part.records.unwrap_or_default(), context.request_bytes),
+        context.version,
+    );
     let checked = check(services, &partition, records, version, checked_by).await;
     let (batch, append_time) = match checked {
         Ok(checked) => checked,
@@ -257,6 +261,16 @@ async fn queue(
             })
         }
         Err(error) => Err(append_failed(index, &error, version)),
+    }
+}
+
+/// Copies a batch that is a small part of its request. A slice would keep the whole request in memory while the log
+/// caches the batch, even if the other batches were refused.
+fn detached(batch: Bytes, request_bytes: usize) -> Bytes {
+    if batch.len() < request_bytes / 8 {
+        Bytes::copy_from_slice(&batch)
+    } else {
+        batch
     }
 }
 
@@ -360,4 +374,18 @@ impl Drop for PendingBatch {
 fn append_failed(index: i32, error: &AppendError, version: i16) -> ProducePartitionResponse {
     let code = understood(ApiKey::Produce, version, errors::append(error));
     explained(index, code, &error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_batch_shares_the_memory_of_its_request() {
+        let request = Bytes::from(vec![7; 900_000]);
+        for (bytes, shares) in [(78, false), (450_000, true)] {
+            let batch = detached(request.slice(..bytes), request.len());
+            assert_eq!((batch.len(), !request.is_unique()), (bytes, shares));
+        }
+    }
 }
