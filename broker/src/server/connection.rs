@@ -472,6 +472,11 @@ where
                         deadlines.arrived(now, bytes);
                         door.heard(now);
                     }
+                    // A producer with acks=0 closes without waiting; its records still count in metrics and quotas.
+                    Err(Ended::ByClient) if pipeline.has_only_produce() => {
+                        let _ = tokio::time::timeout(PARTING, in_flight.count()).await;
+                        return Ended::ByClient;
+                    }
                     Err(ended) => return ended,
                 },
                 Some(()) = changes.next() => {}

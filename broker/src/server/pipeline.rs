@@ -44,6 +44,10 @@ impl Pipeline {
         self.next.is_some()
     }
 
+    pub fn has_only_produce(&self) -> bool {
+        self.other_than_produce == 0
+    }
+
     pub fn put(&mut self, frame: Bytes, held: Held) {
         self.next = Some((frame, held));
     }
@@ -99,7 +103,7 @@ impl Pipeline {
     /// Not behind other requests: a long poll would hold all the responses back.
     fn fits_extra(&self, kind: Option<ApiKey>, bytes: usize, depth: Depth) -> bool {
         kind == Some(ApiKey::Produce)
-            && self.other_than_produce == 0
+            && self.has_only_produce()
             && self.in_flight.len() < depth.base + depth.extra_produce
             && self.bytes + bytes <= EXTRA_BYTES_MAX
     }

@@ -583,3 +583,16 @@ async fn extra_produce_requests_hold_budget_and_are_answered_in_order() {
     client.handler.has_taken(51).await;
     assert_eq!(limits.bytes_held(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_produce_request_is_finished_after_its_client_has_closed() {
+    let mut client = connect(bounds());
+    let frame = encode_request(&message!(ProduceRequest { timeout_ms: 1 }), 7, 1, None);
+    client.write(&frame.expect("it encodes").to_bytes()).await;
+    client.pipe.shutdown().await.expect("it is open");
+    client.handler.has_taken(1).await;
+    client
+        .handler
+        .release_with(1, Answer::Nothing(Duration::ZERO));
+    assert!(client.ended().await.is_empty());
+}
