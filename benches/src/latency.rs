@@ -65,7 +65,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
             target.delete_topics(&[&topic]).await?;
         }
     }
-    head(&["broker", "p50 ms", "p99 ms", "p99.9 ms", "most ms"]);
+    head(&["broker", "p50 ms", "p99 ms", "p99.9 ms", "max ms"]);
     for (target, shown) in targets.iter().zip(&shown) {
         let cells = shown.iter().map(|rounds| rounds.shown(2));
         row(&std::iter::once(target.name.clone())

@@ -1,4 +1,4 @@
-# One record per batch and many partitions per request, as the Java client sends keyed records.
+# One record per batch and many partitions per request, without idempotence.
 name: partitions-1000
 brokers: 1
 partitionsPerTopic: 1000

@@ -1,4 +1,4 @@
-# One record per batch and many partitions per request, as the Java client sends keyed records.
+# One record per batch and many partitions per request, without idempotence.
 name: partitions-10000
 brokers: 1
 topics: 10 # Kafka refuses to create 10,000 partitions in one request

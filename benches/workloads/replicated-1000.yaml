@@ -1,4 +1,4 @@
-# One record per batch and many partitions per request, as the Java client sends keyed records.
+# One record per batch and many partitions per request, without idempotence.
 name: replicated-1000
 brokers: 3
 partitionsPerTopic: 1000

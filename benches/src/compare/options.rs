@@ -32,7 +32,7 @@ pub struct Options {
     /// Unmeasured load on each new topic, instead of each workload's own
     #[arg(long, value_name = "SECONDS", value_parser = seconds(0.0))]
     warmup: Option<f64>,
-    /// Unmeasured load on each new cluster, for the JIT compiler. logd has none, and gets a tenth of this
+    /// Unmeasured load on each new cluster, repeated up to six times while Kafka's JIT compiler is busy. logd gets a tenth of this
     #[arg(long, value_name = "SECONDS", default_value_t = 30.0, value_parser = seconds(0.0))]
     pub cluster_warmup: f64,
     /// Where the brokers store data, in a subdirectory that is removed afterwards; /dev/shm is a RAM disk

@@ -16,6 +16,10 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+/// The warm-up repeats until a JVM spends at most this share of its CPU time on compiling.
+const WARM_JIT_SHARE: f64 = 0.05;
+const WARMUPS_MAX: usize = 6;
+
 pub struct Runner<'a> {
     options: &'a Options,
     workloads: &'a [Workload],
@@ -126,15 +130,30 @@ impl<'a> Runner<'a> {
         self.supervise(cluster, cluster.wait_ready()).await?;
 
         let seconds = self.options.cluster_warmup * system.warmup_share();
-        if seconds > 0.0 {
+        if seconds == 0.0 {
+            return Ok(());
+        }
+        for _ in 0..WARMUPS_MAX {
             self.log(&format!("{name}: warming up for {seconds:.1} s"));
+            let (mut cpu, mut jit_cpu) = (0.0, 0.0);
             for workload in workloads {
                 let workload = workload.for_cluster_warmup(seconds / workloads.len() as f64);
-                self.supervise(cluster, trial::run(cluster, &workload, &|_| {}))
+                let trial = self
+                    .supervise(cluster, trial::run(cluster, &workload, &|_| {}))
                     .await
                     .context("warm-up")?;
+                for broker in trial.measurements.iter().flat_map(|m| &m.usage.brokers) {
+                    cpu += broker.cpu_seconds;
+                    jit_cpu += broker.jit_cpu_seconds.unwrap_or(0.0);
+                }
+            }
+            if jit_cpu <= cpu * WARM_JIT_SHARE {
+                return Ok(());
             }
         }
+        self.log(&format!(
+            "{name}: warning: the JIT compiler is still busy; raise --cluster-warmup"
+        ));
         Ok(())
     }
 
