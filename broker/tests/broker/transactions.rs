@@ -19,7 +19,7 @@ async fn trap_27_a_transaction_counts_whole_or_not_at_all_by_old_rules_and_by_ne
         for (value, commits) in [("1", true), ("2", false), ("3", true)] {
             let value = format!("{id}{value}");
             assert_eq!(producer.write(TOPIC, &value).await, 0, "{value}");
-            assert_eq!(producer.end(commits).await, 0, "{value}");
+            producer.complete(commits).await;
         }
         let epochs = if rules == Rules::Old { 0 } else { 3 };
         assert_eq!(producer.producer.1, epochs);
@@ -41,8 +41,8 @@ async fn trap_27_records_join_no_transaction_that_they_were_not_sent_for() {
     old.sequence = 0;
     assert_eq!(old.write(TOPIC, "aborted").await, 0);
     let late = old.batch("sent before the abort, arrives after it");
-    assert_eq!(old.end(false).await, 0);
-    // The end is on its way to the partition: whether it has come there or not, nothing joins any more.
+    // Until the marker is written, the batch would still join its own transaction and be aborted with it.
+    old.complete(false).await;
     assert_eq!(
         old.produce(TOPIC, late).await,
         ErrorCode::TransactionAbortable.code()
@@ -57,7 +57,7 @@ async fn trap_27_records_join_no_transaction_that_they_were_not_sent_for() {
         new.produce(TOPIC, late).await,
         ErrorCode::InvalidProducerEpoch.code()
     );
-    assert_eq!(new.end(true).await, 0);
+    new.complete(true).await;
     let read = committed(&[broker.kafka], TOPIC, 1);
     assert_eq!(read, ["committed"]);
 }
@@ -76,7 +76,7 @@ async fn trap_27_a_successor_replaces_whoever_had_the_id() {
         let batch = first.batch("more of the first");
         let refused = first.produce(TOPIC, batch).await;
         assert_eq!(refused, ErrorCode::InvalidProducerEpoch.code());
-        assert_eq!(second.end(true).await, 0);
+        second.complete(true).await;
     }
     let read = committed(&[broker.kafka], TOPIC, 1);
     assert_eq!(read, ["of the second", "of the second"]);
@@ -388,7 +388,7 @@ async fn trap_54_another_process_ends_the_transaction_of_one_that_died() {
     assert_eq!(first.write(TOPIC, "from a checkpoint").await, 0);
     let mut second = Hand::of(broker.kafka, &first.id, first.producer, Rules::Old).await;
     drop(first);
-    assert_eq!(second.end(true).await, 0);
+    second.complete(true).await;
     // Of an id that is not known any more it learns that there is nothing to wait for.
     second.id = "forgotten".into();
     let forgotten = ErrorCode::InvalidProducerIdMapping.code();

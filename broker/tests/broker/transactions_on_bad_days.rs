@@ -98,7 +98,7 @@ async fn a_large_transaction_is_aborted_like_a_small_one() {
     }
     assert_eq!(hand.end(false).await, 0);
     assert_eq!(hand.write(TOPIC, "small").await, 0);
-    assert_eq!(hand.end(true).await, 0);
+    hand.complete(true).await;
     let all = tokio::task::spawn_blocking(move || committed(&[broker.kafka], TOPIC, 1));
     assert_eq!(all.await.unwrap(), ["small"]);
 }

@@ -127,6 +127,26 @@ impl Hand {
         ended.error_code
     }
 
+    /// As [`Hand::end`], and waits for the markers, which are written after the response.
+    pub async fn complete(&mut self, commits: bool) {
+        assert_eq!(self.end(commits).await, 0);
+        let request = message!(logd_proto::messages::DescribeTransactionsRequest {
+            transactional_ids: vec![self.id.clone()]
+        });
+        let begun = Instant::now();
+        loop {
+            let response = ask(&mut self.socket, &request, 0).await;
+            if response.transaction_states[0]
+                .transaction_state
+                .starts_with("Complete")
+            {
+                return;
+            }
+            assert!(begun.elapsed() < PATIENCE, "{response:?}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
     pub fn ending(&self, committed: bool) -> EndTxnRequest {
         message!(EndTxnRequest {
             transactional_id: self.id.clone(),
