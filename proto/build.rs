@@ -1,19 +1,22 @@
 //! Compiles proto/*.proto in Rust, so that building needs no installed protoc.
 
-use std::path::Path;
-
 type Error = Box<dyn std::error::Error>;
-
-/// The last field of `Envelope` in release 7423c59. `rpc::v1` stops there, because its enums are exhaustive.
-const LAST_RELEASED_BODY: i32 = 18;
 
 fn main() -> Result<(), Error> {
     println!("cargo::rerun-if-changed=proto");
-    generate_released_types()?;
-    generate_peer_envelope()
+    #[cfg(feature = "rpc")]
+    {
+        generate_released_types()?;
+        generate_peer_envelope()?;
+    }
+    Ok(())
 }
 
+#[cfg(feature = "rpc")]
 fn generate_released_types() -> Result<(), Error> {
+    /// The last field of `Envelope` in release 7423c59. `rpc::v1` stops there, because its enums are exhaustive.
+    const LAST_RELEASED_BODY: i32 = 18;
+
     let mut descriptors = protox::compile(["proto/broker.proto", "proto/admin.proto"], ["proto"])?;
     let messages = descriptors
         .file
@@ -30,9 +33,10 @@ fn generate_released_types() -> Result<(), Error> {
 }
 
 /// Generates the complete `Envelope` and the service that carries it. All other messages are those of `rpc::v1`.
+#[cfg(feature = "rpc")]
 fn generate_peer_envelope() -> Result<(), Error> {
     let descriptors = protox::compile(["proto/broker.proto"], ["proto"])?;
-    let out_dir = Path::new(&std::env::var("OUT_DIR")?).join("peer");
+    let out_dir = std::path::Path::new(&std::env::var("OUT_DIR")?).join("peer");
     std::fs::create_dir_all(&out_dir)?;
     let mut config = tonic_prost_build::configure()
         .out_dir(out_dir)

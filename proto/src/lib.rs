@@ -4,7 +4,7 @@
 //! decodes a [`api::Request`] and answers with a [`api::Response`]. Record batches inside are checked
 //! and read by [`record_batch`]. A client uses [`api::encode_request`] and [`api::decode_response`].
 //!
-//! Invariants: no I/O, no clock, no runtime (outside [`rpc`]); no panic on any input; no length from a
+//! Invariants: no I/O, no clock, no runtime (outside `rpc`); no panic on any input; no length from a
 //! peer allocates more than a small multiple of the bytes that arrived.
 //!
 //! Not here: what requests mean. Only this crate names the one that generates the messages: others
@@ -31,6 +31,7 @@ pub mod record_batch;
 pub mod consumer_protocol;
 pub mod offsets_topic;
 pub mod pem;
+#[cfg(feature = "rpc")]
 pub mod rpc;
 pub mod scram;
 pub mod transactions_topic;
