@@ -8,6 +8,10 @@ use crate::wire::Reader;
 released_apis_and!(#[non_exhaustive] {
     AlterReplicaLogDirs = 34, serves 1..=2, flexible from 2,
         AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse;
+    ConsumerGroupHeartbeat = 68, serves 0..=1, flexible from 0,
+        ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse;
+    ConsumerGroupDescribe = 69, serves 0..=1, flexible from 0,
+        ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse;
 });
 
 request_header!();

@@ -251,6 +251,18 @@ macro_rules! every_api {
             generated
         );
         $visit!(
+            ConsumerGroupHeartbeat,
+            ConsumerGroupHeartbeatRequest,
+            ConsumerGroupHeartbeatResponse,
+            generated
+        );
+        $visit!(
+            ConsumerGroupDescribe,
+            ConsumerGroupDescribeRequest,
+            ConsumerGroupDescribeResponse,
+            generated
+        );
+        $visit!(
             DescribeLogDirs,
             DescribeLogDirsRequest,
             DescribeLogDirsResponse,
