@@ -71,12 +71,14 @@ impl Keeper {
             match loaded {
                 Ok(None) => refused = None,
                 Ok(Some(new)) => {
+                    // Publish first: whoever sees the log line or the metric may rely on the new certificate.
+                    let new = Arc::new(new);
+                    self.live.send_replace(new.clone());
                     info!(names = ?new.names, days_left = seconds_left(&new) / 86_400, "a new certificate is in use");
                     for warning in &new.warnings {
                         warn!("{warning}");
                     }
                     metrics::tls_reloaded(true);
-                    self.live.send_replace(Arc::new(new));
                     refused = None;
                 }
                 // A key and its certificate may be written one after the other: what is wrong twice is said.

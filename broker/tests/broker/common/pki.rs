@@ -48,8 +48,12 @@ impl Pki {
         self.issue(name, name, &names)
     }
 
+    /// Issues the certificate once: rewriting its files would race with a client that is reading them.
     pub fn user(&self, name: &str) -> PathBuf {
-        self.issue(name, name, &[])
+        match self.path(name) {
+            issued if issued.exists() => issued,
+            _ => self.issue(name, name, &[]),
+        }
     }
 
     /// A folder with a certificate, its key and the authority.
