@@ -24,6 +24,7 @@ mod seeds;
 pub mod service;
 mod start;
 mod stored_config;
+mod topic_catalog;
 mod vitals;
 mod wiring;
 

@@ -11,7 +11,7 @@
 //! Invariant: every version is read; offsets are written in version 3, or in 4 when they carry a topic
 //! id; groups in version 3.
 //!
-//! Not here: what a group does with them. Keys of newer kinds of groups are [`Key::Unknown`].
+//! Not here: what a group does with them. Other keys are [`Key::Unknown`]; see [`crate::consumer_group_records`].
 
 use bytes::Bytes;
 
@@ -43,7 +43,7 @@ pub enum Key {
     Offset(OffsetKey),
     /// A classic group's generation and members.
     Group(StrBytes),
-    /// A kind of record we do not write, by its number.
+    /// Another kind of record, by its number.
     Unknown(i16),
 }
 

@@ -24,7 +24,12 @@ const NAME: &str = "logd.level";
 
 /// Producers get a new epoch with each transaction, and add partitions by writing to them (KIP-890).
 const TRANSACTION_VERSION: &str = "transaction.version";
-const NEW_EPOCHS: i16 = 2;
+
+/// Kafka's features: each has one version, from a feature level on.
+const KAFKA_FEATURES: [(&str, i16, FeatureLevel); 2] = [
+    (TRANSACTION_VERSION, 2, FeatureLevel::TRANSACTIONS),
+    ("group.version", 1, FeatureLevel::CONSUMER_PROTOCOL),
+];
 
 /// Clients of older versions cannot read a feature whose lowest level is 0.
 const LEVEL_0_SINCE: i16 = 4;
@@ -56,22 +61,25 @@ pub(super) fn announce(view: &ClusterState, version: i16, response: &mut ApiVers
         min_version_level: level,
         max_version_level: level
     })];
-    if view.admits_transactions().is_ok() {
+    for (name, finalized, _) in KAFKA_FEATURES
+        .into_iter()
+        .filter(|(.., since)| *since <= view.features)
+    {
         if version >= LEVEL_0_SINCE {
             response
                 .supported_features
                 .push(message!(SupportedFeatureKey {
-                    name: TRANSACTION_VERSION.into(),
+                    name: name.into(),
                     min_version: 0,
-                    max_version: NEW_EPOCHS
+                    max_version: finalized
                 }));
         }
         response
             .finalized_features
             .push(message!(FinalizedFeatureKey {
-                name: TRANSACTION_VERSION.into(),
-                min_version_level: NEW_EPOCHS,
-                max_version_level: NEW_EPOCHS
+                name: name.into(),
+                min_version_level: finalized,
+                max_version_level: finalized
             }));
     }
     response.finalized_features_epoch = i64::try_from(view.applied).unwrap_or(i64::MAX);
@@ -112,13 +120,14 @@ type Refused = (ErrorCode, String);
 /// The level that the cluster is to rise to, if it is not there yet.
 fn decide(view: &ClusterState, wanted: &FeatureUpdateKey) -> Result<Option<FeatureLevel>, Refused> {
     let refused = |why: String| Err((ErrorCode::InvalidUpdateVersion, why));
-    if *wanted.feature == *TRANSACTION_VERSION {
-        let is_there = view.admits_transactions().is_ok();
-        return match is_there && wanted.max_version_level == NEW_EPOCHS {
+    if let Some((name, finalized, since)) = KAFKA_FEATURES
+        .into_iter()
+        .find(|(name, ..)| **name == *wanted.feature)
+    {
+        return match since <= view.features && wanted.max_version_level == finalized {
             true => Ok(None),
             false => refused(format!(
-                "{TRANSACTION_VERSION} is {NEW_EPOCHS} from {NAME} {} on, and never anything else",
-                FeatureLevel::TRANSACTIONS
+                "{name} is {finalized} from {NAME} {since} on, and never anything else"
             )),
         };
     }

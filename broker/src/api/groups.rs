@@ -5,6 +5,8 @@
 //! requests reach their groups in order; the answer comes with the future it returns.
 //! Not here: any rule about groups.
 
+mod consumer_describe;
+mod consumer_heartbeat;
 mod denied;
 mod membership;
 mod offsets;
@@ -57,6 +59,13 @@ pub async fn take(services: Arc<Services>, context: Context, request: Request) -
             later(removal::delete_offsets(groups, &topics, readable, r).await)
         }
         Request::DescribeGroups(r) => later(overview::describe(&services, &context, r).await),
+        // These do not overlap with other requests of their connection.
+        Request::ConsumerGroupHeartbeat(r) => {
+            later(consumer_heartbeat::heartbeat(services, context, r))
+        }
+        Request::ConsumerGroupDescribe(r) => {
+            later(consumer_describe::describe(services, context, r))
+        }
         Request::ListGroups(r) => later(overview::list(services, context, r)),
         // All other APIs have a row of their own in `api`'s table, so none gets here. If one did, a
         // closed connection would be better than a wrong answer.
@@ -88,12 +97,17 @@ pub(super) fn code(refusal: Refusal) -> ErrorCode {
         // No code of its own: Kafka says the same when its record outgrows the topic's limit.
         Refusal::GroupTooLarge => ErrorCode::UnknownServerError,
         Refusal::NonEmpty => ErrorCode::NonEmptyGroup,
-        Refusal::NotFound => ErrorCode::GroupIdNotFound,
+        Refusal::NotFound | Refusal::UpgradeRefused(_) => ErrorCode::GroupIdNotFound,
         Refusal::Subscribed => ErrorCode::GroupSubscribedToTopic,
         Refusal::NotAvailable => ErrorCode::CoordinatorNotAvailable,
         Refusal::NotCoordinator => ErrorCode::NotCoordinator,
         Refusal::Loading => ErrorCode::CoordinatorLoadInProgress,
         Refusal::TransactionOver => ErrorCode::InvalidTxnState,
+        Refusal::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
+        Refusal::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
+        Refusal::UnreleasedInstance => ErrorCode::UnreleasedInstanceId,
+        Refusal::CommitVersionTooOld => ErrorCode::UnsupportedVersion,
+        Refusal::InvalidRequest(_) => ErrorCode::InvalidRequest,
     }
 }
 

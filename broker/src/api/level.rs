@@ -11,11 +11,17 @@ use logd_proto::ErrorCode;
 /// # Errors
 /// What a client is told while there may not.
 pub(super) fn admitted(services: &Services) -> Result<(), (ErrorCode, String)> {
-    let Err(why) = services.cluster.view().admits_transactions() else {
+    require(services, FeatureLevel::TRANSACTIONS)
+}
+
+/// # Errors
+/// If the cluster is below `level`: retriable if the level is about to rise.
+pub(super) fn require(services: &Services, level: FeatureLevel) -> Result<(), (ErrorCode, String)> {
+    let Err(why) = services.cluster.view().require_level(level) else {
         return Ok(());
     };
     let held_at = services.cluster.feature_level_max();
-    let is_held = held_at != 0 && FeatureLevel::new(held_at) < FeatureLevel::TRANSACTIONS;
+    let is_held = held_at != 0 && FeatureLevel::new(held_at) < level;
     let code = match why.older.is_empty() && !is_held {
         true => ErrorCode::CoordinatorNotAvailable,
         false => ErrorCode::UnsupportedVersion,

@@ -6,6 +6,7 @@
 //! Not here: the byte layouts themselves (the protocol crate has them).
 
 use bytes::Bytes;
+use logd_proto::consumer_group_records::ConsumerRecord;
 use logd_proto::offsets_topic::{
     GroupValue, Key, MemberValue, OffsetKey, OffsetValue, OffsetsRecordError,
 };
@@ -35,6 +36,7 @@ pub(super) fn encode(group: &Name, record: &Record) -> Encoded {
             let value = value.as_ref().map(|value| group_value(value).encode());
             (Key::Group(text(group)).encode(), value)
         }
+        Record::Consumer(record) => record.encode(group),
     }
 }
 
@@ -44,7 +46,7 @@ pub(super) fn decode(
     key: Bytes,
     value: Option<Bytes>,
 ) -> Result<Option<(Name, Record)>, OffsetsRecordError> {
-    match Key::decode(key)? {
+    match Key::decode(key.clone())? {
         Key::Offset(key) => {
             let value = value.map(OffsetValue::decode).transpose()?;
             let record = Record::Offset {
@@ -58,7 +60,10 @@ pub(super) fn decode(
             let value = value.map(GroupValue::decode).transpose()?;
             Ok(Some((name(&group), Record::Group(value.map(group_record)))))
         }
-        Key::Unknown(_) => Ok(None),
+        Key::Unknown(_) => {
+            let decoded = ConsumerRecord::decode(key, value)?;
+            Ok(decoded.map(|(group, record)| (group, Record::Consumer(record))))
+        }
     }
 }
 

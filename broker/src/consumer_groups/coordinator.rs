@@ -10,17 +10,20 @@ use std::time::Duration;
 
 use crate::cluster::FeatureLevel;
 use crate::coordinators::{
-    CoordinatorError, CorruptionPolicy, Millis, PendingResponse, RefusalPolicy, RegistrationError,
-    Runtime, Service, ServiceSpec, TopicInfo,
+    CoordinatorError, CorruptionPolicy, PendingResponse, RefusalPolicy, RegistrationError, Runtime,
+    Service, ServiceSpec, TopicInfo,
 };
 use crate::metrics;
 use crate::partition::Ending;
 
+use super::background::BackgroundPool;
+use super::consumer::compile_regex;
 use super::event::{CommitReply, Event, Name, Refusal, Ticket};
 use super::groups::{GroupShardFactory, Listed, Message, Staged};
 use super::lag::Looked;
+use super::membership::Membership;
 use super::record::TopicId;
-use super::state::{Group, Limits};
+use super::settings::Settings;
 
 const SPEC: ServiceSpec = ServiceSpec {
     topic: super::OFFSETS_TOPIC,
@@ -34,58 +37,12 @@ const SPEC: ServiceSpec = ServiceSpec {
 /// How often groups are counted for metrics: their owners are tasks, which a scrape must not wait for.
 const COUNT_EVERY: Duration = Duration::from_secs(10);
 
-/// What the coordinator is told once, at the start.
-#[derive(Clone)]
-pub struct Settings {
-    /// The limits for groups, asked for at each event.
-    pub limits: Arc<dyn Fn() -> Limits + Send + Sync>,
-    /// `offsets.retention.check.interval.ms`
-    pub expiry_interval_ms: Millis,
-    /// The time, in milliseconds since the Unix epoch; must not go back.
-    pub clock: Arc<dyn Fn() -> Millis + Send + Sync>,
-    /// The random part of a member id.
-    pub random_id: Arc<dyn Fn() -> String + Send + Sync>,
-}
-
-impl std::fmt::Debug for Settings {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Settings")
-            .field("limits", &(self.limits)())
-            .field("expiry_interval_ms", &self.expiry_interval_ms)
-            .finish_non_exhaustive()
-    }
-}
-
-impl Default for Settings {
-    /// Kafka's defaults, this machine's clock and randomness.
-    fn default() -> Settings {
-        Settings {
-            limits: Arc::new(Limits::default),
-            expiry_interval_ms: 10 * 60 * 1000,
-            clock: steady_clock(),
-            random_id: Arc::new(|| uuid::Uuid::new_v4().to_string()),
-        }
-    }
-}
-
-/// The wall clock at the start and a monotonic one from there: sessions must not end because
-/// somebody set the time.
-fn steady_clock() -> Arc<dyn Fn() -> Millis + Send + Sync> {
-    let since_epoch = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .unwrap_or_default();
-    let started = tokio::time::Instant::now();
-    Arc::new(move || {
-        let now = since_epoch.saturating_add(started.elapsed());
-        Millis::try_from(now.as_millis()).unwrap_or(Millis::MAX)
-    })
-}
-
 /// The groups that this broker coordinates.
 #[derive(Debug)]
 pub struct Coordinator {
     settings: Settings,
     service: Arc<Service<Message>>,
+    background: BackgroundPool,
 }
 
 impl Coordinator {
@@ -93,9 +50,25 @@ impl Coordinator {
     /// If the service is already registered.
     pub fn register(runtime: &Runtime, settings: Settings) -> Result<Self, RegistrationError> {
         let shared = settings.clone();
-        let factory = move |partition| GroupShardFactory::new(partition, shared.clone());
+        let background = BackgroundPool::default();
+        let factory_pool = background.clone();
+        let factory = move |partition| {
+            GroupShardFactory::new(partition, shared.clone(), factory_pool.clone())
+        };
         let service = runtime.register(SPEC, factory)?;
-        Ok(Self { settings, service })
+        Ok(Self {
+            settings,
+            service,
+            background,
+        })
+    }
+
+    /// # Errors
+    /// Why a subscription's regular expression is not accepted.
+    pub async fn check_regex(&self, regex: Name) -> Result<(), String> {
+        self.background
+            .run(move || compile_regex(&regex).map(drop))
+            .await
     }
 
     /// `__consumer_offsets`, created if necessary.
@@ -207,8 +180,14 @@ impl Coordinator {
             // While groups are loaded, the last count stands.
             if let Ok(counted) = self.service.query_all(Message::Count).await {
                 let of_state = |state| counted.values().filter_map(|c| c.by_state.get(state)).sum();
-                let by_state = Group::STATE_NAMES.map(|state| (state, of_state(state)));
-                metrics::set_groups(&by_state, counted.values().map(|c| c.members).sum());
+                let by_state = Membership::STATE_NAMES.map(|state| (state, of_state(state)));
+                let of_type = |name| counted.values().filter_map(|c| c.by_type.get(name)).sum();
+                let by_type = Membership::TYPE_NAMES.map(|name| (name, of_type(name)));
+                metrics::set_groups(
+                    &by_state,
+                    &by_type,
+                    counted.values().map(|c| c.members).sum(),
+                );
             }
         }
     }

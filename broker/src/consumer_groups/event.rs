@@ -6,18 +6,17 @@
 //! Not here: Kafka's messages and error codes (the API room translates), and any clock or I/O.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::consumer::{
+    AssignmentResult, ConsumerDescription, ConsumerHeartbeat, HeartbeatResponse, JOIN_EPOCH,
+};
 use super::record::{CommittedOffset, Record, TopicId};
 
+pub use super::record::Name;
 pub use crate::coordinators::{Millis, Producer, WriteError};
-
-/// A group, member, instance, protocol or topic name. Copied out of the request: a slice of the
-/// request's frame, kept for as long as a member lives, would pin the whole frame.
-pub type Name = Arc<str>;
 
 /// Identifies one [`Effect::Persist`] until its outcome comes back.
 pub type Token = u64;
@@ -79,6 +78,22 @@ pub enum Refusal {
     /// The transaction that offsets are committed in is over.
     #[error("the transaction is over")]
     TransactionOver,
+    #[error("the member epoch is not the current one; give up all partitions and rejoin")]
+    FencedMemberEpoch,
+    #[error("the member epoch is stale; retry after the next heartbeat")]
+    StaleMemberEpoch,
+    #[error(
+        "another member uses this group.instance.id; stop it, or wait for its session to expire"
+    )]
+    UnreleasedInstance,
+    #[error("members of the consumer protocol need OffsetCommit version 9 or later")]
+    CommitVersionTooOld,
+    #[error(
+        "the classic group cannot be converted to the consumer protocol while it has members: {0}"
+    )]
+    UpgradeRefused(&'static str),
+    #[error("{0}")]
+    InvalidRequest(&'static str),
 }
 
 /// A way to answer one request, once.
@@ -285,6 +300,8 @@ pub struct Commit {
     pub generation: i32,
     /// Set for a static member.
     pub instance_id: Option<Name>,
+    /// The request can carry a member epoch in `generation` (OffsetCommit version 9 and later).
+    pub supports_member_epoch: bool,
     /// Old clients may ask for a retention of their own.
     pub retention: Option<Millis>,
     /// What to remember.
@@ -357,8 +374,21 @@ pub enum Event {
     Leave(Ticket<LeaveReply>, Vec<Leaving>),
     /// OffsetCommit.
     Commit(Ticket<CommitReply>, Commit),
-    /// OffsetFetch.
-    FetchOffsets(Ticket<Result<Fetched, Refusal>>, Wanted),
+    /// OffsetFetch, with the member id and epoch if the request has them.
+    FetchOffsets(
+        Ticket<Result<Fetched, Refusal>>,
+        Wanted,
+        Option<(Name, i32)>,
+    ),
+    /// ConsumerGroupHeartbeat.
+    ConsumerHeartbeat(
+        Ticket<Result<HeartbeatResponse, Refusal>>,
+        Box<ConsumerHeartbeat>,
+    ),
+    /// ConsumerGroupDescribe.
+    ConsumerDescribe(Ticket<Result<ConsumerDescription, Refusal>>),
+    /// A target assignment was computed in the background.
+    Assigned(AssignmentResult),
     /// TxnOffsetCommit, of this producer: the offsets count when its transaction is committed.
     Stage(Ticket<CommitReply>, Commit, Producer),
     /// A producer's transaction has ended, and whether it was committed.
@@ -388,6 +418,7 @@ impl Event {
         match self {
             Event::Join(..)
             | Event::Sync(..)
+            | Event::ConsumerHeartbeat(..)
             | Event::Leave(..)
             | Event::Delete(..)
             | Event::DeleteOffsets(..)
@@ -398,10 +429,20 @@ impl Event {
             | Event::Stage(..)
             | Event::Ended(..)
             | Event::Describe(..)
+            | Event::ConsumerDescribe(..)
+            | Event::Assigned(..)
             | Event::Expire
             | Event::Tick
             | Event::Persisted(..)
             | Event::PersistFailed(..) => false,
+        }
+    }
+
+    pub(super) fn needs_existing_group(&self) -> bool {
+        match self {
+            Event::ConsumerHeartbeat(_, request) => request.member_epoch != JOIN_EPOCH,
+            Event::Describe(_) | Event::Delete(_) | Event::DeleteOffsets(..) => true,
+            _ => false,
         }
     }
 
@@ -418,9 +459,12 @@ impl Event {
                 Some(ticket.accept(Err(refusal)))
             }
             Event::DeleteOffsets(ticket, _) => Some(ticket.accept(Err(refusal))),
-            Event::FetchOffsets(ticket, _) => Some(ticket.accept(Err(refusal))),
+            Event::ConsumerHeartbeat(ticket, _) => Some(ticket.accept(Err(refusal))),
+            Event::ConsumerDescribe(ticket) => Some(ticket.accept(Err(refusal))),
+            Event::FetchOffsets(ticket, ..) => Some(ticket.accept(Err(refusal))),
             Event::Describe(ticket) => Some(ticket.accept(Err(refusal))),
             Event::TopicsDeleted(..)
+            | Event::Assigned(..)
             | Event::Ended(..)
             | Event::Expire
             | Event::Tick

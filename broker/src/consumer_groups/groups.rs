@@ -1,21 +1,25 @@
 //! The groups of one partition of `__consumer_offsets`, as a coordinator's state: who is asked, who is woken when, and
 //! what is written.
 //!
-//! Not here: what a group decides (`state`), and the task that all this happens in (`coordinators`).
+//! Not here: what a group decides (`group`), and the task that all this happens in (`coordinators`).
 
+use super::background::BackgroundPool;
 use super::codec;
-use super::coordinator::Settings;
+use super::consumer::AssignmentJob;
 use super::event::{Commit, CommitReply, Effect, Event, Name, Refusal, Ticket, Token};
+use super::group::Group;
 use super::lag::{Committed, Looked};
+use super::limits::Limits;
 use super::record::TopicId;
+use super::settings::Settings;
 use super::staging::Staging;
-use super::state::{Group, Limits};
 use crate::coordinators::{
-    Content, LogPosition, LogRecord, Millis, Producer, Responder, Shard, ShardFactory, Timers,
-    Write, WriteClass, WriteError,
+    Content, Lease, LogPosition, LogRecord, Millis, Producer, Responder, Shard, ShardFactory,
+    Timers, Write, WriteClass, WriteError,
 };
 use crate::metrics;
 use crate::partition::{Ending, Rounds};
+use futures_util::future::BoxFuture;
 use logd_proto::record_batch::Marker;
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
@@ -31,12 +35,15 @@ pub struct Listed {
     pub protocol_type: Name,
     /// One of Kafka's state names.
     pub state: &'static str,
+    /// `classic` or `consumer`.
+    pub group_type: &'static str,
 }
 
 /// How many groups there are in each state, and members in all of them.
 #[derive(Debug, Default)]
 pub struct Counted {
     pub by_state: HashMap<&'static str, usize>,
+    pub by_type: HashMap<&'static str, usize>,
     pub members: usize,
 }
 
@@ -74,6 +81,7 @@ pub enum Message {
 pub struct GroupShardFactory {
     index: i32,
     settings: Settings,
+    background: BackgroundPool,
     /// Topics deleted while the groups were not here to hear it.
     gone: BTreeSet<TopicId>,
     /// Of the transactions in this term: their log may be read again in the middle of it.
@@ -81,10 +89,11 @@ pub struct GroupShardFactory {
 }
 
 impl GroupShardFactory {
-    pub(super) fn new(index: i32, settings: Settings) -> Self {
+    pub(super) fn new(index: i32, settings: Settings, background: BackgroundPool) -> Self {
         Self {
             index,
             settings,
+            background,
             gone: BTreeSet::new(),
             rounds: Arc::default(),
         }
@@ -97,13 +106,13 @@ impl ShardFactory for GroupShardFactory {
     fn create(&self) -> GroupShard {
         GroupShard {
             index: self.index,
-            limits: (self.settings.limits)(),
             settings: self.settings.clone(),
             groups: HashMap::new(),
             timers: Timers::default(),
             staging: Staging::new(self.rounds.clone()),
             epoch: 0,
             writes: Vec::new(),
+            jobs: Vec::new(),
             next_expiry: Millis::MAX,
         }
     }
@@ -123,6 +132,16 @@ impl ShardFactory for GroupShardFactory {
         groups.for_all(|| Event::TopicsDeleted(gone.clone()));
     }
 
+    fn take_tasks(&self, shard: &mut GroupShard, _: &Lease) -> Vec<BoxFuture<'static, Message>> {
+        let task = |(id, job): (Name, AssignmentJob)| -> BoxFuture<'static, Message> {
+            let pool = self.background.clone();
+            Box::pin(
+                async move { Message::Group(id, Event::Assigned(pool.run(|| job.run()).await)) },
+            )
+        };
+        shard.jobs.drain(..).map(task).collect()
+    }
+
     fn on_rejected(&mut self, message: Message) {
         if let Message::TopicsDeleted(topics) = message {
             self.gone.extend(topics);
@@ -133,13 +152,12 @@ impl ShardFactory for GroupShardFactory {
 pub struct GroupShard {
     index: i32,
     settings: Settings,
-    /// As they were when the log began to be read.
-    limits: Limits,
     groups: HashMap<Name, Group>,
     timers: Timers<Name>,
     staging: Staging,
     epoch: i32,
     writes: Vec<Write<Written>>,
+    jobs: Vec<(Name, AssignmentJob)>,
     next_expiry: Millis,
 }
 
@@ -162,14 +180,14 @@ impl Shard for GroupShard {
         let (key, value, staged_by) = (record.key, record.value, record.transaction);
         // Other kinds of records are ignored.
         if let Some((id, record)) = codec::decode(key, value).map_err(|why| why.to_string())? {
-            let (now, limits) = (self.now(), self.limits);
+            let now = self.now();
             let group = self
                 .groups
                 .entry(id.clone())
-                .or_insert_with(|| Group::new(id, limits));
-            group.restore_staged(now, record, staged_by);
+                .or_insert_with(|| Group::new(id, Limits::default()));
+            group.replay(now, record, staged_by);
             if let Some(producer) = staged_by {
-                self.staging.enter(producer, group.id().clone());
+                self.staging.enter(producer, group.id.clone());
             }
         }
         Ok(())
@@ -304,8 +322,9 @@ impl GroupShard {
     /// The log is read: the groups that are left are live from now on.
     fn wake(&mut self) {
         let now = self.now();
-        self.groups.retain(|_, group| {
-            group.wake(now);
+        self.groups.retain(|id, group| {
+            group.set_limits((self.settings.limits)(id));
+            group.activate(now);
             !group.is_vacant()
         });
         self.next_expiry = now.saturating_add(self.settings.expiry_interval_ms);
@@ -323,9 +342,9 @@ impl GroupShard {
     fn committed(&self, at_most: usize) -> Looked {
         let groups = self.groups.values();
         let mut all = groups.flat_map(|group| {
-            let offsets = group.offsets.committed();
+            let offsets = group.offsets.store.committed();
             offsets.map(|((topic, partition), offset)| Committed {
-                group: group.id().clone(),
+                group: group.id.clone(),
                 topic: topic.clone(),
                 partition: *partition,
                 offset: offset.offset,
@@ -340,9 +359,10 @@ impl GroupShard {
         self.groups
             .values()
             .map(|group| Listed {
-                id: group.id().clone(),
-                protocol_type: group.protocol_type().cloned().unwrap_or_default(),
-                state: group.state_name(),
+                id: group.id.clone(),
+                protocol_type: group.membership.protocol_type(),
+                group_type: group.membership.type_name(),
+                state: group.membership.state_name(),
             })
             .collect()
     }
@@ -350,8 +370,15 @@ impl GroupShard {
     fn count(&self) -> Counted {
         let mut counted = Counted::default();
         for group in self.groups.values() {
-            *counted.by_state.entry(group.state_name()).or_default() += 1;
-            counted.members += group.members_count();
+            *counted
+                .by_state
+                .entry(group.membership.state_name())
+                .or_default() += 1;
+            *counted
+                .by_type
+                .entry(group.membership.type_name())
+                .or_default() += 1;
+            counted.members += group.membership.members_count();
         }
         counted
     }
@@ -359,15 +386,17 @@ impl GroupShard {
     /// Asks the group, and does what it says.
     fn step(&mut self, id: &Name, event: Event) {
         let now = self.now();
-        let limits = (self.settings.limits)();
+        let limits = (self.settings.limits)(id);
         let group = self
             .groups
             .entry(id.clone())
             .or_insert_with(|| Group::new(id.clone(), limits));
-        group.lives_by(limits);
-        let generation = group.generation();
-        let effects = group.step(now, event);
-        if group.generation() > generation {
+        group.set_limits(limits);
+        let generation = group.membership.generation();
+        let effects = group.step(now, &(self.settings.catalog)(), event);
+        self.jobs
+            .extend(group.take_job().map(|job| (id.clone(), job)));
+        if group.membership.generation() > generation {
             metrics::group_rebalanced();
         }
         for effect in effects {

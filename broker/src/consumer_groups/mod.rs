@@ -1,43 +1,41 @@
-//! Consumer groups by the classic protocol: membership, assignments, offsets.
+//! The group coordinator: membership by the classic or the consumer protocol, and committed offsets.
 //!
-//! Promise: stock clients, eager or cooperative, static or dynamic, form groups here, and what
-//! they were told survives the loss of this broker, because it was in the log before they were
-//! told.
-//! Invariant: each group has one owner, the task of its partition of `__consumer_offsets`, on the
-//! broker that leads that partition; decisions are pure (`state`), the doing is in `coordinators`.
-//!
-//! Not here: Kafka's messages and error codes (the API room), and the task and the log that all this happens in
-//! (`coordinators`).
+//! What a client is told is in the log first, and so survives the loss of this broker. Each group
+//! is owned by the task of its partition of `__consumer_offsets` (see `coordinators`). `api`
+//! translates Kafka's messages and error codes.
 
-// What is done about the decisions.
+mod background;
 mod coordinator;
 mod groups;
 mod lag;
+mod settings;
 
-// The pure part: the words, then the rules.
+// Pure state machines.
+mod catalog;
+mod classic;
+mod codec;
 mod commit;
+pub mod consumer;
 mod event;
-mod join;
-mod leave;
-mod member;
+mod group;
+mod limits;
+mod membership;
 mod offsets;
-mod rebalance;
+mod outbox;
 mod record;
 mod staging;
-mod state;
-mod sync;
-
-mod codec;
 
 /// The topic in which groups live.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-pub use coordinator::{Answer, Coordinator, Settings};
+pub use catalog::{Catalog, Requester, StaticCatalog, TopicCatalog};
+pub use coordinator::{Answer, Coordinator};
 pub use event::*;
 pub use groups::{Listed, Staged};
 pub use lag::{HighWatermarkSource, HighWatermarks, keep as keep_lags};
+pub use limits::Limits;
 pub use record::{CommittedOffset, GroupRecord, MemberRecord, Record, TopicId};
-pub use state::{Group, Limits, Remembered};
+pub use settings::Settings;
 
 #[cfg(test)]
 mod random_tests;

@@ -204,3 +204,16 @@ impl Offsets {
         };
     }
 }
+
+/// The topics a group consumes, as far as its broker can tell.
+pub(super) enum InUse {
+    Nothing,
+    These(BTreeSet<Name>),
+    Unknown,
+}
+
+impl InUse {
+    pub fn has(&self, topic: &Name) -> bool {
+        matches!(self, InUse::These(topics) if topics.contains(topic))
+    }
+}

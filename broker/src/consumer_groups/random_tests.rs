@@ -166,7 +166,7 @@ impl Run {
             match seat.join.as_mut().map(|answer| answer.try_recv()) {
                 Some(Ok(JoinReply::Joined(joined))) => {
                     assert!(
-                        joined.generation <= self.world.group.generation(),
+                        joined.generation <= self.world.group.membership.generation(),
                         "a generation is in force before anybody is told of it"
                     );
                     seat.leads = joined.leader == joined.member_id;
@@ -222,14 +222,14 @@ impl Run {
 
     fn check(&mut self) {
         let group = &self.world.group;
-        let generation = group.generation();
+        let generation = group.membership.generation();
         assert!(
             generation >= self.highest_generation || generation == 0,
             "generations only rise, also over crashes, until the group is forgotten"
         );
         self.highest_generation = generation;
         let remembered = group.remembered();
-        if group.state_name() == "Stable" {
+        if group.membership.state_name() == "Stable" {
             let record = remembered.group.as_ref().unwrap();
             let leader = record.leader.as_ref().unwrap();
             assert!(
@@ -246,7 +246,7 @@ impl Run {
             "an acknowledged offset is there: {committed:?} {:?}",
             self.acknowledged
         );
-        if self.world.open.is_empty() && group.state_name() != "PreparingRebalance" {
+        if self.world.open.is_empty() && group.membership.state_name() != "PreparingRebalance" {
             self.same_after_reload();
         }
     }

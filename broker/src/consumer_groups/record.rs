@@ -8,7 +8,12 @@
 
 use bytes::Bytes;
 
-use super::event::{Millis, Name};
+use crate::coordinators::Millis;
+use logd_proto::consumer_group_records::ConsumerRecord;
+
+/// A group, member, instance, protocol or topic name. Copied out of the request: a slice of the
+/// request's frame, kept for as long as a member lives, would pin the whole frame.
+pub type Name = std::sync::Arc<str>;
 
 /// A topic's id as the 16 bytes of the wire; all zero when unknown.
 pub type TopicId = [u8; 16];
@@ -82,4 +87,12 @@ pub enum Record {
     },
     /// The group, or its deletion.
     Group(Option<GroupRecord>),
+    /// Part of a group that uses the consumer protocol.
+    Consumer(ConsumerRecord),
+}
+
+impl From<ConsumerRecord> for Record {
+    fn from(record: ConsumerRecord) -> Self {
+        Self::Consumer(record)
+    }
 }

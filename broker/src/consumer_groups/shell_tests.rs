@@ -35,7 +35,7 @@ fn with_retention(log: &Arc<MemoryLog>, offsets_retention_ms: Millis) -> Coordin
         ..Limits::default()
     };
     let settings = Settings {
-        limits: Arc::new(move || limits),
+        limits: Arc::new(move |_| limits),
         expiry_interval_ms: 50,
         ..Settings::default()
     };
@@ -53,7 +53,7 @@ async fn commit_offset(groups: &Coordinator, group: &str, offset: i64) -> Commit
 
 async fn committed(groups: &Coordinator, group: &str) -> Result<Option<i64>, Refusal> {
     let wanted = Wanted::These(vec![("t".into(), 0)]);
-    let event = |ticket| Event::FetchOffsets(ticket, wanted);
+    let event = |ticket| Event::FetchOffsets(ticket, wanted, None);
     let rows = groups.submit(group, event).await?.wait().await??;
     Ok(rows.offsets[0].2.as_ref().map(|offset| offset.offset))
 }

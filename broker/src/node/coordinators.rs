@@ -2,12 +2,14 @@
 
 use super::member::Member;
 use super::now_ms;
+use super::topic_catalog::ClusterCatalog;
 use crate::config::live::Live;
 use crate::config::start::GroupConfig;
 use crate::consumer_groups;
 use crate::coordinators::{ClusterHost, RegistrationError, Runtime};
 use crate::partition::Clock;
 use crate::transactions::{self, TransactionCoordinator};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub(super) struct Coordinators {
@@ -23,9 +25,20 @@ pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationErro
         peers: member.peers.clone(),
         settings: member.settings.clone(),
     });
-    let live = member.settings.clone();
+    let (limits, topics) = (host.clone(), host.clone());
     let settings = consumer_groups::Settings {
-        limits: Arc::new(move || group_limits(&live.now().config.group)),
+        limits: Arc::new(move |id| {
+            group_limits(
+                &limits.settings.now().config.group,
+                limits.cluster.view().groups.get(id),
+            )
+        }),
+        catalog: Arc::new(move || {
+            Arc::new(ClusterCatalog {
+                view: topics.cluster.view(),
+                settings: topics.settings.now(),
+            })
+        }),
         ..consumer_groups::Settings::default()
     };
     let clock = settings.clock.clone();
@@ -46,13 +59,17 @@ pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationErro
     })
 }
 
-fn group_limits(config: &GroupConfig) -> consumer_groups::Limits {
+fn group_limits(
+    config: &GroupConfig,
+    overrides: Option<&BTreeMap<String, String>>,
+) -> consumer_groups::Limits {
     consumer_groups::Limits {
         session_timeout_ms_min: config.min_session_timeout_ms,
         session_timeout_ms_max: config.max_session_timeout_ms,
         initial_rebalance_delay_ms: config.initial_rebalance_delay_ms,
         members_max: config.max_size,
         offsets_retention_ms: config.offsets_retention_ms,
+        consumer: config.consumer.with_overrides(overrides),
         ..consumer_groups::Limits::default()
     }
 }

@@ -90,7 +90,7 @@ async fn a_group_that_says_nothing_shows_the_defaults_and_whom_they_are_for() {
     for shown in &all {
         assert!(!shown.read_only && shown.config_type == 3, "an int");
         let note = shown.documentation.as_deref().unwrap_or_default();
-        assert!(note.contains("without effect on classic members"), "{note}");
+        assert!(note.contains("no effect on classic members"), "{note}");
     }
     let refused = described(&mut socket, GROUP, "").await;
     assert_eq!(refused.error_code, ErrorCode::InvalidRequest.code());

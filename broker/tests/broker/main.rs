@@ -22,6 +22,7 @@ mod cluster_moves;
 mod cluster_recover;
 mod compaction;
 mod configs;
+mod consumer_protocol;
 mod damage;
 mod describes;
 mod every_admin_version;

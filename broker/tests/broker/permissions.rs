@@ -102,7 +102,11 @@ fn rows(api: ApiKey) -> Vec<Row> {
         ApiKey::JoinGroup | ApiKey::Heartbeat | ApiKey::LeaveGroup | ApiKey::SyncGroup => {
             vec![group(Read)]
         }
-        ApiKey::DescribeGroups => vec![group(Describe)],
+        ApiKey::ConsumerGroupHeartbeat => vec![
+            group(Read).beside(Describe, Kind::Topic),
+            topic(Describe).beside(Read, Kind::Group),
+        ],
+        ApiKey::DescribeGroups | ApiKey::ConsumerGroupDescribe => vec![group(Describe)],
         ApiKey::ListGroups => vec![group(Describe).silently(), cluster(Describe).silently()],
         ApiKey::DeleteGroups => vec![group(Delete)],
         ApiKey::CreateTopics => vec![topic(Create), or_cluster(Create)],

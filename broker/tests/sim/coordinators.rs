@@ -3,13 +3,14 @@
 
 use crate::dice::Dice;
 use crate::faults::Fault;
+use crate::group_members::run_group;
 use crate::lies::Lie;
 use crate::net::BROKERS;
 use crate::service_client::ServiceClient;
 use crate::services::Catalog;
 use crate::world::World;
 use crate::{BAD_DAYS_MS, each_seed, number};
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join3};
 use logd::consumer_groups::OFFSETS_TOPIC;
 use logd::coordinators::Producer;
 use logd::partition::ValidBatch;
@@ -22,6 +23,7 @@ use std::task::{Context, Poll, Waker};
 
 const PRODUCERS: usize = 4;
 const CONSUMERS: usize = 2;
+const GROUP_MEMBERS: usize = 3;
 
 /// How long the clients may take to finish once the faults have ended.
 const RECOVERY_MS: u64 = 60_000;
@@ -204,7 +206,11 @@ async fn workload(
     }));
     let consumers = clients.by_ref().take(CONSUMERS);
     let consumers = join_all(consumers.map(|(client, dice)| run_consumer(client, dice)));
-    let (committed, offsets) = join(producers, consumers).await;
+    let group = run_group(
+        clients.by_ref().take(GROUP_MEMBERS).collect(),
+        partitions as usize,
+    );
+    let (committed, offsets, ()) = join3(producers, consumers, group).await;
 
     let readers = clients
         .zip(0..partitions)

@@ -36,6 +36,7 @@ mod chaos;
 mod coordinators;
 mod faults;
 mod forged;
+mod group_members;
 mod healing;
 mod invariants;
 mod lies;

@@ -4,6 +4,7 @@ use crate::client::{Ask, Reply};
 use crate::net::BROKERS;
 use crate::services::{ServiceCall, Services};
 use crate::world::World;
+use logd::consumer_groups::consumer::{ConsumerHeartbeat, HeartbeatResponse};
 use logd::consumer_groups::{
     Commit, Event, OFFSETS_TOPIC, OffsetToCommit, Refusal, Staged, Wanted,
 };
@@ -204,6 +205,7 @@ impl ServiceClient<'_> {
             generation: -1,
             instance_id: None,
             retention: None,
+            supports_member_epoch: true,
             offsets: vec![offset],
         }
     }
@@ -217,6 +219,21 @@ impl ServiceClient<'_> {
             submitted.await.ok()?.wait().await.ok()?.ok()?[0].ok()
         })
         .await;
+    }
+
+    pub async fn consumer_heartbeat(
+        &mut self,
+        group: &'static str,
+        request: ConsumerHeartbeat,
+    ) -> Result<HeartbeatResponse, Refusal> {
+        self.call(("ConsumerGroupHeartbeat", 0), move |broker| async move {
+            let submitted = broker.groups.submit(group, |ticket| {
+                Event::ConsumerHeartbeat(ticket, Box::new(request))
+            });
+            let response = submitted.await.ok()?.wait().await.ok();
+            response.filter(|response| *response != Err(Refusal::NotAvailable))
+        })
+        .await
     }
 
     /// False if the transaction must be aborted.
@@ -260,9 +277,9 @@ impl ServiceClient<'_> {
     pub async fn stable_offset(&mut self) -> i64 {
         let group = self.group.clone();
         self.call(("OffsetFetch", 0), |broker| async move {
-            let submitted = broker
-                .groups
-                .submit(&group, |ticket| Event::FetchOffsets(ticket, Wanted::All));
+            let submitted = broker.groups.submit(&group, |ticket| {
+                Event::FetchOffsets(ticket, Wanted::All, None)
+            });
             let mut fetched = submitted.await.ok()?.wait().await.ok()?.ok()?;
             let committed = fetched
                 .offsets

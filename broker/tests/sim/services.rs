@@ -173,7 +173,21 @@ impl Services {
         });
         tokio::spawn(host.clone().announce_leaders());
         let runtime = Runtime::new(host.clone(), clock.clone());
+        let topics = host
+            .catalog
+            .topics
+            .iter()
+            .map(|(name, t)| (name.as_str().into(), t.id, t.partitions));
+        let topics = Arc::new(consumer_groups::StaticCatalog {
+            version: 0,
+            topics: topics.collect(),
+        });
+        let mut limits = consumer_groups::Limits::default();
+        limits.consumer.session_timeout_ms = crate::group_members::SESSION_TIMEOUT_MS as i64;
+        limits.consumer.assignment_interval_ms = 100;
         let settings = consumer_groups::Settings {
+            catalog: Arc::new(move || topics.clone()),
+            limits: Arc::new(move |_| limits),
             clock: clock.clone(),
             ..Default::default()
         };

@@ -76,7 +76,14 @@ const EDGES: &[(&str, &[&str])] = &[
     ("operator", &["access", "cluster", "partition", "peers"]),
     (
         "consumer_groups",
-        &["cluster", "coordinators", "metrics", "partition"],
+        &[
+            "access",
+            "cluster",
+            "config",
+            "coordinators",
+            "metrics",
+            "partition",
+        ],
     ),
     (
         "coordinators",
@@ -147,7 +154,7 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
     ),
     ("cluster::metadata", &[]),
     ("config::live", &["config::start", "config::topic"]),
-    ("config::start", &["config::topic"]),
+    ("config::start", &["config::group", "config::topic"]),
     ("config::group", &["config::topic"]),
     ("config::topic", &[]),
 ];

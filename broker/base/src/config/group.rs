@@ -1,72 +1,128 @@
 //! A group's configuration under Kafka's own names.
 //!
-//! Promise: the values accepted are those that Kafka accepts by default. Every text about them says
-//! that they are for members that speak the `consumer` protocol (KIP-848), which is not served here
-//! yet. Classic members send their own timeouts when they join, in Kafka too.
+//! It applies to members of the consumer protocol (KIP-848). Classic members send their own timeouts.
 //! Not here: settings of share groups and of streams groups. They are refused: there are no such
 //! groups, so each would make a promise that is not kept (how often a record is delivered, how many
 //! replicas stand by). Nor who may set what, and where it is kept (`cluster`).
 
 use super::topic::{Described, Kind, Layer, Source};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Part of each setting's description, and of the log line when one is set.
-pub const NOTE: &str = "For members that speak the consumer protocol (KIP-848), which logd does not \
-                        serve yet; without effect on classic members, which send their own \
-                        timeouts when they join.";
+/// Part of each setting's description.
+const NOTE: &str = "It has no effect on classic members, which send their own timeouts.";
 
-/// One of them; each is a whole number.
-struct Row {
-    name: &'static str,
-    /// The value if the group sets none. Kafka's brokers have it under the same name after
-    /// `group.`.
-    default: i64,
-    /// The range that Kafka's brokers accept while their own limits are the defaults.
-    least: i64,
-    most: i64,
-    meaning: &'static str,
+const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
+const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
+const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
+
+pub const ASSIGNMENT_INTERVAL_MS_MAX: i64 = 15_000;
+
+/// Whether a group that has members may change from classic to consumer (upgrade), and back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MigrationPolicy {
+    Bidirectional,
+    Upgrade,
+    Downgrade,
+    Disabled,
 }
 
-const fn row(
-    name: &'static str,
-    default: i64,
-    least: i64,
-    most: i64,
-    meaning: &'static str,
-) -> Row {
-    Row {
-        name,
-        default,
-        least,
-        most,
-        meaning,
+impl MigrationPolicy {
+    pub fn allows_upgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Upgrade)
+    }
+
+    pub fn allows_downgrade(self) -> bool {
+        matches!(self, Self::Bidirectional | Self::Downgrade)
     }
 }
 
+/// The broker's `group.consumer.*` settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ConsumerSettings {
+    pub session_timeout_ms: i64,
+    pub min_session_timeout_ms: i64,
+    pub max_session_timeout_ms: i64,
+    pub heartbeat_interval_ms: i64,
+    pub min_heartbeat_interval_ms: i64,
+    pub max_heartbeat_interval_ms: i64,
+    pub assignment_interval_ms: i64,
+    pub migration_policy: MigrationPolicy,
+}
+
+impl Default for ConsumerSettings {
+    /// Kafka's defaults.
+    fn default() -> Self {
+        Self {
+            session_timeout_ms: 45_000,
+            min_session_timeout_ms: 45_000,
+            max_session_timeout_ms: 60_000,
+            heartbeat_interval_ms: 5_000,
+            min_heartbeat_interval_ms: 5_000,
+            max_heartbeat_interval_ms: 15_000,
+            assignment_interval_ms: 1_000,
+            migration_policy: MigrationPolicy::Bidirectional,
+        }
+    }
+}
+
+impl ConsumerSettings {
+    /// Applies a group's configuration.
+    pub fn with_overrides(mut self, overrides: Option<&BTreeMap<String, String>>) -> Self {
+        for (name, value) in [
+            (ASSIGNMENT_INTERVAL, &mut self.assignment_interval_ms),
+            (HEARTBEAT_INTERVAL, &mut self.heartbeat_interval_ms),
+            (SESSION_TIMEOUT, &mut self.session_timeout_ms),
+        ] {
+            *value = overrides
+                .and_then(|set| set.get(name)?.parse().ok())
+                .unwrap_or(*value);
+        }
+        // The two can be set independently, and a session must outlast the interval.
+        if self.heartbeat_interval_ms >= self.session_timeout_ms {
+            self.heartbeat_interval_ms = (self.session_timeout_ms / 3).max(1);
+        }
+        self
+    }
+}
+
+/// One setting of a group; each is a whole number.
+struct Row {
+    name: &'static str,
+    /// The broker's value, whose name has the prefix `group.`.
+    default: i64,
+    least: i64,
+    most: i64,
+    meaning: &'static str,
+}
+
 /// In the order of their names.
-const TABLE: &[Row] = &[
-    row(
-        "consumer.assignment.interval.ms",
-        1_000,
-        0,
-        15_000,
-        "The least time between two assignments of the group.",
-    ),
-    row(
-        "consumer.heartbeat.interval.ms",
-        5_000,
-        5_000,
-        15_000,
-        "How often members are told to send heartbeats.",
-    ),
-    row(
-        "consumer.session.timeout.ms",
-        45_000,
-        45_000,
-        60_000,
-        "A member that sends no heartbeat for this long is removed from the group.",
-    ),
-];
+fn rows(broker: &ConsumerSettings) -> [Row; 3] {
+    [
+        Row {
+            name: ASSIGNMENT_INTERVAL,
+            default: broker.assignment_interval_ms,
+            least: 0,
+            most: ASSIGNMENT_INTERVAL_MS_MAX,
+            meaning: "The least time between two assignments of the group.",
+        },
+        Row {
+            name: HEARTBEAT_INTERVAL,
+            default: broker.heartbeat_interval_ms,
+            least: broker.min_heartbeat_interval_ms,
+            most: broker.max_heartbeat_interval_ms,
+            meaning: "How often members are told to send heartbeats.",
+        },
+        Row {
+            name: SESSION_TIMEOUT,
+            default: broker.session_timeout_ms,
+            least: broker.min_session_timeout_ms,
+            most: broker.max_session_timeout_ms,
+            meaning: "A member that sends no heartbeat for this long is removed from the group.",
+        },
+    ]
+}
 
 /// What settings of other kinds of groups begin with.
 const OF_OTHER_GROUPS: [(&str, &str); 2] = [("share.", "share"), ("streams.", "streams")];
@@ -91,8 +147,8 @@ pub enum GroupConfigError {
     NotAList(&'static str),
 }
 
-fn row_of(name: &str) -> Result<&'static Row, GroupConfigError> {
-    let known = TABLE.iter().find(|row| row.name == name);
+fn row_of(name: &str, broker: &ConsumerSettings) -> Result<Row, GroupConfigError> {
+    let known = rows(broker).into_iter().find(|row| row.name == name);
     known.ok_or_else(|| unknown(name))
 }
 
@@ -102,8 +158,7 @@ fn unknown(name: &str) -> GroupConfigError {
     match others.find(|(prefix, _)| name.starts_with(prefix)) {
         Some((_, kind)) => GroupConfigError::OfOtherGroups { name, kind },
         None => {
-            let known: Vec<&str> = TABLE.iter().map(|row| row.name).collect();
-            let known = known.join(", ");
+            let known = [ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT].join(", ");
             GroupConfigError::Unknown { name, known }
         }
     }
@@ -111,18 +166,14 @@ fn unknown(name: &str) -> GroupConfigError {
 
 /// The value in the form in which it is kept.
 ///
-/// ```
-/// use logd_base::config::group::check;
-///
-/// assert_eq!(check("consumer.session.timeout.ms", " 050000 ").unwrap(), "50000");
-/// let why = check("consumer.session.timeout.ms", "6000").unwrap_err();
-/// assert!(why.to_string().contains("from 45000 to 60000"));
-/// ```
-///
 /// # Errors
 /// If groups have no such setting, or the value is not valid.
-pub fn check(name: &str, value: &str) -> Result<String, GroupConfigError> {
-    let row = row_of(name)?;
+pub fn check(
+    name: &str,
+    value: &str,
+    broker: &ConsumerSettings,
+) -> Result<String, GroupConfigError> {
+    let row = row_of(name, broker)?;
     let number = value.trim().parse::<i64>().ok();
     let number = number.filter(|n| (row.least..=row.most).contains(n));
     let number = number.ok_or_else(|| GroupConfigError::Invalid {
@@ -136,16 +187,18 @@ pub fn check(name: &str, value: &str) -> Result<String, GroupConfigError> {
 
 /// Why nothing is appended to a setting or subtracted from it: none of them is a list.
 pub fn not_a_list(name: &str) -> GroupConfigError {
-    match row_of(name) {
+    match row_of(name, &ConsumerSettings::default()) {
         Ok(row) => GroupConfigError::NotAList(row.name),
         Err(unknown) => unknown,
     }
 }
 
 /// Every setting of a group, by name; `set` has those that were set for it.
-pub fn described(set: &BTreeMap<String, String>) -> Vec<Described> {
-    let known = TABLE.iter().map(|row| describe(row, set.get(row.name)));
-    let of_others = set.iter().filter(|(name, _)| row_of(name).is_err());
+pub fn described(set: &BTreeMap<String, String>, broker: &ConsumerSettings) -> Vec<Described> {
+    let known = rows(broker)
+        .into_iter()
+        .map(|row| describe(&row, set.get(row.name)));
+    let of_others = set.iter().filter(|(name, _)| row_of(name, broker).is_err());
     let of_others = of_others.map(|(name, value)| Described {
         name: name.clone(),
         kind: Kind::String,
@@ -189,6 +242,14 @@ fn layer(name: String, value: &str, source: Source) -> Layer {
 mod tests {
     use super::*;
 
+    fn check(name: &str, value: &str) -> Result<String, GroupConfigError> {
+        super::check(name, value, &ConsumerSettings::default())
+    }
+
+    fn described(set: &BTreeMap<String, String>) -> Vec<Described> {
+        super::described(set, &ConsumerSettings::default())
+    }
+
     fn set(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         let pairs = pairs.iter();
         pairs
@@ -198,7 +259,7 @@ mod tests {
 
     #[test]
     fn each_takes_its_range_and_nothing_beyond() {
-        for row in TABLE {
+        for row in rows(&ConsumerSettings::default()) {
             for fits in [row.least, row.default, row.most] {
                 assert_eq!(check(row.name, &fits.to_string()), Ok(fits.to_string()));
             }
@@ -214,13 +275,24 @@ mod tests {
     }
 
     #[test]
-    fn a_session_outlasts_every_interval_between_heartbeats() {
-        let row = |name| row_of(name).unwrap();
-        let session = row("consumer.session.timeout.ms");
-        let heartbeat = row("consumer.heartbeat.interval.ms");
-        assert!(
-            heartbeat.most < session.least,
-            "else the two must be checked together, as Kafka does"
+    fn overrides_apply_and_a_session_outlasts_the_heartbeat_interval() {
+        let applied = |pairs| ConsumerSettings::default().with_overrides(Some(&set(pairs)));
+        let all = applied(&[
+            (SESSION_TIMEOUT, "50000"),
+            (HEARTBEAT_INTERVAL, "7000"),
+            (ASSIGNMENT_INTERVAL, "0"),
+        ]);
+        assert_eq!(
+            (
+                all.session_timeout_ms,
+                all.heartbeat_interval_ms,
+                all.assignment_interval_ms
+            ),
+            (50_000, 7_000, 0)
+        );
+        assert_eq!(
+            applied(&[(SESSION_TIMEOUT, "3000")]).heartbeat_interval_ms,
+            1_000
         );
     }
 
@@ -229,7 +301,7 @@ mod tests {
         let why = check("session.timeout.ms", "50000")
             .unwrap_err()
             .to_string();
-        for row in TABLE {
+        for row in rows(&ConsumerSettings::default()) {
             assert!(why.contains(row.name), "{why}");
         }
         for (name, kind) in [
@@ -243,7 +315,7 @@ mod tests {
 
     #[test]
     fn none_is_a_list() {
-        for row in TABLE {
+        for row in rows(&ConsumerSettings::default()) {
             assert_eq!(not_a_list(row.name), GroupConfigError::NotAList(row.name));
         }
         let unknown = not_a_list("colour");
@@ -254,7 +326,7 @@ mod tests {
     fn what_is_set_stands_before_what_would_hold_without_it() {
         let name = "consumer.session.timeout.ms";
         let all = described(&set(&[(name, "50000")]));
-        assert_eq!(all.len(), TABLE.len());
+        assert_eq!(all.len(), rows(&ConsumerSettings::default()).len());
         let shown = all.iter().find(|d| d.name == name).unwrap();
         let layers = shown.layers.iter();
         let layers: Vec<_> = layers.map(|l| (&*l.name, &*l.value, l.source)).collect();
@@ -286,7 +358,7 @@ mod tests {
     #[test]
     fn what_another_version_kept_is_shown_so_that_it_can_be_deleted() {
         let all = described(&set(&[("a.later.one", "x")]));
-        assert_eq!(all.len(), TABLE.len() + 1);
+        assert_eq!(all.len(), rows(&ConsumerSettings::default()).len() + 1);
         assert_eq!((all[0].name.as_str(), all[0].value()), ("a.later.one", "x"));
     }
 }

@@ -417,6 +417,62 @@ pub const TABLE: &[Row] = &[
         "Retention time for the committed offsets of an empty group.",
     ),
     row(
+        "group.consumer_session_timeout_ms",
+        "group.consumer.session.timeout.ms",
+        Kind::Int,
+        Applies::AtOnce,
+        "A member of the consumer protocol is removed after this long without a heartbeat.",
+    ),
+    row(
+        "group.consumer_min_session_timeout_ms",
+        "group.consumer.min.session.timeout.ms",
+        Kind::Int,
+        Applies::AtOnce,
+        "Minimum of a group's consumer.session.timeout.ms.",
+    ),
+    row(
+        "group.consumer_max_session_timeout_ms",
+        "group.consumer.max.session.timeout.ms",
+        Kind::Int,
+        Applies::AtOnce,
+        "Maximum of a group's consumer.session.timeout.ms.",
+    ),
+    row(
+        "group.consumer_heartbeat_interval_ms",
+        "group.consumer.heartbeat.interval.ms",
+        Kind::Int,
+        Applies::AtOnce,
+        "Heartbeat interval for members of the consumer protocol.",
+    ),
+    row(
+        "group.consumer_min_heartbeat_interval_ms",
+        "group.consumer.min.heartbeat.interval.ms",
+        Kind::Int,
+        Applies::AtOnce,
+        "Minimum of a group's consumer.heartbeat.interval.ms.",
+    ),
+    row(
+        "group.consumer_max_heartbeat_interval_ms",
+        "group.consumer.max.heartbeat.interval.ms",
+        Kind::Int,
+        Applies::AtOnce,
+        "Maximum of a group's consumer.heartbeat.interval.ms.",
+    ),
+    row(
+        "group.consumer_assignment_interval_ms",
+        "group.consumer.assignment.interval.ms",
+        Kind::Int,
+        Applies::AtOnce,
+        "Minimum time between two target assignments of a group.",
+    ),
+    row(
+        "group.consumer_migration_policy",
+        "group.consumer.migration.policy",
+        Kind::String,
+        Applies::AtOnce,
+        "How a group with members may change protocol: bidirectional, upgrade, downgrade or disabled.",
+    ),
+    row(
         "transactions.max_timeout_ms",
         "transaction.max.timeout.ms",
         Kind::Int,
@@ -632,26 +688,4 @@ pub const TABLE: &[Row] = &[
 ];
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::start::{Raw, texts};
-    use std::collections::BTreeSet;
-
-    #[test]
-    fn each_key_of_the_file_has_a_row_and_each_row_is_a_key_of_the_file() {
-        let keys: BTreeSet<String> = texts(&Raw::default()).into_keys().collect();
-        let rows: BTreeSet<String> = TABLE.iter().map(|row| row.key.to_owned()).collect();
-        assert_eq!(rows, keys);
-        assert_eq!(rows.len(), TABLE.len(), "no key has two rows");
-    }
-
-    #[test]
-    fn no_name_stands_for_two_keys_and_our_own_names_are_the_keys() {
-        let names: BTreeSet<&str> = TABLE.iter().map(|row| row.name).collect();
-        assert_eq!(names.len(), TABLE.len());
-        for row in TABLE {
-            let own = row.name.strip_prefix("logd.");
-            assert!(own.is_none_or(|key| key == row.key), "{}", row.name);
-        }
-    }
-}
+mod tests;

@@ -473,7 +473,14 @@ pub fn set_placed(bytes: u64) {
 }
 
 /// Groups at a scrape; every state is given, also those without a group.
-pub fn set_groups(by_state: &[(&'static str, usize)], members: usize) {
+pub fn set_groups(
+    by_state: &[(&'static str, usize)],
+    by_type: &[(&'static str, usize)],
+    members: usize,
+) {
+    for (name, groups) in by_type {
+        set(&GROUPS_BY_TYPE, &[name], *groups as f64);
+    }
     for (state, groups) in by_state {
         set(&GROUPS, &[state], *groups as f64);
     }

@@ -351,6 +351,11 @@ pub const GROUPS: Metric = gauge(
     &["state"],
     "consumer groups coordinated by this broker",
 );
+pub const GROUPS_BY_TYPE: Metric = gauge(
+    "logd_groups_by_type",
+    &["type"],
+    "consumer groups coordinated by this broker, by protocol: classic or consumer",
+);
 pub const GROUP_LAG: Metric = gauge(
     "logd_group_lag_records",
     &["group", "topic", "partition"],
@@ -369,7 +374,7 @@ pub const GROUP_MEMBERS: Metric = gauge(
 pub const GROUP_REBALANCES: Metric = counter(
     "logd_group_rebalances_total",
     &[],
-    "consumer group rebalances (new generations)",
+    "consumer group rebalances (new generations and target assignments)",
 );
 
 // Transactions.
@@ -480,6 +485,7 @@ pub const TABLE: &[Metric] = &[
     UNCLEAN_START,
     PREVIOUS_DISK_FAILURE,
     GROUPS,
+    GROUPS_BY_TYPE,
     GROUP_LAG,
     GROUP_LAG_HIDDEN,
     GROUP_MEMBERS,

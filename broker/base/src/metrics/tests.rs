@@ -30,7 +30,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     group_rebalanced();
     set_partitions(Partitions::default());
     set_disk(1, 2, true, false);
-    set_groups(&[("Stable", 1)], 2);
+    set_groups(&[("Stable", 1)], &[("classic", 1)], 2);
     let lag = GroupLag {
         group: "billing".into(),
         topic: "orders".into(),

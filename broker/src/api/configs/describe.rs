@@ -115,7 +115,10 @@ fn find(services: &Services, kind: i8, name: &str) -> Result<Vec<Described>, Des
             let view = services.cluster.view();
             let nothing = BTreeMap::new();
             let set = view.groups.get(name).unwrap_or(&nothing);
-            Ok(group_config::described(set))
+            Ok(group_config::described(
+                set,
+                &services.settings.now().config.group.consumer,
+            ))
         }
         other => Err(DescribeConfigsError::UnknownType(other)),
     }

@@ -12,8 +12,8 @@ use logd_proto::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use logd_proto::messages::{
-    HeartbeatResponse, LeaveGroupResponse, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetDeleteResponse, SyncGroupResponse,
+    ConsumerGroupHeartbeatResponse, HeartbeatResponse, LeaveGroupResponse, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetDeleteResponse, SyncGroupResponse,
 };
 
 /// The answer to a client that may not use the group; nothing if it may.
@@ -26,6 +26,7 @@ pub(super) fn refusal(
         Request::JoinGroup(r) => (Operation::Read, &r.group_id),
         Request::SyncGroup(r) => (Operation::Read, &r.group_id),
         Request::Heartbeat(r) => (Operation::Read, &r.group_id),
+        Request::ConsumerGroupHeartbeat(r) => (Operation::Read, &r.group_id),
         Request::LeaveGroup(r) => (Operation::Read, &r.group_id),
         Request::OffsetCommit(r) => (Operation::Read, &r.group_id),
         Request::OffsetDelete(r) => (Operation::Delete, &r.group_id),
@@ -45,6 +46,9 @@ pub(super) fn refusal(
         })
         .into(),
         Request::Heartbeat(_) => message!(HeartbeatResponse { error_code }).into(),
+        Request::ConsumerGroupHeartbeat(_) => {
+            message!(ConsumerGroupHeartbeatResponse { error_code }).into()
+        }
         Request::LeaveGroup(_) => message!(LeaveGroupResponse { error_code }).into(),
         Request::OffsetCommit(r) => not_committed(r, error_code).into(),
         Request::OffsetDelete(_) => message!(OffsetDeleteResponse { error_code }).into(),

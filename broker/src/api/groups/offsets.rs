@@ -37,6 +37,8 @@ use std::sync::Arc;
 
 /// From here on topics are named by their ids (KIP-848).
 const TOPIC_IDS_SINCE: i16 = 10;
+/// From this version on a commit can carry a member epoch (KIP-848).
+const MEMBER_EPOCH_SINCE: i16 = 9;
 /// From here on one fetch asks for several groups (KIP-709).
 const SEVERAL_GROUPS_SINCE: i16 = 8;
 /// From here on a fetch that fails as a whole has a place to say so.
@@ -119,7 +121,10 @@ pub(super) async fn commit<T: Topics + 'static>(
     let submitted = if weighed.commit.offsets.is_empty() {
         None
     } else {
-        let commit = weighed.commit.clone();
+        let commit = Commit {
+            supports_member_epoch: context.version >= MEMBER_EPOCH_SINCE,
+            ..weighed.commit.clone()
+        };
         let event = |ticket| Event::Commit(ticket, commit);
         Some(groups.submit(&group, event).await)
     };
@@ -162,6 +167,7 @@ fn commit_event(
         member_id: name(&request.member_id),
         generation: request.generation_id_or_member_epoch,
         instance_id: instance(request.group_instance_id.as_ref()),
+        supports_member_epoch: true,
         retention: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
         offsets,
     }
@@ -326,7 +332,10 @@ async fn begin(
     } else {
         Wanted::These(asked.clone())
     };
-    let event = |ticket| Event::FetchOffsets(ticket, wanted);
+    let member_id = request.member_id.as_ref().map(name).unwrap_or_default();
+    let member = (!member_id.is_empty() || request.member_epoch >= 0)
+        .then_some((member_id, request.member_epoch));
+    let event = |ticket| Event::FetchOffsets(ticket, wanted, member);
     let submitted = match allowed {
         Ok(()) => {
             let submitted = services.groups.submit(&request.group_id, event);

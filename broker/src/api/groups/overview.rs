@@ -15,9 +15,6 @@ use logd_proto::{ErrorCode, StrBytes, message};
 use std::future::Future;
 use std::sync::Arc;
 
-/// The only type of group there is yet.
-const CLASSIC: &str = "classic";
-
 /// From here on a group that does not exist is an error; before, it is a dead one.
 const NOT_FOUND_SINCE: i16 = 6;
 
@@ -50,7 +47,7 @@ fn is_wanted(request: &ListGroupsRequest, group: &Listed) -> bool {
                 .iter()
                 .any(|wanted| wanted.eq_ignore_ascii_case(value))
     };
-    passes(&request.states_filter, group.state) && passes(&request.types_filter, CLASSIC)
+    passes(&request.states_filter, group.state) && passes(&request.types_filter, group.group_type)
 }
 
 fn row(group: &Listed) -> ListedGroup {
@@ -58,7 +55,7 @@ fn row(group: &Listed) -> ListedGroup {
         group_id: wire(&group.id),
         protocol_type: wire(&group.protocol_type),
         group_state: group.state.into(),
-        group_type: CLASSIC.into(),
+        group_type: group.group_type.into(),
     })
 }
 

@@ -70,7 +70,7 @@ fn trap_24_an_empty_group_waits_for_more_members_and_longer_when_they_come() {
     world.pass(3_000);
     assert_eq!(joined(&mut a).generation, 1);
     assert_eq!(joined(&mut b).generation, 1);
-    assert_eq!(world.group.state_name(), "CompletingRebalance");
+    assert_eq!(world.group.membership.state_name(), "CompletingRebalance");
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn trap_24_a_group_that_was_there_before_waits_for_its_members_like_a_new_one() 
     world.pass(3_000);
     assert_eq!(joined(&mut before).generation, 1);
     now(world.leave("before-1")).unwrap();
-    assert_eq!(world.group.state_name(), "Empty");
+    assert_eq!(world.group.membership.state_name(), "Empty");
     let mut a = world.join(old_client("a"));
     world.pass(2_000);
     let mut b = world.join(old_client("b"));
@@ -158,7 +158,7 @@ fn trap_24_heartbeats_are_welcome_while_the_leader_thinks() {
     let mut world = World::new();
     let mut a = world.join(old_client("a"));
     let a = joined(&mut a);
-    assert_eq!(world.group.state_name(), "CompletingRebalance");
+    assert_eq!(world.group.membership.state_name(), "CompletingRebalance");
     assert_eq!(world.heartbeat(&a.member_id, 1), Ok(()));
     assert_eq!(
         world.heartbeat(&a.member_id, 0),
@@ -185,11 +185,11 @@ fn trap_24_a_follower_that_rejoins_unchanged_gets_its_seat_again_and_a_leader_a_
     let mut b = world.rejoin("b-2");
     let seat = joined(&mut b);
     assert_eq!((seat.generation, &*seat.leader), (generation, "a-1"));
-    assert_eq!(world.group.state_name(), "Stable");
+    assert_eq!(world.group.membership.state_name(), "Stable");
 
     let mut a = world.rejoin("a-1");
     assert!(waits(&mut a));
-    assert_eq!(world.group.state_name(), "PreparingRebalance");
+    assert_eq!(world.group.membership.state_name(), "PreparingRebalance");
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn a_follower_with_a_new_subscription_causes_a_rebalance() {
     };
     let mut b = world.join(changed);
     assert!(waits(&mut b));
-    assert_eq!(world.group.state_name(), "PreparingRebalance");
+    assert_eq!(world.group.membership.state_name(), "PreparingRebalance");
 }
 
 #[test]
@@ -317,7 +317,7 @@ fn those_who_join_but_never_sync_are_out_after_one_rebalance_timeout() {
         world.pass(5_000);
     }
     assert_eq!(world.heartbeat("a-1", 1), Err(Refusal::UnknownMember));
-    assert_eq!(world.group.state_name(), "Empty");
+    assert_eq!(world.group.membership.state_name(), "Empty");
 }
 
 #[test]
@@ -363,7 +363,7 @@ fn whom_the_leader_forgets_gets_an_empty_share() {
     let mut a = world.join(old_client("a"));
     joined(&mut a);
     assert_eq!(share(world.sync("a-1", 1, &[("b-9", "p0")])), "");
-    assert_eq!(world.group.state_name(), "Stable");
+    assert_eq!(world.group.membership.state_name(), "Stable");
 }
 
 #[test]
@@ -372,7 +372,7 @@ fn a_sync_that_believes_in_another_protocol_is_refused() {
     world.stable_pair();
     let sync = Sync {
         member_id: "b-2".into(),
-        generation: world.group.generation(),
+        generation: world.group.membership.generation(),
         instance_id: None,
         protocol_type: Some("consumer".into()),
         protocol: Some("roundrobin".into()),

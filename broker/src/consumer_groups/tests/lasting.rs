@@ -20,7 +20,7 @@ fn an_assignment_is_written_before_anybody_gets_it() {
     world.prompt = false;
     let mut sync = world.sync("a-1", 1, &[("a-1", "p0")]);
     assert!(waits(&mut sync));
-    assert_eq!(world.group.state_name(), "CompletingRebalance");
+    assert_eq!(world.group.membership.state_name(), "CompletingRebalance");
     world.write_all();
     assert_eq!(share(sync), "p0");
 }
@@ -34,7 +34,7 @@ fn an_assignment_that_cannot_be_written_is_worked_out_again() {
     let sync = world.sync("a-1", 1, &[("a-1", "p0")]);
     world.fail_write(WriteError::Unavailable);
     assert_eq!(now(sync), Err(Refusal::NotAvailable));
-    assert_eq!(world.group.state_name(), "PreparingRebalance");
+    assert_eq!(world.group.membership.state_name(), "PreparingRebalance");
     world.prompt = true;
     let mut a = world.rejoin("a-1");
     assert_eq!(joined(&mut a).generation, 2);
@@ -73,7 +73,7 @@ fn events_wait_while_a_change_is_written_and_then_see_its_result() {
     );
     world.write_all();
     assert_eq!(share(again), "p0");
-    assert_eq!(world.group.state_name(), "PreparingRebalance");
+    assert_eq!(world.group.membership.state_name(), "PreparingRebalance");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn a_stable_group_survives_a_crash_and_nobody_notices() {
     assert_eq!(world.committed("t"), Some(17));
     world.pass(10_000);
     assert_eq!(
-        world.group.state_name(),
+        world.group.membership.state_name(),
         "Empty",
         "sessions start anew, and end"
     );
@@ -101,7 +101,7 @@ fn a_crash_between_join_and_sync_keeps_the_generation() {
     let mut a = world.join(old_client("a"));
     joined(&mut a);
     world.crash();
-    assert_eq!(world.group.state_name(), "CompletingRebalance");
+    assert_eq!(world.group.membership.state_name(), "CompletingRebalance");
     assert_eq!(share(world.sync("a-1", 1, &[("a-1", "p0")])), "p0");
 }
 
@@ -111,7 +111,7 @@ fn a_group_whose_leader_dealt_nothing_is_stable_after_a_crash_too() {
     joined(&mut world.join(old_client("a")));
     assert_eq!(share(world.sync("a-1", 1, &[])), "");
     world.crash();
-    assert_eq!(world.group.state_name(), "Stable");
+    assert_eq!(world.group.membership.state_name(), "Stable");
     assert_eq!(now(world.commit("a-1", 1, 17)), Ok(vec![Ok(())]));
     for _ in 0..20 {
         world.pass(5_000);
@@ -135,10 +135,17 @@ fn the_last_member_learns_that_it_left_when_the_log_knows() {
     assert_eq!(now(leave), Err(Refusal::NotAvailable));
     world.prompt = true;
     world.pass(1_000);
-    assert_eq!(world.group.state_name(), "Empty", "it is tried again");
+    assert_eq!(
+        world.group.membership.state_name(),
+        "Empty",
+        "it is tried again"
+    );
     world.crash();
     assert_eq!(
-        (world.group.state_name(), world.group.generation()),
+        (
+            world.group.membership.state_name(),
+            world.group.membership.generation()
+        ),
         ("Empty", 2)
     );
 }

@@ -1,15 +1,41 @@
 //! Stories about one group: requests go in, answers come out, and a list stands for the log.
 
+mod consumer;
 mod joining;
 mod lasting;
+mod migration;
 mod offsets;
+mod ownership;
 mod staged;
 mod statics;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::group::Group;
+use super::membership::Membership;
 use super::*;
+use std::sync::Arc;
+
+/// What the log keeps of a classic group.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Remembered {
+    pub group: Option<GroupRecord>,
+    pub offsets: Vec<FetchedOffset>,
+}
+
+impl Group {
+    pub(super) fn remembered(&self) -> Remembered {
+        let group = match &self.membership {
+            Membership::Classic(group) if group.generation() > 0 => Some(group.generation_record()),
+            _ => None,
+        };
+        Remembered {
+            group,
+            offsets: self.offsets.store.fetch(Wanted::All).offsets,
+        }
+    }
+}
 
 /// What the log has.
 #[derive(Clone, Debug)]
@@ -27,6 +53,7 @@ pub(super) struct World {
     /// Writes whose outcome is still open; empty while the log is prompt.
     pub(super) open: Vec<(Token, Vec<Record>, Option<Producer>)>,
     pub(super) prompt: bool,
+    pub(super) catalog: Catalog,
     ids: u32,
 }
 
@@ -47,12 +74,13 @@ impl World {
             log: Vec::new(),
             open: Vec::new(),
             prompt: true,
+            catalog: Arc::new(StaticCatalog::default()),
             ids: 0,
         }
     }
 
     pub(super) fn step(&mut self, event: Event) {
-        for effect in self.group.step(self.now, event) {
+        for effect in self.group.step(self.now, &self.catalog, event) {
             match effect {
                 Effect::Reply(reply) => reply.send(),
                 Effect::Persist {
@@ -104,14 +132,14 @@ impl World {
         for entry in self.log.clone() {
             match entry {
                 Entry::Record(record, staged_by) => {
-                    group.restore_staged(self.now, record, staged_by);
+                    group.replay(self.now, record, staged_by);
                 }
                 Entry::End(producer, commits) => {
-                    group.step(self.now, Event::Ended(producer, commits));
+                    group.step(self.now, &self.catalog, Event::Ended(producer, commits));
                 }
             }
         }
-        group.wake(self.now);
+        group.activate(self.now);
         group
     }
 
@@ -202,7 +230,7 @@ impl World {
 
     pub(super) fn fetched(&mut self, topic: &str) -> Fetched {
         let wanted = Wanted::These(vec![(topic.into(), 0)]);
-        now(self.ask(|ticket| Event::FetchOffsets(ticket, wanted))).unwrap()
+        now(self.ask(|ticket| Event::FetchOffsets(ticket, wanted, None))).unwrap()
     }
 
     pub(super) fn committed(&mut self, topic: &str) -> Option<i64> {
@@ -331,6 +359,7 @@ pub(super) fn commit(id: &str, generation: i32, topic: &str, offset: i64) -> Com
         generation,
         instance_id: None,
         retention: None,
+        supports_member_epoch: true,
         offsets: vec![OffsetToCommit {
             topic: topic.into(),
             topic_id: TOPIC_ID,

@@ -11,7 +11,7 @@ fn a_client_that_assigns_its_own_partitions_commits_to_a_group_without_members()
     assert_eq!(now(world.commit("", -1, 41)), Ok(vec![Ok(())]));
     assert_eq!(world.committed("t"), Some(41));
     assert_eq!(world.describe().unwrap().state, "Empty");
-    let fetched = now(world.ask(|ticket| Event::FetchOffsets(ticket, Wanted::All))).unwrap();
+    let fetched = now(world.ask(|ticket| Event::FetchOffsets(ticket, Wanted::All, None))).unwrap();
     let offset = fetched.offsets[0].2.as_ref().unwrap();
     assert_eq!((&*offset.metadata, offset.leader_epoch), ("note", 3));
 }

@@ -35,7 +35,7 @@ fn trap_25_a_restarted_follower_keeps_its_share_without_a_rebalance_and_fences_i
     assert_eq!(seat.generation, generation);
     assert!(!seat.skip_assignment && seat.members.is_empty());
     assert_ne!(seat.member_id, two);
-    assert_eq!(world.group.state_name(), "Stable");
+    assert_eq!(world.group.membership.state_name(), "Stable");
     assert_eq!(share(world.sync(&seat.member_id, generation, &[])), "p1");
 
     let zombie = Heartbeat {
@@ -166,9 +166,9 @@ fn a_group_of_which_only_absent_static_members_are_left_waits_for_a_while_whatev
         world.join(old_client("b"));
         now(world.leave("b-2")).unwrap();
         world.pass(599_999);
-        assert_eq!(world.group.state_name(), "PreparingRebalance");
+        assert_eq!(world.group.membership.state_name(), "PreparingRebalance");
         world.pass(1);
-        assert_eq!(world.group.state_name(), "Empty");
+        assert_eq!(world.group.membership.state_name(), "Empty");
     }
 }
 
@@ -184,9 +184,9 @@ fn trap_25_an_administrator_removes_static_members_by_instance_many_at_once() {
     let batch = vec![leaving("one"), leaving("two"), leaving("three")];
     let answer = now(world.ask(|ticket| Event::Leave(ticket, batch))).unwrap();
     assert_eq!(answer, vec![Ok(()), Ok(()), Err(Refusal::UnknownMember)]);
-    assert_eq!(world.group.state_name(), "Empty");
+    assert_eq!(world.group.membership.state_name(), "Empty");
     assert_eq!(
-        world.group.generation(),
+        world.group.membership.generation(),
         generation + 1,
         "one rebalance for all"
     );

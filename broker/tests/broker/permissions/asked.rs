@@ -143,6 +143,19 @@ pub(super) async fn said(api: ApiKey, socket: &mut TcpStream, row: &Row) -> Opti
             let request = message!(SyncGroupRequest { group_id: name });
             ask(socket, &request, 4).await.error_code
         }
+        ApiKey::ConsumerGroupHeartbeat => {
+            let request = message!(ConsumerGroupHeartbeatRequest {
+                group_id: name.clone(),
+                subscribed_topic_names: Some(vec![name])
+            });
+            ask(socket, &request, 1).await.error_code
+        }
+        ApiKey::ConsumerGroupDescribe => {
+            let request = message!(ConsumerGroupDescribeRequest {
+                group_ids: vec![name]
+            });
+            ask(socket, &request, 1).await.groups[0].error_code
+        }
         ApiKey::DescribeGroups => {
             let request = message!(DescribeGroupsRequest { groups: vec![name] });
             ask(socket, &request, 5).await.groups[0].error_code

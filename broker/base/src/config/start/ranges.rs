@@ -167,6 +167,50 @@ fn broker(raw: &Raw) -> Vec<Row> {
             g.min_session_timeout_ms.into(),
         )
         .because(" (group.min_session_timeout_ms)"),
+        from_to(
+            "group.consumer_session_timeout_ms",
+            g.consumer_session_timeout_ms,
+            1,
+            i32::MAX.into(),
+        ),
+        from_to(
+            "group.consumer_min_session_timeout_ms",
+            g.consumer_min_session_timeout_ms,
+            1,
+            i32::MAX.into(),
+        ),
+        from_to(
+            "group.consumer_max_session_timeout_ms",
+            g.consumer_max_session_timeout_ms,
+            g.consumer_min_session_timeout_ms.into(),
+            i32::MAX.into(),
+        )
+        .because(" (group.consumer_min_session_timeout_ms)"),
+        from_to(
+            "group.consumer_heartbeat_interval_ms",
+            g.consumer_heartbeat_interval_ms,
+            1,
+            i32::MAX.into(),
+        ),
+        from_to(
+            "group.consumer_min_heartbeat_interval_ms",
+            g.consumer_min_heartbeat_interval_ms,
+            1,
+            i32::MAX.into(),
+        ),
+        from_to(
+            "group.consumer_max_heartbeat_interval_ms",
+            g.consumer_max_heartbeat_interval_ms,
+            g.consumer_min_heartbeat_interval_ms.into(),
+            i32::MAX.into(),
+        )
+        .because(" (group.consumer_min_heartbeat_interval_ms)"),
+        from_to(
+            "group.consumer_assignment_interval_ms",
+            g.consumer_assignment_interval_ms,
+            0,
+            crate::config::group::ASSIGNMENT_INTERVAL_MS_MAX.into(),
+        ),
         at_least("group.max_size", g.max_size as i128, 1),
         at_least(
             "group.offsets_retention_minutes",

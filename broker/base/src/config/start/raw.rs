@@ -1,5 +1,6 @@
 //! The file's shape, with every default. What a value means is decided in `resolve`.
 
+use crate::config::group::{ConsumerSettings, MigrationPolicy};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -285,16 +286,33 @@ pub struct Group {
     pub max_size: usize,
     /// Offsets of an empty group are kept this long.
     pub offsets_retention_minutes: i64,
+    pub consumer_session_timeout_ms: i64,
+    pub consumer_min_session_timeout_ms: i64,
+    pub consumer_max_session_timeout_ms: i64,
+    pub consumer_heartbeat_interval_ms: i64,
+    pub consumer_min_heartbeat_interval_ms: i64,
+    pub consumer_max_heartbeat_interval_ms: i64,
+    pub consumer_assignment_interval_ms: i64,
+    pub consumer_migration_policy: MigrationPolicy,
 }
 
 impl Default for Group {
     fn default() -> Self {
+        let consumer = ConsumerSettings::default();
         Self {
             initial_rebalance_delay_ms: 3_000,
             min_session_timeout_ms: 6_000,
             max_session_timeout_ms: 1_800_000,
             max_size: 10_000,
             offsets_retention_minutes: 10_080,
+            consumer_session_timeout_ms: consumer.session_timeout_ms,
+            consumer_min_session_timeout_ms: consumer.min_session_timeout_ms,
+            consumer_max_session_timeout_ms: consumer.max_session_timeout_ms,
+            consumer_heartbeat_interval_ms: consumer.heartbeat_interval_ms,
+            consumer_min_heartbeat_interval_ms: consumer.min_heartbeat_interval_ms,
+            consumer_max_heartbeat_interval_ms: consumer.max_heartbeat_interval_ms,
+            consumer_assignment_interval_ms: consumer.assignment_interval_ms,
+            consumer_migration_policy: consumer.migration_policy,
         }
     }
 }

@@ -5,6 +5,7 @@ use super::ranges::check_ranges;
 use super::raw::{self, Listener, Raw, Topics};
 use super::security::{self, AuthConfig, RpcSecurity, Terms, TlsFiles, TlsMode};
 use crate::config::address::split_host_port;
+use crate::config::group::ConsumerSettings;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -88,6 +89,7 @@ pub struct GroupConfig {
     pub max_session_timeout_ms: i64,
     pub max_size: usize,
     pub offsets_retention_ms: i64,
+    pub consumer: ConsumerSettings,
 }
 
 #[derive(Debug, Clone)]
@@ -359,6 +361,16 @@ fn group(g: &raw::Group) -> GroupConfig {
         max_session_timeout_ms: g.max_session_timeout_ms,
         max_size: g.max_size,
         offsets_retention_ms: g.offsets_retention_minutes.saturating_mul(60_000),
+        consumer: ConsumerSettings {
+            session_timeout_ms: g.consumer_session_timeout_ms,
+            min_session_timeout_ms: g.consumer_min_session_timeout_ms,
+            max_session_timeout_ms: g.consumer_max_session_timeout_ms,
+            heartbeat_interval_ms: g.consumer_heartbeat_interval_ms,
+            min_heartbeat_interval_ms: g.consumer_min_heartbeat_interval_ms,
+            max_heartbeat_interval_ms: g.consumer_max_heartbeat_interval_ms,
+            assignment_interval_ms: g.consumer_assignment_interval_ms,
+            migration_policy: g.consumer_migration_policy,
+        },
     }
 }
 

@@ -14,10 +14,10 @@ use crate::cluster::metadata::command::{
 };
 use crate::cluster::metadata::level::AboveLevel;
 use crate::cluster::metadata::state::{ClusterState, GroupSettings};
-use crate::config::group::{self as group_config, GroupConfigError};
+use crate::config::group::{self as group_config, ConsumerSettings, GroupConfigError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tracing::{info, warn};
+use tracing::info;
 
 /// How many groups may have settings. Each snapshot of the metadata contains all of them and is
 /// sent as a whole; with the longest names they take some three megabytes. The number is part of
@@ -49,7 +49,11 @@ pub enum AlterGroupError {
 }
 
 /// Checks a change, and returns it in the form in which it is stored.
-fn checked(group: &str, wanted: Alteration) -> Result<GroupAlteration, AlterGroupError> {
+fn checked(
+    group: &str,
+    wanted: Alteration,
+    broker: &ConsumerSettings,
+) -> Result<GroupAlteration, AlterGroupError> {
     match group.len() {
         0 => return Err(AlterGroupError::NoName),
         length if length > NAME_BYTES_MAX => return Err(AlterGroupError::NameTooLong(length)),
@@ -58,7 +62,7 @@ fn checked(group: &str, wanted: Alteration) -> Result<GroupAlteration, AlterGrou
     let mut values = BTreeMap::new();
     for (name, change) in wanted.changes {
         let value = match change {
-            ConfigChange::Set(value) => Some(group_config::check(&name, &value)?),
+            ConfigChange::Set(value) => Some(group_config::check(&name, &value, broker)?),
             ConfigChange::Delete => None,
             ConfigChange::Append(_) | ConfigChange::Subtract(_) => {
                 return Err(group_config::not_a_list(&name).into());
@@ -104,20 +108,10 @@ impl ClusterState {
     }
 }
 
-/// Logs a change. It names the settings that have no effect, for whoever wonders later why they do
-/// nothing.
 fn tell(wanted: &GroupAlteration) {
     let GroupAlteration { group, values, .. } = wanted;
     let keys: Vec<&String> = values.keys().collect();
     info!(?group, ?keys, "settings of a group changed");
-    let set = values.iter().filter(|(_, value)| value.is_some());
-    for (name, _) in set {
-        let why = group_config::NOTE;
-        warn!(
-            ?group,
-            name, why, "a group's setting was stored, but has no effect here yet"
-        );
-    }
 }
 
 impl Cluster {
@@ -132,7 +126,7 @@ impl Cluster {
         wanted: Alteration,
         validate_only: bool,
     ) -> Result<(), AlterGroupError> {
-        let wanted = checked(group, wanted)?;
+        let wanted = checked(group, wanted, &self.settings.now().config.group.consumer)?;
         if altered(&self.view().groups, &wanted).is_none() {
             return Err(AlterGroupError::TooManyGroups);
         }
@@ -157,6 +151,10 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn checked(group: &str, wanted: Alteration) -> Result<GroupAlteration, AlterGroupError> {
+        super::checked(group, wanted, &ConsumerSettings::default())
+    }
 
     const SESSION: &str = "consumer.session.timeout.ms";
     const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";

@@ -68,7 +68,13 @@ impl Command {
             | Command::TrustBroker { .. } => FeatureLevel::ACCESS,
             Command::CreateTopic(topic) => taken_since(topic.overrides.iter()),
             Command::AlterConfig { alteration, .. } => alteration.since(),
-            Command::AlterBrokers(wanted) => wanted.alteration.since(),
+            Command::AlterBrokers(wanted) => {
+                let mut names = wanted.alteration.changes.keys();
+                match names.any(|name| name.starts_with("group.consumer.")) {
+                    true => FeatureLevel::CONSUMER_PROTOCOL,
+                    false => wanted.alteration.since(),
+                }
+            }
         }
     }
 }
@@ -175,9 +181,15 @@ impl ClusterState {
     /// # Errors
     /// If some broker's build would misread them.
     pub fn admits_transactions(&self) -> Result<(), AboveLevel> {
-        match FeatureLevel::TRANSACTIONS <= self.features {
+        self.require_level(FeatureLevel::TRANSACTIONS)
+    }
+
+    /// # Errors
+    /// If the cluster is below `level`.
+    pub fn require_level(&self, level: FeatureLevel) -> Result<(), AboveLevel> {
+        match level <= self.features {
             true => Ok(()),
-            false => Err(self.above(FeatureLevel::TRANSACTIONS)),
+            false => Err(self.above(level)),
         }
     }
 

@@ -8,6 +8,7 @@
 //! | 4 | data directories of format 2 |
 //! | 5 | ACLs, users and quotas; brokers bound to their certificates; leader epochs that go on after a topic is deleted |
 //! | 6 | transactions |
+//! | 7 | groups of the consumer protocol (KIP-848); the peer message `ServiceRequest` |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -20,7 +21,7 @@ use std::fmt;
 pub struct FeatureLevel(u32);
 
 /// What this build understands: the last line of the table above.
-pub const BUILD: FeatureLevel = FeatureLevel(6);
+pub const BUILD: FeatureLevel = FeatureLevel(7);
 
 impl FeatureLevel {
     /// Builds below it cannot open data directories of format 2.
@@ -31,6 +32,9 @@ impl FeatureLevel {
 
     /// Builds below it take offsets that are committed in a transaction for committed ones.
     pub const TRANSACTIONS: Self = Self(6);
+
+    /// Builds below it ignore the records of groups that use the consumer protocol.
+    pub const CONSUMER_PROTOCOL: Self = Self(7);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::event::{
-    JoinReply, Joined, JoinedMember, Millis, Name, Parked, Refusal, Ticket, WriteError,
-};
 use super::join::Replacement;
 use super::member::{Member, elect_protocol};
-use super::offsets::Place;
-use super::record::{GroupRecord, Record};
-use super::state::{Group, Outbox, Phase};
+use super::state::{ClassicGroup, Phase};
+use crate::consumer_groups::event::{
+    JoinReply, Joined, JoinedMember, Millis, Name, Parked, Refusal, WriteError,
+};
+use crate::consumer_groups::outbox::Outbox;
+use crate::consumer_groups::record::{GroupRecord, Record};
 
 /// How soon a group whose last member is gone tries again to write that down.
 const EMPTYING_RETRY_MS: Millis = 1_000;
@@ -56,16 +56,9 @@ pub(super) enum Change {
     },
     /// A static member came back under a new id, and nothing else changes.
     Replacement(Box<Replacement>),
-    /// The end of the group, or of some of its offsets, if others are left.
-    Deleted {
-        ticket: Option<Ticket<Result<(), Refusal>>>,
-        left: Vec<Place>,
-    },
-    /// Some of the offsets that an administrator deletes; the answer waits until none are left.
-    OffsetsDeleted { answer: Parked, left: Vec<Place> },
 }
 
-impl Group {
+impl ClassicGroup {
     /// Calls for a rebalance, or, if one is under way, sees whether it can complete.
     pub(super) fn rebalance(&mut self, now: Millis, reason: &str, out: &mut Outbox) {
         match self.phase {
@@ -297,17 +290,6 @@ impl Group {
             }
             Change::Assignment { shares, since } => self.assign(now, shares, since, out),
             Change::Replacement(replacement) => self.replace(now, *replacement, out),
-            Change::Deleted { ticket, left } if !left.is_empty() => {
-                self.write_end(ticket, left, out);
-            }
-            Change::Deleted { ticket, .. } => {
-                self.forget();
-                out.log("deleted".into());
-                if let Some(ticket) = ticket {
-                    out.reply(ticket.accept(Ok(())));
-                }
-            }
-            Change::OffsetsDeleted { answer, left } => self.write_deletion(answer, left, out),
         }
     }
 
@@ -399,17 +381,11 @@ impl Group {
             Change::Replacement(replacement) => {
                 out.reply(replacement.ticket.accept(JoinReply::Refused(refusal)));
             }
-            Change::Deleted { ticket, .. } => {
-                if let Some(ticket) = ticket {
-                    out.reply(ticket.accept(Err(refusal)));
-                }
-            }
-            Change::OffsetsDeleted { answer, .. } => out.reply(answer.0.accept(Err(refusal))),
         }
     }
 
     /// The members keep their seats for one more rebalance timeout, so that they can ask again.
-    fn send_joiners_back(&mut self, now: Millis, refusal: Refusal, out: &mut Outbox) {
+    pub(super) fn send_joiners_back(&mut self, now: Millis, refusal: Refusal, out: &mut Outbox) {
         for member in self.members.values_mut() {
             if let Some(ticket) = member.awaiting_join.take() {
                 member.is_new = false;

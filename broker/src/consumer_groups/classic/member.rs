@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 
-use super::event::{JoinReply, Millis, Name, Protocol, SyncReply, Ticket};
-use super::record::MemberRecord;
+use crate::consumer_groups::event::{JoinReply, Millis, Name, Protocol, SyncReply, Ticket};
+use crate::consumer_groups::record::MemberRecord;
 
 /// A new member has asked once and cannot send heartbeats while it waits, so only this notices
 /// that it went away. Kafka's value: longer than the usual rebalance timeout, and bounded.

@@ -1,60 +1,19 @@
-//! A group as a pure state machine: `step(now, event)` returns what should be done.
+//! The members and generation of a classic group.
 //!
-//! Promise: what a client may learn of a group (generation, leader, assignment, offsets) changes
-//! only when the record that says so is applied, and replies wait for that. A crash can therefore
-//! take back nothing that was told.
-//! Invariant: at most one change of the membership is being written; events that would decide on
-//! top of it wait in a bounded stash and are taken up when the outcome is known.
-//!
-//! Not here: the clock, randomness, the log; the rules of joining (`join`), of a generation's
-//! start and end (`rebalance`), of assignments (`sync`), of leaving (`leave`) and of offsets
-//! (`commit`).
+//! A generation, leader or assignment takes effect only when its record is committed, so a crash
+//! cannot undo what a client was told. At most one such change is in flight; until it completes,
+//! the caller holds back requests that could cause another.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
-use super::event::{
-    Description, Effect, Event, FetchedOffset, Heartbeat, MemberDescription, Millis, Name, Parked,
-    Producer, Refusal, Reply, Token, WriteError,
-};
 use super::member::Member;
-use super::offsets::Offsets;
 use super::rebalance::{Change, Initial};
-use super::record::{GroupRecord, Record};
-
-/// Events that wait for a write. A write takes milliseconds; a thousand waiting members are a
-/// large group's rejoin, more are a flood.
-const STASH_MAX: usize = 10_000;
-
-/// The limits a group lives by, resolved once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// `group.min.session.timeout.ms`
-    pub session_timeout_ms_min: Millis,
-    /// `group.max.session.timeout.ms`
-    pub session_timeout_ms_max: Millis,
-    /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members.
-    pub initial_rebalance_delay_ms: Millis,
-    /// `group.max.size`
-    pub members_max: usize,
-    /// `offset.metadata.max.bytes`
-    pub offset_metadata_bytes_max: usize,
-    /// `offsets.retention.minutes`, in milliseconds.
-    pub offsets_retention_ms: Millis,
-}
-
-impl Default for Limits {
-    /// Kafka's defaults.
-    fn default() -> Limits {
-        Limits {
-            session_timeout_ms_min: 6_000,
-            session_timeout_ms_max: 1_800_000,
-            initial_rebalance_delay_ms: 3_000,
-            members_max: usize::MAX,
-            offset_metadata_bytes_max: 4096,
-            offsets_retention_ms: 7 * 24 * 60 * 60 * 1000,
-        }
-    }
-}
+use crate::consumer_groups::event::{
+    Description, Heartbeat, MemberDescription, Millis, Name, Protocol, Refusal, Token, WriteError,
+};
+use crate::consumer_groups::limits::Limits;
+use crate::consumer_groups::outbox::Outbox;
+use crate::consumer_groups::record::{GroupRecord, MemberRecord, Record};
 
 /// Stands for the time since which a group is stable, if nobody got a share. The record of a generation that still waits for
 /// its leader has no shares either, but a real time.
@@ -85,32 +44,9 @@ pub(super) struct Writing {
     pub(super) change: Change,
 }
 
-/// What the log keeps of a group when its broker is lost.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remembered {
-    /// Its latest generation, if it ever had one.
-    pub group: Option<GroupRecord>,
-    /// Its offsets, by topic and partition.
-    pub offsets: Vec<FetchedOffset>,
-}
-
-/// A consumer group.
-///
-/// ```
-/// use logd::consumer_groups::{Event, Group, Limits, Ticket};
-/// let mut group = Group::new("billing".into(), Limits::default());
-/// let (ticket, mut answer) = Ticket::new();
-/// for effect in group.step(0, Event::Describe(ticket)) {
-///     if let logd::consumer_groups::Effect::Reply(reply) = effect {
-///         reply.send();
-///     }
-/// }
-/// assert!(answer.try_recv().unwrap().is_err(), "nothing has happened to this group yet");
-/// ```
 #[derive(Debug)]
-pub struct Group {
-    pub(super) id: Name,
-    pub(super) limits: Limits,
+pub(in crate::consumer_groups) struct ClassicGroup {
+    pub limits: Limits,
     pub(super) phase: Phase,
     pub(super) generation: i32,
     pub(super) protocol_type: Option<Name>,
@@ -124,20 +60,14 @@ pub struct Group {
     pub(super) pending: BTreeMap<Name, Millis>,
     /// Members of this generation that have not asked for their assignment by then are removed.
     pub(super) sync_deadline: Option<Millis>,
-    pub(super) offsets: Offsets,
     pub(super) writing: Option<Writing>,
-    /// Answers to commits, held until their records are applied.
-    pub(super) parked: BTreeMap<Token, Parked>,
-    stash: VecDeque<Event>,
-    next_token: Token,
     next_seniority: u64,
 }
 
-impl Group {
+impl ClassicGroup {
     /// A group in which nothing has happened yet.
-    pub fn new(id: Name, limits: Limits) -> Group {
-        Group {
-            id,
+    pub fn new(limits: Limits) -> ClassicGroup {
+        ClassicGroup {
             limits,
             phase: Phase::Empty,
             generation: 0,
@@ -149,42 +79,12 @@ impl Group {
             statics: BTreeMap::new(),
             pending: BTreeMap::new(),
             sync_deadline: None,
-            offsets: Offsets::default(),
             writing: None,
-            parked: BTreeMap::new(),
-            stash: VecDeque::new(),
-            next_token: 0,
             next_seniority: 0,
         }
     }
 
-    /// Applies these limits from the next event on. What was decided under earlier limits stays.
-    pub fn lives_by(&mut self, limits: Limits) {
-        self.limits = limits;
-    }
-
-    /// Takes a record from the log, in the log's order. Call [`Group::wake`] after the last.
-    pub fn restore(&mut self, now: Millis, record: Record) {
-        self.restore_staged(now, record, None);
-    }
-
-    /// The same for one that may belong to a producer's transaction.
-    pub fn restore_staged(&mut self, now: Millis, record: Record, staged_by: Option<Producer>) {
-        match record {
-            Record::Offset {
-                topic,
-                partition,
-                value,
-            } => {
-                self.offsets.enter((topic, partition), value, staged_by);
-            }
-            Record::Group(Some(record)) => self.restore_generation(now, record),
-            Record::Group(None) => self.forget(),
-        }
-    }
-
-    fn restore_generation(&mut self, now: Millis, record: GroupRecord) {
-        self.forget();
+    pub fn restore_generation(&mut self, now: Millis, record: GroupRecord) {
         self.generation = record.generation;
         self.protocol_type = Some(record.protocol_type);
         self.protocol = record.protocol;
@@ -203,7 +103,7 @@ impl Group {
     }
 
     /// Starts the clocks of a group that was read from the log.
-    pub fn wake(&mut self, now: Millis) {
+    pub fn wake(&mut self, now: Millis, out: &mut Outbox) {
         for member in self.members.values_mut() {
             member.renew_session(now);
         }
@@ -211,6 +111,10 @@ impl Group {
             || self.members.values().any(|m| !m.assignment.is_empty());
         if self.members.is_empty() {
             self.phase = Phase::Empty;
+        } else if self.leader.is_none() {
+            // Only a conversion from a consumer group writes members without a leader.
+            self.phase = Phase::Stable;
+            self.rebalance(now, "converted from the consumer protocol", out);
         } else if !is_dealt {
             // The generation was written when it began; its assignment never was. Its members
             // are still about to ask for it.
@@ -220,76 +124,7 @@ impl Group {
         }
     }
 
-    /// Nothing is left of the group but its offsets.
-    pub(super) fn forget(&mut self) {
-        self.phase = Phase::Empty;
-        self.generation = 0;
-        self.protocol_type = None;
-        self.protocol = None;
-        self.leader = None;
-        self.state_since = None;
-        self.members.clear();
-        self.statics.clear();
-        self.sync_deadline = None;
-    }
-
-    /// Takes one event and says what to do about it.
-    pub fn step(&mut self, now: Millis, event: Event) -> Vec<Effect> {
-        let mut out = Outbox::default();
-        self.take(now, event, &mut out);
-        while self.writing.is_none()
-            && let Some(event) = self.stash.pop_front()
-        {
-            self.take(now, event, &mut out);
-        }
-        out.0
-    }
-
-    fn take(&mut self, now: Millis, event: Event, out: &mut Outbox) {
-        if self.writing.is_some() && event.waits_for_write() {
-            self.stash(event, out);
-        } else {
-            self.dispatch(now, event, out);
-        }
-    }
-
-    fn stash(&mut self, event: Event, out: &mut Outbox) {
-        if self.stash.len() < STASH_MAX {
-            self.stash.push_back(event);
-        } else if let Some(reply) = event.refuse(Refusal::NotAvailable) {
-            out.reply(reply);
-        }
-    }
-
-    fn dispatch(&mut self, now: Millis, event: Event, out: &mut Outbox) {
-        match event {
-            Event::Join(ticket, join) => self.on_join(now, ticket, join, out),
-            Event::Sync(ticket, sync) => self.on_sync(now, ticket, sync, out),
-            Event::Heartbeat(ticket, heartbeat) => {
-                let answer = self.on_heartbeat(now, &heartbeat);
-                out.reply(ticket.accept(answer));
-            }
-            Event::Leave(ticket, leaving) => self.on_leave(now, ticket, leaving, out),
-            Event::Commit(ticket, commit) => self.on_commit(now, ticket, commit, out),
-            Event::Stage(ticket, commit, producer) => {
-                self.on_stage(now, ticket, (commit, producer), out);
-            }
-            Event::Ended(producer, commits) => self.offsets.ended(producer, commits),
-            Event::FetchOffsets(ticket, wanted) => {
-                out.reply(ticket.accept(Ok(self.offsets.fetch(wanted))));
-            }
-            Event::Describe(ticket) => out.reply(ticket.accept(self.describe())),
-            Event::Delete(ticket) => self.on_delete(ticket, out),
-            Event::DeleteOffsets(ticket, places) => self.on_delete_offsets(ticket, places, out),
-            Event::TopicsDeleted(topics) => self.on_topics_deleted(&topics, out),
-            Event::Expire => self.on_expire(now, out),
-            Event::Tick => self.on_tick(now, out),
-            Event::Persisted(token) => self.on_persisted(now, token, out),
-            Event::PersistFailed(token, why) => self.on_persist_failed(now, token, why, out),
-        }
-    }
-
-    /// When [`Event::Tick`] is due next. None while a write is on its way: its outcome comes first.
+    /// When a tick is due next. None while a write is on its way: its outcome comes first.
     pub fn next_deadline(&self) -> Option<Millis> {
         if self.writing.is_some() {
             return None;
@@ -311,14 +146,24 @@ impl Group {
         matches!(self.phase, Phase::Empty)
             && self.generation == 0
             && self.pending.is_empty()
-            && self.offsets.is_empty()
             && self.writing.is_none()
-            && self.stash.is_empty()
     }
 
-    /// The group's id.
-    pub fn id(&self) -> &Name {
-        &self.id
+    pub fn is_empty(&self) -> bool {
+        matches!(self.phase, Phase::Empty)
+    }
+
+    /// Whether a member id was issued that is still to be used.
+    pub fn has_pending_members(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    pub fn is_writing(&self) -> bool {
+        self.writing.is_some()
+    }
+
+    pub fn state_since(&self) -> Option<Millis> {
+        self.state_since
     }
 
     /// Members of this generation, and those who come to the next.
@@ -336,14 +181,6 @@ impl Group {
         }
     }
 
-    /// Every name that [`Group::state_name`] may give.
-    pub const STATE_NAMES: [&'static str; 4] = [
-        "Empty",
-        "PreparingRebalance",
-        "CompletingRebalance",
-        "Stable",
-    ];
-
     /// Such as `consumer`; `None` for a group that only stores offsets.
     pub fn protocol_type(&self) -> Option<&Name> {
         self.protocol_type.as_ref()
@@ -354,15 +191,28 @@ impl Group {
         self.generation
     }
 
-    /// What the log holds of this group once everything written is applied.
-    pub fn remembered(&self) -> Remembered {
-        Remembered {
-            group: (self.generation > 0).then(|| self.generation_record()),
-            offsets: self.offsets.fetch(super::event::Wanted::All).offsets,
-        }
+    /// The members of the current generation, with the protocols that they support.
+    pub fn export_members(&self) -> Vec<(MemberRecord, Vec<Protocol>)> {
+        let protocol = self.protocol.clone().unwrap_or_default();
+        let members = self.members.values().filter(|member| !member.is_new);
+        members
+            .map(|m| {
+                (
+                    m.record(&protocol, m.assignment.clone()),
+                    m.protocols.clone(),
+                )
+            })
+            .collect()
     }
 
-    fn generation_record(&self) -> GroupRecord {
+    /// Tells the members that wait in JoinGroup or SyncGroup to rejoin.
+    pub fn dismiss_waiting(&mut self, now: Millis, out: &mut Outbox) {
+        self.dismiss_syncs(now, Refusal::RebalanceInProgress, out);
+        self.send_joiners_back(now, Refusal::RebalanceInProgress, out);
+    }
+
+    #[cfg(test)]
+    pub fn generation_record(&self) -> GroupRecord {
         let protocol = self.protocol.clone().unwrap_or_default();
         GroupRecord {
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
@@ -378,10 +228,7 @@ impl Group {
         }
     }
 
-    fn describe(&self) -> Result<Description, Refusal> {
-        if self.is_vacant() {
-            return Err(Refusal::NotFound);
-        }
+    pub fn describe(&self) -> Description {
         let stable = matches!(self.phase, Phase::Stable);
         let protocol = self.protocol.clone().filter(|_| stable).unwrap_or_default();
         let members = self
@@ -405,15 +252,15 @@ impl Group {
                 },
             })
             .collect();
-        Ok(Description {
+        Description {
             state: self.state_name(),
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             protocol,
             members,
-        })
+        }
     }
 
-    fn on_heartbeat(&mut self, now: Millis, heartbeat: &Heartbeat) -> Result<(), Refusal> {
+    pub fn on_heartbeat(&mut self, now: Millis, heartbeat: &Heartbeat) -> Result<(), Refusal> {
         self.check_member(
             &heartbeat.member_id,
             heartbeat.instance_id.as_ref(),
@@ -427,7 +274,7 @@ impl Group {
         }
     }
 
-    fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
+    pub fn on_tick(&mut self, now: Millis, out: &mut Outbox) {
         if self.writing.is_none() {
             self.expire_members(now, out);
         }
@@ -500,7 +347,7 @@ impl Group {
         }
     }
 
-    pub(super) fn renew_session(&mut self, now: Millis, member_id: &Name) {
+    pub fn renew_session(&mut self, now: Millis, member_id: &Name) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.renew_session(now);
         }
@@ -511,25 +358,9 @@ impl Group {
         self.next_seniority
     }
 
-    pub(super) fn token(&mut self) -> Token {
-        self.next_token += 1;
-        self.next_token
-    }
-
     /// Sends a change of the membership to the log.
     pub(super) fn write(&mut self, change: Change, records: Vec<Record>, out: &mut Outbox) {
-        let token = self.token();
-        self.write_as(token, change, records, out);
-    }
-
-    /// The same with a token that an offset change shares.
-    pub(super) fn write_as(
-        &mut self,
-        token: Token,
-        change: Change,
-        records: Vec<Record>,
-        out: &mut Outbox,
-    ) {
+        let token = out.token();
         assert!(
             self.writing.is_none(),
             "a second change of the membership is being written"
@@ -538,46 +369,18 @@ impl Group {
         out.persist(token, records, None);
     }
 
-    fn on_persisted(&mut self, now: Millis, token: Token, out: &mut Outbox) {
-        self.offsets.finish(token);
-        if let Some(writing) = self.writing.take_if(|writing| writing.token == token) {
-            self.apply(now, writing.change, out);
-        }
-        self.answer_parked(token, None, out);
-    }
-
-    fn on_persist_failed(&mut self, now: Millis, token: Token, why: WriteError, out: &mut Outbox) {
-        self.offsets.abandon(token);
-        if let Some(writing) = self.writing.take_if(|writing| writing.token == token) {
-            self.undo(now, writing.change, why, out);
-        }
-        self.answer_parked(token, Some(why), out);
-    }
-}
-
-/// Effects in the making.
-#[derive(Debug, Default)]
-pub(super) struct Outbox(Vec<Effect>);
-
-impl Outbox {
-    pub(super) fn reply(&mut self, reply: Reply) {
-        self.0.push(Effect::Reply(reply));
-    }
-
-    pub(super) fn persist(
+    pub fn on_written(
         &mut self,
+        now: Millis,
         token: Token,
-        records: Vec<Record>,
-        staged_by: Option<Producer>,
+        outcome: Result<(), WriteError>,
+        out: &mut Outbox,
     ) {
-        self.0.push(Effect::Persist {
-            token,
-            records,
-            staged_by,
-        });
-    }
-
-    pub(super) fn log(&mut self, line: String) {
-        self.0.push(Effect::Log(line));
+        if let Some(writing) = self.writing.take_if(|writing| writing.token == token) {
+            match outcome {
+                Ok(()) => self.apply(now, writing.change, out),
+                Err(why) => self.undo(now, writing.change, why, out),
+            }
+        }
     }
 }

@@ -9,12 +9,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::event::{Millis, Name, Refusal, Sync, SyncReply, Synced, Ticket};
 use super::rebalance::Change;
-use super::state::{Group, Outbox, Phase, STABLE_WITHOUT_SHARES};
+use super::state::{ClassicGroup, Phase, STABLE_WITHOUT_SHARES};
+use crate::consumer_groups::event::{Millis, Name, Refusal, Sync, SyncReply, Synced, Ticket};
+use crate::consumer_groups::outbox::Outbox;
 
-impl Group {
-    pub(super) fn on_sync(
+impl ClassicGroup {
+    pub fn on_sync(
         &mut self,
         now: Millis,
         ticket: Ticket<SyncReply>,

@@ -4,12 +4,13 @@
 //!
 //! Not here: members that fall silent (`state`), groups that are deleted (`commit`).
 
-use super::event::{LeaveReply, Leaving, Millis, Refusal, Ticket, Verdict};
 use super::rebalance::Change;
-use super::state::{Group, Outbox, Writing};
+use super::state::{ClassicGroup, Writing};
+use crate::consumer_groups::event::{LeaveReply, Leaving, Millis, Refusal, Ticket, Verdict};
+use crate::consumer_groups::outbox::Outbox;
 
-impl Group {
-    pub(super) fn on_leave(
+impl ClassicGroup {
+    pub fn on_leave(
         &mut self,
         now: Millis,
         ticket: Ticket<LeaveReply>,

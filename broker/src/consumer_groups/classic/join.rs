@@ -7,11 +7,14 @@
 
 use bytes::Bytes;
 
-use super::event::{Join, JoinReply, Joined, Millis, Name, Protocol, Refusal, Ticket};
 use super::member::{Member, NEW_MEMBER_TIMEOUT, elect_protocol};
 use super::rebalance::Change;
-use super::record::{GroupRecord, Record};
-use super::state::{Group, Outbox, Phase};
+use super::state::{ClassicGroup, Phase};
+use crate::consumer_groups::event::{
+    Join, JoinReply, Joined, Millis, Name, Protocol, Refusal, Ticket,
+};
+use crate::consumer_groups::outbox::Outbox;
+use crate::consumer_groups::record::{GroupRecord, Record};
 
 /// A static member that came back under a new id while the group is stable.
 #[derive(Debug)]
@@ -21,8 +24,8 @@ pub(super) struct Replacement {
     pub(super) old_id: Name,
 }
 
-impl Group {
-    pub(super) fn on_join(
+impl ClassicGroup {
+    pub fn on_join(
         &mut self,
         now: Millis,
         ticket: Ticket<JoinReply>,
