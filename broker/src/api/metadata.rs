@@ -277,9 +277,9 @@ pub(super) fn partition(
     let leadership = services.leadership(&topic.id, index);
     // While leaders change, the next one is named: a client that is told of none asks again a
     // second later.
-    let leader = leadership
-        .and_then(|l| l.expected.or(l.leader))
-        .filter(|_| services.may_be_led(&topic.id, index, away));
+    let (leader, leader_epoch) =
+        leadership.map_or((None, -1), |l| l.announced(services.cluster.node_id()));
+    let leader = leader.filter(|_| services.may_be_led(&topic.id, index, away));
     let code = if leader.is_some() {
         ErrorCode::None
     } else {
@@ -289,7 +289,7 @@ pub(super) fn partition(
         error_code: errors::told(code),
         partition_index: index,
         leader_id: leader.unwrap_or(-1),
-        leader_epoch: leadership.map_or(-1, |l| l.epoch),
+        leader_epoch,
         isr_nodes: services.in_sync(&topic.id, index, &replicas, leader),
         offline_replicas: replicas
             .iter()
@@ -303,6 +303,23 @@ pub(super) fn partition(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::partition::Leadership;
+
+    #[test]
+    fn brokers_name_one_leader_per_epoch_during_a_transfer() {
+        let view = |leader, expected, epoch| Leadership {
+            leader,
+            expected,
+            term: 0,
+            epoch,
+            serving: false,
+        };
+        let transferring = view(Some(1), Some(2), 4);
+        assert_eq!(transferring.announced(1), (Some(2), 5));
+        assert_eq!(transferring.announced(3), (Some(1), 4));
+        assert_eq!(view(Some(1), Some(1), 4).announced(1), (Some(1), 4));
+        assert_eq!(view(None, Some(2), 5).announced(3), (Some(2), 5));
+    }
     use crate::cluster::BrokerInfo;
     use std::collections::BTreeMap;
 

@@ -295,15 +295,16 @@ impl Services {
     ) -> Option<CurrentLeader> {
         let view = self.cluster.view();
         let known = view.topic_by_id(topic.1).or_else(|| view.topic(topic.0))?;
-        let leadership = self.leadership(&known.id, index)?;
-        let leader = leadership.expected.or(leadership.leader);
+        let (leader, leader_epoch) = self
+            .leadership(&known.id, index)?
+            .announced(self.cluster.node_id());
         let leader_id = leader.filter(|l| *l != self.cluster.node_id())?;
         if !endpoints.iter().any(|e| e.node_id == leader_id) {
             endpoints.push(self.endpoint(leader_id, &context.listener)?);
         }
         Some(CurrentLeader {
             leader_id,
-            leader_epoch: leadership.epoch,
+            leader_epoch,
         })
     }
 

@@ -91,6 +91,22 @@ pub struct Leadership {
     pub serving: bool,
 }
 
+impl Leadership {
+    /// The leader and the leader epoch that the broker `me` reports to clients.
+    ///
+    /// During a transfer the old leader names its successor, with the next epoch: a transfer always ends the term. With
+    /// the current epoch, clients would alternate between this response and those of other brokers, and librdkafka can
+    /// then keep fetching from the old leader for good.
+    pub fn announced(&self, me: i32) -> (Option<i32>, i32) {
+        match self.expected {
+            Some(next) if self.leader == Some(me) && next != me => {
+                (Some(next), self.epoch.saturating_add(1))
+            }
+            expected => (self.leader.or(expected), self.epoch),
+        }
+    }
+}
+
 /// How long a leader that hands over waits for what is in flight.
 const SETTLE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
 
