@@ -65,6 +65,21 @@ impl Record {
         self
     }
 
+    /// Returns the key.
+    pub fn key_bytes(&self) -> Option<&Bytes> {
+        self.key.as_ref()
+    }
+
+    /// Returns the value; `None` is a tombstone.
+    pub fn value_bytes(&self) -> Option<&Bytes> {
+        self.value.as_ref()
+    }
+
+    /// Returns the headers, in order.
+    pub fn headers(&self) -> &[RecordHeader] {
+        &self.headers
+    }
+
     /// What it takes in a batch, at most: the lengths and deltas around the bytes are up to 40 bytes,
     /// those of a header up to 10.
     pub(crate) fn encoded_bytes_max(&self) -> usize {
@@ -96,4 +111,17 @@ pub struct ConsumedRecord {
     pub value: Option<Bytes>,
     /// The headers, in order.
     pub headers: Vec<RecordHeader>,
+}
+
+/// Keeps the key, value, headers and timestamp. The producer chooses the partition again.
+impl From<ConsumedRecord> for Record {
+    fn from(record: ConsumedRecord) -> Record {
+        Record {
+            key: record.key,
+            value: record.value,
+            headers: record.headers,
+            timestamp: Some(record.timestamp),
+            partition: None,
+        }
+    }
 }
