@@ -28,6 +28,7 @@ pub mod leader;
 pub mod produce;
 pub mod record_batch;
 
+pub mod assignor;
 pub mod consumer_group_records;
 pub mod consumer_protocol;
 pub mod offsets_topic;

@@ -107,6 +107,7 @@ pub(super) fn code(refusal: Refusal) -> ErrorCode {
         Refusal::StaleMemberEpoch => ErrorCode::StaleMemberEpoch,
         Refusal::UnreleasedInstance => ErrorCode::UnreleasedInstanceId,
         Refusal::CommitVersionTooOld => ErrorCode::UnsupportedVersion,
+        Refusal::TopicDeleted => ErrorCode::UnknownTopicOrPartition,
         Refusal::InvalidRequest(_) => ErrorCode::InvalidRequest,
     }
 }

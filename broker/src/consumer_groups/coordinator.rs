@@ -42,7 +42,8 @@ const COUNT_EVERY: Duration = Duration::from_secs(10);
 pub struct Coordinator {
     settings: Settings,
     service: Arc<Service<Message>>,
-    background: BackgroundPool,
+    /// Heartbeats wait for these, so they must not queue behind assignors.
+    regex_checks: BackgroundPool,
 }
 
 impl Coordinator {
@@ -50,23 +51,21 @@ impl Coordinator {
     /// If the service is already registered.
     pub fn register(runtime: &Runtime, settings: Settings) -> Result<Self, RegistrationError> {
         let shared = settings.clone();
-        let background = BackgroundPool::default();
-        let factory_pool = background.clone();
-        let factory = move |partition| {
-            GroupShardFactory::new(partition, shared.clone(), factory_pool.clone())
-        };
+        let assignors = BackgroundPool::default();
+        let factory =
+            move |partition| GroupShardFactory::new(partition, shared.clone(), assignors.clone());
         let service = runtime.register(SPEC, factory)?;
         Ok(Self {
             settings,
             service,
-            background,
+            regex_checks: BackgroundPool::default(),
         })
     }
 
     /// # Errors
     /// Why a subscription's regular expression is not accepted.
     pub async fn check_regex(&self, regex: Name) -> Result<(), String> {
-        self.background
+        self.regex_checks
             .run(move || compile_regex(&regex).map(drop))
             .await
     }

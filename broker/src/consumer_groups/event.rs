@@ -92,6 +92,8 @@ pub enum Refusal {
         "the classic group cannot be converted to the consumer protocol while it has members: {0}"
     )]
     UpgradeRefused(&'static str),
+    #[error("the offset belongs to a deleted topic")]
+    TopicDeleted,
     #[error("{0}")]
     InvalidRequest(&'static str),
 }

@@ -193,9 +193,9 @@ impl Group {
             Event::ConsumerDescribe(ticket) => {
                 cx.out.reply(ticket.accept(membership.describe_consumer()))
             }
-            Event::Commit(ticket, commit) => self.commit(now, ticket, commit, None),
+            Event::Commit(ticket, commit) => self.commit(now, catalog, ticket, commit, None),
             Event::Stage(ticket, commit, producer) => {
-                self.commit(now, ticket, commit, Some(producer))
+                self.commit(now, catalog, ticket, commit, Some(producer))
             }
             Event::Ended(producer, commits) => self.offsets.store.ended(producer, commits),
             Event::FetchOffsets(ticket, wanted, member) => {
@@ -229,6 +229,7 @@ impl Group {
     fn commit(
         &mut self,
         now: Millis,
+        catalog: &Catalog,
         ticket: Ticket<Verdicts>,
         commit: Commit,
         staged_by: Option<Producer>,
@@ -237,7 +238,7 @@ impl Group {
             true => Err(Refusal::IllegalGeneration),
             false => self
                 .membership
-                .admit_commit(now, &commit, staged_by.is_some()),
+                .admit_commit(now, &commit, staged_by.is_some(), catalog),
         };
         if let Err(refusal) = admitted {
             return self.out.reply(ticket.accept(Err(refusal)));

@@ -175,13 +175,19 @@ impl Membership {
         }
     }
 
-    pub fn admit_commit(&mut self, now: Millis, commit: &Commit, transactional: bool) -> Verdict {
+    pub fn admit_commit(
+        &mut self,
+        now: Millis,
+        commit: &Commit,
+        transactional: bool,
+        catalog: &Catalog,
+    ) -> Verdict {
         match self {
             Self::Classic(group) if transactional => group.check_stage(commit),
             Self::Classic(group) => group
                 .check_commit(commit)
                 .map(|()| group.renew_session(now, &commit.member_id)),
-            Self::Consumer(group) => group.check_commit(commit, transactional),
+            Self::Consumer(group) => group.check_commit(commit, transactional, catalog),
         }
     }
 

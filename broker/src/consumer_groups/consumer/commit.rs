@@ -5,10 +5,11 @@ use crate::consumer_groups::catalog::Catalog;
 use crate::consumer_groups::event::{Commit, Name, OffsetToCommit, Refusal, Verdict};
 use crate::consumer_groups::offsets::InUse;
 use logd_proto::Uuid;
+use logd_proto::consumer_group_records::CurrentAssignment;
 use std::collections::BTreeSet;
 
 impl ConsumerGroup {
-    pub fn check_commit(&self, commit: &Commit, transactional: bool) -> Verdict {
+    pub fn check_commit(&self, commit: &Commit, transactional: bool, catalog: &Catalog) -> Verdict {
         let epoch = commit.generation;
         // Producers before KIP-447 do not name a member.
         let is_anonymous = commit.member_id.is_empty() && commit.instance_id.is_none();
@@ -20,9 +21,12 @@ impl ConsumerGroup {
         if !expects_generation && !commit.supports_member_epoch {
             return Err(Refusal::CommitVersionTooOld);
         }
+        let current = &member.state.current;
+        if belongs_to_deleted_topic(commit, current, catalog) {
+            return Err(Refusal::TopicDeleted);
+        }
         // A commit can cross the heartbeat that raises the epoch. It is valid for the partitions
         // that the member has held ever since (KIP-1251).
-        let current = &member.state.current;
         let is_held_since = |offset: &OffsetToCommit| {
             let partition = (Uuid::from_bytes(offset.topic_id), offset.partition);
             let since = current
@@ -67,4 +71,24 @@ impl ConsumerGroup {
         );
         InUse::These(names)
     }
+}
+
+/// A commit by name resolves to a recreated topic's new id. While the member still holds the old topic's partition,
+/// its offset is from that one, and storing it would skip records of the new one.
+fn belongs_to_deleted_topic(
+    commit: &Commit,
+    current: &CurrentAssignment,
+    catalog: &Catalog,
+) -> bool {
+    let holds = |partition| {
+        current.assigned.contains_key(&partition) || current.revoking.contains_key(&partition)
+    };
+    let not_held = commit
+        .offsets
+        .iter()
+        .filter(|at| !holds((Uuid::from_bytes(at.topic_id), at.partition)));
+    let indexes: BTreeSet<i32> = not_held.map(|at| at.partition).collect();
+    let mut held = current.assigned.keys().chain(current.revoking.keys());
+    !indexes.is_empty()
+        && held.any(|(topic, index)| indexes.contains(index) && catalog.name_of(topic).is_none())
 }

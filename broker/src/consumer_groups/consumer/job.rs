@@ -1,10 +1,10 @@
 //! Computes a target assignment from a snapshot of a group: resolves subscriptions, then runs the assignor.
 
-use super::assignor::{Assignor, TopicPool};
 use super::topic_regex::compile_regex;
 use crate::consumer_groups::catalog::{Catalog, Requester};
 use crate::consumer_groups::record::Name;
 use logd_proto::Uuid;
+use logd_proto::assignor::{Assignor, TopicPool};
 use logd_proto::consumer_group_records::{MemberMetadata, Partitions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -97,32 +97,38 @@ impl AssignmentJob {
         }
     }
 
-    fn pools(&self) -> Vec<TopicPool> {
+    fn pools(&self) -> Vec<TopicPool<Uuid>> {
         let mut subscriptions: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for (index, member) in self.members.iter().enumerate() {
+            // Until its principal is known again, a member's pattern keeps the topics that it has and gets no others.
+            let is_unknown = member.metadata.regex.is_some() && member.requester.is_none();
+            let kept: BTreeSet<Uuid> = member
+                .target
+                .iter()
+                .take_while(|_| is_unknown)
+                .map(|(topic, _)| *topic)
+                .collect();
             let key = (
                 &member.metadata.topics,
                 &member.metadata.regex,
                 &member.requester,
+                kept,
             );
             subscriptions.entry(key).or_default().push(index);
         }
-        let targets = self.members.iter().flat_map(|member| member.target.iter());
-        let consumed: BTreeSet<Uuid> = targets.map(|(topic, _)| *topic).collect();
         let mut matches: BTreeMap<&Name, Vec<&str>> = BTreeMap::new();
         let mut subscribers: BTreeMap<&str, Vec<&[usize]>> = BTreeMap::new();
-        for ((topics, regex, requester), members) in &subscriptions {
+        for ((topics, regex, requester, kept), members) in &subscriptions {
             let mut names: BTreeSet<&str> = topics.iter().map(|name| &**name).collect();
             if let Some(regex) = regex {
                 let matched = matches.entry(regex).or_insert_with(|| self.matching(regex));
                 names.extend(matched.iter().filter(|name| {
                     match requester {
                         Some(requester) => self.catalog.may_describe(requester, name),
-                        // Until the principal is known again, no topic is added to the group or taken from it.
                         None => self
                             .catalog
                             .topic(name)
-                            .is_some_and(|(id, _)| consumed.contains(&id)),
+                            .is_some_and(|(id, _)| kept.contains(&id)),
                     }
                 }));
             }

@@ -1,9 +1,9 @@
 //! The requests and responses of the consumer protocol, independent of their wire format.
 
-use super::assignor::Assignor;
 use crate::consumer_groups::catalog::Requester;
 use crate::consumer_groups::record::Name;
 use crate::coordinators::Millis;
+use logd_proto::assignor::Assignor;
 use logd_proto::consumer_group_records::{CurrentAssignment, MemberMetadata, Partitions};
 use std::collections::BTreeSet;
 use std::sync::Arc;

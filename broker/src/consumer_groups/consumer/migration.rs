@@ -27,7 +27,11 @@ impl ConsumerGroup {
         let mut parsed = Vec::new();
         for (member, protocols) in members {
             let (_, assignment) = decode_assignment(member.assignment).map_err(|_| MALFORMED)?;
-            if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+            // librdkafka's leader echoes the sticky assignor's subscription data, which no member reads.
+            let is_sticky = protocols
+                .iter()
+                .all(|offered| &*offered.name == "cooperative-sticky");
+            if !is_sticky && assignment.user_data.is_some_and(|data| !data.is_empty()) {
                 return Err(USER_DATA);
             }
             let assigned = assignment

@@ -1,6 +1,5 @@
 //! Membership by the consumer protocol (KIP-848). `docs/internals/consumer-groups.md` has the design.
 
-mod assignor;
 mod classic_members;
 mod commit;
 mod heartbeat;
@@ -14,10 +13,10 @@ mod state;
 mod target;
 mod topic_regex;
 
-pub use assignor::Assignor;
 pub(super) use job::AssignmentJob;
 pub use job::AssignmentResult;
 pub(super) use journal::Journal;
+pub use logd_proto::assignor::Assignor;
 pub use messages::{
     ConsumerDescription, ConsumerHeartbeat, HeartbeatResponse, JOIN_EPOCH, LEAVE_EPOCH,
     MemberState, PROTOCOL_TYPE, STATIC_LEAVE_EPOCH,

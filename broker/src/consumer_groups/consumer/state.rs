@@ -1,6 +1,5 @@
 //! The members and epochs of a consumer group, and the changes that all requests are built from.
 
-use super::assignor::Assignor;
 use super::job::{AssignmentJob, JobId};
 use super::journal::{Journal, Sequence};
 use super::messages::{ConsumerDescription, JOIN_EPOCH, MemberState};
@@ -9,6 +8,7 @@ use crate::consumer_groups::event::{Millis, Name, Refusal, Verdict};
 use crate::consumer_groups::limits::Limits;
 use crate::consumer_groups::outbox::Outbox;
 use crate::consumer_groups::record::Record;
+use logd_proto::assignor::Assignor;
 use logd_proto::consumer_group_records::{
     ConsumerRecord, CurrentAssignment, MemberMetadata, PartitionId, Partitions,
 };

@@ -277,6 +277,55 @@ fn a_regex_is_resolved_in_the_background_and_survives_a_failover() {
 }
 
 #[test]
+fn a_failover_gives_a_pattern_no_topic_that_its_member_did_not_have() {
+    let mut world = World::with_partitions(4);
+    world.beat(request("named", 0, [])).unwrap();
+    // As for a member that may describe no topic, nothing is known to be allowed.
+    let by_regex = ConsumerHeartbeat {
+        topics: None,
+        regex: Some(".*".into()),
+        ..request("pattern", 0, [])
+    };
+    world.beat(by_regex).unwrap();
+    world.crash();
+    world.pass(1);
+    world.run_job();
+    let group = world.group.membership.describe_consumer().unwrap();
+    let targets: Vec<_> = group
+        .members
+        .iter()
+        .map(|(_, member)| member.target.len())
+        .collect();
+    assert_eq!((group.assignment_epoch, targets), (3, vec![4, 0]));
+}
+
+#[test]
+fn an_offset_of_a_deleted_topic_is_not_stored_for_its_successor() {
+    let mut world = World::with_partitions(1);
+    world.beat(request("a", 0, [])).unwrap();
+    let recreated = Uuid::from_bytes([9; 16]);
+    world.set_topics(&[("t", recreated, 1)]);
+    let by_name = |epoch| {
+        let mut commit = commit("a", epoch, "t", 500);
+        commit.offsets[0].topic_id = recreated.to_bytes();
+        commit
+    };
+    assert_eq!(
+        now(world.ask(|ticket| Event::Commit(ticket, by_name(2)))),
+        Err(Refusal::TopicDeleted)
+    );
+    assert_eq!(
+        now(world.ask(|ticket| Event::Stage(ticket, by_name(2), (7, 0)))),
+        Err(Refusal::TopicDeleted)
+    );
+    assert_eq!(world.beat(request("a", 2, [])), Ok((3, vec![0])));
+    assert_eq!(
+        now(world.ask(|ticket| Event::Commit(ticket, by_name(3)))),
+        Ok(vec![Ok(())])
+    );
+}
+
+#[test]
 fn a_thousand_joins_share_two_assignments_and_a_few_writes() {
     let mut world = World::with_partitions(10_000);
     world.group.limits.consumer.assignment_interval_ms = 1_000;

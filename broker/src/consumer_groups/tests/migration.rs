@@ -66,8 +66,14 @@ pub fn sync_request(id: &str, generation: i32, assignments: Vec<(Name, Bytes)>) 
 
 /// `c-1` owns both partitions at generation 1.
 fn classic_group(user_data: Option<Bytes>) -> World {
+    classic_group_with("cooperative-sticky", user_data)
+}
+
+fn classic_group_with(assignor: &str, user_data: Option<Bytes>) -> World {
     let mut world = World::with_partitions(2);
-    joined(&mut world.join(cooperative("", vec![])));
+    let mut join = cooperative("", vec![]);
+    join.protocols[0].name = assignor.into();
+    joined(&mut world.join(join));
     let sync = sync_request(
         "c-1",
         1,
@@ -121,10 +127,16 @@ fn an_upgrade_during_a_rebalance_respects_owned_partitions() {
 }
 
 #[test]
+fn the_sticky_assignors_user_data_does_not_prevent_an_upgrade() {
+    let mut world = classic_group(Some("previous assignment".into()));
+    assert_eq!(world.beat(request("n", 0, [])), Ok((2, vec![])));
+}
+
+#[test]
 fn a_refused_upgrade_leaves_the_group_alone_until_it_is_empty() {
     let mut disabled = classic_group(None);
     disabled.group.limits.consumer.migration_policy = MigrationPolicy::Disabled;
-    for mut world in [disabled, classic_group(Some("state".into()))] {
+    for mut world in [disabled, classic_group_with("stream", Some("state".into()))] {
         assert!(matches!(
             world.beat(request("n", 0, [])),
             Err(Refusal::UpgradeRefused(_))

@@ -1,13 +1,23 @@
-//! The server-side assignors. Members are identified by their index.
+//! Partition assignors, for the group coordinator and for the leader of a classic group.
+//!
+//! Members are identified by their index, and topics by any ordered `T`: an id or a name.
 
-use logd_proto::Uuid;
-use logd_proto::consumer_group_records::{PartitionId, Partitions};
+#![allow(
+    clippy::indexing_slicing,
+    clippy::arithmetic_side_effects,
+    reason = "indexes and counts are positions in the caller's lists, not input from a peer"
+)]
+
 use std::collections::{BTreeMap, BTreeSet};
+
+type PartitionId<T> = (T, i32);
+type Partitions<T> = BTreeSet<PartitionId<T>>;
 
 /// Equal subscriptions are balanced after one pass. Overlapping ones improve with each.
 const BALANCING_PASSES_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Assignor {
     /// Balances the number of partitions, and moves as few as it can.
     Uniform,
@@ -17,13 +27,13 @@ pub enum Assignor {
 
 /// The topics that have the same subscribers, with their numbers of partitions.
 #[derive(Debug)]
-pub(super) struct TopicPool {
-    pub topics: Vec<(Uuid, i32)>,
+pub struct TopicPool<T> {
+    pub topics: Vec<(T, i32)>,
     pub members: BTreeSet<usize>,
 }
 
-impl TopicPool {
-    fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+impl<T: Copy> TopicPool<T> {
+    fn partitions(&self) -> impl Iterator<Item = PartitionId<T>> {
         self.topics
             .iter()
             .flat_map(|&(topic, count)| (0..count).map(move |index| (topic, index)))
@@ -45,7 +55,7 @@ impl Assignor {
     }
 
     /// The assignor that most members ask for; `uniform` on a tie.
-    pub(super) fn elect<'a>(votes: impl Iterator<Item = &'a str> + Clone) -> Self {
+    pub fn elect<'a>(votes: impl Iterator<Item = &'a str> + Clone) -> Self {
         let count = |assignor: Self| {
             votes
                 .clone()
@@ -58,8 +68,15 @@ impl Assignor {
         }
     }
 
-    /// The previous targets may overlap, and may have partitions that no longer exist.
-    pub(super) fn assign(self, pools: &[TopicPool], previous: &[&Partitions]) -> Vec<Partitions> {
+    /// `previous` has one entry per member. The entries may overlap, and may have partitions that no longer exist.
+    ///
+    /// # Panics
+    /// If a pool names a member that `previous` lacks.
+    pub fn assign<T: Copy + Ord>(
+        self,
+        pools: &[TopicPool<T>],
+        previous: &[&Partitions<T>],
+    ) -> Vec<Partitions<T>> {
         match self {
             Self::Uniform => uniform(pools, previous),
             Self::Range => range(pools, previous.len()),
@@ -67,7 +84,7 @@ impl Assignor {
     }
 }
 
-fn range(pools: &[TopicPool], members: usize) -> Vec<Partitions> {
+fn range<T: Copy + Ord>(pools: &[TopicPool<T>], members: usize) -> Vec<Partitions<T>> {
     let mut targets = vec![Partitions::new(); members];
     for pool in pools {
         for &(topic, count) in &pool.topics {
@@ -81,7 +98,10 @@ fn range(pools: &[TopicPool], members: usize) -> Vec<Partitions> {
     targets
 }
 
-fn uniform(pools: &[TopicPool], previous: &[&Partitions]) -> Vec<Partitions> {
+fn uniform<T: Copy + Ord>(
+    pools: &[TopicPool<T>],
+    previous: &[&Partitions<T>],
+) -> Vec<Partitions<T>> {
     let owners = previous.iter().enumerate();
     let owners = owners
         .flat_map(|(member, target)| target.iter().map(move |p| (*p, member)))
@@ -114,16 +134,16 @@ fn uniform(pools: &[TopicPool], previous: &[&Partitions]) -> Vec<Partitions> {
 }
 
 /// The uniform assignor's state for one pool. A member's load is its number of partitions in all pools.
-struct PoolAssignment {
+struct PoolAssignment<T> {
     /// Has an entry for each subscriber. The last partition of a list moves first.
-    assigned: BTreeMap<usize, Vec<PartitionId>>,
-    unassigned: Vec<PartitionId>,
+    assigned: BTreeMap<usize, Vec<PartitionId<T>>>,
+    unassigned: Vec<PartitionId<T>>,
 }
 
-impl PoolAssignment {
+impl<T: Copy + Ord> PoolAssignment<T> {
     fn retain(
-        pool: &TopicPool,
-        owners: &BTreeMap<PartitionId, usize>,
+        pool: &TopicPool<T>,
+        owners: &BTreeMap<PartitionId<T>, usize>,
         loads: &mut [usize],
     ) -> Self {
         let mut assigned: BTreeMap<_, _> = pool
@@ -158,7 +178,7 @@ impl PoolAssignment {
 
     fn give_to_least_loaded(
         &mut self,
-        partition: PartitionId,
+        partition: PartitionId<T>,
         by_load: &mut BTreeSet<(usize, usize)>,
         loads: &mut [usize],
     ) {
@@ -195,9 +215,13 @@ impl PoolAssignment {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Assignor, range};
+    use crate::Uuid;
     use proptest::collection::{btree_set, vec};
     use proptest::prelude::*;
+
+    type Partitions = super::Partitions<Uuid>;
+    type TopicPool = super::TopicPool<Uuid>;
 
     const MEMBERS: usize = 7;
 
