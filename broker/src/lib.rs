@@ -3,6 +3,7 @@
 //! Modules from the outside in; each depends only on those below it.
 
 pub mod cli;
+pub mod embedded;
 pub mod node;
 
 pub mod admin;

@@ -23,6 +23,7 @@ const BROKER_CRATES: [&str; 3] = ["broker/base/src", "broker/replication/src", "
 const EDGES: &[(&str, &[&str])] = &[
     ("main", &["cli", "cluster", "config", "metrics", "node"]),
     ("cli", &["config", "node"]),
+    ("embedded", &["config", "node"]),
     (
         "node",
         &[
@@ -169,11 +170,9 @@ const CIRCLES: &[(&str, usize)] = &[
     ("broker/src/api", 4),
     ("broker/src/consumer_groups", 3),
     ("broker/src/consumer_groups", 3),
-    ("broker/src/consumer_groups", 2),
     ("broker/src/node", 2),
     ("broker/src/server", 2),
     ("client/src/producer", 6),
-    ("client/src/consumer", 4),
     ("client/src/bin/logctl/acl", 27),
     ("client/src/bin/logctl/ca", 2),
     ("client/src/bin/logctl/dev", 2),
