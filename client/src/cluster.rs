@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use logd_proto::messages::metadata_request::MetadataRequestTopic;
 use logd_proto::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 use logd_proto::messages::{RequestResponsePair, metadata_response::MetadataResponseTopic};
-use logd_proto::{ErrorCode, message};
+use logd_proto::{ErrorCode, Uuid, message};
 use tokio::time::Instant;
 
 use crate::connection::{Connection, Settings};
@@ -29,6 +30,9 @@ pub(crate) mod cap {
     pub const PRODUCE: i16 = 12;
     pub const FETCH: i16 = 12;
     pub const OFFSET_COMMIT: i16 = 9;
+    /// The first versions that name topics by id, for callers that know the ids.
+    pub const FETCH_BY_ID: i16 = 13;
+    pub const OFFSET_COMMIT_BY_ID: i16 = 10;
     pub const OFFSET_FETCH: i16 = 7;
     pub const DELETE_TOPICS: i16 = 5;
     /// Beyond it one request names several groups.
@@ -44,12 +48,32 @@ pub(crate) enum Purpose {
     General,
     /// Produce requests, whose order matters.
     Produce,
-    /// Fetches, which wait for records.
-    Fetch,
-    /// Joins and syncs, which wait for other members.
-    Group,
-    /// Heartbeats, which must not wait behind a join.
-    Heartbeat,
+    /// The requests of one [`Dedicated`] set.
+    Dedicated(u64),
+}
+
+/// Connections that no other consumer uses, one per broker. Dropping this closes them.
+#[derive(Debug)]
+pub(crate) struct Dedicated {
+    pub cluster: Arc<Cluster>,
+    pub purpose: Purpose,
+}
+
+impl Dedicated {
+    pub fn new(cluster: &Arc<Cluster>) -> Dedicated {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        Dedicated {
+            cluster: Arc::clone(cluster),
+            purpose: Purpose::Dedicated(NEXT_ID.fetch_add(1, Ordering::Relaxed)),
+        }
+    }
+}
+
+impl Drop for Dedicated {
+    fn drop(&mut self) {
+        let connections = &mut self.cluster.lock().connections;
+        connections.retain(|(_, purpose), _| *purpose != self.purpose);
+    }
 }
 
 /// The metadata of one partition.
@@ -81,13 +105,17 @@ pub struct TopicInfo {
 }
 
 impl TopicInfo {
+    /// `None` if the broker reports no topic ids.
+    pub(crate) fn uuid(&self) -> Option<Uuid> {
+        (self.id != [0; 16]).then_some(Uuid::from_bytes(self.id))
+    }
+
     pub(crate) fn leader_of(&self, partition: i32) -> Result<i32, MetadataError> {
         let topic = || self.name.clone();
-        match self
+        let at = self
             .partitions
-            .iter()
-            .find(|place| place.index == partition)
-        {
+            .binary_search_by_key(&partition, |p| p.index);
+        match at.ok().and_then(|at| self.partitions.get(at)) {
             Some(place) => place.leader.ok_or_else(|| MetadataError::NoLeader {
                 topic: topic(),
                 partition,
@@ -113,7 +141,10 @@ pub struct BrokerInfo {
 const NEXT_AFTER: Duration = Duration::from_secs(1);
 
 /// How long a topic is used as it was: partitions may have been added to it. As in Kafka's own clients.
-const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
+pub(crate) const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
+
+/// Consumers look for new topics and partitions at least this often.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 
 type Slot = Arc<tokio::sync::Mutex<Dialled>>;
 
@@ -344,6 +375,34 @@ impl Cluster {
         let (_, response) = self.ask_whoever(&request, cap::NEWEST).await?;
         self.absorb(&response);
         Ok(response)
+    }
+
+    /// The metadata of the topics with these ids.
+    pub async fn metadata_by_id(&self, ids: &[Uuid]) -> Result<MetadataResponse, RequestError> {
+        let topics = ids.iter().map(|id| {
+            message!(MetadataRequestTopic {
+                topic_id: *id,
+                name: None
+            })
+        });
+        let request = message!(MetadataRequest {
+            topics: Some(topics.collect()),
+            allow_auto_topic_creation: false,
+        });
+        let (_, response) = self.ask_whoever(&request, cap::NEWEST).await?;
+        self.absorb(&response);
+        Ok(response)
+    }
+
+    pub fn discovery_interval(&self) -> Duration {
+        self.metadata_age_max
+            .min(DISCOVERY_INTERVAL)
+            .max(self.retry.backoff_min)
+    }
+
+    /// A topic as of the last metadata, however old.
+    pub fn cached_topic(&self, name: &str) -> Option<Arc<TopicInfo>> {
+        Some(Arc::clone(&self.lock().topics.get(name)?.info))
     }
 
     fn absorb(&self, response: &MetadataResponse) {

@@ -592,11 +592,36 @@ pub enum ConsumeError {
         source: Arc<RecordsError>,
     },
     /// The group coordinator returned an error code.
-    #[error("group {group:?}: {}", name(*code))]
+    #[error("group {group:?}: {}{}", name(*code), group_hint(*code))]
     Group { group: Arc<str>, code: ErrorCode },
+    /// The group coordinator rejected a member of the consumer protocol, and said why.
+    #[error("group {group:?}: {}: {message}", name(*code))]
+    Rejected {
+        group: Arc<str>,
+        code: ErrorCode,
+        message: String,
+    },
+    /// The partition is not assigned to this member.
+    #[error("{topic}/{partition} is not assigned to this member")]
+    NotAssigned { topic: Arc<str>, partition: i32 },
+    /// The builder's options are invalid.
+    #[error("invalid consumer configuration: {0}")]
+    Configuration(String),
     /// A group member sent a malformed subscription or assignment.
     #[error("group {group:?}: {what}")]
     GroupProtocol { group: Arc<str>, what: String },
+}
+
+fn group_hint(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::InconsistentGroupProtocol => {
+            ": the other members use an assignor that this member does not offer; use the same one, or another group id"
+        }
+        ErrorCode::FencedInstanceId => {
+            ": another process has joined with the same instance id; give each its own"
+        }
+        _ => "",
+    }
 }
 
 impl ConsumeError {
@@ -605,9 +630,9 @@ impl ConsumeError {
         match self {
             ConsumeError::Metadata(error) => error.is_retriable(),
             ConsumeError::Request(error) => error.is_retriable(),
-            ConsumeError::Refused { code, .. } | ConsumeError::Group { code, .. } => {
-                code.is_retriable()
-            }
+            ConsumeError::Refused { code, .. }
+            | ConsumeError::Group { code, .. }
+            | ConsumeError::Rejected { code, .. } => code.is_retriable(),
             _ => false,
         }
     }
@@ -618,7 +643,9 @@ impl ConsumeError {
             ConsumeError::Metadata(error) => error.kafka_code(),
             ConsumeError::Request(error) => error.kafka_code(),
             ConsumeError::OutOfRange { .. } => Some(ErrorCode::OffsetOutOfRange),
-            ConsumeError::Refused { code, .. } | ConsumeError::Group { code, .. } => Some(*code),
+            ConsumeError::Refused { code, .. }
+            | ConsumeError::Group { code, .. }
+            | ConsumeError::Rejected { code, .. } => Some(*code),
             _ => None,
         }
     }

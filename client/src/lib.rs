@@ -28,6 +28,15 @@
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 //! ```
 //!
+//! There are four ways to consume:
+//!
+//! | Type | Use it for |
+//! |---|---|
+//! | [`AckConsumer`] | Services with concurrent handlers. Commits only records that were acknowledged |
+//! | [`Processor`] | Exactly-once processing from topics to topics |
+//! | [`GroupConsumer`] | A poll loop that decides itself what to commit, and when |
+//! | [`Consumer`] | Chosen partitions, without a group |
+//!
 //! All futures are `Send` and can be passed to `tokio::spawn`.
 //!
 //! Use [`Tls`] for encryption and mTLS authentication, and [`Login`] for SASL/SCRAM. Builder methods state their
@@ -44,6 +53,7 @@ pub mod error;
 mod connection;
 mod link;
 mod login;
+mod telemetry;
 mod tls;
 
 mod cluster;
@@ -57,8 +67,8 @@ mod record;
 
 mod producer;
 
-mod assignment;
 mod consumer;
+mod processor;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,12 +82,17 @@ pub use admin::{
     NewTopic,
 };
 pub use cluster::{BrokerInfo, PartitionInfo, TopicInfo};
-pub use consumer::{Consumer, ConsumerBuilder, GroupConsumer, GroupConsumerBuilder, StartAt};
+pub use consumer::ack::{
+    AckConsumer, AckConsumerBuilder, Message, PartitionStream, PartitionStreams,
+};
+pub use consumer::group::{GroupConsumer, GroupConsumerBuilder, GroupEvent, GroupProtocol};
+pub use consumer::{Consumer, ConsumerBuilder, StartAt};
 pub use logd_proto::ErrorCode;
 pub use logd_proto::record_batch::Compression;
 pub use logd_proto::scram::Mechanism;
 pub use login::Login;
 pub use offsets::{OffsetAt, OffsetFound};
+pub use processor::{Batch, BatchOutcome, Processor};
 pub use producer::{Acks, Closed, Delivery, Producer, ProducerBuilder, RecordMetadata};
 pub use producer::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
 pub use record::{ConsumedRecord, Record, RecordHeader};
@@ -107,6 +122,7 @@ pub struct ClientBuilder {
     request_timeout: Duration,
     retry: RetryPolicy,
     auto_create: bool,
+    metadata_age_max: Duration,
     tls: Option<Tls>,
     login: Option<Login>,
 }
@@ -149,6 +165,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Sets how long cached topic metadata is used (`metadata.max.age.ms`). The default is 5 minutes. Consumers look
+    /// for new topics and partitions this often, and at least every 10 seconds.
+    pub fn metadata_max_age(mut self, age: Duration) -> Self {
+        self.metadata_age_max = bounded(age);
+        self
+    }
+
     /// Uses TLS for all brokers (`security.protocol=SSL`, or `SASL_SSL` with a login). The default is plaintext.
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
@@ -182,12 +205,13 @@ impl ClientBuilder {
             tls: self.tls,
             login: self.login,
         };
-        let cluster = Cluster::new(
+        let mut cluster = Cluster::new(
             self.bootstrap,
             settings,
             self.retry.bounded(),
             self.auto_create,
         );
+        cluster.metadata_age_max = self.metadata_age_max;
         Client {
             cluster: Arc::new(cluster),
         }
@@ -205,6 +229,7 @@ impl Client {
             request_timeout: Duration::from_secs(30),
             retry: RetryPolicy::default(),
             auto_create: false,
+            metadata_age_max: cluster::METADATA_AGE_MAX,
             tls: None,
             login: None,
         }

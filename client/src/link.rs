@@ -23,8 +23,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{RwLock, RwLockWriteGuard, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};
+use tracing::Instrument;
 
 use crate::error::{RequestError, TlsError};
+use crate::telemetry;
 use crate::tls::{self, Stream};
 
 /// Requests waiting for the socket. Callers bound what is in flight; this only decouples them from
@@ -127,6 +129,7 @@ pub(crate) struct Reply<R> {
     version: i16,
     deadline: Instant,
     timeout: Duration,
+    span: tracing::Span,
     of: PhantomData<fn() -> R>,
 }
 
@@ -231,7 +234,9 @@ impl Link {
         deadline: Instant,
         timeout: Duration,
     ) -> Result<Reply<R>, RequestError> {
-        tracing::trace!(addr = %self.addr, request = R::NAME, version, "asks");
+        let span =
+            tracing::trace_span!("request", api = api_name::<R>(), version, broker = %self.addr);
+        tracing::trace!(parent: &span, "sending");
         let correlation = self.next_correlation.fetch_add(1, Ordering::Relaxed);
         let frame = api::encode_request(request, version, correlation, Some(&self.client_id))
             .map_err(RequestError::Encode)?;
@@ -257,6 +262,7 @@ impl Link {
             version,
             deadline,
             timeout,
+            span,
             of: PhantomData,
         })
     }
@@ -264,15 +270,27 @@ impl Link {
     fn late<R: RequestResponsePair>(&self, after: Duration) -> RequestError {
         RequestError::Timeout {
             addr: Arc::clone(&self.addr),
-            api: R::NAME.trim_end_matches("Request"),
+            api: api_name::<R>(),
             after,
         }
     }
 }
 
+fn api_name<R: RequestResponsePair>() -> &'static str {
+    R::NAME.trim_end_matches("Request")
+}
+
 impl<R: RequestResponsePair> Reply<R> {
     /// Waits for the answer.
     pub async fn wait(self) -> Result<R::Response, RequestError> {
+        let (sent, span) = (self.deadline - self.timeout, self.span.clone());
+        let client_id = Arc::clone(&self.link.client_id);
+        let response = self.receive().instrument(span).await;
+        telemetry::request_finished(client_id, api_name::<R>(), response.is_ok(), sent.elapsed());
+        response
+    }
+
+    async fn receive(self) -> Result<R::Response, RequestError> {
         let link = self.link;
         match timeout_at(self.deadline, self.answer).await {
             Ok(Ok(frame)) => {

@@ -226,8 +226,8 @@ impl Session {
     }
 }
 
-/// What no login has had before.
-fn nonce() -> Option<String> {
+/// A random string that is never repeated.
+pub(crate) fn nonce() -> Option<String> {
     let mut random = [0; 24];
     let drawn = tls::cryptography().secure_random.fill(&mut random);
     drawn.ok()?;

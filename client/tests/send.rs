@@ -7,8 +7,9 @@ use std::fs;
 use std::path::Path;
 
 use logd_client::{
-    Admin, ClientBuilder, Consumer, Delivery, GroupConsumer, GroupConsumerBuilder, Producer, Tls,
-    Transaction, TransactionalProducer, TransactionalProducerBuilder,
+    AckConsumer, AckConsumerBuilder, Admin, Batch, ClientBuilder, Consumer, Delivery,
+    GroupConsumer, GroupConsumerBuilder, PartitionStreams, Processor, Producer, Tls, Transaction,
+    TransactionalProducer, TransactionalProducerBuilder,
 };
 
 fn sent(_: impl Future + Send) {}
@@ -65,9 +66,14 @@ fn every_future_can_be_sent_to_another_thread() {
         TransactionalProducerBuilder { build() }
         TransactionalProducer { begin() }
         Transaction { send(topic, record) commit_offsets(consumer) commit() abort() }
-        Consumer { assign_topic(topic, start) next_batch() next_batch_of(limit) }
-        GroupConsumerBuilder { build() }
-        GroupConsumer { next_batch() next_batch_of(limit) join() commit() rewind() close() leave() }
+        Consumer { assign_topic(topic, start) follow_topic(topic, start) next_batch() next_batch_of(limit) }
+        GroupConsumerBuilder { build() processor(producer) }
+        AckConsumerBuilder { build() build_partitioned() }
+        AckConsumer { close() }
+        PartitionStreams { close() }
+        Processor { next_batch(limit) close() }
+        Batch { send(topic, record) commit() }
+        GroupConsumer { next_batch() next_batch_of(limit) next_event() join() commit() commit_offsets(offsets) rewind() close() leave() }
     };
     let held: BTreeSet<String> = held.into_iter().map(str::to_owned).collect();
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");

@@ -10,7 +10,7 @@
 //!
 //! Not here: what to fetch next ([`super::Consumer`]).
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hasher};
 use std::iter::Peekable;
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use logd_proto::messages::{FetchRequest, FetchResponse};
 use logd_proto::record_batch::{
     BatchHeader, CompressionError, Portions, Records, RecordsError, batches, verify_checksum,
 };
-use logd_proto::{ErrorCode, message};
+use logd_proto::{ErrorCode, Uuid, message};
 use tokio::task::JoinError;
 
-use super::{FetchOptions, PartitionKey};
-use crate::cluster::{Cluster, Purpose, cap};
+use super::options::{FetchOptions, PartitionKey};
+use crate::cluster::{Dedicated, cap};
 use crate::error::RequestError;
 use crate::record::ConsumedRecord;
 
@@ -38,6 +38,8 @@ const HELD_BYTES_MAX: usize = 256 << 20;
 #[derive(Clone, Debug)]
 pub(super) struct Want {
     pub key: PartitionKey,
+    /// Keeps a recreated topic from being read at its predecessor's offset.
+    pub topic_id: Option<Uuid>,
     pub offset: i64,
     /// Tells an answer apart from one to an older question.
     pub epoch: u64,
@@ -46,9 +48,7 @@ pub(super) struct Want {
 /// The result for one partition.
 #[derive(Debug)]
 pub(super) struct Got {
-    pub key: PartitionKey,
-    pub epoch: u64,
-    pub offset: i64,
+    pub want: Want,
     pub result: Result<Taken, Trouble>,
 }
 
@@ -58,23 +58,8 @@ pub(super) struct Taken {
     pub records: Vec<ConsumedRecord>,
     pub next_offset: i64,
     pub high_watermark: i64,
-}
-
-impl Taken {
-    /// Keeps the first `limit` records; the others, if there are any, go on from there.
-    pub(super) fn split_off(&mut self, limit: usize) -> Option<Taken> {
-        if self.records.len() <= limit {
-            return None;
-        }
-        let records = self.records.split_off(limit);
-        let (next_offset, high_watermark) = (self.next_offset, self.high_watermark);
-        self.next_offset = records.first().map_or(next_offset, |first| first.offset);
-        Some(Taken {
-            records,
-            next_offset,
-            high_watermark,
-        })
-    }
+    /// A replica in the client's rack, from which to fetch instead.
+    pub preferred_replica: Option<i32>,
 }
 
 #[derive(Debug)]
@@ -92,14 +77,14 @@ pub(super) struct Fetched {
 
 /// Asks one leader for several partitions and waits as long as it may hold the answer back.
 pub(super) async fn fetch(
-    cluster: Arc<Cluster>,
+    connections: Arc<Dedicated>,
     leader: i32,
     mut wants: Vec<Want>,
     options: FetchOptions,
 ) -> Fetched {
     let first = whose_turn(&wants);
     wants.rotate_left(first);
-    let (result, wants) = match ask(&cluster, leader, &wants, &options).await {
+    let (result, wants) = match ask(&connections, leader, &wants, &options).await {
         Ok(response) => unpacked(response, wants).await,
         Err(error) => (Err(error), wants),
     };
@@ -107,7 +92,7 @@ pub(super) async fn fetch(
 }
 
 async fn ask(
-    cluster: &Cluster,
+    connections: &Dedicated,
     leader: i32,
     wants: &[Want],
     options: &FetchOptions,
@@ -127,6 +112,7 @@ async fn ask(
             Some(last) => last.partitions.push(partition),
             None => topics.push(message!(FetchTopic {
                 topic: (&*want.key.0).into(),
+                topic_id: want.topic_id.unwrap_or_default(),
                 partitions: vec![partition],
             })),
         }
@@ -138,11 +124,17 @@ async fn ask(
         max_bytes: options.bytes_max,
         isolation_level: i8::from(options.committed_only),
         session_epoch: -1,
+        rack_id: options.rack.as_deref().unwrap_or_default().into(),
         topics: topics,
     });
-    let connection = cluster.connection(leader, Purpose::Fetch).await?;
+    let cluster = &connections.cluster;
+    let connection = cluster.connection(leader, connections.purpose).await?;
+    let cap = match wants.iter().all(|want| want.topic_id.is_some()) {
+        true => cap::FETCH_BY_ID,
+        false => cap::FETCH,
+    };
     let timeout = cluster.settings.request_timeout + options.max_wait;
-    let response = connection.call(&request, cap::FETCH, timeout).await?;
+    let response = connection.call(&request, cap, timeout).await?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
         code => Err(connection.refused("Fetch", code)),
@@ -168,12 +160,19 @@ async fn unpacked(
 
 fn unpack(response: FetchResponse, wants: &[Want], held_bytes_max: usize) -> Vec<Got> {
     let mut answered = Vec::with_capacity(wants.len());
+    let names: HashMap<Uuid, &str> = wants
+        .iter()
+        .filter_map(|want| Some((want.topic_id?, &*want.key.0)))
+        .collect();
+    let by_partition: HashMap<(&str, i32), &Want> = wants
+        .iter()
+        .map(|want| ((&*want.key.0, want.key.1), want))
+        .collect();
     for topic in response.responses {
+        let name = names.get(&topic.topic_id).copied().unwrap_or(&topic.topic);
         for partition in topic.partitions {
-            let index = partition.partition_index;
-            let wanted = |want: &&Want| want.key.1 == index && *want.key.0 == *topic.topic;
-            if let Some(want) = wants.iter().find(wanted) {
-                answered.push((want, partition));
+            if let Some(want) = by_partition.get(&(name, partition.partition_index)) {
+                answered.push((*want, partition));
             }
         }
     }
@@ -184,19 +183,16 @@ fn unpack(response: FetchResponse, wants: &[Want], held_bytes_max: usize) -> Vec
                 let bytes = partition.records.unwrap_or_default();
                 let aborted = Aborted::new(partition.aborted_transactions);
                 let read = read_records(bytes, want, aborted, &mut room).map_err(Trouble::Corrupt);
-                let high_watermark = partition.high_watermark;
                 read.map(|records| Taken {
-                    high_watermark,
+                    high_watermark: partition.high_watermark,
+                    preferred_replica: Some(partition.preferred_read_replica).filter(|id| *id >= 0),
                     ..records
                 })
             }
             code => Err(Trouble::Refused(code)),
         };
-        let Want { key, offset, epoch } = want.clone();
         Got {
-            key,
-            epoch,
-            offset,
+            want: want.clone(),
             result,
         }
     });
@@ -365,6 +361,7 @@ mod tests {
     fn want(offset: i64) -> Want {
         Want {
             key: ("t".into(), 0),
+            topic_id: None,
             offset,
             epoch: 0,
         }
@@ -424,20 +421,6 @@ mod tests {
         let read = read.unwrap();
         let offsets: Vec<i64> = read.records.iter().map(|record| record.offset).collect();
         assert_eq!((offsets, read.next_offset), (vec![-1, 1, 4], 6));
-    }
-
-    #[test]
-    fn what_is_handed_out_in_parts_goes_on_where_it_stopped() {
-        let bytes = [
-            batch(5, &["a", "b", "c"], false),
-            batch(8, &["commit"], true),
-        ]
-        .concat();
-        let mut first = read_all(bytes.into(), &want(5)).unwrap();
-        let rest = first.split_off(2).unwrap();
-        assert_eq!((first.records.len(), first.next_offset), (2, 7));
-        assert_eq!((rest.records.len(), rest.next_offset), (1, 9));
-        assert!(first.split_off(2).is_none(), "two are not too many");
     }
 
     #[test]
@@ -521,7 +504,7 @@ mod tests {
             for got in got {
                 let taken = got.result.unwrap();
                 records += taken.records.len();
-                offsets[got.key.1 as usize] = taken.next_offset;
+                offsets[got.want.key.1 as usize] = taken.next_offset;
             }
             assert_eq!(records, 3);
             answers += 1;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use logd_proto::ErrorCode;
 
-use super::PartitionKey;
+use super::options::PartitionKey;
 use crate::cluster::Cluster;
 use crate::error::ConsumeError;
 use crate::offsets::{OffsetAt, ask_leader};

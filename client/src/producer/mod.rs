@@ -30,7 +30,7 @@ use crate::cluster::{Cluster, TopicInfo};
 use crate::error::{DeliveryError, MetadataError, SendError};
 use crate::record::Record;
 use crate::retry::{RetryPolicy, bounded};
-use partitioner::Sticky;
+use partitioner::{Custom, Sticky};
 use queues::{LaneKey, Limits, Queues};
 use scope::Scope;
 use sender::{Command, Sender};
@@ -93,6 +93,7 @@ impl Future for Delivery {
 #[must_use]
 pub struct ProducerBuilder {
     cluster: Arc<Cluster>,
+    partitioner: Option<Custom>,
     options: Options,
 }
 
@@ -121,7 +122,11 @@ impl ProducerBuilder {
             acks: Acks::All,
             retry: RetryPolicy::until(Duration::from_secs(120)),
         };
-        ProducerBuilder { cluster, options }
+        ProducerBuilder {
+            cluster,
+            partitioner: None,
+            options,
+        }
     }
 
     /// Sets how long a partly filled batch waits for more records (`linger.ms`). The default is 5 ms.
@@ -178,6 +183,16 @@ impl ProducerBuilder {
         self
     }
 
+    /// Chooses the partition of each record that names none (`partitioner.class`). For `None` the default applies:
+    /// murmur2 of the key, as in Kafka's Java client, or one partition per batch for records without a key.
+    pub fn partitioner(
+        mut self,
+        choose: impl Fn(&Record, &TopicInfo) -> Option<i32> + Send + Sync + 'static,
+    ) -> Self {
+        self.partitioner = Some(Custom(Arc::new(choose)));
+        self
+    }
+
     /// Starts the producer. Must be called within a tokio runtime. The first send contacts the brokers.
     pub fn build(self) -> Producer {
         self.start(None)
@@ -212,6 +227,7 @@ impl ProducerBuilder {
         tokio::spawn(Sender::new(cluster, Arc::clone(&shared), options, queue).run());
         let inner = Inner {
             cluster: self.cluster,
+            partitioner: self.partitioner,
             shared,
             commands,
             options,
@@ -266,6 +282,7 @@ pub struct Producer {
 #[derive(Debug)]
 struct Inner {
     cluster: Arc<Cluster>,
+    partitioner: Option<Custom>,
     shared: Arc<Shared>,
     /// Bounded by the callers: each waits for the answer to its one command.
     commands: mpsc::UnboundedSender<Command>,
@@ -345,6 +362,9 @@ impl Producer {
 impl Inner {
     fn place(&self, info: &TopicInfo, record: &Record, bytes: usize) -> Result<LaneKey, SendError> {
         let count = info.partitions.len();
+        let chosen = record
+            .partition
+            .or_else(|| self.partitioner.as_ref()?.0(record, info));
         let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
         if !topics.contains_key(&info.name) {
             let name = Arc::from(info.name.as_str());
@@ -353,8 +373,11 @@ impl Inner {
         let Some((topic, sticky)) = topics.get_mut(&info.name) else {
             return Err(SendError::Closed);
         };
-        let at = match (record.partition, &record.key) {
-            (Some(chosen), _) => info.partitions.iter().position(|p| p.index == chosen),
+        let at = match (chosen, &record.key) {
+            (Some(chosen), _) => info
+                .partitions
+                .binary_search_by_key(&chosen, |p| p.index)
+                .ok(),
             (None, Some(key)) => Some(partitioner::for_key(key, count)),
             (None, None) => {
                 let is_led =
@@ -374,7 +397,7 @@ impl Inner {
             }),
             None => Err(SendError::Metadata(MetadataError::UnknownPartition {
                 topic: info.name.clone(),
-                partition: record.partition.unwrap_or(-1),
+                partition: chosen.unwrap_or(-1),
             })),
         }
     }

@@ -6,6 +6,23 @@
 //!
 //! Not here: a partition the caller chose.
 
+use std::sync::Arc;
+
+use crate::cluster::TopicInfo;
+use crate::record::Record;
+
+type Choose = dyn Fn(&Record, &TopicInfo) -> Option<i32> + Send + Sync;
+
+/// The application's partitioner.
+#[derive(Clone)]
+pub(crate) struct Custom(pub Arc<Choose>);
+
+impl std::fmt::Debug for Custom {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Custom")
+    }
+}
+
 /// The partition of a key among `partitions`.
 pub(crate) fn for_key(key: &[u8], partitions: usize) -> usize {
     let positive = (murmur2(key) & 0x7fff_ffff) as usize;

@@ -22,6 +22,7 @@ use super::wire::{Answer, Answered, Item, Outcome, Terms, serve};
 use super::{DeliveryResult, Options, RecordMetadata, Shared};
 use crate::cluster::{Cluster, cap};
 use crate::error::{DeliveryError, RequestError};
+use crate::telemetry;
 
 /// A request grows no further; well below any broker's limit, and enough to be efficient.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
@@ -537,6 +538,11 @@ impl Sender {
 
     fn deliver(&self, key: &LaneKey, flight: Flight, answer: &Answer) {
         self.shared.buffer.add_permits(flight.permits);
+        telemetry::produced(
+            &self.cluster.settings.client_id,
+            &key.topic,
+            flight.deliveries.len(),
+        );
         // A duplicate that the broker no longer remembers in full has no offset.
         let base = (answer.base_offset >= 0 && answer.code == ErrorCode::None)
             .then_some(answer.base_offset);
@@ -564,6 +570,7 @@ impl Sender {
         self.shared.buffer.add_permits(permits);
         let lost = deliveries.len() as u64;
         self.shared.undelivered.fetch_add(lost, Ordering::AcqRel);
+        telemetry::not_delivered(&self.cluster.settings.client_id, lost);
         for delivery in deliveries {
             delivery.send(Err(error.clone())).ok();
         }

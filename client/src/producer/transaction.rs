@@ -14,7 +14,7 @@ use super::lane::Identity;
 use super::scope::Scope;
 use super::{Acks, Delivery, Producer, ProducerBuilder};
 use crate::cluster::{Cluster, Purpose, cap};
-use crate::consumer::GroupConsumer;
+use crate::consumer::group::GroupConsumer;
 use crate::error::{DeliveryError, SendError, TransactionError};
 use crate::record::Record;
 
@@ -77,29 +77,19 @@ impl TransactionalProducerBuilder {
     }
 }
 
-/// Sends records in transactions.
+/// Sends records in transactions. To consume and produce in one transaction, use a [`Processor`](crate::Processor).
 ///
 /// ```no_run
-/// # async fn copy(client: logd_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-/// use logd_client::{OffsetAt, Record};
+/// # async fn transfer(client: logd_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// use logd_client::Record;
 ///
-/// let consumer = client.group_consumer("billing").subscribe(["orders"]).start_at(OffsetAt::Start);
-/// let mut consumer = consumer.read_committed().build().await?;
-/// let mut producer = client.producer().transactional("billing-1").build().await?;
-/// loop {
-///     let orders = consumer.next_batch().await?;
-///     let transaction = producer.begin().await?;
-///     for order in orders {
-///         let bill = Record::value(order.value.unwrap_or_default());
-///         // Whether it was stored is known when the transaction is committed.
-///         drop(transaction.send("bills", bill).await?);
-///     }
-///     transaction.commit_offsets(&consumer).await?;
-///     if let Err(error) = transaction.commit().await {
-///         eprintln!("{error}");
-///         consumer.rewind().await?;
-///     }
-/// }
+/// let mut producer = client.producer().transactional("transfers-1").build().await?;
+/// let transaction = producer.begin().await?;
+/// // The commit fails if a record was not stored, so the deliveries can be dropped.
+/// drop(transaction.send("debits", Record::value("42").key("ann")).await?);
+/// drop(transaction.send("credits", Record::value("42").key("bob")).await?);
+/// transaction.commit().await?;
+/// # Ok(())
 /// # }
 /// ```
 #[derive(Debug)]
@@ -122,7 +112,7 @@ impl TransactionalProducer {
         Ok(Transaction { producer: self })
     }
 
-    async fn abort(&self) -> Result<(), TransactionError> {
+    pub(crate) async fn abort(&self) -> Result<(), TransactionError> {
         if !self.scope.is_open() {
             return Ok(());
         }
@@ -211,7 +201,7 @@ impl Transaction<'_> {
     /// # Errors
     /// Fails if a rebalance has revoked the consumer's partitions. The transaction can then only be aborted.
     pub async fn commit_offsets(&self, consumer: &GroupConsumer) -> Result<(), TransactionError> {
-        if !consumer.has_a_say() {
+        if !consumer.has_offsets() {
             return Ok(());
         }
         let scope = &self.producer.scope;

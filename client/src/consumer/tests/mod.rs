@@ -15,6 +15,18 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// How long a test looks for what must not come. The machine may be slow; then it looks too little.
 const A_WHILE: Duration = Duration::from_millis(200);
 
+pub(super) fn record(offset: i64) -> ConsumedRecord {
+    ConsumedRecord {
+        topic: "t".into(),
+        partition: 0,
+        offset,
+        timestamp: 0,
+        key: None,
+        value: None,
+        headers: Vec::new(),
+    }
+}
+
 async fn soon<T>(task: impl Future<Output = T>) -> T {
     let done = tokio::time::timeout(PATIENCE, task).await;
     done.expect("it is done in time")

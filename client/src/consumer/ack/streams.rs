@@ -1,0 +1,130 @@
+//! The application's handles to an acknowledging consumer.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::stream::SelectAll;
+use futures_util::{Stream, StreamExt};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use super::inbox::Inbox;
+use super::queue::{Message, PartitionStream};
+use super::task::{Options, Task};
+use crate::consumer::group::GroupConsumer;
+use crate::error::ConsumeError;
+
+/// A group member for concurrent handlers: a [`Stream`] of [`Message`]s that are acknowledged in any order.
+///
+/// A partition's committed offset never passes a record that is not acknowledged, so after a crash every record is
+/// processed at least once. Fetches, commits and rebalances run in the background.
+///
+/// An error in the stream means that retries were exhausted or a request was refused. Polling can continue. The stream
+/// ends only if another process takes over this member's instance id.
+///
+/// ```no_run
+/// # async fn handle(_: &logd_client::ConsumedRecord) -> std::io::Result<()> { Ok(()) }
+/// # async fn run(client: logd_client::Client) -> Result<(), logd_client::error::ConsumeError> {
+/// use futures_util::TryStreamExt;
+///
+/// let orders = client.group_consumer("billing").subscribe(["orders"]).acknowledged().build().await?;
+/// orders
+///     .try_for_each_concurrent(32, |order| async move {
+///         if handle(&order).await.is_ok() {
+///             order.ack();
+///         }
+///         Ok(())
+///     })
+///     .await
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "records are consumed only while the stream is polled"]
+pub struct AckConsumer {
+    partitions: PartitionStreams,
+    merged: SelectAll<PartitionStream>,
+}
+
+impl AckConsumer {
+    pub(super) fn new(partitions: PartitionStreams) -> AckConsumer {
+        AckConsumer {
+            partitions,
+            merged: SelectAll::new(),
+        }
+    }
+
+    /// Waits until all messages are acknowledged or dropped, at most for the drain timeout. Then commits and leaves the
+    /// group. Dropping the consumer does the same in the background, for as long as the runtime lives.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: closing continues in the background.
+    ///
+    /// # Errors
+    /// Fails if the last commit or the request to leave fails.
+    pub async fn close(self) -> Result<(), ConsumeError> {
+        self.partitions.close().await
+    }
+}
+
+impl Stream for AckConsumer {
+    type Item = Result<Message, ConsumeError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while let Poll::Ready(next) = self.partitions.poll_next_unpin(context) {
+            match next.transpose()? {
+                Some(partition) => self.merged.push(partition),
+                None => return Poll::Ready(None),
+            }
+        }
+        match self.merged.poll_next_unpin(context) {
+            Poll::Ready(Some(message)) => Poll::Ready(Some(Ok(message))),
+            // Without partitions, the next assignment wakes this stream.
+            Poll::Ready(None) | Poll::Pending => Poll::Pending,
+        }
+    }
+}
+
+/// Like [`AckConsumer`], but yields a [`PartitionStream`] whenever a partition is assigned. Use it to process each
+/// partition in order, or to keep state per partition.
+#[derive(Debug)]
+#[must_use = "records are consumed only while the streams are polled"]
+pub struct PartitionStreams {
+    inbox: Arc<Inbox>,
+    close: oneshot::Sender<()>,
+    task: JoinHandle<Result<(), ConsumeError>>,
+}
+
+impl PartitionStreams {
+    pub(super) fn start(consumer: GroupConsumer, options: Options) -> PartitionStreams {
+        let (inbox, (close, closed)) = (Arc::default(), oneshot::channel());
+        let task = tokio::spawn(Task::new(consumer, options, Arc::clone(&inbox)).run(closed));
+        PartitionStreams { inbox, close, task }
+    }
+
+    /// Ends all partition streams, then closes like [`AckConsumer::close`].
+    ///
+    /// # Cancel safety
+    /// Cancel safe: closing continues in the background.
+    ///
+    /// # Errors
+    /// Fails if the last commit or the request to leave fails.
+    pub async fn close(self) -> Result<(), ConsumeError> {
+        drop(self.close);
+        match self.task.await.map_err(|error| error.try_into_panic()) {
+            Ok(result) => result,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            Err(Err(_)) => Err(ConsumeError::Configuration(
+                "the runtime that the consumer was built in has shut down".into(),
+            )),
+        }
+    }
+}
+
+impl Stream for PartitionStreams {
+    type Item = Result<PartitionStream, ConsumeError>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.inbox.poll_next(context)
+    }
+}

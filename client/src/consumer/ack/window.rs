@@ -1,0 +1,185 @@
+//! Tracks a partition's records from their fetch to their acknowledgement. Pure.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::record::ConsumedRecord;
+
+/// A record that was handed to the application. Offsets have gaps, so it is identified by a sequence number.
+#[derive(Clone, Debug)]
+pub(super) struct Delivered {
+    pub record: ConsumedRecord,
+    pub sequence: u64,
+    pub attempt: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Window {
+    /// Fetched, and not delivered yet.
+    queued: VecDeque<ConsumedRecord>,
+    queued_bytes: usize,
+    /// The offsets of the delivered records, from the oldest unacknowledged one on. `None` is acknowledged.
+    pending: VecDeque<Option<i64>>,
+    first_sequence: u64,
+    /// Dropped without an acknowledgement.
+    returned: BTreeMap<u64, Delivered>,
+    /// The number of records that the application holds.
+    in_flight: usize,
+}
+
+fn size(record: &ConsumedRecord) -> usize {
+    let headers = record
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.as_ref().map_or(0, |v| v.len()));
+    let payload = record
+        .key
+        .iter()
+        .chain(&record.value)
+        .map(|bytes| bytes.len());
+    size_of::<ConsumedRecord>() + payload.chain(headers).sum::<usize>()
+}
+
+impl Window {
+    pub fn push(&mut self, records: Vec<ConsumedRecord>) {
+        self.queued_bytes += records.iter().map(size).sum::<usize>();
+        self.queued.extend(records);
+    }
+
+    /// Forgets all records. Those in flight can no longer be acknowledged or returned.
+    pub fn clear(&mut self) {
+        *self = Window {
+            first_sequence: self.first_sequence + self.pending.len() as u64,
+            in_flight: self.in_flight,
+            ..Window::default()
+        };
+    }
+
+    /// Delivers returned records first, and none that lies `span` records or more after the oldest unacknowledged one.
+    pub fn take(&mut self, span: usize) -> Option<Delivered> {
+        let delivered = match self.returned.pop_first() {
+            Some((_, returned)) => Delivered {
+                attempt: returned.attempt.saturating_add(1),
+                ..returned
+            },
+            None if self.is_full(span) => return None,
+            None => {
+                let record = self.queued.pop_front()?;
+                self.queued_bytes -= size(&record);
+                let sequence = self.first_sequence + self.pending.len() as u64;
+                self.pending.push_back(Some(record.offset));
+                Delivered {
+                    record,
+                    sequence,
+                    attempt: 1,
+                }
+            }
+        };
+        self.in_flight += 1;
+        Some(delivered)
+    }
+
+    pub fn acknowledge(&mut self, sequence: u64) {
+        self.in_flight -= 1;
+        if let Some(slot) = self.slot(sequence) {
+            *slot = None;
+        }
+        while self
+            .pending
+            .pop_front_if(|offset| offset.is_none())
+            .is_some()
+        {
+            self.first_sequence += 1;
+        }
+    }
+
+    pub fn give_back(&mut self, delivered: Delivered) {
+        self.in_flight -= 1;
+        if self.slot(delivered.sequence).is_some() {
+            self.returned.insert(delivered.sequence, delivered);
+        }
+    }
+
+    fn slot(&mut self, sequence: u64) -> Option<&mut Option<i64>> {
+        self.pending
+            .get_mut(sequence.checked_sub(self.first_sequence)?.try_into().ok()?)
+    }
+
+    /// The offset of the oldest record that is not acknowledged; `None` if all are.
+    pub fn first_unfinished(&self) -> Option<i64> {
+        self.pending
+            .front()
+            .copied()
+            .flatten()
+            .or(self.queued.front().map(|record| record.offset))
+    }
+
+    pub fn is_full(&self, span: usize) -> bool {
+        self.pending.len() >= span
+    }
+
+    pub fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
+    pub fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::consumer::tests::record;
+
+    proptest! {
+        #[test]
+        fn the_committed_offset_is_the_first_unacknowledged_one(span in 1..8usize, steps in vec((0..4u8, 0..8usize), 0..200)) {
+            let (mut window, mut held, mut unfinished) = (Window::default(), Vec::<Delivered>::new(), BTreeSet::new());
+            let mut next_offset = 0;
+            for (action, number) in steps {
+                match action {
+                    0 => {
+                        // Compaction and transaction markers leave gaps.
+                        next_offset += 1 + number as i64;
+                        unfinished.insert(next_offset);
+                        window.push(vec![record(next_offset)]);
+                    }
+                    1 => held.extend(window.take(span)),
+                    2 if number < held.len() => {
+                        let done = held.swap_remove(number);
+                        prop_assert!(unfinished.remove(&done.record.offset), "delivered twice");
+                        window.acknowledge(done.sequence);
+                    }
+                    3 if number < held.len() => window.give_back(held.swap_remove(number)),
+                    _ => {}
+                }
+                prop_assert_eq!(window.first_unfinished(), unfinished.first().copied());
+                prop_assert_eq!(window.in_flight(), held.len());
+                prop_assert!(window.pending.len() <= span);
+            }
+            held.into_iter().for_each(|delivered| window.give_back(delivered));
+            while let Some(delivered) = window.take(span) {
+                prop_assert_eq!(unfinished.pop_first(), Some(delivered.record.offset));
+                window.acknowledge(delivered.sequence);
+            }
+            prop_assert_eq!((unfinished.len(), window.queued_bytes()), (0, 0));
+        }
+    }
+
+    #[test]
+    fn an_acknowledgement_from_before_a_clear_finishes_no_newer_record() {
+        let mut window = Window::default();
+        window.push(vec![record(7)]);
+        let old = window.take(9).unwrap();
+        window.clear();
+        window.push(vec![record(0)]);
+        window.take(9).unwrap();
+        window.acknowledge(old.sequence);
+        assert_eq!(window.first_unfinished(), Some(0));
+    }
+}

@@ -1,0 +1,645 @@
+//! Reads assigned partitions: decides what to request from which broker, and applies the responses.
+//!
+//! A partition's records are returned in order and without gaps. One fetch per broker is in flight.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{Stream, stream};
+use logd_proto::{ErrorCode, Uuid};
+use tokio::time::Instant;
+
+use super::errands::{Done, Errand, Errands};
+use super::fetch::{Got, Trouble, Want, fetch};
+use super::options::{FetchOptions, PartitionKey, Position, Positions, StartAt};
+use super::partition::{Backoff, FetchPosition, PartitionState};
+use super::seek::{Found, Sought, look_up};
+use crate::cluster::{Cluster, Dedicated, TopicInfo};
+use crate::error::{ConsumeError, MetadataError};
+use crate::offsets::OffsetAt;
+use crate::record::ConsumedRecord;
+use crate::telemetry::PartitionMetrics;
+
+/// A resumed partition waits for the fetch in flight, so fetches that leave out a paused one are short.
+const WAIT_BESIDE_PAUSED: Duration = Duration::from_millis(50);
+
+/// After a follower fails, leaders serve all fetches for this long.
+const FOLLOWER_BACKOFF: Duration = Duration::from_secs(30);
+
+/// A consumer with manually assigned partitions and no group. Dropping it cancels its fetches.
+#[derive(Debug)]
+pub struct Consumer {
+    cluster: Arc<Cluster>,
+    connections: Arc<Dedicated>,
+    options: FetchOptions,
+    partitions: BTreeMap<PartitionKey, PartitionState>,
+    next_epoch: u64,
+    /// The partitions that may have records to return, in turn.
+    ready: VecDeque<PartitionKey>,
+    errands: Errands,
+    /// Whether anything has changed that may allow a new request.
+    has_work: bool,
+    /// Topics whose metadata must be refreshed.
+    stale: BTreeSet<Arc<str>>,
+    /// Topics whose new partitions are assigned, with the number of partitions seen.
+    followed: BTreeMap<Arc<str>, usize>,
+    next_discovery: Instant,
+    followers_allowed_at: Instant,
+    /// The last error that is being retried.
+    trouble: Option<(PartitionKey, ConsumeError)>,
+}
+
+/// The requests for one broker.
+#[derive(Default)]
+struct Plan {
+    wants: Vec<Want>,
+    sought: Vec<Sought>,
+    holds_back: bool,
+}
+
+impl Consumer {
+    pub(super) fn new(cluster: Arc<Cluster>, options: FetchOptions) -> Consumer {
+        Consumer {
+            connections: Arc::new(Dedicated::new(&cluster)),
+            cluster,
+            options,
+            partitions: BTreeMap::new(),
+            next_epoch: 0,
+            ready: VecDeque::new(),
+            errands: Errands::default(),
+            has_work: false,
+            stale: BTreeSet::new(),
+            followed: BTreeMap::new(),
+            next_discovery: Instant::now(),
+            followers_allowed_at: Instant::now(),
+            trouble: None,
+        }
+    }
+
+    /// Assigns a partition, starting at `start`. If the partition is already assigned, seeks to `start`.
+    pub fn assign(&mut self, topic: &str, partition: i32, start: StartAt) {
+        let key = (Arc::from(topic), partition);
+        let is_paused = self
+            .partitions
+            .remove(&key)
+            .is_some_and(|old| old.is_paused);
+        let metrics = PartitionMetrics::new(&self.cluster.settings.client_id, &key.0, partition);
+        let mut state = PartitionState::new(self.next_epoch, start, metrics);
+        state.is_paused = is_paused;
+        self.next_epoch += 1;
+        self.partitions.insert(key, state);
+        self.has_work = true;
+    }
+
+    /// Assigns all current partitions of a topic. See [`follow_topic`](Consumer::follow_topic) for partitions that
+    /// are added later.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: nothing is assigned until the partitions are known.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist.
+    pub async fn assign_topic(&mut self, topic: &str, start: StartAt) -> Result<(), ConsumeError> {
+        let info = self.cluster.topic(topic).await?;
+        for partition in &info.partitions {
+            self.assign(topic, partition.index, start);
+        }
+        Ok(())
+    }
+
+    /// Like [`assign_topic`](Consumer::assign_topic), and also assigns partitions that are added later, from their
+    /// first record.
+    ///
+    /// # Cancel safety
+    /// Cancel safe, like `assign_topic`.
+    ///
+    /// # Errors
+    /// Fails if the topic does not exist.
+    pub async fn follow_topic(&mut self, topic: &str, start: StartAt) -> Result<(), ConsumeError> {
+        let info = self
+            .cluster
+            .retrying(|| self.cluster.refresh(topic))
+            .await?;
+        for partition in &info.partitions {
+            self.assign(topic, partition.index, start);
+        }
+        self.followed.insert(topic.into(), info.partitions.len());
+        Ok(())
+    }
+
+    /// Changes the position in a partition. Equivalent to assigning it again.
+    pub fn seek(&mut self, topic: &str, partition: i32, to: StartAt) {
+        self.assign(topic, partition, to);
+    }
+
+    /// Stops fetching and returning a partition's records. Returns `false` if it is not assigned.
+    pub fn pause(&mut self, topic: &str, partition: i32) -> bool {
+        let state = self.partitions.get_mut(&(topic.into(), partition));
+        state.map(|state| state.is_paused = true).is_some()
+    }
+
+    /// Continues a paused partition at its position. Returns `false` if it is not assigned.
+    pub fn resume(&mut self, topic: &str, partition: i32) -> bool {
+        let key = (topic.into(), partition);
+        let Some(state) = self.partitions.get_mut(&key) else {
+            return false;
+        };
+        self.has_work |= std::mem::take(&mut state.is_paused);
+        if state.has_records() && !self.ready.contains(&key) {
+            self.ready.push_back(key);
+        }
+        true
+    }
+
+    /// Removes a partition from the assignment.
+    pub fn unassign(&mut self, topic: &str, partition: i32) {
+        let key = (topic.into(), partition);
+        self.partitions.remove(&key);
+        self.trouble.take_if(|(failed, _)| *failed == key);
+    }
+
+    /// Clears the assignment.
+    pub fn unassign_all(&mut self) {
+        self.partitions.clear();
+        self.ready.clear();
+        self.followed.clear();
+        self.trouble = None;
+    }
+
+    /// Returns the currently assigned topics and partitions.
+    pub fn assignment(&self) -> Vec<(String, i32)> {
+        self.assigned()
+            .map(|(topic, partition)| (topic.to_string(), *partition))
+            .collect()
+    }
+
+    /// Returns the offset after the last record returned from an assigned partition, or its start position if that
+    /// is known.
+    pub fn position(&self, topic: &str, partition: i32) -> Option<i64> {
+        self.partitions.get(&(topic.into(), partition))?.position()
+    }
+
+    /// Returns the partition's high watermark from the latest fetch response.
+    pub fn high_watermark(&self, topic: &str, partition: i32) -> Option<i64> {
+        self.partitions
+            .get(&(topic.into(), partition))?
+            .high_watermark
+    }
+
+    /// Returns the fetch error that is currently being retried, if any. [`next_batch`](Consumer::next_batch) returns
+    /// it when the client's retry policy is exhausted.
+    pub fn trouble(&self) -> Option<&ConsumeError> {
+        self.trouble.as_ref().map(|(_, error)| error)
+    }
+
+    /// Returns the next records of one partition, like Kafka's `poll`. Waits until records arrive, and forever if no
+    /// partition is assigned.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: records that were not returned stay buffered for the next call.
+    ///
+    /// # Errors
+    /// Fails if a partition cannot be fetched after retries or its position is out of range. The next call continues
+    /// with the other partitions.
+    pub async fn next_batch(&mut self) -> Result<Vec<ConsumedRecord>, ConsumeError> {
+        self.next_batch_of(usize::MAX).await
+    }
+
+    /// Like [`next_batch`](Consumer::next_batch), but returns at least one and at most `limit` records
+    /// (`max.poll.records`). The rest stay buffered for the next call and do not advance the
+    /// [`position`](Consumer::position).
+    ///
+    /// # Cancel safety
+    /// Cancel safe, like `next_batch`.
+    ///
+    /// # Errors
+    /// See `next_batch`.
+    pub async fn next_batch_of(
+        &mut self,
+        limit: usize,
+    ) -> Result<Vec<ConsumedRecord>, ConsumeError> {
+        loop {
+            if let Some(records) = self.take_buffered(limit) {
+                // Fetch ahead while the caller works.
+                if self.has_work {
+                    self.send_requests();
+                }
+                return Ok(records);
+            }
+            self.send_requests();
+            let wake_at = self.next_attempt();
+            tokio::select! {
+                Some(done) = self.errands.next() => self.on_response(done)?,
+                () = tokio::time::sleep_until(wake_at) => {}
+            }
+        }
+    }
+
+    /// Returns the records one by one. The stream never ends, and continues after an error. Dropping it loses no
+    /// record.
+    pub fn stream(
+        &mut self,
+    ) -> impl Stream<Item = Result<ConsumedRecord, ConsumeError>> + Send + Unpin {
+        Box::pin(stream::unfold(self, |consumer| async {
+            let record = consumer.next_batch_of(1).await.map(|mut one| one.pop());
+            Some((record.transpose()?, consumer))
+        }))
+    }
+
+    pub(super) fn assigned(&self) -> impl Iterator<Item = &PartitionKey> {
+        self.partitions.keys()
+    }
+
+    pub(super) fn is_assigned(&self, key: &PartitionKey) -> bool {
+        self.partitions.contains_key(key)
+    }
+
+    /// The id of the topic that a partition's offsets belong to.
+    pub(super) fn topic_id(&self, key: &PartitionKey) -> Option<Uuid> {
+        let fetched = self.partitions.get(key).and_then(|state| state.topic_id);
+        fetched.or_else(|| self.cluster.cached_topic(&key.0)?.uuid())
+    }
+
+    /// Includes partitions that have returned no record: a successor that looked up their end again would miss what
+    /// arrived since.
+    pub(super) fn positions(&self) -> Positions {
+        let known = self.partitions.iter().filter_map(|(key, state)| {
+            let (offset, topic_id) = (state.position()?, self.topic_id(key));
+            Some((key.clone(), Position { offset, topic_id }))
+        });
+        known.collect()
+    }
+
+    pub(super) fn start_position(&self, key: &PartitionKey) -> Option<Position> {
+        let (offset, topic_id) = (self.partitions.get(key)?.start?, self.topic_id(key));
+        Some(Position { offset, topic_id })
+    }
+
+    /// Returns records of one partition if that needs no waiting.
+    pub(super) fn take_buffered(&mut self, limit: usize) -> Option<Vec<ConsumedRecord>> {
+        while let Some(key) = self.ready.pop_front() {
+            let Some(state) = self
+                .partitions
+                .get_mut(&key)
+                .filter(|state| !state.is_paused)
+            else {
+                continue;
+            };
+            let records = state.take(limit.max(1));
+            if state.has_records() {
+                self.ready.push_front(key);
+            }
+            if !records.is_empty() {
+                return Some(records);
+            }
+        }
+        None
+    }
+
+    fn send_requests(&mut self) {
+        let now = Instant::now();
+        self.has_work = false;
+        if self.next_discovery <= now {
+            self.next_discovery = now + self.cluster.discovery_interval();
+            self.stale.extend(self.followed.keys().cloned());
+        }
+        for (broker, plan) in self.plan(now) {
+            if !plan.wants.is_empty() {
+                let mut options = self.options.clone();
+                options.rack.take_if(|_| now < self.followers_allowed_at);
+                if plan.holds_back {
+                    options.max_wait = options.max_wait.min(WAIT_BESIDE_PAUSED);
+                }
+                let fetch = fetch(Arc::clone(&self.connections), broker, plan.wants, options);
+                self.errands
+                    .begin(Errand::Fetch(broker), async { Done::Fetched(fetch.await) });
+            }
+            if !plan.sought.is_empty() {
+                let cluster = Arc::clone(&self.cluster);
+                let look_up = look_up(cluster, broker, plan.sought, self.options.committed_only);
+                self.errands.begin(Errand::LookUp(broker), async {
+                    Done::LookedUp(look_up.await)
+                });
+            }
+        }
+        for topic in std::mem::take(&mut self.stale) {
+            if !self.is_refreshing(&topic) {
+                let (cluster, errand) = (Arc::clone(&self.cluster), Errand::Refresh(topic.clone()));
+                self.errands.begin(errand, async move {
+                    let refreshed = cluster.refresh(&topic).await;
+                    Done::Refreshed(topic, refreshed)
+                });
+            }
+        }
+    }
+
+    /// Groups the partitions by broker, leaving out brokers that have such a request in flight.
+    fn plan(&mut self, now: Instant) -> BTreeMap<i32, Plan> {
+        let mut plans: BTreeMap<i32, Plan> = BTreeMap::new();
+        let mut cached: Option<Arc<TopicInfo>> = None;
+        for (key, state) in &self.partitions {
+            if state
+                .backoff
+                .is_some_and(|backoff| backoff.until > now || self.is_refreshing(&key.0))
+            {
+                continue;
+            }
+            cached = cached
+                .filter(|info| *info.name == *key.0)
+                .or_else(|| self.cluster.cached_topic(&key.0));
+            let Some((info, Ok(leader))) =
+                cached.as_ref().map(|info| (info, info.leader_of(key.1)))
+            else {
+                self.stale.insert(Arc::clone(&key.0));
+                continue;
+            };
+            let (key, epoch) = (key.clone(), state.epoch);
+            match state.fetch_position {
+                FetchPosition::At(offset) => {
+                    let follower = state.preferred_replica.filter(|(_, until)| *until > now);
+                    let broker = follower.map_or(leader, |(id, _)| id);
+                    let plan = plans.entry(broker).or_default();
+                    if state.is_held_back() {
+                        plan.holds_back = true;
+                    } else if !self.errands.has(&Errand::Fetch(broker)) {
+                        let topic_id = state.topic_id.or(info.uuid());
+                        plan.wants.push(Want {
+                            key,
+                            topic_id,
+                            offset,
+                            epoch,
+                        });
+                    }
+                }
+                FetchPosition::Unresolved(at) if !self.errands.has(&Errand::LookUp(leader)) => {
+                    plans
+                        .entry(leader)
+                        .or_default()
+                        .sought
+                        .push(Sought { key, at, epoch });
+                }
+                FetchPosition::Unresolved(_) => {}
+            }
+        }
+        plans
+    }
+
+    fn is_refreshing(&self, topic: &Arc<str>) -> bool {
+        self.errands.has(&Errand::Refresh(Arc::clone(topic)))
+    }
+
+    fn next_attempt(&self) -> Instant {
+        let now = Instant::now();
+        let backoffs = self
+            .partitions
+            .values()
+            .filter_map(|state| Some(state.backoff?.until));
+        backoffs
+            .filter(|at| *at > now)
+            .fold(self.next_discovery, Instant::min)
+    }
+
+    /// Returns the first error. The others recur with the next requests.
+    fn on_response(&mut self, done: Done) -> Result<(), ConsumeError> {
+        self.has_work = true;
+        let mut first_error = Ok(());
+        match done {
+            Done::Fetched(fetched) => match fetched.result {
+                Ok(all) => {
+                    for got in all {
+                        first_error = first_error.and(self.on_fetched(got));
+                    }
+                }
+                Err(error) => {
+                    for want in fetched.wants {
+                        if self
+                            .awaiting(&want.key, want.epoch, FetchPosition::At(want.offset))
+                            .is_some()
+                        {
+                            first_error = first_error
+                                .and(self.on_broker_error(&want.key, error.clone().into()));
+                        }
+                    }
+                }
+            },
+            Done::LookedUp(all) => {
+                for found in all {
+                    first_error = first_error.and(self.on_offset(found));
+                }
+            }
+            Done::Refreshed(topic, refreshed) => first_error = self.on_metadata(&topic, refreshed),
+        }
+        first_error
+    }
+
+    /// The partition, if it still needs this response. While its leader changes, two brokers may have the same request.
+    fn awaiting(
+        &mut self,
+        key: &PartitionKey,
+        epoch: u64,
+        requested: FetchPosition,
+    ) -> Option<&mut PartitionState> {
+        let state = self.partitions.get_mut(key);
+        state.filter(|state| state.epoch == epoch && state.fetch_position == requested)
+    }
+
+    fn on_fetched(&mut self, Got { want, result }: Got) -> Result<(), ConsumeError> {
+        let Want {
+            key,
+            topic_id,
+            offset,
+            epoch,
+        } = want;
+        let (reset, metadata_age) = (self.options.reset, self.cluster.metadata_age_max);
+        let Some(state) = self.awaiting(&key, epoch, FetchPosition::At(offset)) else {
+            return Ok(());
+        };
+        let (topic, partition) = key.clone();
+        match result {
+            Ok(taken) => {
+                state.topic_id = topic_id;
+                if let Some(follower) = taken.preferred_replica {
+                    state.preferred_replica = Some((follower, Instant::now() + metadata_age));
+                }
+                let had_records = state.has_records();
+                state.on_fetched(offset, taken);
+                if state.has_records() && !had_records {
+                    self.ready.push_back(key.clone());
+                }
+                self.on_success(&key);
+                Ok(())
+            }
+            // A follower may merely be behind.
+            Err(Trouble::Refused(ErrorCode::OffsetOutOfRange))
+                if state.preferred_replica.is_some() =>
+            {
+                self.avoid_follower(&key);
+                Ok(())
+            }
+            Err(Trouble::Refused(ErrorCode::OffsetOutOfRange)) => match reset {
+                Some(at) => {
+                    tracing::warn!(%topic, partition, offset, "offset out of range; position reset");
+                    state.fetch_position = FetchPosition::Unresolved(at);
+                    Ok(())
+                }
+                None => Err(ConsumeError::OutOfRange {
+                    topic,
+                    partition,
+                    offset,
+                }),
+            },
+            Err(Trouble::Refused(code)) => self.on_broker_error(
+                &key,
+                ConsumeError::Refused {
+                    topic,
+                    partition,
+                    code,
+                },
+            ),
+            Err(Trouble::Corrupt(source)) => {
+                let source = Arc::new(source);
+                self.back_off(
+                    &key,
+                    ConsumeError::Corrupt {
+                        topic,
+                        partition,
+                        offset,
+                        source,
+                    },
+                )
+            }
+        }
+    }
+
+    fn on_offset(&mut self, (Sought { key, at, epoch }, found): Found) -> Result<(), ConsumeError> {
+        let Some(state) = self.awaiting(&key, epoch, FetchPosition::Unresolved(at)) else {
+            return Ok(());
+        };
+        match found {
+            Ok(Some(offset)) => {
+                state.on_resolved(offset);
+                self.on_success(&key);
+            }
+            // All records are older than the timestamp.
+            Ok(None) => state.fetch_position = FetchPosition::Unresolved(OffsetAt::End),
+            Err(error) => return self.on_broker_error(&key, error),
+        }
+        Ok(())
+    }
+
+    fn on_metadata(
+        &mut self,
+        topic: &Arc<str>,
+        refreshed: Result<Arc<TopicInfo>, MetadataError>,
+    ) -> Result<(), ConsumeError> {
+        let of_topic = self
+            .partitions
+            .range((Arc::clone(topic), i32::MIN)..=(Arc::clone(topic), i32::MAX));
+        let of_topic: Vec<_> = of_topic
+            .map(|(key, state)| (key.clone(), state.topic_id))
+            .collect();
+        let cached = self.cluster.cached_topic(topic);
+        let current_id = cached.as_ref().and_then(|info| info.uuid());
+        let mut first_error = Ok(());
+        for (key, topic_id) in of_topic {
+            if topic_id
+                .zip(current_id)
+                .is_some_and(|(old, new)| old != new)
+            {
+                first_error = first_error.and(self.on_recreated(&key));
+            } else if cached
+                .as_ref()
+                .is_none_or(|info| info.leader_of(key.1).is_err())
+                && let Err(error) = refreshed.clone().and_then(|info| info.leader_of(key.1))
+            {
+                first_error = first_error.and(self.back_off(&key, error.into()));
+            }
+        }
+        match refreshed {
+            Ok(info) => self.assign_added(&info),
+            Err(error) if !error.is_retriable() => return Err(error.into()),
+            Err(_) => {}
+        }
+        first_error
+    }
+
+    fn assign_added(&mut self, info: &TopicInfo) {
+        if let Some(seen) = self.followed.get_mut(info.name.as_str()) {
+            let before = std::mem::replace(seen, info.partitions.len().max(*seen));
+            for added in info.partitions.iter().skip(before) {
+                self.assign(&info.name, added.index, StartAt::Start);
+            }
+        }
+    }
+
+    /// The position belongs to a deleted topic. Every record of the new one is unread, whatever the reset policy.
+    fn on_recreated(&mut self, key: &PartitionKey) -> Result<(), ConsumeError> {
+        let (topic, partition) = key.clone();
+        if self.options.reset.is_none() {
+            let offset = self.position(&topic, partition).unwrap_or_default();
+            return self.back_off(
+                key,
+                ConsumeError::OutOfRange {
+                    topic,
+                    partition,
+                    offset,
+                },
+            );
+        }
+        tracing::warn!(%topic, partition, "the topic was recreated; reading it from its start");
+        self.assign(&topic, partition, StartAt::Start);
+        Ok(())
+    }
+
+    /// The partition may have another leader by now.
+    fn on_broker_error(
+        &mut self,
+        key: &PartitionKey,
+        error: ConsumeError,
+    ) -> Result<(), ConsumeError> {
+        self.avoid_follower(key);
+        self.stale.insert(Arc::clone(&key.0));
+        self.back_off(key, error)
+    }
+
+    fn avoid_follower(&mut self, key: &PartitionKey) {
+        let state = self.partitions.get_mut(key);
+        if state
+            .and_then(|state| state.preferred_replica.take())
+            .is_some()
+        {
+            self.followers_allowed_at = Instant::now() + FOLLOWER_BACKOFF;
+        }
+    }
+
+    fn on_success(&mut self, key: &PartitionKey) {
+        if let Some(state) = self.partitions.get_mut(key) {
+            state.backoff = None;
+        }
+        self.trouble.take_if(|(failed, _)| failed == key);
+    }
+
+    /// Delays a partition's next request. Returns the error if it is permanent or the retry policy is exhausted.
+    fn back_off(&mut self, key: &PartitionKey, error: ConsumeError) -> Result<(), ConsumeError> {
+        let (retry, now) = (self.cluster.retry, Instant::now());
+        let Some(state) = self.partitions.get_mut(key) else {
+            return Ok(());
+        };
+        let backoff = state.backoff.get_or_insert(Backoff {
+            failing_since: now,
+            failures: 0,
+            until: now,
+        });
+        backoff.failures = backoff.failures.saturating_add(1);
+        backoff.until = now + retry.backoff(backoff.failures);
+        if error.is_retriable() && now.duration_since(backoff.failing_since) < retry.give_up_after {
+            tracing::debug!(%error, "will try again");
+            self.trouble = Some((key.clone(), error));
+            return Ok(());
+        }
+        // A later call gets the full retry time again.
+        (backoff.failing_since, backoff.failures) = (now, 0);
+        Err(error)
+    }
+}

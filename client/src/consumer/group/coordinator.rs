@@ -1,0 +1,78 @@
+//! Sends requests to a group's coordinator, and finds it again when it moves.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use logd_proto::ErrorCode;
+use logd_proto::messages::RequestResponsePair;
+
+use crate::cluster::{Cluster, Dedicated};
+use crate::error::ConsumeError;
+
+/// Has a connection of its own, because responses come in order and a JoinGroup waits for other members.
+#[derive(Debug)]
+pub(super) struct Coordinator {
+    group: Arc<str>,
+    connections: Dedicated,
+    /// Kept until it fails, so that a session depends on no other broker.
+    addr: Mutex<Option<Arc<str>>>,
+}
+
+impl Coordinator {
+    pub fn new(cluster: &Arc<Cluster>, group: &Arc<str>) -> Coordinator {
+        Coordinator {
+            group: Arc::clone(group),
+            connections: Dedicated::new(cluster),
+            addr: Mutex::default(),
+        }
+    }
+
+    fn addr(&self) -> MutexGuard<'_, Option<Arc<str>>> {
+        self.addr.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub async fn call<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        cap: i16,
+        timeout: Duration,
+    ) -> Result<R::Response, ConsumeError> {
+        let cluster = &self.connections.cluster;
+        let known = self.addr().clone();
+        let addr = match known {
+            Some(addr) => addr,
+            None => {
+                let found = cluster.coordinator(&self.group).await?;
+                Arc::clone(self.addr().insert(found.into()))
+            }
+        };
+        let response = async {
+            let connection = cluster
+                .connection_to(&addr, self.connections.purpose)
+                .await?;
+            connection.call(request, cap, timeout).await
+        };
+        Ok(response.await.inspect_err(|_| *self.addr() = None)?)
+    }
+
+    /// Turns a response's error code into a result.
+    pub fn check(&self, code: i16) -> Result<(), ConsumeError> {
+        match ErrorCode::from_code(code) {
+            ErrorCode::None => Ok(()),
+            code => Err(self.error(code)),
+        }
+    }
+
+    pub fn error(&self, code: ErrorCode) -> ConsumeError {
+        if matches!(
+            code,
+            ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable
+        ) {
+            *self.addr() = None;
+        }
+        ConsumeError::Group {
+            group: Arc::clone(&self.group),
+            code,
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The values that all kinds of consumers share.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use logd_proto::Uuid;
+
+use crate::offsets::OffsetAt;
+
+pub(crate) type PartitionKey = (Arc<str>, i32);
+
+/// The next offset to process. It is valid only for the topic with this id, not for a recreated one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub offset: i64,
+    pub topic_id: Option<Uuid>,
+}
+
+pub(crate) type Positions = BTreeMap<PartitionKey, Position>;
+
+/// The start position in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StartAt {
+    /// The log start offset: the oldest retained record (`earliest`).
+    Start,
+    /// The end of the log: only new records are read (`latest`).
+    End,
+    /// A specific offset.
+    Offset(i64),
+    /// The first record at or after this time, in milliseconds since the Unix epoch; the end of the log if there is
+    /// none.
+    Timestamp(i64),
+}
+
+impl From<OffsetAt> for StartAt {
+    fn from(at: OffsetAt) -> StartAt {
+        match at {
+            OffsetAt::Start => StartAt::Start,
+            OffsetAt::End => StartAt::End,
+            OffsetAt::Timestamp(at) => StartAt::Timestamp(at),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct FetchOptions {
+    pub max_wait: Duration,
+    pub min_bytes: i32,
+    pub bytes_max: i32,
+    pub partition_bytes_max: i32,
+    pub reset: Option<OffsetAt>,
+    pub committed_only: bool,
+    pub rack: Option<Arc<str>>,
+}
+
+impl Default for FetchOptions {
+    fn default() -> FetchOptions {
+        FetchOptions {
+            max_wait: Duration::from_millis(500),
+            min_bytes: 1,
+            bytes_max: 16 << 20,
+            partition_bytes_max: 1 << 20,
+            reset: None,
+            committed_only: false,
+            rack: None,
+        }
+    }
+}

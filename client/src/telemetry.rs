@@ -1,0 +1,68 @@
+//! The client's metrics. They go to the recorder of the `metrics` crate, and nowhere if the application has none.
+//!
+//! `docs/rust-client.md` lists them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics::{Counter, Gauge, counter, gauge, histogram};
+
+fn outcome(is_ok: bool) -> &'static str {
+    if is_ok { "ok" } else { "error" }
+}
+
+pub(crate) fn request_finished(
+    client_id: Arc<str>,
+    api: &'static str,
+    is_ok: bool,
+    took: Duration,
+) {
+    histogram!("logd_client_request_duration_seconds", "client_id" => client_id, "api" => api, "outcome" => outcome(is_ok))
+        .record(took);
+}
+
+pub(crate) fn produced(client_id: &Arc<str>, topic: &Arc<str>, records: usize) {
+    counter!("logd_client_produced_records_total", "client_id" => Arc::clone(client_id), "topic" => Arc::clone(topic))
+        .increment(records as u64);
+}
+
+pub(crate) fn not_delivered(client_id: &Arc<str>, records: u64) {
+    counter!("logd_client_undelivered_records_total", "client_id" => Arc::clone(client_id))
+        .increment(records);
+}
+
+pub(crate) fn partitions_changed(group: &Arc<str>, change: &'static str, partitions: usize) {
+    counter!("logd_client_partition_changes_total", "group" => Arc::clone(group), "change" => change)
+        .increment(partitions as u64);
+}
+
+pub(crate) fn committed(group: &Arc<str>, is_ok: bool) {
+    counter!("logd_client_commits_total", "group" => Arc::clone(group), "outcome" => outcome(is_ok)).increment(1);
+}
+
+pub(crate) fn redelivered(topic: &Arc<str>) {
+    counter!("logd_client_redeliveries_total", "topic" => Arc::clone(topic)).increment(1);
+}
+
+/// The metrics of an assigned partition. Its lag drops to 0 when it is unassigned.
+#[derive(Debug)]
+pub(crate) struct PartitionMetrics {
+    pub consumed: Counter,
+    pub lag: Gauge,
+}
+
+impl PartitionMetrics {
+    pub fn new(client_id: &Arc<str>, topic: &Arc<str>, partition: i32) -> PartitionMetrics {
+        let (client_id, topic) = (|| Arc::clone(client_id), || Arc::clone(topic));
+        PartitionMetrics {
+            consumed: counter!("logd_client_consumed_records_total", "client_id" => client_id(), "topic" => topic()),
+            lag: gauge!("logd_client_lag_records", "client_id" => client_id(), "topic" => topic(), "partition" => partition.to_string()),
+        }
+    }
+}
+
+impl Drop for PartitionMetrics {
+    fn drop(&mut self) {
+        self.lag.set(0.0);
+    }
+}
