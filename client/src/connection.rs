@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logd_proto::api::{self, ApiKey};
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::{ApiVersionsRequest, RequestResponsePair};
 use logd_proto::scram::Mechanism;
 use logd_proto::{ErrorCode, message};
@@ -149,10 +149,12 @@ impl Connection {
     /// The highest version of an API that both sides speak, not above `cap`.
     pub fn version(&self, api: ApiKey, cap: i16) -> Result<i16, RequestError> {
         let announced = self.versions.get(&api.code());
-        let capped = announced.map(|range| *range.start()..=cap.min(*range.end()));
-        capped
-            .and_then(|range| api::negotiate(api, range))
-            .ok_or_else(|| self.unsupported(api.name()))
+        let ours = api.versions();
+        let highest_common = announced.and_then(|theirs| {
+            let version = cap.min(*theirs.end()).min(*ours.end());
+            (theirs.contains(&version) && ours.contains(&version)).then_some(version)
+        });
+        highest_common.ok_or_else(|| self.unsupported(api.name()))
     }
 
     /// Sends a request and waits for its answer.
