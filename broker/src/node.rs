@@ -19,6 +19,7 @@ mod log_targets;
 pub mod logging;
 mod member;
 pub mod open_files;
+mod record_timestamps;
 mod rescue;
 mod seeds;
 pub mod service;

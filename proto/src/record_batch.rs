@@ -25,6 +25,7 @@
 
 mod builder;
 mod compression;
+mod first;
 mod inflate;
 mod marker;
 mod pack;
@@ -42,6 +43,7 @@ use crate::ErrorCode;
 
 pub use builder::{BatchBuilder, BuildError};
 pub use compression::{Codec, Compression, CompressionError, compress, decompress};
+pub use first::{FirstRecord, first_record};
 pub use inflate::Wanted;
 pub use marker::{Marker, with_delete_horizon, without_transaction};
 pub use recompress::recompressed;

@@ -32,7 +32,9 @@ pub use catalog::{Catalog, Requester, StaticCatalog, TopicCatalog};
 pub use coordinator::{Answer, Coordinator};
 pub use event::*;
 pub use groups::{Listed, Staged};
-pub use lag::{HighWatermarkSource, HighWatermarks, keep as keep_lags};
+pub use lag::{
+    HighWatermarkSource, HighWatermarks, RecordTimestamps, TimestampSource, keep as keep_lags,
+};
 pub use limits::Limits;
 pub use record::{CommittedOffset, GroupRecord, MemberRecord, Record, TopicId};
 pub use settings::Settings;

@@ -7,6 +7,7 @@ use super::dials::Dials;
 use super::high_watermarks::HighWatermarkCollector;
 use super::member::Member;
 use super::now_ms;
+use super::record_timestamps::TimestampCollector;
 use crate::cluster::{self, Claims, Cluster, FeatureLevel, Moves};
 use crate::consumer_groups::{self, Coordinator};
 use crate::partition::{Clock, keep_compacted, keep_retention, keep_scrubbed};
@@ -61,6 +62,7 @@ pub(super) fn of_groups(member: &Member, groups: &Arc<Coordinator>, tasks: &mut 
     tasks.spawn(consumer_groups::keep_lags(
         groups.clone(),
         HighWatermarkCollector::new(member.cluster.clone(), member.registry.clone()),
+        TimestampCollector::new(member.cluster.clone(), member.registry.clone()),
         move || shown.now().config.limits.group_lag_series,
     ));
     tasks.spawn(forget_deleted_topics(

@@ -190,6 +190,15 @@ impl Admin for Control {
         Ok(Response::new(listed))
     }
 
+    async fn list_record_timestamps(
+        &self,
+        request: Request<api::ListRecordTimestampsRequest>,
+    ) -> Answer<api::ListRecordTimestampsResponse> {
+        let ready = self.ready_for(&request, Needed::Describe)?;
+        let listed = ready.list_record_timestamps(request.into_inner()).await?;
+        Ok(Response::new(listed))
+    }
+
     async fn health(&self, request: Request<api::HealthRequest>) -> Answer<api::HealthResponse> {
         Ok(Response::new(
             self.ready_for(&request, Needed::Describe)?.health().await,

@@ -2,8 +2,9 @@
 
 use super::Ready;
 use crate::cluster::{ClusterState, Topic};
-use crate::partition::epoch_of;
+use crate::partition::{epoch_of, record_timestamps};
 use futures_util::future::join_all;
+use logd_proto::Uuid;
 use logd_proto::rpc::admin::{self as api};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -62,6 +63,28 @@ impl Ready {
         Ok(api::ListPartitionsResponse {
             partitions: all.into_values().collect(),
             silent,
+        })
+    }
+
+    pub(super) async fn list_record_timestamps(
+        &self,
+        request: api::ListRecordTimestampsRequest,
+    ) -> Result<api::ListRecordTimestampsResponse, Status> {
+        let mut positions = Vec::with_capacity(request.positions.len());
+        for at in request.positions {
+            let id = <[u8; 16]>::try_from(&at.topic_id[..])
+                .map_err(|_| Status::invalid_argument("a topic id must have 16 bytes"))?;
+            positions.push((Uuid::from_bytes(id), at.partition, at.offset));
+        }
+        let found = record_timestamps(&self.registry, &positions).await;
+        let timestamps = found.into_iter().filter_map(|(index, timestamp_ms)| {
+            Some(api::RecordTimestamp {
+                position: u32::try_from(index).ok()?,
+                timestamp_ms,
+            })
+        });
+        Ok(api::ListRecordTimestampsResponse {
+            timestamps: timestamps.collect(),
         })
     }
 

@@ -30,6 +30,7 @@ mod every_version;
 mod feature_level;
 mod fetch_traps;
 mod group_configs;
+mod group_lag;
 mod in_sync_replicas;
 mod kafkas_answers;
 mod key_value_service;

@@ -4,10 +4,11 @@
 //! behind are shown, and the others are counted. A group that is deleted disappears.
 //! Not here: finding out the lags (`consumer_groups`).
 
-use super::table::{GROUP_LAG, GROUP_LAG_HIDDEN};
+use super::table::{GROUP_LAG, GROUP_LAG_HIDDEN, GROUP_LAG_SECONDS};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::fmt::Write;
+use std::time::Duration;
 
 /// What a group has still to read of a partition, by what it has committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub struct GroupLag {
     pub topic: String,
     pub partition: i32,
     pub records: u64,
+    /// The age of the first uncommitted record; `None` if unknown.
+    pub age: Option<Duration>,
 }
 
 /// Lags that are known and not shown, and committed offsets of which no lag is known.
@@ -59,17 +62,22 @@ impl Lags {
     pub fn render(&self, out: &mut String) {
         let state = self.0.lock();
         let (shown, hidden) = &*state;
-        for metric in [GROUP_LAG, GROUP_LAG_HIDDEN] {
+        for metric in [GROUP_LAG, GROUP_LAG_SECONDS, GROUP_LAG_HIDDEN] {
             let name = metric.name;
             let _ = writeln!(out, "# HELP {name} {}", metric.help);
             let _ = writeln!(out, "# TYPE {name} gauge");
-            if name == GROUP_LAG.name {
+            if name != GROUP_LAG_HIDDEN.name {
                 for l in shown {
+                    let value = match l.age {
+                        _ if name == GROUP_LAG.name => l.records.to_string(),
+                        Some(age) => format!("{:.3}", age.as_secs_f64()),
+                        None => continue,
+                    };
                     let (group, topic) = (escaped(&l.group), escaped(&l.topic));
                     let _ = writeln!(
                         out,
                         "{name}{{group=\"{group}\",topic=\"{topic}\",partition=\"{}\"}} {}",
-                        l.partition, l.records
+                        l.partition, value
                     );
                 }
             } else {
@@ -92,6 +100,7 @@ mod tests {
             topic: "t".into(),
             partition,
             records,
+            age: (records == 5).then_some(Duration::from_millis(1500)),
         }
     }
 
@@ -123,6 +132,11 @@ mod tests {
         assert!(text.contains(line), "{text}");
         assert!(text.contains("logd_group_lag_hidden{reason=\"limit\"} 2\n"));
         assert!(text.contains("logd_group_lag_hidden{reason=\"elsewhere\"} 2\n"));
+        assert!(text.contains("partition=\"3\"} 1.500\n"), "{text}");
+        lags.set(vec![lag("x", 0, 1)], hidden, 1);
+        let mut text = String::new();
+        lags.render(&mut text);
+        assert!(!text.contains("logd_group_lag_seconds{"), "{text}");
         lags.set(vec![], HiddenLags::default(), 1);
         let mut text = String::new();
         lags.render(&mut text);

@@ -361,6 +361,11 @@ pub const GROUP_LAG: Metric = gauge(
     &["group", "topic", "partition"],
     "consumer lag: high watermark minus committed offset; the largest values, up to limits.group_lag_series",
 );
+pub const GROUP_LAG_SECONDS: Metric = gauge(
+    "logd_group_lag_seconds",
+    &["group", "topic", "partition"],
+    "age of the first record that the group has not committed; 0 without lag, absent if unknown",
+);
 pub const GROUP_LAG_HIDDEN: Metric = gauge(
     "logd_group_lag_hidden",
     &["reason"],
@@ -487,6 +492,7 @@ pub const TABLE: &[Metric] = &[
     GROUPS,
     GROUPS_BY_TYPE,
     GROUP_LAG,
+    GROUP_LAG_SECONDS,
     GROUP_LAG_HIDDEN,
     GROUP_MEMBERS,
     GROUP_REBALANCES,

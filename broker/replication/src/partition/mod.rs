@@ -31,6 +31,7 @@ mod scrub;
 mod sent_back;
 #[cfg(test)]
 mod tests;
+mod timestamps;
 mod transactions;
 #[cfg(test)]
 mod transactions_tests;
@@ -53,6 +54,7 @@ pub use replica::{Clock, Expiration, Open};
 pub use retention::keep as keep_retention;
 pub use rounds::Rounds;
 pub use scrub::keep as keep_scrubbed;
+pub use timestamps::{LogPosition, record_timestamps};
 pub use transactions::Writer;
 
 use crate::config::topic::{TopicConfig, TopicDefaults};
