@@ -27,6 +27,7 @@ REPLICATION_FACTORS = {"r1": 1, "r3": 3}
 # The offset that each group commits for every partition. The names hash to different coordinators.
 COMMITTED = {f"group-{n}": 10 * n for n in range(5)}
 TIMEOUT = 60
+DAY_SECONDS = 86_400
 HEALTHY, WARNING, CRITICAL = range(3)
 
 Partition = tuple[str, int]
@@ -74,12 +75,18 @@ class Scenario:
 
         until(TIMEOUT, what, lambda: any(accepted(b) for b in self.brokers if b in self.live))
 
+    @staticmethod
+    def age_in_days(partition: Partition) -> int:
+        """The age of a partition's records: within the default retention, and far longer than the test runs."""
+        return 1 + partition[1]
+
     def produce(self, partition: Partition) -> None:
         topic, index = partition
         records = 100 + index
 
         def request(connection: Connection) -> bool:
-            error, base_offset = connection.produce(topic, batch([b"value"] * records), partition=index)
+            timestamp = int(time.time() - self.age_in_days(partition) * DAY_SECONDS) * 1000
+            error, base_offset = connection.produce(topic, batch([b"value"] * records, timestamp), partition=index)
             self.high_watermarks[partition] = base_offset + records
             return not error
 
@@ -152,6 +159,13 @@ class Scenario:
     def expect_exact_lag(self) -> None:
         eventually({group: self.lag(group) for group in COMMITTED}, lambda group: self.lag_panel().get(group))
         eventually({"Offsets without a lag series": 0}, self.value)
+        days = {p: self.age_in_days(p) for p in self.high_watermarks}
+        by_group = self.queries["Consumer lag in seconds by group"]
+        expected = {f"floor({by_group} / {DAY_SECONDS})": len(COMMITTED) * max(days.values())}
+        for (topic, index), age in days.items():
+            series = f'max by (group) (logd_group_lag_seconds{{topic="{topic}",partition="{index}"}})'
+            expected[f"floor({series} / {DAY_SECONDS})"] = len(COMMITTED) * age
+        eventually(expected, self.value)
 
     def healthy(self) -> None:
         registered = until(TIMEOUT, "all brokers join", lambda: len(b := self.metadata()["brokers"]) == BROKERS and b)
@@ -177,6 +191,8 @@ class Scenario:
         self.expect_availability()
         reported = json.loads(self.run_logctl("group", "lag", *COMMITTED))
         assert {row["group"]: row["lag"] for row in reported} == {g: self.lag(g) for g in COMMITTED}, reported
+        oldest = max(map(self.age_in_days, self.high_watermarks))
+        assert {row["lag_seconds"] // DAY_SECONDS for row in reported} == {oldest}, reported
 
     def one_broker_killed(self) -> None:
         self.kill(self.replicas["r1", 0][0])
