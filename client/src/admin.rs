@@ -6,11 +6,13 @@
 //! Not here: how answers are shown; topics that are changed ([`topics`]).
 
 pub(crate) mod acls;
+pub(crate) mod group_descriptions;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;
 
 mod groups;
+mod timestamps;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,12 +21,10 @@ use std::time::Duration;
 
 use logd_proto::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use logd_proto::messages::{
-    CreateTopicsRequest, DeleteTopicsRequest, DescribeGroupsRequest, ListGroupsRequest,
-    OffsetFetchRequest, RequestResponsePair,
+    CreateTopicsRequest, DeleteTopicsRequest, OffsetFetchRequest, RequestResponsePair,
 };
 use logd_proto::{ErrorCode, message};
 
-use crate::assignment;
 use crate::cluster::{BrokerInfo, Cluster, Purpose, TopicInfo, cap, topic_info};
 use crate::error::{AdminError, ConsumeError, MetadataError, RequestError};
 use crate::offsets::{self, OffsetAt, OffsetFound};
@@ -123,49 +123,6 @@ pub struct CreatedTopic {
     pub partitions: i32,
     /// The replication factor, or -1 if the broker does not report it.
     pub replicas: i16,
-}
-
-/// A group as returned by [`Admin::list_groups`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupListing {
-    /// The group id.
-    pub id: String,
-    /// The group state, such as `Stable` or `Empty`; an empty string if the broker does not report it.
-    pub state: String,
-    /// The protocol type, which is `consumer` for consumer groups.
-    pub protocol_type: String,
-    /// The address of the group coordinator.
-    pub coordinator: String,
-}
-
-/// A group and its members.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupDescription {
-    /// The group id.
-    pub id: String,
-    /// `Stable`, `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Dead`.
-    pub state: String,
-    /// The protocol type, which is `consumer` for consumer groups.
-    pub protocol_type: String,
-    /// The partition assignment strategy, such as `range`.
-    pub protocol: String,
-    /// The address of the group coordinator.
-    pub coordinator: String,
-    /// The current members.
-    pub members: Vec<GroupMember>,
-}
-
-/// One member of a group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupMember {
-    /// The member id.
-    pub id: String,
-    /// The member's `client.id`.
-    pub client_id: String,
-    /// The host that the member connects from.
-    pub host: String,
-    /// The assigned topics and partitions.
-    pub assigned: Vec<(String, i32)>,
 }
 
 /// An offset a group has committed.
@@ -345,87 +302,6 @@ impl Admin {
             .map(|(topic, partition)| (topic.clone(), *partition, at))
             .collect();
         offsets::look_up(&self.cluster, &wanted, false).await
-    }
-
-    /// Lists the groups of all brokers, sorted by id.
-    ///
-    /// # Errors
-    /// Fails if any broker does not respond, rather than returning a partial list.
-    pub async fn list_groups(&self) -> Result<Vec<GroupListing>, AdminError> {
-        self.describe_cluster().await?;
-        let mut groups = Vec::new();
-        for broker in self.cluster.brokers() {
-            let list = || self.list_groups_of(&broker);
-            groups.extend(self.cluster.retrying(list).await?);
-        }
-        groups.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok(groups)
-    }
-
-    async fn list_groups_of(&self, broker: &BrokerInfo) -> Result<Vec<GroupListing>, AdminError> {
-        let connection = self.cluster.connection(broker.id, Purpose::General).await?;
-        let timeout = self.cluster.settings.request_timeout;
-        let request = ListGroupsRequest::default();
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
-        AdminError::check(&broker.addr, response.error_code, None)?;
-        let groups = response.groups.into_iter().map(|group| GroupListing {
-            id: group.group_id.into_string(),
-            state: group.group_state.into_string(),
-            protocol_type: group.protocol_type.into_string(),
-            coordinator: broker.addr.clone(),
-        });
-        Ok(groups.collect())
-    }
-
-    /// Describes one group. As in Kafka, an unknown group has the state `Dead` and no members.
-    ///
-    /// # Errors
-    /// Fails if the group coordinator does not respond or rejects the request.
-    pub async fn describe_group(&self, id: &str) -> Result<GroupDescription, AdminError> {
-        self.cluster.retrying(|| self.describe_group_once(id)).await
-    }
-
-    async fn describe_group_once(&self, id: &str) -> Result<GroupDescription, AdminError> {
-        let coordinator = self.cluster.coordinator(id).await?;
-        let connection = self
-            .cluster
-            .connection_to(&coordinator, Purpose::General)
-            .await?;
-        let request = message!(DescribeGroupsRequest {
-            groups: vec![id.into()]
-        });
-        let timeout = self.cluster.settings.request_timeout;
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
-        let subject = format!("group {id:?}");
-        let Some(group) = response.groups.into_iter().next() else {
-            return Err(AdminError::Missing { subject });
-        };
-        let dead = |state: &str| GroupDescription {
-            id: id.to_owned(),
-            state: state.to_owned(),
-            protocol_type: String::new(),
-            protocol: String::new(),
-            coordinator: coordinator.clone(),
-            members: Vec::new(),
-        };
-        if group.error_code == ErrorCode::GroupIdNotFound.code() {
-            return Ok(dead("Dead"));
-        }
-        AdminError::check(&subject, group.error_code, group.error_message.as_deref())?;
-        let members = group.members.into_iter().map(|member| GroupMember {
-            id: member.member_id.into_string(),
-            client_id: member.client_id.into_string(),
-            host: member.client_host.into_string(),
-            // Members of other kinds of groups have assignments in their own formats, which we do
-            // not read.
-            assigned: assignment::decode_assignment(&member.member_assignment).unwrap_or_default(),
-        });
-        Ok(GroupDescription {
-            members: members.collect(),
-            protocol_type: group.protocol_type.into_string(),
-            protocol: group.protocol_data.into_string(),
-            ..dead(&group.group_state)
-        })
     }
 
     /// Returns all committed offsets of a group.

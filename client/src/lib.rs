@@ -74,13 +74,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use admin::acls::{Acl, Operation, ResourceKind};
+pub use admin::group_descriptions::{
+    GroupDescription, GroupDetails, GroupListing, GroupMember, GroupType, MemberDetails,
+    TypedGroupListing,
+};
 pub use admin::topics::{DeletedRecords, ReplicaSize, ReplicaSizes, TopicSetting};
 pub use admin::transactions::{TransactionDescription, TransactionListing};
 pub use admin::users::{Quota, UserListing};
-pub use admin::{
-    Admin, ClusterInfo, CommittedOffset, CreatedTopic, GroupDescription, GroupListing, GroupMember,
-    NewTopic,
-};
+pub use admin::{Admin, ClusterInfo, CommittedOffset, CreatedTopic, NewTopic};
 pub use cluster::{BrokerInfo, PartitionInfo, TopicInfo};
 pub use consumer::ack::{
     AckConsumer, AckConsumerBuilder, Message, PartitionStream, PartitionStreams,

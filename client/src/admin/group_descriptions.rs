@@ -1,0 +1,353 @@
+//! Lists and describes groups of the classic protocol and of the consumer protocol (KIP-848).
+
+use std::fmt;
+
+use logd_proto::messages::consumer_group_describe_response::Assignment;
+use logd_proto::messages::{
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest,
+};
+use logd_proto::{ErrorCode, message};
+
+use super::Admin;
+use crate::assignment;
+use crate::cluster::{BrokerInfo, Purpose, cap};
+use crate::connection::Connection;
+use crate::error::{AdminError, RequestError};
+
+/// The state of a group that does not exist.
+const DEAD: &str = "Dead";
+
+/// A group as returned by [`Admin::list_groups`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupListing {
+    /// The group id.
+    pub id: String,
+    /// The group state, such as `Stable` or `Empty`; an empty string if the broker does not report it.
+    pub state: String,
+    /// The protocol type, which is `consumer` for consumer groups.
+    pub protocol_type: String,
+    /// The address of the group coordinator.
+    pub coordinator: String,
+}
+
+/// A group and its members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupDescription {
+    /// The group id.
+    pub id: String,
+    /// `Stable`, `Empty`, `PreparingRebalance`, `CompletingRebalance` or `Dead`; with the consumer protocol also
+    /// `Assigning` or `Reconciling`.
+    pub state: String,
+    /// The protocol type, which is `consumer` for consumer groups.
+    pub protocol_type: String,
+    /// The partition assignment strategy, such as `range`.
+    pub protocol: String,
+    /// The address of the group coordinator.
+    pub coordinator: String,
+    /// The current members.
+    pub members: Vec<GroupMember>,
+}
+
+/// One member of a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupMember {
+    /// The member id.
+    pub id: String,
+    /// The member's `client.id`.
+    pub client_id: String,
+    /// The host that the member connects from.
+    pub host: String,
+    /// The assigned topics and partitions.
+    pub assigned: Vec<(String, i32)>,
+}
+
+/// The rebalance protocol of a group. Displays as Kafka's name for it, in lower case.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GroupType {
+    /// `group.protocol=classic`: a member computes the assignment.
+    #[default]
+    Classic,
+    /// `group.protocol=consumer` (KIP-848): the coordinator computes the assignment.
+    Consumer,
+    /// Another type, such as `share` or `streams`.
+    Other(String),
+}
+
+impl GroupType {
+    fn from_wire(name: &str) -> GroupType {
+        match name.to_ascii_lowercase().as_str() {
+            // Brokers without ListGroups v5 have only classic groups.
+            "" | "classic" => GroupType::Classic,
+            "consumer" => GroupType::Consumer,
+            other => GroupType::Other(other.to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for GroupType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            GroupType::Classic => "classic",
+            GroupType::Consumer => "consumer",
+            GroupType::Other(name) => name,
+        })
+    }
+}
+
+/// A group as returned by [`Admin::list_groups_with_types`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TypedGroupListing {
+    /// The id, state and coordinator.
+    pub listing: GroupListing,
+    /// The rebalance protocol.
+    pub group_type: GroupType,
+}
+
+/// A group as returned by [`Admin::describe_group_details`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupDetails {
+    /// The group id.
+    pub id: String,
+    /// The rebalance protocol.
+    pub group_type: GroupType,
+    /// As [`GroupDescription::state`].
+    pub state: String,
+    /// The protocol type, which is `consumer` for consumer groups of both types.
+    pub protocol_type: String,
+    /// The partition assignor, such as `range` or `uniform`; empty if none is selected.
+    pub assignor: String,
+    /// The address of the group coordinator.
+    pub coordinator: String,
+    /// Increases when members, subscriptions or topics change. `None` in a classic group.
+    pub group_epoch: Option<i32>,
+    /// The group epoch for which the target assignment was computed. `None` in a classic group.
+    pub assignment_epoch: Option<i32>,
+    /// The current members.
+    pub members: Vec<MemberDetails>,
+}
+
+/// One member in [`GroupDetails`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberDetails {
+    /// The member id.
+    pub id: String,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// The member's `client.id`.
+    pub client_id: String,
+    /// The host that the member connects from.
+    pub host: String,
+    /// The member epoch; -2 while a static member is away. `None` in a classic group.
+    pub epoch: Option<i32>,
+    /// The assigned topics and partitions.
+    pub assigned: Vec<(String, i32)>,
+    /// The assignment that the member converges to. `None` in a classic group.
+    pub target: Option<Vec<(String, i32)>>,
+}
+
+impl From<GroupDetails> for GroupDescription {
+    fn from(group: GroupDetails) -> GroupDescription {
+        let members = group.members.into_iter().map(|member| GroupMember {
+            id: member.id,
+            client_id: member.client_id,
+            host: member.host,
+            assigned: member.assigned,
+        });
+        GroupDescription {
+            id: group.id,
+            state: group.state,
+            protocol_type: group.protocol_type,
+            protocol: group.assignor,
+            coordinator: group.coordinator,
+            members: members.collect(),
+        }
+    }
+}
+
+impl Admin {
+    /// Lists the groups of all brokers, sorted by id.
+    ///
+    /// # Errors
+    /// Fails if any broker does not respond, rather than returning a partial list.
+    pub async fn list_groups(&self) -> Result<Vec<GroupListing>, AdminError> {
+        let groups = self.list_groups_with_types().await?;
+        Ok(groups.into_iter().map(|group| group.listing).collect())
+    }
+
+    /// As [`list_groups`](Admin::list_groups), with each group's type.
+    ///
+    /// # Errors
+    /// Fails if any broker does not respond, rather than returning a partial list.
+    pub async fn list_groups_with_types(&self) -> Result<Vec<TypedGroupListing>, AdminError> {
+        self.describe_cluster().await?;
+        let mut groups = Vec::new();
+        for broker in self.cluster.brokers() {
+            let list = || self.list_groups_of(&broker);
+            groups.extend(self.cluster.retrying(list).await?);
+        }
+        groups.sort_by(|a, b| a.listing.id.cmp(&b.listing.id));
+        Ok(groups)
+    }
+
+    async fn list_groups_of(
+        &self,
+        broker: &BrokerInfo,
+    ) -> Result<Vec<TypedGroupListing>, AdminError> {
+        let connection = self.cluster.connection(broker.id, Purpose::General).await?;
+        let timeout = self.cluster.settings.request_timeout;
+        let request = ListGroupsRequest::default();
+        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        AdminError::check(&broker.addr, response.error_code, None)?;
+        let groups = response.groups.into_iter().map(|group| TypedGroupListing {
+            group_type: GroupType::from_wire(&group.group_type),
+            listing: GroupListing {
+                id: group.group_id.into_string(),
+                state: group.group_state.into_string(),
+                protocol_type: group.protocol_type.into_string(),
+                coordinator: broker.addr.clone(),
+            },
+        });
+        Ok(groups.collect())
+    }
+
+    /// Describes one group of either protocol. As in Kafka, an unknown group has the state `Dead` and no members.
+    ///
+    /// # Errors
+    /// Fails if the group coordinator does not respond or rejects the request.
+    pub async fn describe_group(&self, id: &str) -> Result<GroupDescription, AdminError> {
+        Ok(self.describe_group_details(id).await?.into())
+    }
+
+    /// As [`describe_group`](Admin::describe_group), with the type, epochs, instance ids and target assignments.
+    ///
+    /// # Errors
+    /// Fails if the group coordinator does not respond or rejects the request. A group of the consumer protocol also
+    /// requires the Describe permission on its topics.
+    pub async fn describe_group_details(&self, id: &str) -> Result<GroupDetails, AdminError> {
+        self.cluster.retrying(|| self.describe_group_once(id)).await
+    }
+
+    async fn describe_group_once(&self, id: &str) -> Result<GroupDetails, AdminError> {
+        let coordinator = self.cluster.coordinator(id).await?;
+        let connection = self.cluster.connection_to(&coordinator, Purpose::General);
+        let connection = connection.await?;
+        let mut group = self.describe_consumer_group(&connection, id).await?;
+        if group.is_none() {
+            group = self.describe_classic_group(&connection, id).await?;
+        }
+        if group.is_none() {
+            // The group may have migrated between the two requests.
+            group = self.describe_consumer_group(&connection, id).await?;
+        }
+        let group = group.unwrap_or_else(|| GroupDetails {
+            state: DEAD.to_owned(),
+            ..GroupDetails::default()
+        });
+        Ok(GroupDetails {
+            id: id.to_owned(),
+            coordinator,
+            ..group
+        })
+    }
+
+    /// `None` if there is no such group of the consumer protocol, or the broker lacks that protocol.
+    async fn describe_consumer_group(
+        &self,
+        connection: &Connection,
+        id: &str,
+    ) -> Result<Option<GroupDetails>, AdminError> {
+        let request = message!(ConsumerGroupDescribeRequest {
+            group_ids: vec![id.into()]
+        });
+        let timeout = self.cluster.settings.request_timeout;
+        let response = match connection.call(&request, cap::NEWEST, timeout).await {
+            Err(RequestError::Unsupported { .. }) => return Ok(None),
+            response => response?,
+        };
+        let subject = format!("group {id:?}");
+        let Some(group) = response.groups.into_iter().next() else {
+            return Err(AdminError::Missing { subject });
+        };
+        if matches!(
+            ErrorCode::from_code(group.error_code),
+            ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion
+        ) {
+            return Ok(None);
+        }
+        AdminError::check(&subject, group.error_code, group.error_message.as_deref())?;
+        let members = group.members.into_iter().map(|member| MemberDetails {
+            id: member.member_id.into_string(),
+            instance_id: member.instance_id.map(|id| id.into_string()),
+            client_id: member.client_id.into_string(),
+            host: member.client_host.into_string(),
+            epoch: Some(member.member_epoch),
+            assigned: sorted_partitions(&member.assignment),
+            target: Some(sorted_partitions(&member.target_assignment)),
+        });
+        Ok(Some(GroupDetails {
+            group_type: GroupType::Consumer,
+            state: group.group_state.into_string(),
+            protocol_type: "consumer".to_owned(),
+            assignor: group.assignor_name.into_string(),
+            group_epoch: Some(group.group_epoch),
+            assignment_epoch: Some(group.assignment_epoch),
+            members: members.collect(),
+            ..GroupDetails::default()
+        }))
+    }
+
+    /// `None` if there is no such classic group.
+    async fn describe_classic_group(
+        &self,
+        connection: &Connection,
+        id: &str,
+    ) -> Result<Option<GroupDetails>, AdminError> {
+        let request = message!(DescribeGroupsRequest {
+            groups: vec![id.into()]
+        });
+        let timeout = self.cluster.settings.request_timeout;
+        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        let subject = format!("group {id:?}");
+        let Some(group) = response.groups.into_iter().next() else {
+            return Err(AdminError::Missing { subject });
+        };
+        if group.error_code == ErrorCode::GroupIdNotFound.code() {
+            return Ok(None);
+        }
+        AdminError::check(&subject, group.error_code, group.error_message.as_deref())?;
+        // Before version 6, an unknown group is not an error.
+        if group.group_state.as_str() == DEAD {
+            return Ok(None);
+        }
+        let members = group.members.into_iter().map(|member| MemberDetails {
+            id: member.member_id.into_string(),
+            instance_id: member.group_instance_id.map(|id| id.into_string()),
+            client_id: member.client_id.into_string(),
+            host: member.client_host.into_string(),
+            // Other protocol types, such as Kafka Connect's, have their own assignment formats.
+            assigned: assignment::decode_assignment(&member.member_assignment).unwrap_or_default(),
+            ..MemberDetails::default()
+        });
+        Ok(Some(GroupDetails {
+            state: group.group_state.into_string(),
+            protocol_type: group.protocol_type.into_string(),
+            assignor: group.protocol_data.into_string(),
+            members: members.collect(),
+            ..GroupDetails::default()
+        }))
+    }
+}
+
+fn sorted_partitions(assignment: &Assignment) -> Vec<(String, i32)> {
+    let mut all = Vec::new();
+    for topic in &assignment.topic_partitions {
+        let partitions = topic.partitions.iter();
+        all.extend(partitions.map(|index| (topic.topic_name.to_string(), *index)));
+    }
+    all.sort_unstable();
+    all
+}
