@@ -21,6 +21,7 @@ mod completion;
 mod dev;
 mod dev_secure;
 mod doctor;
+mod dump_restore;
 mod everyday;
 mod groups;
 mod help;

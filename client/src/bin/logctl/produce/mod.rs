@@ -7,6 +7,7 @@
 //! Not here: how lines are cut ([`crate::lines`]) and text is read ([`crate::text`]); creating the
 //! topic, since a misspelt name should be an error.
 
+mod json;
 mod keys;
 mod limit;
 mod outcome;
@@ -16,7 +17,7 @@ mod surprise;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
 use logd_client::error::SendError;
 use logd_client::{Acks, Delivery, Producer, Record};
@@ -66,6 +67,13 @@ pub struct Options {
     /// Read lines from this file instead of stdin
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// Format of each line; json reads the output of `consume -o json`, with keys, headers and timestamps
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
+    input_format: InputFormat,
+    /// With --input-format json, produce each record to the partition that its line names instead of partitioning by
+    /// key
+    #[arg(long, conflicts_with = "partition")]
+    keep_partitions: bool,
     /// Produce each of these files as a single record (- for stdin)
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["file", "key_delimiter"])]
     whole: Vec<PathBuf>,
@@ -98,6 +106,43 @@ pub struct Options {
     acks: Acks,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum InputFormat {
+    #[default]
+    Text,
+    Json,
+}
+
+impl Options {
+    /// Rejects the conflicts that depend on the value of `--input-format`.
+    fn check_input_format(&self) -> Result<(), Failure> {
+        if self.input_format == InputFormat::Text {
+            return match self.keep_partitions {
+                true => Err(Failure::usage(
+                    "--keep-partitions requires --input-format json",
+                )),
+                false => Ok(()),
+            };
+        }
+        let text_options = [
+            ("--tombstone", self.tombstone),
+            ("--key", self.key.is_some()),
+            ("--key-delimiter", self.key_delimiter.is_some()),
+            ("--whole", !self.whole.is_empty()),
+            ("--csv", self.csv),
+            ("--skip-header", self.skip_header),
+            ("--empty-is-null", self.empty_is_null),
+            ("--exact", self.exact),
+        ];
+        match text_options.iter().find(|(_, is_set)| *is_set) {
+            Some((flag, _)) => Err(Failure::usage(format!(
+                "{flag} cannot be used with --input-format json"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
 fn delimiter(text: &str) -> Result<String, String> {
     match text {
         "" => Err("expected at least one character".to_owned()),
@@ -118,6 +163,7 @@ fn acks(text: &str) -> Result<Acks, String> {
 }
 
 pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    options.check_input_format()?;
     source::check(&options.whole)?;
     let client = context.connect_to_store().await?;
     let info = lookup::topic(&client.admin(), &options.topic).await?;
@@ -143,6 +189,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let mut feed = Feed {
         producer: &producer,
         options: &options,
+        partitions: info.partitions.len(),
         limit,
         out: context.out,
         handover,
@@ -176,6 +223,8 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
 struct Feed<'a> {
     producer: &'a Producer,
     options: &'a Options,
+    /// The topic's partition count.
+    partitions: usize,
     limit: Limit,
     out: Out,
     handover: mpsc::Sender<(Origin, Delivery)>,
@@ -201,7 +250,10 @@ impl Feed<'_> {
 
     async fn lines(&mut self, source: Source) -> Result<(), Failure> {
         let reading = Reading {
-            bytes_max: self.limit.record_bytes(),
+            bytes_max: match self.options.input_format {
+                InputFormat::Text => self.limit.record_bytes(),
+                InputFormat::Json => json::line_bytes_max(self.limit.record_bytes()),
+            },
             exact: self.options.exact,
             csv: self.options.csv,
             encoding: self.options.encoding,
@@ -223,6 +275,14 @@ impl Feed<'_> {
     async fn line(&mut self, line: Line, is_csv: bool) -> Result<(), Failure> {
         let origin = Origin::Line(line.number);
         match line.text {
+            Ok(text) if self.options.input_format == InputFormat::Json => {
+                match self.json_record(&text) {
+                    Ok(Some(record)) => return self.send(origin, record).await,
+                    Ok(None) => {}
+                    Err(reason) => self.refused.add(&origin, &reason),
+                }
+                Ok(())
+            }
             Ok(_) if line.number == 1 && self.options.skip_header => Ok(()),
             Ok(text) => {
                 if line.number == 1 && self.options.csv {
@@ -255,6 +315,26 @@ impl Feed<'_> {
                 Ok(())
             }
         }
+    }
+
+    /// `None` for a blank line.
+    fn json_record(&self, line: &[u8]) -> Result<Option<Record>, String> {
+        let now_ms = jiff::Timestamp::now().as_millisecond();
+        let Some((record, partition)) = json::parse(line, now_ms)? else {
+            return Ok(None);
+        };
+        let record = with_options(record, self.options);
+        if !self.options.keep_partitions {
+            return Ok(Some(record));
+        }
+        let partition = partition.ok_or("--keep-partitions requires the field `partition`")?;
+        if !usize::try_from(partition).is_ok_and(|index| index < self.partitions) {
+            return Err(format!(
+                "topic {} has no partition {partition}; add partitions or omit --keep-partitions",
+                self.options.topic
+            ));
+        }
+        Ok(Some(record.partition(partition)))
     }
 
     async fn files(&mut self) -> Result<(), Failure> {
@@ -322,6 +402,11 @@ fn addressed(key: Option<Bytes>, value: Option<Bytes>, options: &Options) -> Rec
     if let Some(key) = key {
         record = record.key(key);
     }
+    with_options(record, options)
+}
+
+/// Applies `--partition` and `--header`.
+fn with_options(mut record: Record, options: &Options) -> Record {
     if let Some(partition) = options.partition {
         record = record.partition(partition);
     }
