@@ -138,3 +138,20 @@ fn quota_set_warns_about_a_removed_limit_and_merge_keeps_it() {
     assert_eq!(broker.admin("quota list"), json!([replaced.json()]));
     assert_eq!(broker.admin("quota delete --of-user ann")["user"], "ann");
 }
+
+#[test]
+fn lag_in_seconds_is_unknown_without_read_permission() {
+    let broker = SecuredBroker::start();
+    broker.admin("topic create orders");
+    broker.admin("produce orders -k key --tombstone");
+    broker.admin("group seek g --topic orders --to start --execute");
+    broker.admin("acl allow User:CN=ann --operation describe --topic orders");
+    broker.admin("acl allow User:CN=ann --operation describe --group g");
+    for line in ["group describe g", "group lag g"] {
+        let shown = broker.run(CERTIFICATE, line);
+        let group = &shown.code(0).says("Read permission").json()[0];
+        assert_eq!(group["lag"], 1);
+        assert_eq!(group.get("lag_seconds"), Some(&Value::Null));
+        assert!(broker.admin(line)[0]["lag_seconds"].is_u64());
+    }
+}

@@ -155,14 +155,20 @@ fn a_group_goes_on_exactly_behind_what_was_printed() {
     let addr = &broker.addr;
     let listed = broker.run(&["group", "list"]);
     listed.code(0).err("").out(&format!(
-        "GROUP    STATE  TYPE      COORDINATOR\nreaders  Empty  consumer  {addr}\n"
+        "GROUP    STATE  TYPE      {:1$}  GROUP-TYPE\nreaders  Empty  consumer  {addr}  classic\n",
+        "COORDINATOR",
+        addr.len()
     ));
     let listed = broker.run(&["group", "ls", "-o", "json"]);
-    let readers = json!([{"group": "readers", "state": "Empty", "protocol_type": "consumer", "coordinator": addr}]);
+    let readers = json!([{
+        "group": "readers", "state": "Empty", "protocol_type": "consumer", "coordinator": addr, "group_type": "classic"
+    }]);
     assert_eq!(listed.code(0).json(), readers);
     let shown = broker.run(&["group", "describe", "readers", "-o", "json"]);
+    let seconds = shown.json()[0]["lag_seconds"].as_u64().expect("a lag");
     let lags = json!([{
-        "topic": "orders", "partition": 0, "committed_offset": 2, "end_offset": 5, "lag": 3, "member": null
+        "topic": "orders", "partition": 0, "committed_offset": 2, "end_offset": 5, "lag": 3, "member": null,
+        "lag_seconds": seconds
     }]);
     assert_eq!(shown.code(0).json()[0]["partitions"], lags);
     assert_eq!(shown.json()[0]["lag"], 3);
@@ -174,7 +180,7 @@ fn a_group_goes_on_exactly_behind_what_was_printed() {
         shown
             .code(0)
             .out
-            .contains("orders          0          5    5    0  -\n"),
+            .contains("orders          0          5    5    0  -                 0\n"),
         "{shown:?}"
     );
     let missing = broker.run(&["group", "describe", "reader"]);

@@ -182,10 +182,9 @@ fn a_group_with_members_is_left_alone() {
 fn scripts_learn_how_far_a_group_is_behind() {
     let broker = read_in_part();
     let shown = broker.run(&["group", "lag", "readers"]);
-    shown.code(0).err("").out(
-        "GROUP    STATE  MEMBERS  LAG  UNCOMMITTED  FURTHEST\n\
-         readers  Empty        0    6            0  orders/0: 6\n",
-    );
+    let table = "GROUP    STATE  MEMBERS  LAG  UNCOMMITTED  FURTHEST     LAG-SECONDS\n\
+                 readers  Empty        0    6            0  orders/0: 6  ";
+    assert!(shown.code(0).err("").out.starts_with(table), "{shown:?}");
     broker
         .run(&["group", "lag", "readers", "--fail-above", "6"])
         .code(0)
@@ -205,10 +204,11 @@ fn scripts_learn_how_far_a_group_is_behind() {
         .code(6)
         .says("group \"readers\" is 6 records behind, and 5 are allowed");
     above.says("group \"nobody\" does not exist");
+    let seconds = above.json()[0]["lag_seconds"].as_u64().expect("a lag");
     let furthest = json!({"topic": "orders", "partition": 0, "lag": 6});
     let expected = json!([{
         "group": "readers", "state": "Empty", "members": 0, "lag": 6, "uncommitted_lag": 0, "furthest": furthest,
-        "unknown_partitions": 0
+        "unknown_partitions": 0, "lag_seconds": seconds
     }]);
     assert_eq!(above.json(), expected);
     broker

@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use jiff::Timestamp;
 use logd_client::error::{ConsumeError, MetadataError};
-use logd_client::{Admin, GroupDescription, OffsetAt};
+use logd_client::{Admin, GroupDetails, MemberDetails, OffsetAt, TopicInfo};
 use serde::Serialize;
 
 use super::some;
+use super::time_lag::{self, TimeLag};
 use crate::context::Context;
 use crate::failure::{Exit, Failure, Tally};
 use crate::lookup;
@@ -29,15 +30,24 @@ pub struct Options {
     watch: bool,
 }
 
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Described {
     pub group: String,
     pub state: String,
     pub protocol_type: Option<String>,
+    /// The assignor.
     pub protocol: Option<String>,
+    pub group_type: String,
+    pub group_epoch: Option<i32>,
+    pub assignment_epoch: Option<i32>,
     pub coordinator: String,
     /// Over all partitions with a commit.
     pub lag: i64,
+    /// The largest of the partitions with a commit.
+    pub lag_seconds: TimeLag,
+    /// Why the timestamp of a record could not be read.
+    #[serde(skip)]
+    pub timestamp_error: Option<String>,
     pub members: Vec<Member>,
     pub partitions: Vec<Partition>,
 }
@@ -48,6 +58,10 @@ pub(super) struct Member {
     client_id: String,
     host: String,
     assigned: Vec<Assigned>,
+    instance_id: Option<String>,
+    member_epoch: Option<i32>,
+    /// Null in a classic group.
+    target_assignment: Option<Vec<Assigned>>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -63,6 +77,7 @@ pub(super) struct Partition {
     pub committed_offset: Option<i64>,
     pub end_offset: Option<i64>,
     pub lag: Option<i64>,
+    pub lag_seconds: TimeLag,
     pub member: Option<String>,
 }
 
@@ -100,32 +115,9 @@ impl Described {
 
     /// The group, its members, its partitions; a section nobody is in is left out.
     fn sections(&self) -> String {
-        let headers = [
-            "GROUP",
-            "STATE",
-            "PROTOCOL",
-            "COORDINATOR",
-            ">MEMBERS",
-            ">LAG",
-        ];
-        let mut group = Table::new(&headers);
-        group.row([
-            self.group.clone(),
-            self.state.clone(),
-            or_dash(self.protocol.as_ref()),
-            self.coordinator.clone(),
-            self.members.len().to_string(),
-            or_dash(self.known_lag()),
-        ]);
-        let mut members = Table::new(&["MEMBER", "CLIENT", "HOST", "PARTITIONS"]);
-        for member in &self.members {
-            members.row([
-                member.member.clone(),
-                member.client_id.clone(),
-                member.host.clone(),
-                member.partitions(),
-            ]);
-        }
+        let group = table_of(&[self.columns()]);
+        let members: Vec<_> = self.members.iter().map(Member::columns).collect();
+        let members = table_of(&members);
         let headers = [
             "TOPIC",
             ">PARTITION",
@@ -133,6 +125,7 @@ impl Described {
             ">END",
             ">LAG",
             "MEMBER",
+            ">LAG-SECONDS",
         ];
         let mut partitions = Table::new(&headers);
         for partition in &self.partitions {
@@ -143,28 +136,118 @@ impl Described {
                 or_dash(partition.end_offset),
                 or_dash(partition.lag),
                 or_dash(partition.member.as_ref()),
+                partition.lag_seconds.to_string(),
             ]);
         }
         let tables = [group, members, partitions].into_iter();
         let filled = tables.filter(|table| !table.is_empty());
         filled.map(Table::render).collect::<Vec<_>>().join("\n")
     }
+
+    fn columns(&self) -> Vec<Column> {
+        let text = |epoch: Option<i32>| epoch.map(|epoch| epoch.to_string());
+        vec![
+            ("GROUP", Some(self.group.clone())),
+            ("STATE", Some(self.state.clone())),
+            ("PROTOCOL", Some(or_dash(self.protocol.as_ref()))),
+            ("COORDINATOR", Some(self.coordinator.clone())),
+            (">MEMBERS", Some(self.members.len().to_string())),
+            (">LAG", Some(or_dash(self.known_lag()))),
+            (">LAG-SECONDS", Some(self.lag_seconds.to_string())),
+            ("GROUP-TYPE", Some(self.group_type.clone())),
+            (">EPOCH", text(self.group_epoch)),
+            (">ASSIGNMENT-EPOCH", text(self.assignment_epoch)),
+        ]
+    }
+
+    /// Fills in the lag in seconds. `offline` are the partitions without a leader.
+    async fn add_time_lags(&mut self, admin: &Admin, offline: &BTreeSet<(String, i32)>) {
+        let mut lagging = Vec::new();
+        let mut positions = Vec::new();
+        for at in &mut self.partitions {
+            if let (Some(offset), Some(1..)) = (at.committed_offset, at.lag) {
+                positions.push((at.topic.clone(), at.partition, offset));
+                lagging.push(at);
+            }
+        }
+        let (lags, error) = time_lag::look_up(admin, &positions).await;
+        for (at, lag) in lagging.into_iter().zip(lags) {
+            at.lag_seconds = lag;
+        }
+        self.timestamp_error = error;
+        if self.known_lag().is_some() {
+            let counts = |at: &&Partition| {
+                at.lag.is_some() || offline.contains(&(at.topic.clone(), at.partition))
+            };
+            let counted = self.partitions.iter().filter(counts);
+            self.lag_seconds = TimeLag::largest(counted.map(|at| at.lag_seconds));
+        }
+    }
+}
+
+/// A header, and a cell if the column applies to the row.
+type Column = (&'static str, Option<String>);
+
+/// Omits the columns that apply to no row.
+fn table_of(rows: &[Vec<Column>]) -> Table {
+    let is_used = |index: &usize| rows.iter().any(|row| row[*index].1.is_some());
+    let width = rows.first().map_or(0, Vec::len);
+    let used: Vec<usize> = (0..width).filter(is_used).collect();
+    let headers: Vec<&str> = used.iter().map(|index| rows[0][*index].0).collect();
+    let mut table = Table::new(&headers);
+    for row in rows {
+        table.row(used.iter().map(|index| or_dash(row[*index].1.as_ref())));
+    }
+    table
 }
 
 impl Member {
-    /// `orders:0,1 payments:4`.
-    fn partitions(&self) -> String {
-        let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-        for assigned in &self.assigned {
-            let of_topic = by_topic.entry(&assigned.topic).or_default();
-            of_topic.push(assigned.partition);
+    fn new(member: &MemberDetails) -> Member {
+        let assigned = |partitions: &Vec<(String, i32)>| {
+            let partitions = partitions.iter().cloned();
+            partitions
+                .map(|(topic, partition)| Assigned { topic, partition })
+                .collect()
+        };
+        Member {
+            member: member.id.clone(),
+            client_id: member.client_id.clone(),
+            host: member.host.clone(),
+            assigned: assigned(&member.assigned),
+            instance_id: member.instance_id.clone(),
+            member_epoch: member.epoch,
+            target_assignment: member.target.as_ref().map(assigned),
         }
-        let texts = by_topic.into_iter().map(|(topic, mut partitions)| {
-            partitions.sort_unstable();
-            format!("{topic}:{}", joined(&partitions))
-        });
-        texts.collect::<Vec<_>>().join(" ")
     }
+
+    fn columns(&self) -> Vec<Column> {
+        let target = self.target_assignment.as_ref();
+        let target = target.filter(|target| **target != self.assigned);
+        let target = target.map(|target| some(partition_list(target)).unwrap_or("none".into()));
+        vec![
+            ("MEMBER", Some(self.member.clone())),
+            ("CLIENT", Some(self.client_id.clone())),
+            ("HOST", Some(self.host.clone())),
+            ("PARTITIONS", Some(partition_list(&self.assigned))),
+            (">EPOCH", self.member_epoch.map(|epoch| epoch.to_string())),
+            ("INSTANCE", self.instance_id.clone()),
+            ("TARGET", target),
+        ]
+    }
+}
+
+/// `orders:0,1 payments:4`.
+fn partition_list(partitions: &[Assigned]) -> String {
+    let mut by_topic: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
+    for assigned in partitions {
+        let of_topic = by_topic.entry(&assigned.topic).or_default();
+        of_topic.push(assigned.partition);
+    }
+    let texts = by_topic.into_iter().map(|(topic, mut partitions)| {
+        partitions.sort_unstable();
+        format!("{topic}:{}", joined(&partitions))
+    });
+    texts.collect::<Vec<_>>().join(" ")
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
@@ -179,6 +262,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             Ok(described) => {
                 if let Some(warning) = described.lag_warning() {
                     context.out.warn(&warning);
+                }
+                if let Some(reason) = &described.timestamp_error {
+                    context.out.warn(&time_lag::warning(id, reason));
                 }
                 tally.done();
                 all.push(described);
@@ -212,7 +298,7 @@ async fn all(admin: &Admin, groups: &[String]) -> Result<AllDescribed, Failure> 
 }
 
 pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
-    let group = admin.describe_group(id).await?;
+    let group = admin.describe_group_details(id).await?;
     let committed = admin.group_offsets(id).await?;
     if group.state == "Dead" && group.members.is_empty() && committed.is_empty() {
         return Err(unknown(admin, id).await);
@@ -227,8 +313,16 @@ pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<Described, F
         .flat_map(|member| member.assigned.iter().cloned())
         .chain(committed.keys().cloned())
         .collect();
-    let ends = ends(admin, &wanted).await?;
-    Ok(described(group, &committed, &wanted, &ends))
+    let topics = admin.list_topics().await?;
+    let ends = ends(admin, &topics, &wanted).await?;
+    let mut offline = BTreeSet::new();
+    for topic in &topics {
+        let leaderless = topic.partitions.iter().filter(|p| p.leader.is_none());
+        offline.extend(leaderless.map(|p| (topic.name.clone(), p.index)));
+    }
+    let mut described = described(group, &committed, &wanted, &ends);
+    described.add_time_lags(admin, &offline).await;
+    Ok(described)
 }
 
 /// The failure for a group that does not exist.
@@ -244,9 +338,9 @@ pub(super) async fn unknown(admin: &Admin, id: &str) -> Failure {
 /// Where partitions end. Topics may have been deleted since they were committed, and have none.
 async fn ends(
     admin: &Admin,
+    topics: &[TopicInfo],
     wanted: &BTreeSet<(String, i32)>,
 ) -> Result<BTreeMap<(String, i32), i64>, Failure> {
-    let topics = admin.list_topics().await?;
     let there: BTreeSet<(&str, i32)> = topics
         .iter()
         .flat_map(|topic| {
@@ -270,7 +364,7 @@ async fn ends(
 
 /// Puts together what was found out. Pure.
 fn described(
-    group: GroupDescription,
+    group: GroupDetails,
     committed: &BTreeMap<(String, i32), i64>,
     wanted: &BTreeSet<(String, i32)>,
     ends: &BTreeMap<(String, i32), i64>,
@@ -282,33 +376,25 @@ fn described(
     };
     let partitions = wanted.iter().map(|key| {
         let (committed, end) = (committed.get(key).copied(), ends.get(key).copied());
+        // The end was asked for later than the commit, but perhaps from a broker that lags behind.
+        let lag = committed
+            .zip(end)
+            .map(|(committed, end)| (end - committed).max(0));
         Partition {
             topic: key.0.clone(),
             partition: key.1,
             committed_offset: committed,
             end_offset: end,
-            // The end was asked for later than the commit, but perhaps from a broker that lags
-            // behind.
-            lag: committed
-                .zip(end)
-                .map(|(committed, end)| (end - committed).max(0)),
+            lag,
+            lag_seconds: match lag {
+                Some(0) => TimeLag::CaughtUp,
+                _ => TimeLag::Unknown,
+            },
             member: owner(key),
         }
     });
     let partitions: Vec<Partition> = partitions.collect();
-    let members = group.members.iter().map(|member| Member {
-        member: member.id.clone(),
-        client_id: member.client_id.clone(),
-        host: member.host.clone(),
-        assigned: member
-            .assigned
-            .iter()
-            .map(|(topic, partition)| Assigned {
-                topic: topic.clone(),
-                partition: *partition,
-            })
-            .collect(),
-    });
+    let members = group.members.iter().map(Member::new);
     Described {
         lag: partitions.iter().filter_map(|at| at.lag).sum(),
         members: members.collect(),
@@ -316,7 +402,12 @@ fn described(
         group: group.id,
         state: group.state,
         protocol_type: some(group.protocol_type),
-        protocol: some(group.protocol),
+        protocol: some(group.assignor),
+        group_type: group.group_type.to_string(),
+        group_epoch: group.group_epoch,
+        assignment_epoch: group.assignment_epoch,
+        lag_seconds: TimeLag::Unknown,
+        timestamp_error: None,
         coordinator: group.coordinator,
     }
 }
@@ -325,7 +416,6 @@ fn described(
 mod tests {
     use super::*;
     use crate::output::json;
-    use logd_client::GroupMember;
 
     fn at(topic: &str, partition: i32) -> (String, i32) {
         (topic.to_owned(), partition)
@@ -333,19 +423,18 @@ mod tests {
 
     /// Two partitions assigned, one of them never committed; one committed of a topic since deleted.
     fn readers() -> Described {
-        let group = GroupDescription {
-            id: "readers".into(),
-            state: "Stable".into(),
-            protocol_type: "consumer".into(),
-            protocol: "range".into(),
-            coordinator: "127.0.0.1:9092".into(),
-            members: vec![GroupMember {
-                id: "logctl-1".into(),
-                client_id: "logctl".into(),
-                host: "/127.0.0.1".into(),
-                assigned: vec![at("orders", 1), at("orders", 0)],
-            }],
-        };
+        let mut member = MemberDetails::default();
+        member.id = "logctl-1".into();
+        member.client_id = "logctl".into();
+        member.host = "/127.0.0.1".into();
+        member.assigned = vec![at("orders", 1), at("orders", 0)];
+        let mut group = GroupDetails::default();
+        group.id = "readers".into();
+        group.state = "Stable".into();
+        group.protocol_type = "consumer".into();
+        group.assignor = "range".into();
+        group.coordinator = "127.0.0.1:9092".into();
+        group.members = vec![member];
         let committed = BTreeMap::from([(at("orders", 0), 40), (at("gone", 0), 7)]);
         let wanted = BTreeSet::from([at("orders", 0), at("orders", 1), at("gone", 0)]);
         let ends = BTreeMap::from([(at("orders", 0), 42), (at("orders", 1), 5)]);
@@ -355,16 +444,16 @@ mod tests {
     #[test]
     fn what_was_never_committed_or_is_gone_has_no_lag() {
         let expected = "\
-GROUP    STATE   PROTOCOL  COORDINATOR     MEMBERS  LAG
-readers  Stable  range     127.0.0.1:9092        1    2
+GROUP    STATE   PROTOCOL  COORDINATOR     MEMBERS  LAG  LAG-SECONDS  GROUP-TYPE
+readers  Stable  range     127.0.0.1:9092        1    2            -  classic
 
 MEMBER    CLIENT  HOST        PARTITIONS
 logctl-1  logctl  /127.0.0.1  orders:0,1
 
-TOPIC   PARTITION  COMMITTED  END  LAG  MEMBER
-gone            0          7    -    -  -
-orders          0         40   42    2  logctl-1
-orders          1          -    5    -  logctl-1
+TOPIC   PARTITION  COMMITTED  END  LAG  MEMBER    LAG-SECONDS
+gone            0          7    -    -  -                   -
+orders          0         40   42    2  logctl-1            -
+orders          1          -    5    -  logctl-1            -
 ";
         assert_eq!(AllDescribed(vec![readers()]).table(), expected);
     }
@@ -373,7 +462,7 @@ orders          1          -    5    -  logctl-1
     fn a_group_without_commits_is_not_shown_as_caught_up() {
         let mut group = readers();
         group.partitions.retain(|at| at.committed_offset.is_none());
-        assert!(group.sections().lines().nth(1).unwrap().ends_with(" -"));
+        assert!(group.sections().contains("1    -            -  classic"));
         assert!(group.lag_warning().unwrap().contains("omits 1 partition "));
     }
 

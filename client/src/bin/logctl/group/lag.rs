@@ -13,6 +13,7 @@ use logd_client::{Admin, OffsetAt};
 use serde::Serialize;
 
 use super::describe::{self, Described, Partition};
+use super::time_lag::{self, TimeLag};
 use crate::args::PartitionName;
 use crate::context::Context;
 use crate::failure::{Exit, Failure, Tally};
@@ -42,6 +43,11 @@ struct Lag {
     furthest: Option<Furthest>,
     /// Partitions without a leader, whose lag nobody knows and which are not counted.
     unknown_partitions: usize,
+    /// The age of the oldest record that counts in `lag`.
+    lag_seconds: TimeLag,
+    /// Why the timestamp of a record could not be read.
+    #[serde(skip)]
+    timestamp_error: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -64,6 +70,7 @@ impl Shown for Lags {
             ">LAG",
             ">UNCOMMITTED",
             "FURTHEST",
+            ">LAG-SECONDS",
         ];
         let mut table = Table::new(&headers);
         for group in &self.0 {
@@ -74,6 +81,7 @@ impl Shown for Lags {
                 group.lag.to_string(),
                 group.uncommitted_lag.to_string(),
                 or_dash(group.furthest.as_ref().map(Furthest::said)),
+                group.lag_seconds.to_string(),
             ]);
         }
         table.render()
@@ -102,6 +110,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
     let mut above = false;
     for lag in &all.0 {
+        if let Some(reason) = &lag.timestamp_error {
+            context.out.warn(&time_lag::warning(&lag.group, reason));
+        }
         match lag.judge(options.fail_above) {
             None => tally.done(),
             Some(failure) => {
@@ -117,7 +128,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
 }
 
 async fn look(admin: &Admin, id: &str) -> Result<Lag, Failure> {
-    let group = describe::describe_one(admin, id).await?;
+    let mut group = describe::describe_one(admin, id).await?;
     let key = |at: &Partition| (at.topic.clone(), at.partition);
     let uncommitted = group.partitions.iter();
     let uncommitted = uncommitted.filter(|at| at.committed_offset.is_none());
@@ -132,7 +143,33 @@ async fn look(admin: &Admin, id: &str) -> Result<Lag, Failure> {
         true => 0,
         false => still_there(admin, &silent).await?,
     };
-    Ok(Lag::new(group, &starts.collect(), unknown))
+    let starts = starts.collect();
+    add_uncommitted_time_lags(admin, &mut group, &starts).await;
+    Ok(Lag::new(group, &starts, unknown))
+}
+
+/// A partition without a committed offset lags by the age of its first record.
+async fn add_uncommitted_time_lags(
+    admin: &Admin,
+    group: &mut Described,
+    starts: &BTreeMap<(String, i32), i64>,
+) {
+    let (mut lagging, mut positions) = (Vec::new(), Vec::new());
+    for at in &mut group.partitions {
+        match starts.get(&(at.topic.clone(), at.partition)) {
+            Some(&start) if Some(start) < at.end_offset => {
+                positions.push((at.topic.clone(), at.partition, start));
+                lagging.push(at);
+            }
+            Some(_) => at.lag_seconds = TimeLag::CaughtUp,
+            None => {}
+        }
+    }
+    let (lags, error) = time_lag::look_up(admin, &positions).await;
+    for (at, lag) in lagging.into_iter().zip(lags) {
+        at.lag_seconds = lag;
+    }
+    group.timestamp_error = group.timestamp_error.take().or(error);
 }
 
 /// How many of these partitions exist: what is left of a deleted topic is nothing to be read.
@@ -151,6 +188,11 @@ impl Lag {
     fn new(group: Described, starts: &BTreeMap<(String, i32), i64>, unknown: usize) -> Lag {
         let (mut committed_lag, mut uncommitted_lag) = (0, 0);
         let mut furthest: Option<Furthest> = None;
+        let online = group.partitions.iter().filter(|at| at.end_offset.is_some());
+        let lag_seconds = match unknown {
+            0 => TimeLag::largest(online.map(|at| at.lag_seconds)),
+            _ => TimeLag::Unknown,
+        };
         for at in group.partitions {
             let key = (at.topic, at.partition);
             let all = || Some(at.end_offset? - starts.get(&key)?);
@@ -177,6 +219,8 @@ impl Lag {
             uncommitted_lag,
             furthest,
             unknown_partitions: unknown,
+            lag_seconds,
+            timestamp_error: group.timestamp_error,
         }
     }
 
@@ -209,6 +253,7 @@ mod tests {
             committed_offset: committed,
             end_offset: end,
             lag: committed.zip(end).map(|(committed, end)| end - committed),
+            lag_seconds: TimeLag::since(i64::from(index) * 1000, 60_000),
             member: None,
         }
     }
@@ -217,8 +262,6 @@ mod tests {
         let group = Described {
             group: "readers".into(),
             state: "Stable".into(),
-            protocol_type: None,
-            protocol: None,
             coordinator: "127.0.0.1:9092".into(),
             lag: 30,
             members: Vec::new(),
@@ -227,6 +270,7 @@ mod tests {
                 partition(1, None, Some(100)),
                 partition(2, Some(5), None),
             ],
+            ..Described::default()
         };
         let starts = BTreeMap::from([(("t".to_owned(), 1), 60)]);
         Lag::new(group, &starts, unknown)
@@ -237,8 +281,8 @@ mod tests {
         let lag = lag(0);
         assert_eq!((lag.lag, lag.uncommitted_lag), (70, 40));
         let table = "\
-GROUP    STATE   MEMBERS  LAG  UNCOMMITTED  FURTHEST
-readers  Stable        0   70           40  t/1: 40
+GROUP    STATE   MEMBERS  LAG  UNCOMMITTED  FURTHEST  LAG-SECONDS
+readers  Stable        0   70           40  t/1: 40            60
 ";
         assert_eq!(Lags(vec![lag]).table(), table);
     }
@@ -249,6 +293,7 @@ readers  Stable        0   70           40  t/1: 40
             let failure = lag(unknown).judge(most);
             failure.map(|failure| failure.exit())
         };
+        assert_eq!(lag(1).lag_seconds, TimeLag::Unknown);
         assert_eq!(exit(0, None), None);
         assert_eq!(exit(0, Some(70)), None);
         assert_eq!(exit(1, Some(69)), Some(Exit::CheckFailed));

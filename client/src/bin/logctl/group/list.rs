@@ -14,6 +14,10 @@ pub struct Options {
     #[arg(long, value_name = "STATE,..", value_enum, ignore_case = true)]
     #[arg(value_delimiter = ',', num_args = 0..=1)]
     state: Vec<State>,
+    /// Only groups of this rebalance protocol (group.protocol)
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["classic", "consumer"])]
+    #[arg(ignore_case = true)]
+    group_type: Option<String>,
 }
 
 /// Under Kafka's names, which the list shows too.
@@ -31,6 +35,12 @@ enum State {
     /// Waiting for the partition assignment
     #[value(name = "CompletingRebalance")]
     CompletingRebalance,
+    /// The coordinator is computing the target assignment (consumer protocol)
+    #[value(name = "Assigning")]
+    Assigning,
+    /// Members are converging to the target assignment (consumer protocol)
+    #[value(name = "Reconciling")]
+    Reconciling,
     /// Being deleted
     #[value(name = "Dead")]
     Dead,
@@ -49,6 +59,7 @@ struct Listed {
     state: Option<String>,
     protocol_type: Option<String>,
     coordinator: String,
+    group_type: String,
 }
 
 #[derive(Debug, Serialize)]
@@ -57,13 +68,14 @@ struct List(Vec<Listed>);
 
 impl Shown for List {
     fn table(&self) -> String {
-        let mut table = Table::new(&["GROUP", "STATE", "TYPE", "COORDINATOR"]);
+        let mut table = Table::new(&["GROUP", "STATE", "TYPE", "COORDINATOR", "GROUP-TYPE"]);
         for group in &self.0 {
             table.row([
                 group.group.clone(),
                 or_dash(group.state.as_ref()),
                 or_dash(group.protocol_type.as_ref()),
                 group.coordinator.clone(),
+                group.group_type.clone(),
             ]);
         }
         table.render()
@@ -71,19 +83,27 @@ impl Shown for List {
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    let groups = context.connect().await?.admin().list_groups().await?;
+    let admin = context.connect().await?.admin();
+    let groups = admin.list_groups_with_types().await?;
     let wanted =
         |state: &str| options.state.is_empty() || options.state.iter().any(|one| one.is(state));
-    let groups = groups.into_iter().filter(|group| wanted(&group.state));
+    let groups = groups.into_iter();
+    let groups = groups.filter(|group| wanted(&group.listing.state));
     let listed = groups.map(|group| Listed {
-        group: group.id,
-        state: some(group.state),
-        protocol_type: some(group.protocol_type),
-        coordinator: group.coordinator,
+        group: group.listing.id,
+        state: some(group.listing.state),
+        protocol_type: some(group.listing.protocol_type),
+        coordinator: group.listing.coordinator,
+        group_type: group.group_type.to_string(),
+    });
+    let listed = listed.filter(|group| {
+        let wanted = options.group_type.as_ref();
+        wanted.is_none_or(|wanted| wanted.eq_ignore_ascii_case(&group.group_type))
     });
     let list = List(listed.collect());
     context.out.show(&list)?;
     match (list.0.is_empty(), options.state.is_empty()) {
+        (true, _) if options.group_type.is_some() => context.out.note("no matching groups"),
         (true, true) => context.out.note("no groups"),
         (true, false) => context.out.note("no groups in this state"),
         (false, _) => {}

@@ -10,6 +10,7 @@ mod lag;
 mod list;
 mod narrow;
 mod seek;
+mod time_lag;
 
 use clap::Subcommand;
 use logd_client::error::AdminError;
