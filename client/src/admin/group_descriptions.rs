@@ -9,9 +9,9 @@ use logd_proto::messages::{
 use logd_proto::{ErrorCode, message};
 
 use super::Admin;
-use crate::assignment;
 use crate::cluster::{BrokerInfo, Purpose, cap};
 use crate::connection::Connection;
+use crate::consumer::group::assignment;
 use crate::error::{AdminError, RequestError};
 
 /// The state of a group that does not exist.
@@ -329,7 +329,11 @@ impl Admin {
             client_id: member.client_id.into_string(),
             host: member.client_host.into_string(),
             // Other protocol types, such as Kafka Connect's, have their own assignment formats.
-            assigned: assignment::decode_assignment(&member.member_assignment).unwrap_or_default(),
+            assigned: assignment::decode_assignment(member.member_assignment)
+                .iter()
+                .flatten()
+                .map(|(topic, index)| (topic.to_string(), *index))
+                .collect(),
             ..MemberDetails::default()
         });
         Ok(Some(GroupDetails {
