@@ -1,9 +1,9 @@
 //! Collects record timestamps from partition leaders, for consumer lag in seconds.
 //!
-//! Each round sends at most one request to each leader, which limits the time that it spends on it. A leader of an older
-//! release rejects the request, and the timestamps of its partitions stay unknown.
+//! Each round sends at most one request to each leader, which limits the time that it spends on it. The request
+//! needs feature level 7; until then the timestamps of partitions with other leaders stay unknown.
 
-use crate::cluster::{Cluster, ClusterState};
+use crate::cluster::{Cluster, ClusterState, FeatureLevel};
 use crate::consumer_groups::{Name, RecordTimestamps, TimestampSource};
 use crate::partition::{LogPosition, Registry, record_timestamps};
 use futures_util::future::join_all;
@@ -40,7 +40,10 @@ impl TimestampCollector {
             _ if leader == self.cluster.node_id() => {
                 record_timestamps(&self.registry, positions).await
             }
-            Some(broker) if self.cluster.is_alive(leader) => {
+            Some(broker)
+                if view.features >= FeatureLevel::CONSUMER_PROTOCOL
+                    && self.cluster.is_alive(leader) =>
+            {
                 self.query_remote(&broker.rpc, positions).await
             }
             _ => Vec::new(),

@@ -8,7 +8,7 @@
 //! | 4 | data directories of format 2 |
 //! | 5 | ACLs, users and quotas; brokers bound to their certificates; leader epochs that go on after a topic is deleted |
 //! | 6 | transactions |
-//! | 7 | groups of the consumer protocol (KIP-848); the peer message `ServiceRequest` |
+//! | 7 | groups of the consumer protocol (KIP-848); the peer messages `ServiceRequest` and `ListRecordTimestamps` |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
