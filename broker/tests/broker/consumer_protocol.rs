@@ -59,7 +59,7 @@ async fn describe(
 }
 
 #[tokio::test]
-async fn a_member_keeps_its_assignment_and_its_groups_settings_across_a_restart() {
+async fn trap_36_a_member_keeps_its_assignment_and_its_groups_settings_across_a_restart() {
     let mut broker = Broker::start();
     let mut socket = broker.connect().await;
     create(&mut socket, "t1", 3, &[]).await;

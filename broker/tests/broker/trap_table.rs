@@ -71,7 +71,7 @@ const TRAPS: &[(u8, &str)] = &[
 ];
 
 /// To be tested with what is not built yet.
-const OWED: &[u8] = &[36];
+const OWED: &[u8] = &[];
 
 fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a readable folder") {
