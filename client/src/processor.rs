@@ -85,17 +85,24 @@ impl Processor {
     pub async fn next_batch(&mut self, limit: usize) -> Result<Batch<'_>, TransactionError> {
         // Aborts the previous transaction if it is still open.
         let transaction = self.producer.begin().await?;
-        if self.has_open_batch {
-            self.consumer.rewind().await?;
-            self.has_open_batch = false;
-        }
-        let mut records = self.consumer.next_batch_of(limit).await?;
+        let mut records = loop {
+            if self.has_open_batch {
+                self.consumer.rewind().await?;
+                self.has_open_batch = false;
+            }
+            let records = self.consumer.next_batch_of(limit).await?;
+            self.has_open_batch = true;
+            match self.consumer.commit_starts().await {
+                Ok(()) => break records,
+                Err(error) if !is_membership_error(error.kafka_code()) => return Err(error.into()),
+                Err(_) => tokio::time::sleep(self.consumer.retry_policy().backoff_max).await,
+            }
+        };
         while records.len() < limit
             && let Some(more) = self.consumer.take_buffered(limit - records.len())
         {
             records.extend(more);
         }
-        self.has_open_batch = true;
         Ok(Batch {
             records,
             transaction,

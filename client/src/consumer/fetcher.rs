@@ -80,13 +80,27 @@ impl Consumer {
     /// Assigns a partition, starting at `start`. If the partition is already assigned, seeks to `start`.
     pub fn assign(&mut self, topic: &str, partition: i32, start: StartAt) {
         let key = (Arc::from(topic), partition);
+        // A seek stays in the topic that was being read, unless that is known to be gone.
+        let fetched = self.partitions.get(&key).and_then(|state| state.topic_id);
+        let topic_id = fetched.filter(|id| {
+            self.cluster
+                .cached_topic(topic)
+                .and_then(|info| info.uuid())
+                == Some(*id)
+        });
+        self.assign_in(key, start, topic_id);
+    }
+
+    /// `topic_id` names the topic that an offset in `start` belongs to.
+    pub(super) fn assign_in(&mut self, key: PartitionKey, start: StartAt, topic_id: Option<Uuid>) {
         let is_paused = self
             .partitions
             .remove(&key)
             .is_some_and(|old| old.is_paused);
-        let metrics = PartitionMetrics::new(&self.cluster.settings.client_id, &key.0, partition);
+        let metrics = PartitionMetrics::new(&self.cluster.settings.client_id, &key.0, key.1);
         let mut state = PartitionState::new(self.next_epoch, start, metrics);
         state.is_paused = is_paused;
+        state.topic_id = topic_id.filter(|_| matches!(start, StartAt::Offset(1..)));
         self.next_epoch += 1;
         self.partitions.insert(key, state);
         self.has_work = true;

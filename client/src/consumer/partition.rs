@@ -32,7 +32,7 @@ pub(super) struct Backoff {
 pub(super) struct PartitionState {
     /// Changes with every seek, so that responses to earlier requests are ignored.
     pub epoch: u64,
-    /// Known from the first successful fetch on. Until then the cached metadata may be outdated.
+    /// The topic that the offsets belong to, at the latest from the first successful fetch on.
     pub topic_id: Option<Uuid>,
     /// Runs ahead of the records that were returned.
     pub fetch_position: FetchPosition,

@@ -124,7 +124,9 @@ fn value(record: &logd_client::ConsumedRecord) -> u32 {
         .unwrap()
 }
 
-/// Runs a test once per protocol, concurrently.
 async fn with_each_protocol(test: impl AsyncFn(GroupProtocol)) {
-    futures_util::future::join_all(PROTOCOLS.map(|protocol| within_deadline(test(protocol)))).await;
+    for protocol in PROTOCOLS {
+        println!("{protocol:?}");
+        within_deadline(test(protocol)).await;
+    }
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use logd_client::error::TransactionError;
-use logd_client::{Batch, BatchOutcome, GroupProtocol, NewTopic, Processor, Record, StartAt};
+use logd_client::{
+    Batch, BatchOutcome, GroupProtocol, NewTopic, OffsetAt, Processor, Record, StartAt,
+};
 
 use crate::{DEADLINE, Fixture, until, value, with_each_protocol, within_deadline};
 
@@ -179,4 +181,56 @@ async fn a_result_that_its_topic_rejects_is_an_error_and_not_a_retry() {
         batch.commit().await,
         Err(TransactionError::Aborted(_))
     ));
+}
+
+#[tokio::test]
+async fn a_batch_of_a_deleted_topic_skips_nothing_of_its_successor() {
+    with_each_protocol(async |protocol| {
+        for commits in [true, false] {
+            let fixture = fixture(1).await;
+            let mut processor = processor(&fixture, protocol, "a", DEADLINE).await;
+            copied(&mut processor).await.commit().await.unwrap();
+            let batch = copied(&mut processor).await;
+            fixture.client.admin().delete_topic("t").await.unwrap();
+            fixture.create("t", 1).await;
+            fixture.produce("t", 0, 100..120).await;
+            match commits {
+                true => drop(batch.commit().await.unwrap()),
+                false => drop(batch),
+            }
+            assert_eq!(fixture.committed().await.get(&0), None);
+            copy_until(&fixture, &mut processor, &[(0, 20)]).await;
+            let output = output(&fixture).await;
+            assert!(
+                output
+                    .iter()
+                    .copied()
+                    .filter(|value| *value >= 100)
+                    .eq(100..120),
+                "{output:?}"
+            );
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_processor_that_starts_at_the_end_has_an_offset_before_its_first_batch() {
+    let fixture = fixture(1).await;
+    let member = fixture
+        .member(GroupProtocol::Consumer)
+        .start_at(OffsetAt::End);
+    let mut processor = member
+        .processor(fixture.client.producer().transactional("a"))
+        .await
+        .unwrap();
+    let produce = until(async || {
+        fixture.produce("t", 0, 10..11).await;
+        false
+    });
+    let first = tokio::select! {
+        batch = processor.next_batch(1) => batch.unwrap().records()[0].offset,
+        () = produce => unreachable!(),
+    };
+    assert_eq!(fixture.committed().await[&0], first);
 }

@@ -16,8 +16,9 @@ use crate::record::ConsumedRecord;
 use crate::retry::RetryPolicy;
 use crate::telemetry;
 
-/// A partition is not fetched while its queue holds this much.
-const QUEUED_BYTES_MAX: usize = 1 << 20;
+/// A partition is not fetched while its queue holds records of this many fetches. A limit in bytes would not do: one
+/// small record keeps its whole response in memory.
+const QUEUED_FETCHES_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Ownership {
@@ -45,7 +46,7 @@ pub(super) struct State {
 
 impl State {
     pub fn is_backlogged(&self) -> bool {
-        self.window.queued_bytes() >= QUEUED_BYTES_MAX
+        self.window.queued_fetches() >= QUEUED_FETCHES_MAX
     }
 }
 

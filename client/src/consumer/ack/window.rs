@@ -14,9 +14,8 @@ pub(super) struct Delivered {
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
-    /// Fetched, and not delivered yet.
-    queued: VecDeque<ConsumedRecord>,
-    queued_bytes: usize,
+    /// The records of each fetch that are not delivered yet. No entry is empty.
+    queued: VecDeque<VecDeque<ConsumedRecord>>,
     /// The offsets of the delivered records, from the oldest unacknowledged one on. `None` is acknowledged.
     pending: VecDeque<Option<i64>>,
     first_sequence: u64,
@@ -26,23 +25,11 @@ pub(super) struct Window {
     in_flight: usize,
 }
 
-fn size(record: &ConsumedRecord) -> usize {
-    let headers = record
-        .headers
-        .iter()
-        .map(|(name, value)| name.len() + value.as_ref().map_or(0, |v| v.len()));
-    let payload = record
-        .key
-        .iter()
-        .chain(&record.value)
-        .map(|bytes| bytes.len());
-    size_of::<ConsumedRecord>() + payload.chain(headers).sum::<usize>()
-}
-
 impl Window {
     pub fn push(&mut self, records: Vec<ConsumedRecord>) {
-        self.queued_bytes += records.iter().map(size).sum::<usize>();
-        self.queued.extend(records);
+        if !records.is_empty() {
+            self.queued.push_back(records.into());
+        }
     }
 
     /// Forgets all records. Those in flight can no longer be acknowledged or returned.
@@ -63,8 +50,8 @@ impl Window {
             },
             None if self.is_full(span) => return None,
             None => {
-                let record = self.queued.pop_front()?;
-                self.queued_bytes -= size(&record);
+                let record = self.queued.front_mut()?.pop_front()?;
+                self.queued.pop_front_if(|records| records.is_empty());
                 let sequence = self.first_sequence + self.pending.len() as u64;
                 self.pending.push_back(Some(record.offset));
                 Delivered {
@@ -106,11 +93,11 @@ impl Window {
 
     /// The offset of the oldest record that is not acknowledged; `None` if all are.
     pub fn first_unfinished(&self) -> Option<i64> {
-        self.pending
+        self.pending.front().copied().flatten().or(self
+            .queued
             .front()
-            .copied()
-            .flatten()
-            .or(self.queued.front().map(|record| record.offset))
+            .and_then(VecDeque::front)
+            .map(|record| record.offset))
     }
 
     pub fn is_full(&self, span: usize) -> bool {
@@ -121,8 +108,8 @@ impl Window {
         self.in_flight
     }
 
-    pub fn queued_bytes(&self) -> usize {
-        self.queued_bytes
+    pub fn queued_fetches(&self) -> usize {
+        self.queued.len()
     }
 }
 
@@ -167,7 +154,7 @@ mod tests {
                 prop_assert_eq!(unfinished.pop_first(), Some(delivered.record.offset));
                 window.acknowledge(delivered.sequence);
             }
-            prop_assert_eq!((unfinished.len(), window.queued_bytes()), (0, 0));
+            prop_assert_eq!((unfinished.len(), window.queued_fetches()), (0, 0));
         }
     }
 

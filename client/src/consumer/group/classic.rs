@@ -138,6 +138,7 @@ async fn join_with_retries(membership: &Membership) -> Result<Generation, Sessio
     let owns_partitions = !membership.partitions().is_empty();
     let (mut failing_since, mut silent_since, mut failures) = (None, None, 0);
     loop {
+        let attempted_at = Instant::now();
         let error = match join(membership).await {
             Ok(generation) => return Ok(generation),
             Err(error) => error,
@@ -155,7 +156,7 @@ async fn join_with_retries(membership: &Membership) -> Result<Generation, Sessio
             ) => failing_since = None,
             _ if !error.is_retriable() => return Err(SessionEnd::Failed(error)),
             _ if owns_partitions
-                && now - *failing_since.get_or_insert(now) > config.session_timeout =>
+                && now - *failing_since.get_or_insert(attempted_at) > config.session_timeout =>
             {
                 return Err(SessionEnd::Lost(error));
             }

@@ -7,7 +7,8 @@ use logd_proto::ErrorCode;
 use logd_proto::messages::RequestResponsePair;
 
 use crate::cluster::{Cluster, Dedicated};
-use crate::error::ConsumeError;
+use crate::connection::Connection;
+use crate::error::{ConsumeError, RequestError};
 
 /// Has a connection of its own, because responses come in order and a JoinGroup waits for other members.
 #[derive(Debug)]
@@ -15,7 +16,7 @@ pub(super) struct Coordinator {
     group: Arc<str>,
     connections: Dedicated,
     /// Kept until it fails, so that a session depends on no other broker.
-    addr: Mutex<Option<Arc<str>>>,
+    addr: Arc<Mutex<Option<Arc<str>>>>,
 }
 
 impl Coordinator {
@@ -23,7 +24,7 @@ impl Coordinator {
         Coordinator {
             group: Arc::clone(group),
             connections: Dedicated::new(cluster),
-            addr: Mutex::default(),
+            addr: Arc::default(),
         }
     }
 
@@ -31,12 +32,16 @@ impl Coordinator {
         self.addr.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub async fn call<R: RequestResponsePair>(
-        &self,
-        request: &R,
-        cap: i16,
-        timeout: Duration,
-    ) -> Result<R::Response, ConsumeError> {
+    /// The same coordinator, over another connection.
+    pub fn with_own_connection(&self) -> Coordinator {
+        Coordinator {
+            group: Arc::clone(&self.group),
+            connections: Dedicated::new(&self.connections.cluster),
+            addr: Arc::clone(&self.addr),
+        }
+    }
+
+    pub async fn connection(&self) -> Result<Arc<Connection>, RequestError> {
         let cluster = &self.connections.cluster;
         let known = self.addr().clone();
         let addr = match known {
@@ -46,13 +51,18 @@ impl Coordinator {
                 Arc::clone(self.addr().insert(found.into()))
             }
         };
-        let response = async {
-            let connection = cluster
-                .connection_to(&addr, self.connections.purpose)
-                .await?;
-            connection.call(request, cap, timeout).await
-        };
-        Ok(response.await.inspect_err(|_| *self.addr() = None)?)
+        let connection = cluster.connection_to(&addr, self.connections.purpose).await;
+        connection.inspect_err(|_| *self.addr() = None)
+    }
+
+    pub async fn call<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        cap: i16,
+        timeout: Duration,
+    ) -> Result<R::Response, ConsumeError> {
+        let response = self.connection().await?.call(request, cap, timeout).await;
+        Ok(response.inspect_err(|_| *self.addr() = None)?)
     }
 
     /// Turns a response's error code into a result.

@@ -82,6 +82,10 @@ pub(super) async fn run_session(membership: &Membership) -> SessionEnd {
             ) if is_member => {
                 return SessionEnd::Lost(error);
             }
+            // Kafka 4.0 and 4.1 make a member that they still know leave before it can join again.
+            Some(ErrorCode::FencedMemberEpoch) if silence < retry.give_up_after => {
+                drop(send(membership, &request(membership, LEAVE_EPOCH)).await)
+            }
             _ if !may_pass || (!is_member && silence >= retry.give_up_after) => {
                 return SessionEnd::Failed(error);
             }

@@ -21,6 +21,7 @@ use super::start::{StartPolicy, refresh_topics};
 use crate::consumer::fetcher::Consumer;
 use crate::consumer::options::{PartitionKey, Position, Positions, StartAt};
 use crate::error::ConsumeError;
+use crate::offsets::OffsetAt;
 use crate::record::ConsumedRecord;
 use crate::retry::RetryPolicy;
 use crate::telemetry;
@@ -380,12 +381,30 @@ impl GroupConsumer {
         .await
     }
 
+    /// Commits the start positions of partitions without a committed offset, so that no successor starts later.
+    pub(crate) async fn commit_starts(&mut self) -> Result<(), ConsumeError> {
+        if self.membership.config.start == OffsetAt::Start {
+            return Ok(());
+        }
+        self.finish_commit().await;
+        let starts = self.fetcher.assigned().filter_map(|key| {
+            let start = self.fetcher.start_position(key)?;
+            let is_committed = self
+                .committed
+                .get(key)
+                .is_some_and(|at| at.topic_id == start.topic_id);
+            (!is_committed).then(|| (key.clone(), start))
+        });
+        let starts = starts.collect();
+        self.commit_changed(starts).await
+    }
+
     /// Returns more records if that needs neither waiting nor a change of the assignment.
     pub(crate) fn take_buffered(&mut self, limit: usize) -> Option<Vec<ConsumedRecord>> {
         self.fetcher.take_buffered(limit)
     }
 
-    pub(in crate::consumer) fn retry_policy(&self) -> RetryPolicy {
+    pub(crate) fn retry_policy(&self) -> RetryPolicy {
         self.membership.cluster.retry
     }
 
@@ -569,7 +588,7 @@ impl GroupConsumer {
                 }
                 None => self.start.start_of(key, topic_id),
             };
-            self.fetcher.assign(&key.0, key.1, start);
+            self.fetcher.assign_in(key.clone(), start, topic_id);
         }
     }
 

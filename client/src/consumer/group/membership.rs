@@ -78,9 +78,10 @@ impl Membership {
             })?,
             _ => String::new(),
         };
+        let coordinator = Coordinator::new(&cluster, &config.group);
         Ok(Membership {
-            coordinator: Coordinator::new(&cluster, &config.group),
-            offset_coordinator: Coordinator::new(&cluster, &config.group),
+            offset_coordinator: coordinator.with_own_connection(),
+            coordinator,
             identity: Mutex::new(Identity {
                 member_id,
                 epoch: NO_EPOCH,

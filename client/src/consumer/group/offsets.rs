@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use logd_proto::api::served::ApiKey;
 use logd_proto::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -12,7 +13,7 @@ use logd_proto::messages::txn_offset_commit_request::{
 };
 use logd_proto::messages::{OffsetCommitRequest, OffsetFetchRequest, TxnOffsetCommitRequest};
 use logd_proto::{ErrorCode, Uuid, message};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
 use super::assignment::by_topic;
@@ -20,7 +21,7 @@ use super::config::GroupProtocol;
 use super::membership::{Identity, Membership};
 use crate::cluster::cap;
 use crate::consumer::options::{PartitionKey, Positions};
-use crate::error::{ConsumeError, MetadataError};
+use crate::error::ConsumeError;
 use crate::telemetry;
 
 /// A transactional id, a producer id and a producer epoch.
@@ -65,7 +66,23 @@ async fn commit_with_retries(
 ) -> Result<(), ConsumeError> {
     let retry = membership.cluster.retry;
     let (deadline, mut failures) = (Instant::now() + retry.give_up_after, 0);
-    while !offsets.is_empty() {
+    let requested = offsets.len();
+    // A commit by name would be accepted for a recreated topic.
+    if offsets.values().any(|at| at.topic_id.is_some())
+        && (transaction.is_some() || !commits_by_id(membership).await)
+    {
+        remove_deleted_topics(membership, &mut offsets).await;
+    }
+    loop {
+        // The metadata may be wrong, and a transaction must not commit its results without their offsets.
+        if transaction.is_some() && offsets.len() < requested {
+            return Err(membership
+                .offset_coordinator
+                .error(ErrorCode::UnknownTopicId));
+        }
+        if offsets.is_empty() {
+            break;
+        }
         let identity = membership.identity().clone();
         if identity.session != session {
             return Err(membership
@@ -102,19 +119,31 @@ async fn commit_with_retries(
     Ok(())
 }
 
-/// A deleted topic's offsets are gone with it, so there is nothing to commit.
+async fn commits_by_id(membership: &Membership) -> bool {
+    let connection = membership.offset_coordinator.connection().await;
+    connection.is_ok_and(|open| {
+        open.version(ApiKey::OffsetCommit, cap::NEWEST)
+            .is_ok_and(|version| version >= cap::OFFSET_COMMIT_BY_ID)
+    })
+}
+
+/// A deleted topic's offsets are gone with it, so there is nothing to commit. Without metadata, nothing is removed.
 async fn remove_deleted_topics(membership: &Membership, offsets: &mut Positions) {
-    let topics: Vec<_> = topics(offsets, |_, _| ())
-        .into_iter()
-        .map(|(topic, _)| topic)
-        .collect();
-    for (name, id) in topics {
-        let is_deleted = match membership.cluster.topic_now(&name).await {
-            Ok(info) => id.is_some() && info.uuid() != id,
-            Err(error) => matches!(error, MetadataError::UnknownTopic { .. }),
-        };
-        offsets.retain(|(topic, _), position| {
-            !(is_deleted && *topic == name && position.topic_id == id)
+    let mut names: Vec<&str> = offsets.keys().map(|(topic, _)| &**topic).collect();
+    names.dedup();
+    let cluster = &membership.cluster;
+    if let Ok(Ok(_)) = timeout(
+        membership.heartbeat_timeout(),
+        cluster.metadata(Some(&names)),
+    )
+    .await
+    {
+        offsets.retain(|(topic, _), at| {
+            cluster.cached_topic(topic).is_some_and(|info| {
+                at.topic_id
+                    .zip(info.uuid())
+                    .is_none_or(|(old, new)| old == new)
+            })
         });
     }
 }

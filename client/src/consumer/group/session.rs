@@ -31,7 +31,13 @@ pub(super) async fn run(membership: Arc<Membership>) -> ConsumeError {
                     tracing::debug!(%error, "the session will expire instead");
                 }
             }
-            SessionEnd::Failed(error) => return error,
+            SessionEnd::Failed(error) => {
+                // Otherwise the next attempt to join would wait for this session to expire.
+                if error.kafka_code().is_some() {
+                    drop(leave(&membership, &member_id).await);
+                }
+                return error;
+            }
         }
         tokio::time::sleep(membership.cluster.retry.backoff(1)).await;
     }
@@ -46,7 +52,7 @@ pub(super) async fn leave(membership: &Membership, member_id: &str) -> Result<()
     };
     // The first attempt may only find out that the coordinator has moved.
     let left = match attempt().await {
-        Err(error) if error.is_retriable() && error.kafka_code().is_some() => attempt().await,
+        Err(error) if error.is_retriable() => attempt().await,
         left => left,
     };
     match left.as_ref().err().and_then(ConsumeError::kafka_code) {
