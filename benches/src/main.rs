@@ -4,20 +4,25 @@
 //! every command takes any number of brokers, interleaves their rounds and reports medians with
 //! their spread. The client is a real one (librdkafka), because with our own client the figures
 //! would show how well our two halves fit together. Only the saturating workloads of `compare`
-//! write their own Produce requests, to fix their shape.
+//! write their own Produce requests, to fix their shape; `group-isolation` writes its own heartbeats, and
+//! `logins`, `rebalance` and `clients` use logd-client.
 //! Not here: `logctl bench`, which tells what one cluster does for one program that uses our client.
 
 mod broker;
 mod catch_up;
+mod clients;
 mod compaction;
 mod compare;
 mod failover;
+mod group_isolation;
+mod heartbeats;
 mod latency;
 mod lifecycle;
 mod load;
 mod logins;
 mod page_cache;
 mod processes;
+mod rebalance;
 mod report;
 mod scale;
 mod throughput;
@@ -67,6 +72,12 @@ enum Command {
     Compaction(compaction::Options),
     /// Clients that come over TLS, log in and go: how many per second, and the broker's CPU time for each
     Logins(logins::Options),
+    /// Replace members of a consumer group (KIP-848) under load: how long partitions pause
+    Rebalance(rebalance::Options),
+    /// Heartbeat latency of a small group while a large one joins on the same coordinator
+    GroupIsolation(group_isolation::Options),
+    /// Produce and consume with logd-client and with the rdkafka crate: throughput and client CPU
+    Clients(clients::Options),
     /// Start a logd on an empty directory and time its first answer
     Start(lifecycle::StartOptions),
     /// Fill partitions, SIGKILL the broker, and time its first answer with the right end offsets
@@ -120,6 +131,9 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
         Command::CatchUp(options) => catch_up::run(&options).await,
         Command::Compaction(options) => compaction::run(&options).await,
         Command::Logins(options) => logins::run(&options).await,
+        Command::Rebalance(options) => rebalance::run(&options).await,
+        Command::GroupIsolation(options) => group_isolation::run(&options).await,
+        Command::Clients(options) => clients::run(&options).await,
         Command::Start(options) => lifecycle::start(&options),
         Command::Recovery(options) => lifecycle::recovery(&options).await,
     }?;

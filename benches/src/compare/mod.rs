@@ -12,11 +12,11 @@ pub mod report;
 mod results;
 mod runner;
 mod sweep;
-mod topics;
+pub mod topics;
 mod trial;
-mod usage;
+pub mod usage;
 mod verifier;
-mod wait;
+pub mod wait;
 mod workload;
 
 pub use cluster::process::exec_child;
