@@ -34,7 +34,13 @@ use crate::tls::{self, Stream};
 const OUTBOX_REQUESTS: usize = 64;
 
 /// A broker's announcement of a large frame is believed only this far before its bytes arrive.
-const READ_AHEAD_BYTES: usize = 4 << 20;
+const READ_AHEAD_BYTES: usize = 32 << 20;
+
+/// From this size on, allocators map fresh pages for each buffer, and the page faults cost more than the read.
+const LARGE_FRAME_BYTES: usize = 128 << 10;
+
+/// One response is being processed, one is waiting, and one is being read.
+const SPARE_BUFFERS_MAX: usize = 3;
 
 /// How long a broker's last words may take to be read, once it does not listen any more.
 const LAST_WORDS: Duration = Duration::from_millis(50);
@@ -350,9 +356,9 @@ async fn write(socket: &mut (impl AsyncWrite + Unpin), chunks: &[Bytes]) -> io::
 
 async fn read_answers(socket: impl AsyncRead + Unpin, shared: Arc<Shared>) {
     let mut socket = BufReader::with_capacity(16 << 10, socket);
-    let mut answered = 0_u64;
+    let (mut answered, mut spare) = (0_u64, Vec::new());
     let why = loop {
-        let frame = match read_frame(&mut socket).await {
+        let frame = match read_frame(&mut socket, &mut spare).await {
             Ok(Some(frame)) => frame,
             Ok(None) => break End::Closed(hung_up(answered, shared.logs_in).to_owned()),
             Err(why) => break why,
@@ -389,7 +395,12 @@ fn is_end(error: &io::Error) -> bool {
 }
 
 /// Reads one frame without its size. `None` if the connection has ended before it.
-async fn read_frame(socket: &mut (impl AsyncRead + Unpin)) -> Result<Option<Bytes>, End> {
+///
+/// `spare` keeps the buffers of large frames, which are reused once nothing refers to them. A small frame frees them.
+async fn read_frame(
+    socket: &mut (impl AsyncRead + Unpin),
+    spare: &mut Vec<BytesMut>,
+) -> Result<Option<Bytes>, End> {
     let mut prefix = [0; SIZE_BYTES];
     match socket.read_exact(&mut prefix).await {
         Ok(_) => {}
@@ -398,7 +409,14 @@ async fn read_frame(socket: &mut (impl AsyncRead + Unpin)) -> Result<Option<Byte
         Err(error) => return Err(error.into()),
     }
     let size = check_size(prefix, RESPONSE_BYTES_MAX).map_err(not_kafka)?;
-    let mut frame = BytesMut::with_capacity(size.min(READ_AHEAD_BYTES));
+    let mut frame = if size < LARGE_FRAME_BYTES {
+        spare.clear();
+        BytesMut::with_capacity(size)
+    } else if let Some(free) = spare.iter_mut().position(|buffer| buffer.try_reclaim(size)) {
+        spare.remove(free)
+    } else {
+        BytesMut::with_capacity((size + size / 8).min(READ_AHEAD_BYTES))
+    };
     let mut body = socket.take(size as u64);
     while frame.len() < size {
         if body.read_buf(&mut frame).await? == 0 {
@@ -406,7 +424,12 @@ async fn read_frame(socket: &mut (impl AsyncRead + Unpin)) -> Result<Option<Byte
             return Err(End::Closed(reason.to_owned()));
         }
     }
-    Ok(Some(frame.freeze()))
+    let filled = frame.split().freeze();
+    if (LARGE_FRAME_BYTES..=READ_AHEAD_BYTES).contains(&size) {
+        spare.insert(0, frame);
+        spare.truncate(SPARE_BUFFERS_MAX);
+    }
+    Ok(Some(filled))
 }
 
 fn not_kafka(error: FrameError) -> End {
@@ -425,10 +448,16 @@ mod tests {
     #[tokio::test]
     async fn a_frame_larger_than_the_limit_is_not_read() {
         let mut bytes: &[u8] = &[0x7f, 0xff, 0xff, 0xff, 0];
-        let error = format!("{:?}", read_frame(&mut bytes).await.unwrap_err());
+        let error = format!(
+            "{:?}",
+            read_frame(&mut bytes, &mut Vec::new()).await.unwrap_err()
+        );
         assert!(error.contains("limit"), "{error}");
         let mut cut: &[u8] = &[0, 0, 0, 9, 1, 2];
-        let error = format!("{:?}", read_frame(&mut cut).await.unwrap_err());
+        let error = format!(
+            "{:?}",
+            read_frame(&mut cut, &mut Vec::new()).await.unwrap_err()
+        );
         assert!(error.contains("middle"), "{error}");
     }
 
@@ -449,6 +478,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_large_buffer_is_reused_only_when_its_frame_is_dropped() {
+        let frame = |fill| {
+            [
+                &(LARGE_FRAME_BYTES as u32).to_be_bytes()[..],
+                &vec![fill; LARGE_FRAME_BYTES],
+            ]
+            .concat()
+        };
+        let (frames, mut spare) = ([1, 2, 3].map(frame).concat(), Vec::new());
+        let mut socket = frames.as_slice();
+        let mut read = async || read_frame(&mut socket, &mut spare).await.unwrap().unwrap();
+        let (held, dropped) = (read().await, read().await.as_ptr());
+        assert_eq!(read().await.as_ptr(), dropped);
+        assert!(held.iter().all(|byte| *byte == 1));
+    }
+
+    #[tokio::test]
     async fn no_byte_waits_for_the_next_request() {
         let mut socket = tokio::io::BufWriter::new(Vec::new());
         let request = [Bytes::from_static(b"who "), Bytes::from_static(b"leads?")];
@@ -459,7 +505,7 @@ mod tests {
     #[tokio::test]
     async fn an_alert_instead_of_an_answer_is_a_broker_that_expects_tls() {
         let mut alert: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];
-        let error = read_frame(&mut alert).await.unwrap_err();
+        let error = read_frame(&mut alert, &mut Vec::new()).await.unwrap_err();
         assert!(matches!(error, End::Tls(TlsError::Expected)), "{error:?}");
     }
 }

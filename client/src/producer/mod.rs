@@ -366,12 +366,11 @@ impl Inner {
             .partition
             .or_else(|| self.partitioner.as_ref()?.0(record, info));
         let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
-        if !topics.contains_key(&info.name) {
-            let name = Arc::from(info.name.as_str());
-            topics.insert(info.name.clone(), (name, Sticky::default()));
-        }
-        let Some((topic, sticky)) = topics.get_mut(&info.name) else {
-            return Err(SendError::Closed);
+        let (topic, sticky) = match topics.get_mut(&info.name) {
+            Some(known) => known,
+            None => topics
+                .entry(info.name.clone())
+                .or_insert((info.name.as_str().into(), Sticky::default())),
         };
         let at = match (chosen, &record.key) {
             (Some(chosen), _) => info

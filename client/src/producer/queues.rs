@@ -90,11 +90,9 @@ impl Queues {
         now: Instant,
     ) -> Result<Pushed, BuildError> {
         let batch_bytes = self.batch_bytes(&key.topic);
-        if !self.lanes.contains_key(key) {
-            self.lanes.insert(key.clone(), VecDeque::new());
-        }
-        let Some(lane) = self.lanes.get_mut(key) else {
-            return Err(BuildError::Empty);
+        let lane = match self.lanes.get_mut(key) {
+            Some(lane) => lane,
+            None => self.lanes.entry(key.clone()).or_default(),
         };
         if let Some(last) = lane.back_mut()
             && last.builder.bytes().saturating_add(permits) > batch_bytes
