@@ -288,7 +288,10 @@ public final class Agent {
         Thread waiter = new Thread(() -> { try { System.in.read(); } catch (java.io.IOException gone) { /* means the same: stop */ } stop.set(true); });
         waiter.setDaemon(true);
         waiter.start();
-        try (KafkaConsumer<byte[], byte[]> consumer = consumer(Map.of("group.id", group, "session.timeout.ms", 6000, "heartbeat.interval.ms", 500, "auto.commit.interval.ms", 500, "partition.assignment.strategy", assignor(strategy)))) {
+        Map<String, Object> settings = new HashMap<>(Map.of("group.id", group, "auto.commit.interval.ms", 500));
+        if (strategy.equals("consumer")) settings.put("group.protocol", "consumer");
+        else settings.putAll(Map.of("session.timeout.ms", 6000, "heartbeat.interval.ms", 500, "partition.assignment.strategy", assignor(strategy)));
+        try (KafkaConsumer<byte[], byte[]> consumer = consumer(settings)) {
             consumer.subscribe(List.of(topic), new Report());
             while (!stop.get()) {
                 for (ConsumerRecord<byte[], byte[]> m : consumer.poll(Duration.ofMillis(100))) {

@@ -156,10 +156,13 @@ class Static(StaticMember):
 
 def member_mode(bootstrap, group, topic, strategy):
     stop = stop_requested()
+    protocol = {"group.protocol": "consumer"} if strategy == "consumer" else {
+        "session.timeout.ms": 6000, "heartbeat.interval.ms": 500,
+        "partition.assignment.strategy": {"cooperative": "cooperative-sticky"}.get(strategy, strategy),
+    }
     c = Consumer({
         "bootstrap.servers": bootstrap, **SECURED, "group.id": group, "auto.offset.reset": "earliest",
-        "session.timeout.ms": 6000, "heartbeat.interval.ms": 500, "auto.commit.interval.ms": 500,
-        "partition.assignment.strategy": {"cooperative": "cooperative-sticky"}.get(strategy, strategy),
+        "auto.commit.interval.ms": 500, **protocol,
         "topic.metadata.refresh.interval.ms": 2000, "reconnect.backoff.max.ms": 1000,
     })
 

@@ -18,7 +18,13 @@ var franzCodecs = map[string]kgo.CompressionCodec{
 	"lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
 }
 
-var franzBalancers = map[string]kgo.GroupBalancer{"range": kgo.RangeBalancer(), "cooperative": kgo.CooperativeStickyBalancer()}
+var franzBalancers = map[string]kgo.GroupBalancer{
+	"range": kgo.RangeBalancer(), "cooperative": kgo.CooperativeStickyBalancer(),
+	"consumer": kgo.CooperativeStickyBalancer(), // asks the broker for its uniform assignor
+}
+
+// franzConsumerProtocol is the context key that opts in to KIP-848.
+const franzConsumerProtocol = "opt_in_kafka_next_gen_balancer_beta"
 
 // franz is franz-go with its default settings: what is set here is what a test is about. So its producers are always
 // idempotent.
@@ -290,6 +296,9 @@ func (f franz) consume(ctx context.Context, as membership, held *holding, show f
 		kgo.AutoCommitMarks(), kgo.BlockRebalanceOnPoll(), kgo.OnPartitionsRevoked(revoked),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, parts map[string][]int32) { held.add(parts[as.topic]...) }),
 		kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, parts map[string][]int32) { held.remove(parts[as.topic]...) }),
+	}
+	if as.strategy == "consumer" {
+		options = append(options, kgo.WithContext(context.WithValue(context.Background(), franzConsumerProtocol, true)))
 	}
 	if as.instance != "" {
 		options = append(options, kgo.InstanceID(as.instance))
