@@ -22,16 +22,18 @@ sys.dont_write_bytecode = True
 sys.path.append(str(Path(__file__).resolve().parent.parent))
 
 import access  # noqa: E402
+import consumer_protocol  # noqa: E402
 import kit  # noqa: E402
 from kit import check, tried  # noqa: E402
 from upgrade_clients import AuthenticatedTransactions  # noqa: E402
 
+OFFSETS_PARTITIONS = 6
 ENV = {  # so that groups start at once, and compaction happens while we look
     "LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0",
     "LOGD_STORAGE__COMPACTION_CHECK_INTERVAL_MS": "1000",
-    "LOGD_TOPICS__OFFSETS_PARTITIONS": "6",
+    "LOGD_TOPICS__OFFSETS_PARTITIONS": str(OFFSETS_PARTITIONS),
 }
-WITHOUT_TRANSACTIONS_AND_LOGINS = {"logd-9b1067b"}
+WITHOUT_TRANSACTIONS_AND_LOGINS = WITHOUT_REMOTE_LAG = {"logd-9b1067b"}
 # One partition, so that the transaction coordinator can be moved to the broker under test.
 TRANSACTIONS_ENV = access.ENV | {"LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "1"}
 ORDERS, LATEST, GROUP = "orders", "latest", "billing"
@@ -327,6 +329,8 @@ def one_by_one(cluster, clients, level, old, new):
         failed = failed or bool(wrong)
     _, wrong = tried(lambda: wait("the feature level is that of the new build", cluster.is_level))
     check("the feature level rises at the end, not before", wrong, wrong or f"{level}, then {cluster.level()}")
+    if not wrong:
+        check("the consumer protocol works then", tried(lambda: consumer_protocol.check_usable(cluster, ORDERS))[1], "a member consumes and commits")
 
 
 def mixed(cluster, old, new):
@@ -338,6 +342,13 @@ def mixed(cluster, old, new):
     clients = Clients(cluster)
     try:
         check("topics are created and used", tried(clients.go_on)[1], ", ".join(TOPICS))
+        if cluster.level() < consumer_protocol.LEVEL:
+            _, wrong = tried(lambda: [consumer_protocol.check_refused(broker) for broker in (one, two)])
+            check("the new brokers refuse ConsumerGroupHeartbeat", wrong, "the error names the feature level")
+        if old.name not in WITHOUT_REMOTE_LAG:
+            for coordinator, other, name in ((one, three, "a new broker"), (three, one, "the old broker")):
+                _, wrong = tried(lambda: consumer_protocol.check_lag(cluster, ORDERS, OFFSETS_PARTITIONS, coordinator, other))
+                check(f"{name} exports consumer lag", wrong, "also for a partition that the other build leads")
         for broker, name in ((three, "the old broker"), (one, "a new broker")):
             _, wrong = tried(lambda: move(cluster, clients, broker))
             check(f"partitions move to {name} alone, and from there to the others", wrong, "clients go on")
