@@ -66,6 +66,13 @@ def in_parts(unit, tests):
     return [Unit(f"{unit.key}-{s}", (f"{name}/{s}",), unit.scenario, title) for s, title in zip(short, titles)]
 
 
+def uses_groups(unit: Unit, tests) -> bool:
+    """Whether the group protocol can matter to it."""
+    if unit.key.startswith("0081"):
+        return "group" in unit.only.lower()
+    return any(re.search(r"subscribe|group_protocol|commit\w*\(", path.read_text()) for path in tests.glob(f"{unit.key[:4]}-*.c*"))
+
+
 def with_acls(unit: Unit) -> Unit:
     """The unit, by brokers that it can test ACLs with if it wants to."""
     wants = unit.key[:4] in WITH_ACLS or "Acls" in unit.only
@@ -123,10 +130,15 @@ class Librdkafka(Suite):
         self.kafka_path = kafka_programs(self.folder / "kafka", f"{options.tools}/java")
         self.place = ClosedPlace if options.closed else Place
 
+    def listing_name(self):
+        return "librdkafka-consumer" if self.options.consumer_protocol else self.name
+
     def units(self):
         tests = self.source / "tests"
         whole = declared((tests / "test.c").read_text())
         every = [with_acls(part) for unit in whole for part in in_parts(unit, tests)]
+        if self.options.consumer_protocol:
+            every = [unit for unit in every if uses_groups(unit, tests)]
         return [unit for unit in every if not (self.options.closed and self.marked(unit, "open"))]
 
     def outcomes_of(self, unit, broker):
@@ -142,6 +154,8 @@ class Librdkafka(Suite):
         kept = {k: v for k, v in os.environ.items() if k != "CI" and not k.startswith("TEST")}
         if unit.only:
             kept["SUBTESTS"] = unit.only
+        if self.options.consumer_protocol:
+            kept["TEST_CONSUMER_GROUP_PROTOCOL"] = "consumer"
         return {**kept, "LD_LIBRARY_PATH": f"{self.source}/src:{self.source}/src-cpp", "TESTS": unit.key[:4], "TEST_REPORT": "report.json",
                 "TEST_KAFKA_VERSION": "4.0.0.0", "KAFKA_PATH": str(self.kafka_path), "BROKERS": broker.bootstrap}
 
@@ -188,5 +202,6 @@ def first_failure(output):
 if __name__ == "__main__":
     parser = runner.arguments(__doc__, workers=6)
     parser.add_argument("--closed", action="store_true", help="everybody has to log in, over TLS")
+    parser.add_argument("--consumer-protocol", action="store_true", help="the tests of groups, with group.protocol=consumer (KIP-848)")
     parser.add_argument("--patience", type=float, default=3, help="what the suite multiplies its own time limits with")
     runner.run(Librdkafka, parser)

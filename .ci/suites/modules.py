@@ -1,6 +1,6 @@
 """Tests that the Go modules franz-go and sarama ship, against logd.
 
-Of franz-go those that move records from topic to topic, in groups and in transactions, by the newest rules and by those before Kafka 4.0;
+Of franz-go those that move records from topic to topic, in groups of both protocols and in transactions, by the newest rules and by those before Kafka 4.0;
 of sarama all that need brokers. `franz-go.txt` and `sarama.txt` list what must pass; README.md says why the others do not.
 """
 
@@ -47,7 +47,7 @@ class Module(Suite):
 
 class FranzGo(Module):
     name = "franz-go"
-    pattern = r"Test(?:Txn|Group)E(?:tl|TL)"
+    pattern = r"Test(?:Txn|Group)E(?:tl|TL)|Test848RegexBrokerResolves"
     scenarios = {"default": Scenario(auto_create=False, partitions=4)}
 
     def environment(self, broker: object) -> dict[str, str]:
@@ -126,6 +126,8 @@ def judged(output: str, ended: int | None) -> Outcome:
     told = re.search(r"^--- (PASS|FAIL|SKIP): \S+ \(([\d.]+)s\)", output, re.MULTILINE)
     if not told:
         return Outcome("failed", 0, " ".join(output[-300:].split()))
+    if "broker does not support KIP-848" in output:  # franz-go skips those subtests, and the test passes
+        return Outcome("skipped", float(told.group(2)), "the broker does not advertise KIP-848")
     state = {"PASS": "passed", "SKIP": "skipped"}.get(told.group(1), "failed")
     why = re.findall(r"^ +\w+_test\.go:\d+: .*", output, re.MULTILINE)
     return Outcome(state, float(told.group(2)), "" if state == "passed" else " ".join(" ".join(why[-2:]).split())[:300])

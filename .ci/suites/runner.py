@@ -101,9 +101,12 @@ class Suite:
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix=f"{self.name}-{options.brokers}-", dir=options.scratch))
         built = subprocess.run([HERE / "build", options.tools, self.name], stdout=subprocess.PIPE, text=True, check=True)
         self.source = pathlib.Path(built.stdout.strip())
-        self.listed = listing.load(self.name)
+        self.listed = listing.load(self.listing_name())
         self.outcomes = {}
         self.lock = threading.Lock()
+
+    def listing_name(self):
+        return self.name
 
     def units(self):
         raise NotImplementedError
@@ -221,6 +224,6 @@ def run(suite_class, parser):
     suite.run()
     print(f"\nwhat each test printed, and the brokers' logs: {suite.folder}")
     if options.relist:
-        (HERE / f"{suite.name}.txt").write_text(listing.written(suite.outcomes, listing.load(suite.name), options.brokers))
-    good = listing.summary(suite.name, suite.listed, suite.outcomes, options.brokers, time.monotonic() - began)
+        (HERE / f"{suite.listing_name()}.txt").write_text(listing.written(suite.outcomes, suite.listed, options.brokers))
+    good = listing.summary(suite.listing_name(), suite.listed, suite.outcomes, options.brokers, time.monotonic() - began)
     sys.exit(0 if good else 1)
