@@ -30,7 +30,7 @@ impl TopicCatalog for ClusterCatalog {
     }
 
     fn names(&self) -> Vec<&str> {
-        let topics = self.view.topics.values().filter(|topic| !topic.internal);
+        let topics = self.view.topics.values();
         topics.map(|topic| topic.name.as_str()).collect()
     }
 

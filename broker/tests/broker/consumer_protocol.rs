@@ -124,7 +124,10 @@ async fn invalid_heartbeats_are_explained_and_create_no_group() {
         (|r| r.member_id = "".into(), InvalidRequest),
         (|r| r.member_id = "m".repeat(20_000).into(), InvalidRequest),
         (|r| r.member_epoch = -2, InvalidRequest),
-        (|r| r.topic_partitions = Option::None, InvalidRequest),
+        (
+            |r| r.topic_partitions = Some(vec![Default::default()]),
+            InvalidRequest,
+        ),
         (|r| r.subscribed_topic_names = Option::None, InvalidRequest),
         (
             |r| r.server_assignor = Some("sticky".into()),
@@ -143,6 +146,16 @@ async fn invalid_heartbeats_are_explained_and_create_no_group() {
         assert_eq!(response.error_code, expected.code(), "{response:?}");
         assert!(response.error_message.is_some());
     }
+}
+
+#[tokio::test]
+async fn a_join_may_omit_the_fields_that_librdkafka_forgets() {
+    let broker = Broker::start();
+    let mut socket = broker.connect().await;
+    create(&mut socket, "t1", 3, &[]).await;
+    let mut request = joining();
+    (request.rebalance_timeout_ms, request.topic_partitions) = (-1, None);
+    assert_eq!(assigned(&heartbeat(&mut socket, &request, 1).await), 3);
 }
 
 #[tokio::test]
@@ -165,7 +178,7 @@ async fn a_regex_follows_the_members_acls() {
     (
         request.subscribed_topic_names,
         request.subscribed_topic_regex,
-    ) = (None, Some(".*".into()));
+    ) = (None, Some("t.*".into()));
     for (topic, partitions) in [("t1", 1), ("*", 3)] {
         create_acls(&mut admin, vec![read(member, Kind::Topic, topic)]).await;
         let send = async || assigned(&heartbeat(&mut socket, &request, 1).await);

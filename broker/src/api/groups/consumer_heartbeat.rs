@@ -9,7 +9,7 @@ use crate::consumer_groups::consumer::{
     Assignor, ConsumerHeartbeat, HeartbeatResponse, JOIN_EPOCH, STATIC_LEAVE_EPOCH,
 };
 use crate::consumer_groups::{Event, Name, Refusal, Requester};
-use logd_proto::consumer_group_records::by_topic;
+use logd_proto::consumer_group_records::{Partitions, by_topic};
 use logd_proto::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use logd_proto::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use logd_proto::{ErrorCode, StrBytes, message};
@@ -17,6 +17,9 @@ use std::sync::Arc;
 
 /// From this version on, clients generate their member id (KIP-1082).
 const CLIENT_MEMBER_ID_SINCE: i16 = 1;
+
+/// The default of `max.poll.interval.ms`.
+const DEFAULT_REBALANCE_TIMEOUT_MS: i32 = 300_000;
 
 type Error = (ErrorCode, String);
 
@@ -90,6 +93,12 @@ async fn admit(
             .flat_map(|t| t.partitions.iter().map(|index| (t.topic_id, *index)))
             .collect()
     });
+    // librdkafka 2.12 can rejoin without these two fields. Kafka refuses that, which is fatal to the consumer.
+    let joins = request.member_epoch == JOIN_EPOCH;
+    let owned = owned.or(joins.then(Partitions::new));
+    let rebalance_timeout_ms = Some(request.rebalance_timeout_ms).filter(|ms| *ms >= 0);
+    let rebalance_timeout_ms =
+        rebalance_timeout_ms.or(joins.then_some(DEFAULT_REBALANCE_TIMEOUT_MS));
     let host = context.peer.ip();
     Ok(ConsumerHeartbeat {
         member_id: match request.member_id.is_empty() {
@@ -105,7 +114,7 @@ async fn admit(
             principal: context.principal.clone(),
             host,
         }),
-        rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms >= 0),
+        rebalance_timeout_ms,
         topics: request
             .subscribed_topic_names
             .as_ref()
@@ -141,11 +150,11 @@ fn validate(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(),
             "MemberEpoch -2 needs an InstanceId",
         ),
         (
-            joins && request.rebalance_timeout_ms < 0,
-            "joining needs a RebalanceTimeoutMs",
-        ),
-        (
-            joins && !request.topic_partitions.as_ref().is_some_and(Vec::is_empty),
+            joins
+                && request
+                    .topic_partitions
+                    .as_ref()
+                    .is_some_and(|owned| !owned.is_empty()),
             "joining needs an empty list of TopicPartitions",
         ),
         (

@@ -45,7 +45,8 @@ impl GroupConsumerBuilder {
         self
     }
 
-    /// Also subscribes to every topic, present or future, whose whole name matches this regular expression.
+    /// Also subscribes to every topic, present or future, whose whole name matches this regular expression. With
+    /// [`GroupProtocol::Consumer`] the broker matches it, also against internal topics.
     pub fn subscribe_pattern(mut self, pattern: impl Into<String>) -> Self {
         self.config.pattern = Some(pattern.into());
         self
