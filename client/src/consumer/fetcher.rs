@@ -100,7 +100,8 @@ impl Consumer {
         let metrics = PartitionMetrics::new(&self.cluster.settings.client_id, &key.0, key.1);
         let mut state = PartitionState::new(self.next_epoch, start, metrics);
         state.is_paused = is_paused;
-        state.topic_id = topic_id.filter(|_| matches!(start, StartAt::Offset(1..)));
+        state.topic_id = topic_id
+            .filter(|_| self.options.assigns_by_id || matches!(start, StartAt::Offset(1..)));
         self.next_epoch += 1;
         self.partitions.insert(key, state);
         self.has_work = true;
@@ -590,6 +591,10 @@ impl Consumer {
     /// The position belongs to a deleted topic. Every record of the new one is unread, whatever the reset policy.
     fn on_recreated(&mut self, key: &PartitionKey) -> Result<(), ConsumeError> {
         let (topic, partition) = key.clone();
+        if self.options.assigns_by_id {
+            // The coordinator is about to revoke it.
+            return Ok(());
+        }
         if self.options.reset.is_none() {
             let offset = self.position(&topic, partition).unwrap_or_default();
             return self.back_off(

@@ -52,6 +52,8 @@ pub(crate) struct FetchOptions {
     pub reset: Option<OffsetAt>,
     pub committed_only: bool,
     pub rack: Option<Arc<str>>,
+    /// Partitions are assigned by topic id, so those of a recreated topic may belong to another member.
+    pub assigns_by_id: bool,
 }
 
 impl Default for FetchOptions {
@@ -64,6 +66,7 @@ impl Default for FetchOptions {
             reset: None,
             committed_only: false,
             rack: None,
+            assigns_by_id: false,
         }
     }
 }

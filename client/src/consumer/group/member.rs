@@ -14,6 +14,7 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use tracing::Instrument;
 
+use super::config::GroupProtocol;
 use super::membership::{Assignment, Membership};
 use super::offsets::{self, is_membership_error};
 use super::session;
@@ -96,6 +97,7 @@ impl GroupConsumer {
     pub(super) fn new(membership: Membership, start: StartPolicy) -> GroupConsumer {
         let mut options = membership.config.fetch.clone();
         options.reset = Some(membership.config.start);
+        options.assigns_by_id = membership.config.protocol == GroupProtocol::Consumer;
         GroupConsumer {
             fetcher: Consumer::new(Arc::clone(&membership.cluster), options),
             assignment: membership.watch_assignment(),

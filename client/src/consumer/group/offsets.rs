@@ -24,6 +24,9 @@ use crate::consumer::options::{PartitionKey, Positions};
 use crate::error::ConsumeError;
 use crate::telemetry;
 
+/// Enough for a coordinator to learn of a new topic.
+const UNKNOWN_TOPIC_RETRIES: u32 = 5;
+
 /// A transactional id, a producer id and a producer epoch.
 pub(super) type Transaction<'a> = (&'a str, i64, i16);
 
@@ -105,7 +108,10 @@ async fn commit_with_retries(
             ) => membership.config.protocol != GroupProtocol::Eager,
             Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) => {
                 remove_deleted_topics(membership, &mut offsets).await;
-                true
+                // logd refuses a recreated topic's offsets until the old partition is released, which waits for this commit.
+                membership.config.protocol != GroupProtocol::Consumer
+                    || offsets.len() < requested
+                    || failures < UNKNOWN_TOPIC_RETRIES
             }
             _ => error.is_retriable(),
         };
