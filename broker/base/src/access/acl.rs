@@ -124,9 +124,7 @@ pub enum AclMistake {
     Cluster(String),
     #[error("{0:?} is no principal: write User:NAME, or User:* for everybody")]
     Principal(String),
-    #[error(
-        "{0:?} is no address: hosts are compared as addresses, such as 10.0.0.7, and `*` is every host"
-    )]
+    #[error("{0:?} is not an IP address: write one such as 10.0.0.7, or `*` for every host")]
     Host(String),
 }
 

@@ -54,7 +54,7 @@ enum Case {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RuleMistake {
     #[error(
-        "{0:?} is no rule: write DEFAULT, or RULE:pattern/replacement/ with L or U behind it for lower or upper case"
+        "{0:?} is not a mapping rule: write DEFAULT, or RULE:pattern/replacement/ followed by L or U for lower or upper case"
     )]
     Shape(String),
     #[error(

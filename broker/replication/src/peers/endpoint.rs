@@ -14,7 +14,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
-    #[error("`{0}` is no address: write HOST:PORT")]
+    #[error("`{0}` is not an address: write HOST:PORT")]
     Address(String),
     #[error("{address} cannot be reached: {why}")]
     Unreachable { address: String, why: String },
