@@ -48,6 +48,8 @@ impl Fixture {
             _broker: broker,
         };
         fixture.create("t", partitions).await;
+        // Waits for the coordinator, whose start must not count against a test's short rebalance timeout.
+        fixture.committed().await;
         fixture
     }
 
