@@ -34,13 +34,16 @@ use crate::tls::{self, Stream};
 const OUTBOX_REQUESTS: usize = 64;
 
 /// A broker's announcement of a large frame is believed only this far before its bytes arrive.
-const READ_AHEAD_BYTES: usize = 32 << 20;
+const READ_AHEAD_BYTES: usize = 4 << 20;
 
 /// From this size on, allocators map fresh pages for each buffer, and the page faults cost more than the read.
 const LARGE_FRAME_BYTES: usize = 128 << 10;
 
 /// One response is being processed, one is waiting, and one is being read.
 const SPARE_BUFFERS_MAX: usize = 3;
+
+/// The buffers of larger frames are not kept.
+const SPARE_FRAME_BYTES_MAX: usize = 32 << 20;
 
 /// How long a broker's last words may take to be read, once it does not listen any more.
 const LAST_WORDS: Duration = Duration::from_millis(50);
@@ -409,14 +412,7 @@ async fn read_frame(
         Err(error) => return Err(error.into()),
     }
     let size = check_size(prefix, RESPONSE_BYTES_MAX).map_err(not_kafka)?;
-    let mut frame = if size < LARGE_FRAME_BYTES {
-        spare.clear();
-        BytesMut::with_capacity(size)
-    } else if let Some(free) = spare.iter_mut().position(|buffer| buffer.try_reclaim(size)) {
-        spare.remove(free)
-    } else {
-        BytesMut::with_capacity((size + size / 8).min(READ_AHEAD_BYTES))
-    };
+    let mut frame = buffer_for(size, spare);
     let mut body = socket.take(size as u64);
     while frame.len() < size {
         if body.read_buf(&mut frame).await? == 0 {
@@ -425,11 +421,22 @@ async fn read_frame(
         }
     }
     let filled = frame.split().freeze();
-    if (LARGE_FRAME_BYTES..=READ_AHEAD_BYTES).contains(&size) {
+    if (LARGE_FRAME_BYTES..=SPARE_FRAME_BYTES_MAX).contains(&size) {
         spare.insert(0, frame);
         spare.truncate(SPARE_BUFFERS_MAX);
     }
     Ok(Some(filled))
+}
+
+fn buffer_for(size: usize, spare: &mut Vec<BytesMut>) -> BytesMut {
+    if size < LARGE_FRAME_BYTES {
+        spare.clear();
+        BytesMut::with_capacity(size)
+    } else if let Some(free) = spare.iter_mut().position(|buffer| buffer.try_reclaim(size)) {
+        spare.remove(free)
+    } else {
+        BytesMut::with_capacity((size + size / 8).min(READ_AHEAD_BYTES))
+    }
 }
 
 fn not_kafka(error: FrameError) -> End {
@@ -475,6 +482,11 @@ mod tests {
         drop(link.start(&request, 0, timeout).await.unwrap());
         tokio::time::sleep(timeout * 2).await;
         assert!(link.is_closed());
+    }
+
+    #[test]
+    fn an_announced_length_allocates_at_most_4_mib() {
+        assert!(buffer_for(RESPONSE_BYTES_MAX, &mut Vec::new()).capacity() <= 4 << 20);
     }
 
     #[tokio::test]
