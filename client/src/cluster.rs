@@ -48,28 +48,28 @@ pub(crate) enum Purpose {
     General,
     /// Produce requests, whose order matters.
     Produce,
-    /// The requests of one [`Dedicated`] set.
+    /// The requests of one [`DedicatedConnections`] set.
     Dedicated(u64),
 }
 
 /// Connections that no other consumer uses, one per broker. Dropping this closes them.
 #[derive(Debug)]
-pub(crate) struct Dedicated {
+pub(crate) struct DedicatedConnections {
     pub cluster: Arc<Cluster>,
     pub purpose: Purpose,
 }
 
-impl Dedicated {
-    pub fn new(cluster: &Arc<Cluster>) -> Dedicated {
+impl DedicatedConnections {
+    pub fn new(cluster: &Arc<Cluster>) -> DedicatedConnections {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
-        Dedicated {
+        DedicatedConnections {
             cluster: Arc::clone(cluster),
             purpose: Purpose::Dedicated(NEXT_ID.fetch_add(1, Ordering::Relaxed)),
         }
     }
 }
 
-impl Drop for Dedicated {
+impl Drop for DedicatedConnections {
     fn drop(&mut self) {
         let connections = &mut self.cluster.lock().connections;
         connections.retain(|(_, purpose), _| *purpose != self.purpose);

@@ -42,7 +42,7 @@ impl Default for Settings {
 }
 
 /// The wall clock at the start and a monotonic one from there: sessions must not end because
-/// somebody set the time.
+/// the system clock was changed.
 fn steady_clock() -> Arc<dyn Fn() -> Millis + Send + Sync> {
     let since_epoch = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)

@@ -27,7 +27,7 @@ use logd_proto::{ErrorCode, Uuid, message};
 use tokio::task::JoinError;
 
 use super::options::{FetchOptions, PartitionKey};
-use crate::cluster::{Dedicated, cap};
+use crate::cluster::{DedicatedConnections, cap};
 use crate::error::RequestError;
 use crate::record::ConsumedRecord;
 
@@ -77,7 +77,7 @@ pub(super) struct Fetched {
 
 /// Asks one leader for several partitions and waits as long as it may hold the answer back.
 pub(super) async fn fetch(
-    connections: Arc<Dedicated>,
+    connections: Arc<DedicatedConnections>,
     leader: i32,
     mut wants: Vec<Want>,
     options: FetchOptions,
@@ -92,7 +92,7 @@ pub(super) async fn fetch(
 }
 
 async fn ask(
-    connections: &Dedicated,
+    connections: &DedicatedConnections,
     leader: i32,
     wants: &[Want],
     options: &FetchOptions,

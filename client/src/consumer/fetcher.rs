@@ -15,7 +15,7 @@ use super::fetch::{Got, Trouble, Want, fetch};
 use super::options::{FetchOptions, PartitionKey, Position, Positions, StartAt};
 use super::partition::{Backoff, FetchPosition, PartitionState};
 use super::seek::{Found, Sought, look_up};
-use crate::cluster::{Cluster, Dedicated, TopicInfo};
+use crate::cluster::{Cluster, DedicatedConnections, TopicInfo};
 use crate::error::{ConsumeError, MetadataError};
 use crate::offsets::OffsetAt;
 use crate::record::ConsumedRecord;
@@ -31,7 +31,7 @@ const FOLLOWER_BACKOFF: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Consumer {
     cluster: Arc<Cluster>,
-    connections: Arc<Dedicated>,
+    connections: Arc<DedicatedConnections>,
     options: FetchOptions,
     partitions: BTreeMap<PartitionKey, PartitionState>,
     next_epoch: u64,
@@ -61,7 +61,7 @@ struct Plan {
 impl Consumer {
     pub(super) fn new(cluster: Arc<Cluster>, options: FetchOptions) -> Consumer {
         Consumer {
-            connections: Arc::new(Dedicated::new(&cluster)),
+            connections: Arc::new(DedicatedConnections::new(&cluster)),
             cluster,
             options,
             partitions: BTreeMap::new(),

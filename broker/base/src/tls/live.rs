@@ -71,7 +71,7 @@ impl Keeper {
             match loaded {
                 Ok(None) => refused = None,
                 Ok(Some(new)) => {
-                    // Publish first: whoever sees the log line or the metric may rely on the new certificate.
+                    // Publish first: the log line and the metric imply that the new certificate is in use.
                     let new = Arc::new(new);
                     self.live.send_replace(new.clone());
                     info!(names = ?new.names, days_left = seconds_left(&new) / 86_400, "a new certificate is in use");

@@ -19,18 +19,18 @@ use std::sync::Arc;
 
 /// What the log keeps of a classic group.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Remembered {
+pub(super) struct PersistedGroup {
     pub group: Option<GroupRecord>,
     pub offsets: Vec<FetchedOffset>,
 }
 
 impl Group {
-    pub(super) fn remembered(&self) -> Remembered {
+    pub(super) fn remembered(&self) -> PersistedGroup {
         let group = match &self.membership {
             Membership::Classic(group) if group.generation() > 0 => Some(group.generation_record()),
             _ => None,
         };
-        Remembered {
+        PersistedGroup {
             group,
             offsets: self.offsets.store.fetch(Wanted::All).offsets,
         }

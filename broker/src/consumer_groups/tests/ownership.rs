@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const SESSION_MS: Millis = 10_000;
 
-enum Pending {
+enum PendingResponse {
     Heartbeat(Answer<Result<HeartbeatResponse, Refusal>>),
     Join(Answer<JoinReply>),
     Sync(Answer<SyncReply>),
@@ -28,7 +28,7 @@ struct Client {
     /// Received and not yet applied.
     next: Option<Vec<i32>>,
     must_rejoin: bool,
-    pending: Option<Pending>,
+    pending: Option<PendingResponse>,
     sent_at: Millis,
     /// The client stops consuming when its session may have expired.
     lease_until: Millis,
@@ -91,9 +91,11 @@ impl Client {
     fn send(&mut self, world: &mut World) -> Verdict {
         self.sent_at = world.now;
         if !self.is_classic {
-            self.pending = Some(Pending::Heartbeat(world.send(self.heartbeat(self.epoch))));
+            self.pending = Some(PendingResponse::Heartbeat(
+                world.send(self.heartbeat(self.epoch)),
+            ));
         } else if self.must_rejoin || self.epoch == 0 {
-            self.pending = Some(Pending::Join(
+            self.pending = Some(PendingResponse::Join(
                 world.join(cooperative(&self.id, self.owned.clone())),
             ));
         } else {
@@ -103,24 +105,24 @@ impl Client {
         Ok(())
     }
 
-    fn receive(&mut self, mut pending: Pending, world: &mut World) -> Verdict {
+    fn receive(&mut self, mut pending: PendingResponse, world: &mut World) -> Verdict {
         fn take<T>(answer: &mut Answer<T>) -> Result<Option<T>, Refusal> {
             match answer.try_recv() {
                 Err(oneshot::error::TryRecvError::Closed) => Err(Refusal::NotAvailable),
                 other => Ok(other.ok()),
             }
         }
-        if let Pending::Heartbeat(answer) = &mut pending
+        if let PendingResponse::Heartbeat(answer) = &mut pending
             && let Some(response) = take(answer)?
         {
             let response = response?;
             self.epoch = response.member_epoch;
             self.accept(response.assignment.unwrap().iter().map(|p| p.1).collect());
-        } else if let Pending::Sync(answer) = &mut pending
+        } else if let PendingResponse::Sync(answer) = &mut pending
             && let Some(synced) = take(answer)?
         {
             self.accept(assigned(synced?));
-        } else if let Pending::Join(answer) = &mut pending
+        } else if let PendingResponse::Join(answer) = &mut pending
             && let Some(reply) = take(answer)?
         {
             let joined = match reply {
@@ -131,7 +133,7 @@ impl Client {
             (self.id, self.epoch, self.must_rejoin, self.sent_at) =
                 (joined.member_id, joined.generation, true, world.now);
             let shares = assign_as_leader(&joined.members, world.catalog.topic("t").unwrap().1);
-            self.pending = Some(Pending::Sync(world.ask(|ticket| {
+            self.pending = Some(PendingResponse::Sync(world.ask(|ticket| {
                 Event::Sync(ticket, sync_request(&self.id, self.epoch, shares))
             })));
         } else {

@@ -10,7 +10,7 @@ use logd_proto::Uuid;
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::window::{Delivered, Window};
+use super::window::{DeliveredRecord, Window};
 use crate::consumer::options::PartitionKey;
 use crate::record::ConsumedRecord;
 use crate::retry::RetryPolicy;
@@ -84,7 +84,7 @@ impl Queue {
         result
     }
 
-    fn finish(&self, delivered: &Delivered, is_acknowledged: bool) {
+    fn finish(&self, delivered: &DeliveredRecord, is_acknowledged: bool) {
         let mut state = self.state();
         let was_full = state.window.is_full(self.span);
         if is_acknowledged {
@@ -109,7 +109,7 @@ impl Queue {
 #[derive(Debug)]
 #[must_use = "a message that is not acknowledged is delivered again"]
 pub struct Message {
-    delivered: Delivered,
+    delivered: DeliveredRecord,
     queue: Arc<Queue>,
     is_acknowledged: bool,
 }

@@ -6,7 +6,7 @@ use crate::record::ConsumedRecord;
 
 /// A record that was handed to the application. Offsets have gaps, so it is identified by a sequence number.
 #[derive(Clone, Debug)]
-pub(super) struct Delivered {
+pub(super) struct DeliveredRecord {
     pub record: ConsumedRecord,
     pub sequence: u64,
     pub attempt: u32,
@@ -20,7 +20,7 @@ pub(super) struct Window {
     pending: VecDeque<Option<i64>>,
     first_sequence: u64,
     /// Dropped without an acknowledgement.
-    returned: BTreeMap<u64, Delivered>,
+    returned: BTreeMap<u64, DeliveredRecord>,
     /// The number of records that the application holds.
     in_flight: usize,
 }
@@ -42,9 +42,9 @@ impl Window {
     }
 
     /// Delivers returned records first, and none that lies `span` records or more after the oldest unacknowledged one.
-    pub fn take(&mut self, span: usize) -> Option<Delivered> {
+    pub fn take(&mut self, span: usize) -> Option<DeliveredRecord> {
         let delivered = match self.returned.pop_first() {
-            Some((_, returned)) => Delivered {
+            Some((_, returned)) => DeliveredRecord {
                 attempt: returned.attempt.saturating_add(1),
                 ..returned
             },
@@ -54,7 +54,7 @@ impl Window {
                 self.queued.pop_front_if(|records| records.is_empty());
                 let sequence = self.first_sequence + self.pending.len() as u64;
                 self.pending.push_back(Some(record.offset));
-                Delivered {
+                DeliveredRecord {
                     record,
                     sequence,
                     attempt: 1,
@@ -79,7 +79,7 @@ impl Window {
         }
     }
 
-    pub fn give_back(&mut self, delivered: Delivered) {
+    pub fn give_back(&mut self, delivered: DeliveredRecord) {
         self.in_flight -= 1;
         if self.slot(delivered.sequence).is_some() {
             self.returned.insert(delivered.sequence, delivered);
@@ -126,7 +126,7 @@ mod tests {
     proptest! {
         #[test]
         fn the_committed_offset_is_the_first_unacknowledged_one(span in 1..8usize, steps in vec((0..4u8, 0..8usize), 0..200)) {
-            let (mut window, mut held, mut unfinished) = (Window::default(), Vec::<Delivered>::new(), BTreeSet::new());
+            let (mut window, mut held, mut unfinished) = (Window::default(), Vec::<DeliveredRecord>::new(), BTreeSet::new());
             let mut next_offset = 0;
             for (action, number) in steps {
                 match action {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use logd_proto::ErrorCode;
 use logd_proto::messages::RequestResponsePair;
 
-use crate::cluster::{Cluster, Dedicated};
+use crate::cluster::{Cluster, DedicatedConnections};
 use crate::connection::Connection;
 use crate::error::{ConsumeError, RequestError};
 
@@ -14,7 +14,7 @@ use crate::error::{ConsumeError, RequestError};
 #[derive(Debug)]
 pub(super) struct Coordinator {
     group: Arc<str>,
-    connections: Dedicated,
+    connections: DedicatedConnections,
     /// Kept until it fails, so that a session depends on no other broker.
     addr: Arc<Mutex<Option<Arc<str>>>>,
 }
@@ -23,7 +23,7 @@ impl Coordinator {
     pub fn new(cluster: &Arc<Cluster>, group: &Arc<str>) -> Coordinator {
         Coordinator {
             group: Arc::clone(group),
-            connections: Dedicated::new(cluster),
+            connections: DedicatedConnections::new(cluster),
             addr: Arc::default(),
         }
     }
@@ -36,7 +36,7 @@ impl Coordinator {
     pub fn with_own_connection(&self) -> Coordinator {
         Coordinator {
             group: Arc::clone(&self.group),
-            connections: Dedicated::new(&self.connections.cluster),
+            connections: DedicatedConnections::new(&self.connections.cluster),
             addr: Arc::clone(&self.addr),
         }
     }
