@@ -37,6 +37,7 @@ pub mod pem;
 pub mod rpc;
 pub mod scram;
 pub mod transactions_topic;
+pub mod zookeeper;
 
 mod wire;
 

@@ -89,10 +89,16 @@ impl Reader {
         Ok(*bytes)
     }
 
-    pub(crate) fn take(&mut self, length: usize) -> Result<Bytes, ReadError> {
+    /// Fails unless `length` bytes are left.
+    pub(crate) fn require(&self, length: usize) -> Result<(), ReadError> {
         if length > self.left() {
             return Err(self.truncated(length));
         }
+        Ok(())
+    }
+
+    pub(crate) fn take(&mut self, length: usize) -> Result<Bytes, ReadError> {
+        self.require(length)?;
         let end = self.at.saturating_add(length);
         let slice = self.buf.slice(self.at..end);
         self.at = end;
