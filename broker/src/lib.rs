@@ -14,6 +14,7 @@ pub mod api;
 pub mod consumer_groups;
 pub mod coordinators;
 pub mod transactions;
+pub mod tree;
 
 pub use logd_replication::{cluster, partition, peers, raft};
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::cluster::FeatureLevel;
 use crate::coordinators::{
     CoordinatorError, CorruptionPolicy, PendingResponse, RefusalPolicy, RegistrationError, Runtime,
-    Service, ServiceSpec, TopicInfo,
+    Service, ServiceSpec, StandbyPolicy, TopicInfo,
 };
 use crate::metrics;
 use crate::partition::Ending;
@@ -32,6 +32,8 @@ const SPEC: ServiceSpec = ServiceSpec {
     on_corrupt_record: CorruptionPolicy::Skip,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 65_536,
+    standby: StandbyPolicy::Cold,
+    topic_config: &[],
 };
 
 /// How often groups are counted for metrics: their owners are tasks, which a scrape must not wait for.

@@ -4,8 +4,8 @@
 //! available only through [`PendingResponse`], which checks the leader lease.
 
 use super::error::CoordinatorError;
-use super::host::{Host, TopicInfo};
-use super::log::StateLog;
+use super::host::{Host, PartitionLeader, TopicInfo};
+use super::log::{Lease, StateLog};
 use super::shard::{Shard, ShardFactory};
 use super::spec::ServiceSpec;
 use super::worker::{Envelope, Receipt, Worker};
@@ -202,6 +202,21 @@ impl<M: Send + 'static> Service<M> {
         })
     }
 
+    /// Queues a message that has no response for the local shard of a partition. It is dropped if
+    /// no shard is active.
+    ///
+    /// # Errors
+    /// As [`Service::submit`].
+    pub async fn notify(&self, partition: i32, message: M) -> Result<(), CoordinatorError> {
+        self.submit_to::<()>(partition, |_| message).await.map(drop)
+    }
+
+    /// The leader of a partition as last known here, and whether that is this broker.
+    pub fn leader(&self, partition: i32) -> Option<(PartitionLeader, bool)> {
+        let leader = self.host.leader(self.topic()?.id, partition)?;
+        Some((leader, leader.disk == self.host.disk()))
+    }
+
     /// Sends a read-only request to a local shard. `None` if this broker does not lead it.
     ///
     /// # Errors
@@ -262,6 +277,19 @@ impl<T> PendingResponse<T> {
     /// If no shard got the request, or the shard lost its leadership before this returned.
     pub async fn wait(self) -> Result<T, CoordinatorError> {
         self.wait_for_commit(|_| false).await
+    }
+
+    /// As [`PendingResponse::wait`], for a request that opens a stream of further responses. The
+    /// caller must check the lease before it passes on any of them.
+    ///
+    /// # Errors
+    /// As [`PendingResponse::wait`].
+    pub async fn wait_with_lease(self) -> Result<(T, Lease), CoordinatorError> {
+        let (receipt, log) = (self.receipt.clone(), self.log.clone());
+        let response = self.wait().await?;
+        let delivery = receipt.get().copied();
+        let epoch = delivery.unwrap_or(Err(CoordinatorError::NotCoordinator))?;
+        Ok((response, Lease { log, epoch }))
     }
 
     /// As [`PendingResponse::wait`], but a response that only acknowledges a committed write needs

@@ -76,6 +76,15 @@ pub trait Shard: Send + 'static {
     /// Applies a transaction marker during the load.
     fn replay_marker(&mut self, _producer_id: i64, _commits: bool) {}
 
+    /// The replay has reached the high watermark, and the shard is about to serve. `generation`
+    /// changes whenever the partition may have lost committed records.
+    ///
+    /// # Errors
+    /// If the state is inconsistent. The log then counts as corrupt.
+    fn on_loaded(&mut self, _generation: u64) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Handles a request or notification. A response that depends on a write must wait for
     /// [`Shard::on_written`].
     fn handle(&mut self, message: Self::Message);
@@ -104,6 +113,10 @@ pub trait ShardFactory: Send + 'static {
 
     /// `shard` has replayed the log up to the high watermark, and now serves in leader epoch `epoch`.
     fn activate(&mut self, _shard: &mut Self::Shard, _epoch: i32) {}
+
+    /// `shard` no longer serves. A warm standby rolls back every write that was not reported as
+    /// committed and drops its requests; the replay then continues behind its last committed write.
+    fn deactivate(&mut self, _shard: &mut Self::Shard) {}
 
     /// Receives a message that arrived while no shard was active. Dropping it fails the request.
     fn on_rejected(&mut self, _message: MessageOf<Self>) {}

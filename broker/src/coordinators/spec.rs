@@ -2,7 +2,6 @@
 
 use crate::cluster::{FeatureLevel, NewTopic};
 use crate::config::start::Config;
-use std::collections::BTreeMap;
 
 /// What an unreadable record does to a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +22,15 @@ pub enum RefusalPolicy {
     FailAllPending,
 }
 
+/// What a replica does while it does not lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StandbyPolicy {
+    /// Nothing: a new leader replays the whole partition.
+    Cold,
+    /// It applies committed records as they arrive, so every replica holds the state in memory.
+    Warm,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceSpec {
     /// The internal topic, which also names the service.
@@ -36,6 +44,9 @@ pub struct ServiceSpec {
     /// How many writes and messages a shard may accumulate behind its in-flight append. Further
     /// messages wait in the bounded mailbox.
     pub backlog_max: usize,
+    pub standby: StandbyPolicy,
+    /// The topic's configuration besides `cleanup.policy=compact`.
+    pub topic_config: &'static [(&'static str, &'static str)],
 }
 
 impl ServiceSpec {
@@ -45,7 +56,10 @@ impl ServiceSpec {
             name: self.topic.into(),
             partitions: Some((self.partitions)(config)),
             replication: Some(config.topics.default_replication_factor).filter(|r| *r > 0),
-            config: BTreeMap::from([("cleanup.policy".to_owned(), Some("compact".to_owned()))]),
+            config: (self.topic_config.iter())
+                .chain(&[("cleanup.policy", "compact")])
+                .map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned())))
+                .collect(),
             internal: true,
             ..NewTopic::default()
         }

@@ -17,6 +17,8 @@ const SPEC: ServiceSpec = ServiceSpec {
     on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailAllPending,
     backlog_max: 100,
+    standby: StandbyPolicy::Cold,
+    topic_config: &[],
 };
 
 /// A value that can be written, but not replayed.

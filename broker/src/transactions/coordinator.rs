@@ -12,7 +12,7 @@ use super::verification::{VerifyPartition, verdict};
 use crate::cluster::FeatureLevel;
 use crate::coordinators::{
     CoordinatorError, CorruptionPolicy, Lease, Producer, RefusalPolicy, RegistrationError, Route,
-    Runtime, Service, ServiceSpec, ShardFactory, TopicInfo,
+    Runtime, Service, ServiceSpec, ShardFactory, StandbyPolicy, TopicInfo,
 };
 use crate::partition::NotPart;
 use crate::{consumer_groups, metrics};
@@ -32,6 +32,8 @@ const SPEC: ServiceSpec = ServiceSpec {
     // Each transactional id has at most one write pending.
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 65_536,
+    standby: StandbyPolicy::Cold,
+    topic_config: &[],
 };
 
 /// Long enough for a coordinator failover.

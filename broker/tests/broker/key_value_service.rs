@@ -24,6 +24,8 @@ const SPEC: ServiceSpec = ServiceSpec {
     on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 1_000,
+    standby: StandbyPolicy::Cold,
+    topic_config: &[],
 };
 
 /// Stores the value if there is one, and returns the key's entry.

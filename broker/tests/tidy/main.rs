@@ -74,6 +74,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "raft",
         ],
     ),
+    ("tree", &["cluster", "coordinators", "partition"]),
     ("operator", &["access", "cluster", "partition", "peers"]),
     (
         "consumer_groups",

@@ -9,6 +9,7 @@
 //! | 5 | ACLs, users and quotas; brokers bound to their certificates; leader epochs that go on after a topic is deleted |
 //! | 6 | transactions |
 //! | 7 | groups of the consumer protocol (KIP-848); the peer messages `ServiceRequest` and `ListRecordTimestamps` |
+//! | 8 | the ZooKeeper tree: its internal topic, and the relay of its clients between brokers |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -21,7 +22,7 @@ use std::fmt;
 pub struct FeatureLevel(u32);
 
 /// What this build understands: the last line of the table above.
-pub const BUILD: FeatureLevel = FeatureLevel(7);
+pub const BUILD: FeatureLevel = FeatureLevel(8);
 
 impl FeatureLevel {
     /// Builds below it cannot open data directories of format 2.
@@ -35,6 +36,9 @@ impl FeatureLevel {
 
     /// Builds below it ignore the records of groups that use the consumer protocol.
     pub const CONSUMER_PROTOCOL: Self = Self(7);
+
+    /// Builds below it neither serve nor protect the topic of the ZooKeeper tree.
+    pub const TREE: Self = Self(8);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

@@ -1,0 +1,21 @@
+//! ZooKeeper's tree as a service on the coordinator runtime: nodes, sessions, watches and node ACLs.
+//!
+//! The leader of the single partition of `__tree` serves every client. [`TreeService::connect`] opens
+//! a stream of ZooKeeper frames to it. `docs/internals/tree.md` describes the design.
+//!
+//! Invariant: no frame leaves before every write that it reveals is committed, or without the
+//! leader lease.
+//! Not here: sockets, TLS, logins and the relay between brokers (`zookeeper`).
+
+mod channel;
+mod client;
+mod report;
+mod service;
+mod settings;
+mod shard;
+
+pub use channel::{ConnectionClosed, RequestSender, ResponseReceiver};
+pub use client::{Client, Identity, Login, PathAuthorizer, PathOperation, Unrestricted};
+pub use report::{ConnectionReport, Report, ReportKind, SessionReport, TreeStats, WatchReport};
+pub use service::{Leader, SPEC, TOPIC, TreeService};
+pub use settings::{Limits, TreeSettings};

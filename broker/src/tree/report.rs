@@ -1,0 +1,79 @@
+//! What the tree reports for metrics and four-letter commands.
+
+use crate::coordinators::Millis;
+use std::net::SocketAddr;
+
+/// This broker's figures. Every replica knows the stored state; only the leader has connections and
+/// watches. Totals count since the broker started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TreeStats {
+    pub zxid: i64,
+    pub nodes: u64,
+    pub ephemerals: u64,
+    pub sessions: u64,
+    pub tree_bytes: u64,
+    /// The paths and data alone, which ZooKeeper calls the approximate data size.
+    pub data_bytes: u64,
+    pub connections: u64,
+    pub watches: u64,
+    pub watch_bytes: u64,
+    /// Requests that have been executed and wait for a commit.
+    pub outstanding_requests: u64,
+    pub reads_total: u64,
+    pub writes_total: u64,
+    /// Writes refused by a memory limit, a full disk or too few in-sync replicas.
+    pub refused_writes_total: u64,
+    pub notifications_total: u64,
+    pub expired_sessions_total: u64,
+    /// Clients disconnected because they did not read their notifications.
+    pub slow_clients_total: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReportKind {
+    Connections,
+    Watches,
+    Sessions,
+}
+
+/// The leader's lists. Only the requested one is filled, with about a mebibyte of paths at most.
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    pub connections: Vec<ConnectionReport>,
+    /// Sorted by path.
+    pub watches: Vec<WatchReport>,
+    pub sessions: Vec<SessionReport>,
+    /// Whether the list is incomplete.
+    pub truncated: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct ConnectionReport {
+    pub address: SocketAddr,
+    pub broker: i32,
+    /// `None` until the client has logged in.
+    pub principal: Option<String>,
+    pub session_id: i64,
+    pub timeout_ms: i32,
+    /// Milliseconds since the Unix epoch.
+    pub established: Millis,
+    pub received: u64,
+    pub sent: u64,
+    /// Requests that wait for a commit.
+    pub queued: u64,
+    pub watches: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct WatchReport {
+    pub path: String,
+    pub session_id: i64,
+}
+
+#[derive(Clone, Debug)]
+pub struct SessionReport {
+    pub session_id: i64,
+    pub timeout_ms: i32,
+    pub expires_in_ms: Millis,
+    pub ephemerals: Vec<String>,
+}
