@@ -77,7 +77,7 @@ fn other_value(key: &str, current: &str) -> String {
         ("auth.mechanisms", _) => "SCRAM-SHA-256",
         ("auth.session_ms", _) => "3600000",
         ("kafka.replica_selector", _) => "leader",
-        ("node.feature_level_max", _) => "7",
+        ("node.feature_level_max", _) => return logd::cluster::BUILD.to_string(),
         ("group.consumer_migration_policy", _) => "upgrade",
         ("limits.max_connections", _) => "100",
         ("topics.retention_bytes", _) => "1000000000",
