@@ -11,6 +11,7 @@ pub mod operator;
 pub mod server;
 
 pub mod api;
+pub mod authorizer;
 pub mod consumer_groups;
 pub mod coordinators;
 pub mod transactions;

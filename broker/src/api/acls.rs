@@ -5,7 +5,7 @@
 //! authorizer.
 //! Not here: what ACLs mean (`access`), and where they are kept (`cluster`).
 
-use super::refusals::note_change;
+use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{Acl, AclFilter, Kind, NameFilter, Operation, Pattern, Permission, Resource};
 use logd_proto::messages::create_acls_request::AclCreation;

@@ -5,7 +5,7 @@
 //! broker and not at the next would fail.
 //! Not here: when the level rises by itself (`cluster`).
 
-use super::refusals::note_change;
+use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{Operation, Resource};
 use crate::cluster::{

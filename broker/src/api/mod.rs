@@ -30,7 +30,6 @@ mod producers;
 mod quorum;
 mod quotas;
 mod reassign;
-mod refusals;
 mod repacking;
 mod throttle;
 mod topic_partitions;
@@ -41,11 +40,11 @@ mod users;
 mod versions;
 
 pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
-pub use refusals::{Denial, Refusals};
 pub use repacking::Repacking;
 pub use throttle::Throttles;
 
 use crate::access::Principal;
+use crate::authorizer::Authorizer;
 use crate::cluster::Cluster;
 use crate::config::live::Live;
 use crate::config::topic::Described;
@@ -123,8 +122,7 @@ pub struct Services {
     pub coordinators: Arc<crate::coordinators::Runtime>,
     pub fetch_sessions: FetchSessions,
     pub repacking: Repacking,
-    /// What clients were refused lately.
-    pub refusals: Refusals,
+    pub authorizer: Arc<Authorizer>,
     pub throttles: Throttles,
     /// The settings that requests depend on, read anew for each request.
     pub settings: Live,
@@ -222,7 +220,7 @@ impl Handler for Api {
             if let Answer::Respond(response) = &answer
                 && let Some(change) = order.done(response)
             {
-                refusals::note_change(&context, &change);
+                permission::note_change(&context, &change);
             }
             answer
         })

@@ -1,6 +1,6 @@
 //! Requests that delete, end or move something and have no other place where that is noted, for the audit log.
 //!
-//! Not here: who may order it (`permission`), and who did (`refusals`).
+//! Not here: authorization and the audit line (`permission`).
 
 use crate::access::shortened;
 use logd_proto::api::served::{Request, Response};

@@ -2,12 +2,12 @@
 //!
 //! Promise: a client that asks for something by name and may not have it leaves a line in the log, with what would
 //! allow it. What it only did not get to see leaves none.
-//! Not here: the rules (`access`), and what an API answers to whom it refuses.
+//! Not here: the decision and its auditing (`authorizer`), and what an API answers to whom it refuses.
 
 use super::{Context, Services, errors};
-use crate::access::{Asker, Decision, Kind, Operation, Resource};
+use crate::access::{Kind, Operation, Resource};
+use crate::authorizer::Requester;
 use crate::config::start::Acls;
-use crate::metrics;
 use logd_proto::{ErrorCode, Uuid};
 use std::collections::BTreeMap;
 
@@ -81,7 +81,7 @@ impl Question<'_> {
 impl Services {
     /// Whether ACLs are looked at, if only to log what they would refuse.
     pub(super) fn has_acls(&self) -> bool {
-        self.settings.now().config.auth.acls != Acls::Off
+        self.authorizer.mode() != Acls::Off
     }
 
     /// For the names of a request.
@@ -119,24 +119,7 @@ impl Services {
         context: &Context,
         enough: &[(Operation, Resource<'_>)],
     ) -> bool {
-        let mode = self.settings.now().config.auth.acls;
-        if mode == Acls::Off {
-            return true;
-        }
-        let mut refused = None;
-        for (operation, resource) in enough {
-            let decision = self.decide(context, *operation, *resource);
-            if decision.allowed {
-                return true;
-            }
-            refused = Some((*operation, *resource, decision));
-        }
-        if let Some((operation, resource, decision)) = refused {
-            self.refusals
-                .note(context, operation, resource, &decision, mode);
-            metrics::denied(context.api, mode == Acls::On);
-        }
-        mode == Acls::Log
+        self.authorizer.authorize_any(context.requester(), enough)
     }
 
     /// For what the client did not name, and is to be left out in silence.
@@ -146,38 +129,41 @@ impl Services {
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
-        self.are_open() || self.decide(context, operation, resource).allowed
+        let asker = context.requester().asker();
+        self.authorizer.permits(asker, operation, resource)
     }
 
     /// Whether there is any topic that the client may write to: then it may have a producer id.
     pub(super) fn may_write_anywhere(&self, context: &Context) -> bool {
-        let now = self.settings.now();
-        let (policy, asker) = (&now.config.auth.policy, asker(context));
-        let rules = &self.cluster.view().acls;
-        self.are_open() || rules.decide_any(policy, asker, Operation::Write, Kind::Topic)
+        let asker = context.requester().asker();
+        self.authorizer
+            .permits_some(asker, Operation::Write, Kind::Topic)
     }
 
     /// Whether the client may change what decides who may do what.
     pub(super) fn is_super_user(&self, context: &Context) -> bool {
-        let now = self.settings.now();
-        self.are_open() || now.config.auth.policy.is_super_user(&context.principal)
+        self.authorizer.is_unrestricted(&context.principal)
     }
 
     /// Whether nothing is refused.
     pub(super) fn are_open(&self) -> bool {
-        self.settings.now().config.auth.acls != Acls::On
-    }
-
-    fn decide(&self, context: &Context, operation: Operation, resource: Resource<'_>) -> Decision {
-        let now = self.settings.now();
-        let rules = &self.cluster.view().acls;
-        rules.decide(&now.config.auth.policy, asker(context), operation, resource)
+        self.authorizer.mode() != Acls::On
     }
 }
 
-fn asker(context: &Context) -> Asker<'_> {
-    Asker {
-        principal: &context.principal,
-        host: context.peer.ip(),
+impl Context {
+    pub(super) fn requester(&self) -> Requester<'_> {
+        Requester {
+            principal: &self.principal,
+            peer: self.peer,
+            listener: &self.listener,
+            client_id: self.client_id.as_deref().unwrap_or_default(),
+            api: self.api.name(),
+        }
     }
+}
+
+/// Audits a change that a client made. `change` must not contain secrets, such as the values of settings.
+pub(super) fn note_change(context: &Context, change: &str) {
+    context.requester().audit_change(change);
 }

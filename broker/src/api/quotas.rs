@@ -3,7 +3,7 @@
 //! Invariant: setting an unsupported quota is refused. Removing or listing one succeeds, since none is ever stored.
 //! Not here: keeping to them ([`super::throttle`]).
 
-use super::refusals::note_change;
+use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{CONSUMED, Entity, Operation, PRODUCED, QuotaChange, Resource, Who};
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};

@@ -1,6 +1,6 @@
 //! CreateTopics and DeleteTopics.
 
-use super::refusals::note_change;
+use super::permission::note_change;
 use super::{Context, Services, configs, errors};
 use crate::access::{Kind, Operation, Resource};
 use crate::cluster::{CreatedTopic, NewTopic, Topic};

@@ -3,7 +3,7 @@
 //! As in Kafka it moves no partitions. A broker that has some keeps them and stays registered: to
 //! empty it, operators decommission it.
 
-use super::refusals::note_change;
+use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{Operation, Resource};
 use crate::cluster::UnregisterError;

@@ -4,7 +4,7 @@
 //! nor a part of it is ever logged. Keys that cannot log in are made of it here, before anything is proposed.
 //! Not here: logins, and where users are kept (`cluster`).
 
-use super::refusals::note_change;
+use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{Kind, Operation, Principal, Resource, StoredKeys, UserChange, Users};
 use logd_proto::messages::alter_user_scram_credentials_request::{

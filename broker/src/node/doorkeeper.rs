@@ -104,14 +104,14 @@ fn visitors(limits: &Limits) -> Vec<api::Visitor> {
 }
 
 fn denials(services: &Services) -> Vec<api::Denial> {
-    let mut all = services.denials();
+    let mut all = services.authorizer.denials();
     all.sort_by_key(|denial| Reverse(denial.times));
     let shown = all.into_iter().take(SHOWN_MAX);
     let shown = shown.map(|denial| api::Denial {
-        principal: denial.refused.principal.to_string(),
-        operation: denial.refused.operation.code().into(),
-        resource_kind: denial.refused.kind.code().into(),
-        resource: denial.refused.name,
+        principal: denial.access.principal.to_string(),
+        operation: denial.access.operation.code().into(),
+        resource_kind: denial.access.kind.code().into(),
+        resource: denial.access.name,
         times: denial.times,
         address: denial.address.to_string(),
         seconds_ago: denial.ago.as_secs(),

@@ -5,7 +5,8 @@
 use super::coordinators::Coordinators;
 use super::dials::{self, Dials};
 use super::{Bound, BoundListener, StartError};
-use crate::api::{Api, FetchSessions, Identity, Refusals, Repacking, Services, Throttles};
+use crate::api::{Api, FetchSessions, Identity, Repacking, Services, Throttles};
+use crate::authorizer::Authorizer;
 use crate::cluster::Cluster;
 use crate::config::address::join_host_port;
 use crate::config::live::{FIXED, Live};
@@ -64,6 +65,7 @@ pub(super) struct Parts<'a> {
     pub registry: &'a Arc<Registry>,
     pub disk: &'a Disk,
     pub coordinators: &'a Coordinators,
+    pub authorizer: &'a Arc<Authorizer>,
     pub settings: Live,
     pub bound: &'a Bound,
 }
@@ -86,7 +88,7 @@ pub(super) fn services(
         coordinators: parts.coordinators.runtime.clone(),
         fetch_sessions,
         repacking: Repacking::new(processors),
-        refusals: Refusals::default(),
+        authorizer: parts.authorizer.clone(),
         throttles: Throttles::default(),
         settings: parts.settings,
         identity: identity(config, parts.cluster.node_id(), parts.bound),

@@ -1,5 +1,6 @@
 //! What the rooms of a broker share once it belongs to its cluster.
 
+use crate::authorizer::Authorizer;
 use crate::cluster::{Cluster, Leaders, PeerRequests, Syncs};
 use crate::config::live::Live;
 use crate::config::start::Config;
@@ -22,4 +23,5 @@ pub(super) struct Member {
     pub hearing: Hearing,
     pub links: Links,
     pub settings: Live,
+    pub authorizer: Arc<Authorizer>,
 }

@@ -12,6 +12,7 @@ use super::{
     Bound, Node, StartError, coordinators, doorkeeper, duties, gauges, kafka_ports, seeds, wiring,
 };
 use crate::admin::{AdminListener, Guard, Health, Phase, read_token};
+use crate::authorizer::Authorizer;
 use crate::cluster::{
     self, Claims, Identity, Leaders, PeerRequests, Reconciler, Surroundings, Syncs, Takeover,
 };
@@ -104,6 +105,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         registry: &member.registry,
         disk: &member.disk,
         coordinators: &coordinators,
+        authorizer: &member.authorizer,
         settings: member.settings.clone(),
         bound: &bound,
     };
@@ -282,7 +284,8 @@ async fn join_cluster(
         );
     }
     dials::apply_early(&settings.now().config, &links.throttle, rpc_mode);
-    let permit = wiring::permit(&cluster, &settings);
+    let authorizer = Arc::new(Authorizer::new(cluster.watch(), settings.clone()));
+    let permit = wiring::permit(authorizer.clone(), settings.clone());
     control.open(cluster.clone(), registry.clone(), vitals(&disk), permit);
     let member = Member {
         config,
@@ -296,6 +299,7 @@ async fn join_cluster(
         hearing,
         links,
         settings,
+        authorizer,
     };
     let owned = Owned {
         keeper,

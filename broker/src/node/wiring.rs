@@ -3,10 +3,11 @@
 use super::member::Member;
 use super::{Bound, now_ms};
 use crate::access::{Asker, Operation, Resource};
-use crate::cluster::{BrokerSpec, Claims, Cluster, SpecOf, Topic};
+use crate::authorizer::Authorizer;
+use crate::cluster::{BrokerSpec, Claims, SpecOf, Topic};
 use crate::config::address::join_host_port;
 use crate::config::live::Live;
-use crate::config::start::{Acls, Config};
+use crate::config::start::Config;
 use crate::operator::{Needed, Permit};
 use crate::partition::Spec;
 use crate::raft::Timers;
@@ -41,31 +42,24 @@ pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
 }
 
 /// Whether an operator may do something, by the same rules that count for clients.
-pub(super) fn permit(cluster: &Arc<Cluster>, settings: &Live) -> Permit {
-    let (cluster, settings) = (Arc::downgrade(cluster), settings.clone());
+pub(super) fn permit(authorizer: Arc<Authorizer>, settings: Live) -> Permit {
     Permit(Arc::new(move |caller, host, needed| {
-        let (Some(cluster), now) = (cluster.upgrade(), settings.now()) else {
-            return false;
-        };
-        let auth = &now.config.auth;
-        let (rules, subject) = (&auth.certificate_rules, &caller.subject);
+        let now = settings.now();
+        let (rules, subject) = (&now.config.auth.certificate_rules, &caller.subject);
         let Some(principal) = rules.principal(&subject.name, &subject.legacy_name) else {
             return false;
         };
         let operation = match needed {
             Needed::Describe => Operation::Describe,
             Needed::Alter => Operation::Alter,
-            Needed::SuperUser => {
-                return auth.acls != Acls::On || auth.policy.is_super_user(&principal);
-            }
+            Needed::SuperUser => return authorizer.is_unrestricted(&principal),
         };
         let asker = Asker {
             principal: &principal,
             host,
         };
-        let rules = &cluster.view().acls;
-        let decided = rules.decide(&auth.policy, asker, operation, Resource::CLUSTER);
-        auth.acls != Acls::On || decided.allowed
+        // The operator service writes its own audit line, which includes the order.
+        authorizer.permits(asker, operation, Resource::CLUSTER)
     }))
 }
 

@@ -30,6 +30,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "access",
             "admin",
             "api",
+            "authorizer",
             "cluster",
             "config",
             "consumer_groups",
@@ -54,6 +55,7 @@ const EDGES: &[(&str, &[&str])] = &[
         "api",
         &[
             "access",
+            "authorizer",
             "cluster",
             "config",
             "consumer_groups",
@@ -75,6 +77,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("tree", &["cluster", "coordinators", "partition"]),
+    ("authorizer", &["access", "cluster", "config", "metrics"]),
     ("operator", &["access", "cluster", "partition", "peers"]),
     (
         "consumer_groups",

@@ -5,7 +5,6 @@ use super::table::{
     TLS_RELOADS,
 };
 use super::{CORE, counter, gauge};
-use logd_proto::api::served::ApiKey;
 use metrics_exporter_prometheus::PrometheusRecorder;
 
 /// Exports these counters at zero, because `increase()` misses the event that creates a series.
@@ -18,9 +17,9 @@ pub(super) fn register(recorder: &PrometheusRecorder) {
 }
 
 /// A client asked for what it is not allowed. `refused`: false while refusals are only logged.
-pub fn denied(api: ApiKey, refused: bool) {
+pub fn denied(api: &str, refused: bool) {
     let outcome = if refused { "refused" } else { "logged" };
-    counter(&CORE.recorder, &ACCESS_DENIED, &[api.name(), outcome]).increment(1);
+    counter(&CORE.recorder, &ACCESS_DENIED, &[api, outcome]).increment(1);
 }
 
 /// The audit log lacks some lines.

@@ -51,7 +51,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     set_controller_available(true);
     let traffic = topic_traffic("orders");
     traffic.produced(1, 100);
-    denied(ApiKey::Fetch, true);
+    denied(ApiKey::Fetch.name(), true);
     logged_in("SCRAM-SHA-256", false);
     audit_lines_lost(1);
     tls_handshake_failed();

@@ -2,7 +2,7 @@
 //!
 //! Each resource is changed completely or not at all, and has a result of its own.
 
-use super::super::refusals::note_change;
+use super::super::permission::note_change;
 use super::super::{Context, Services, errors};
 use super::{BROKER, GROUP, TOPIC, broker_named, guarded};
 use crate::access::{Kind, Operation};
