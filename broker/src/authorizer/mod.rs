@@ -10,7 +10,8 @@ mod denials;
 pub use denials::Denial;
 
 use crate::access::{
-    AUDIT, Asker, Decision, Kind, Operation, Policy, Principal, Resource, Rules, Why, shortened,
+    AUDIT, Asker, Decision, Kind, Namespace, Operation, Policy, Principal, Resource, Rules, Why,
+    shortened,
 };
 use crate::cluster::View;
 use crate::config::live::Live;
@@ -129,6 +130,50 @@ impl Authorizer {
             || self.with_rules(|rules, policy| rules.decide_any(policy, asker, operation, kind))
     }
 
+    /// Authorizes an operation on a path in a namespace.
+    pub fn authorize_path(
+        &self,
+        requester: Requester<'_>,
+        operation: Operation,
+        namespace: Namespace,
+        path: &str,
+    ) -> bool {
+        let mode = self.mode();
+        if mode == Acls::Off {
+            return true;
+        }
+        let decision = self.decide_path(requester.asker(), operation, namespace, path);
+        if !decision.allowed {
+            let name = namespace.resource_name(path);
+            self.record_denial(
+                requester,
+                operation,
+                Resource::topic(&name),
+                &decision.why,
+                mode,
+            );
+        }
+        decision.allowed || mode == Acls::Log
+    }
+
+    pub fn permits_path(
+        &self,
+        asker: Asker<'_>,
+        operation: Operation,
+        namespace: Namespace,
+        path: &str,
+    ) -> bool {
+        self.mode() != Acls::On || self.decide_path(asker, operation, namespace, path).allowed
+    }
+
+    /// See [`Rules::is_path_visible`]. False also if ACLs are only logged, so that the caller goes on to
+    /// [`Authorizer::authorize_path`], which records the denial.
+    pub fn is_path_visible(&self, asker: Asker<'_>, namespace: Namespace, path: &str) -> bool {
+        self.mode() == Acls::Off
+            || self
+                .with_rules(|rules, policy| rules.is_path_visible(policy, asker, namespace, path))
+    }
+
     /// Recent denials that the ACLs would still cause.
     pub fn denials(&self) -> Vec<Denial> {
         let mut denials = self.denials.snapshot();
@@ -144,7 +189,13 @@ impl Authorizer {
                     kind: access.kind,
                     name: &access.name,
                 };
-                !self.decide(asker, access.operation, resource).allowed
+                let decision = match Namespace::split(resource) {
+                    Some((namespace, path)) => {
+                        self.decide_path(asker, access.operation, namespace, path)
+                    }
+                    None => self.decide(asker, access.operation, resource),
+                };
+                !decision.allowed
             },
         );
         denials
@@ -152,6 +203,18 @@ impl Authorizer {
 
     fn decide(&self, asker: Asker<'_>, operation: Operation, resource: Resource<'_>) -> Decision {
         self.with_rules(|rules, policy| rules.decide(policy, asker, operation, resource))
+    }
+
+    fn decide_path(
+        &self,
+        asker: Asker<'_>,
+        operation: Operation,
+        namespace: Namespace,
+        path: &str,
+    ) -> Decision {
+        self.with_rules(|rules, policy| {
+            rules.decide_path(policy, asker, operation, namespace, path)
+        })
     }
 
     fn with_rules<T>(&self, decide: impl FnOnce(&Rules, &Policy) -> T) -> T {

@@ -30,5 +30,5 @@ pub use acl::{Acl, AclFilter, AclMistake, Host, Kind, NameFilter, Operation, Pat
 pub use certificate_rules::{CertificateRules, RuleMistake};
 pub use principal::{ANONYMOUS, Principal};
 pub use quotas::{CONSUMED, Entity, Meter, PRODUCED, QuotaChange, Quotas, Sharers, Who};
-pub use rules::{Asker, Decision, Policy, Resource, Rules, Why};
+pub use rules::{Asker, Decision, Namespace, Policy, Resource, Rules, Why};
 pub use users::{StoredKeys, UserChange, Users};

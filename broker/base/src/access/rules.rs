@@ -39,6 +39,33 @@ impl<'a> Resource<'a> {
     }
 }
 
+/// A hierarchy of resources that Kafka's protocol has no resource type for. Its ACLs are topic ACLs on names that no topic
+/// can have: a prefix with a colon, then the path.
+///
+/// Only an allow whose name has that prefix counts, and [`Policy::allow_if_no_acl`] does not apply. So nothing that was
+/// granted for topics opens a namespace. Denies match as usual.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Namespace(&'static str);
+
+impl Namespace {
+    /// The nodes of the coordination tree, such as `tree:/solr`.
+    pub const TREE: Self = Self("tree:");
+
+    const ALL: [Self; 1] = [Self::TREE];
+
+    /// The name that ACLs use for a path.
+    pub fn resource_name(self, path: &str) -> String {
+        [self.0, path].concat()
+    }
+
+    /// The namespace that a resource is in, and its path there.
+    pub fn split(resource: Resource<'_>) -> Option<(Self, &str)> {
+        let name = (resource.kind == Kind::Topic).then_some(resource.name)?;
+        let mut namespaces = Self::ALL.into_iter();
+        namespaces.find_map(|namespace| Some((namespace, name.strip_prefix(namespace.0)?)))
+    }
+}
+
 /// Who asks, and from where.
 #[derive(Debug, Clone, Copy)]
 pub struct Asker<'a> {
@@ -97,6 +124,12 @@ struct Rule {
 }
 
 impl Rule {
+    /// `None` if the ACL's host is invalid.
+    fn of(acl: &Arc<Acl>) -> Option<Self> {
+        let (acl, host) = (acl.clone(), Host::parse(&acl.host)?);
+        Some(Self { acl, host })
+    }
+
     fn is_about(&self, asker: Asker<'_>) -> bool {
         let principal = &self.acl.principal;
         (principal == EVERYBODY || asker.principal.spellings().any(|own| own == principal))
@@ -162,17 +195,14 @@ impl Rules {
 
     /// False if it was there. What never passed [`Acl::check`] is kept, and applies to nobody.
     pub fn insert(&mut self, acl: Acl) -> bool {
-        let host = Host::parse(&acl.host);
         let acl = Arc::new(acl);
         if !self.all.insert(acl.clone()) {
             return false;
         }
-        let Some(host) = host else { return true };
-        let named = self.kinds.entry(acl.kind).or_default();
-        let rule = Rule {
-            acl: acl.clone(),
-            host,
+        let Some(rule) = Rule::of(&acl) else {
+            return true;
         };
+        let named = self.kinds.entry(acl.kind).or_default();
         match acl.pattern {
             Pattern::Literal => named
                 .literal
@@ -241,6 +271,68 @@ impl Rules {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Decision {
+        self.decide_in(None, policy, asker, operation, resource)
+    }
+
+    /// As [`Rules::decide`], for a path in a namespace.
+    pub fn decide_path(
+        &self,
+        policy: &Policy,
+        asker: Asker<'_>,
+        operation: Operation,
+        namespace: Namespace,
+        path: &str,
+    ) -> Decision {
+        let name = namespace.resource_name(path);
+        self.decide_in(
+            Some(namespace),
+            policy,
+            asker,
+            operation,
+            Resource::topic(&name),
+        )
+    }
+
+    /// Whether the asker may learn that a path exists: with Describe on it, or because it leads to a path on which the
+    /// asker has an allow. Clients check each ancestor before they create a node.
+    pub fn is_path_visible(
+        &self,
+        policy: &Policy,
+        asker: Asker<'_>,
+        namespace: Namespace,
+        path: &str,
+    ) -> bool {
+        let decision = self.decide_path(policy, asker, Operation::Describe, namespace, path);
+        if decision.allowed || matches!(decision.why, Why::Acl(_)) {
+            return decision.allowed;
+        }
+        let below = namespace.resource_name(path.trim_end_matches('/')) + "/";
+        // The first ACL with this name in the order of `Acl`: no principal is empty.
+        let first = Acl {
+            kind: Kind::Topic,
+            name: below,
+            pattern: Pattern::Literal,
+            principal: String::new(),
+            host: String::new(),
+            operation: Operation::All,
+            permission: Permission::Deny,
+        };
+        self.all
+            .range::<Acl, _>(&first..)
+            .take_while(|acl| acl.kind == first.kind && acl.name.starts_with(&first.name))
+            .filter(|acl| acl.permission == Permission::Allow)
+            .filter_map(Rule::of)
+            .any(|rule| rule.is_about(asker))
+    }
+
+    fn decide_in(
+        &self,
+        namespace: Option<Namespace>,
+        policy: &Policy,
+        asker: Asker<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Decision {
         if policy.is_super_user(asker.principal) {
             // Being a super user under one spelling does not lift a deny that names the other.
             let mut spellings = asker.principal.spellings();
@@ -272,7 +364,9 @@ impl Rules {
                     why,
                 };
             }
-            if allowing.is_none() && rule.allows(operation) {
+            let counts =
+                namespace.is_none_or(|Namespace(prefix)| rule.acl.name.starts_with(prefix));
+            if allowing.is_none() && counts && rule.allows(operation) {
                 allowing = Some(rule);
             }
         }
@@ -282,7 +376,7 @@ impl Rules {
                 why: Why::Acl(rule.acl.clone()),
             },
             (None, false) => Decision {
-                allowed: policy.allow_if_no_acl,
+                allowed: policy.allow_if_no_acl && namespace.is_none(),
                 why: Why::NoAcl,
             },
             (None, true) => Decision {
@@ -302,7 +396,8 @@ impl Rules {
     ) -> bool {
         let may = |name: &str| {
             let resource = Resource { kind, name };
-            self.decide(policy, asker, operation, resource).allowed
+            Namespace::split(resource).is_none()
+                && self.decide(policy, asker, operation, resource).allowed
         };
         // A name that no ACL is about, unless it is about all.
         if may("\u{10FFFF}") {

@@ -282,3 +282,86 @@ fn a_deny_of_one_spelling_binds_a_super_user_of_the_other() {
         assert_eq!(decision.allowed, allowed, "{denied}");
     }
 }
+
+impl Case {
+    fn with_asker<T>(who: &str, decide: impl FnOnce(Asker<'_>) -> T) -> T {
+        decide(Asker {
+            principal: &Principal::user(who),
+            host: IpAddr::from([10, 0, 0, 1]),
+        })
+    }
+
+    fn may_read_node(&self, who: &str, path: &str) -> bool {
+        let (rules, policy) = (&self.rules, &self.policy);
+        Self::with_asker(who, |asker| {
+            rules
+                .decide_path(policy, asker, Operation::Read, Namespace::TREE, path)
+                .allowed
+        })
+    }
+
+    fn sees_node(&self, who: &str, path: &str) -> bool {
+        Self::with_asker(who, |asker| {
+            self.rules
+                .is_path_visible(&self.policy, asker, Namespace::TREE, path)
+        })
+    }
+}
+
+#[test]
+fn nothing_granted_for_topics_opens_the_tree() {
+    let grants = ["*", "t..", "tree.."].map(|name| allow("*", Operation::All, Kind::Topic, name));
+    for case in [Case::of(grants), Case::of([]).open_without_acl()] {
+        assert!(case.may("ann", Operation::Read, Kind::Topic, "trees"));
+        assert!(!case.may_read_node("ann", "/a"));
+        assert!(!case.sees_node("ann", "/"));
+    }
+}
+
+#[test]
+fn any_matching_deny_closes_the_tree_except_for_super_users() {
+    for name in ["*", "t..", "tree:/..", "tree:/a"] {
+        let mut case = Case::of([
+            allow("*", Operation::All, Kind::Topic, "tree:/.."),
+            deny("ann", Operation::All, Kind::Topic, name),
+        ]);
+        assert!(case.may_read_node("bob", "/a"));
+        assert!(!case.may_read_node("ann", "/a") && !case.sees_node("ann", "/a"));
+        case.policy.super_users.insert("User:ann".into());
+        assert!(case.may_read_node("ann", "/a"));
+    }
+}
+
+#[test]
+fn a_grant_on_a_subtree_reveals_only_its_ancestors() {
+    let case = Case::of([
+        allow("ann", Operation::Read, Kind::Topic, "tree:/a/b"),
+        allow("ann", Operation::Read, Kind::Topic, "tree:/a/b/.."),
+        allow("bob", Operation::Read, Kind::Topic, "tree:/c/d"),
+        deny("ann", Operation::Read, Kind::Topic, "tree:/e/f"),
+        allow("ann", Operation::Read, Kind::Group, "tree:/g/h"),
+    ]);
+    for (path, readable, visible) in [
+        ("/", false, true),
+        ("/a", false, true),
+        ("/a/b", true, true),
+        ("/a/b/c", true, true),
+        ("/a/bc", false, false),
+        ("/ab", false, false),
+        ("/c", false, false),
+        ("/e", false, false),
+        ("/g", false, false),
+    ] {
+        let found = (case.may_read_node("ann", path), case.sees_node("ann", path));
+        assert_eq!(found, (readable, visible), "{path}");
+    }
+}
+
+#[test]
+fn a_grant_on_the_tree_is_no_grant_on_any_topic() {
+    let case = Case::of([allow("ann", Operation::All, Kind::Topic, "tree:/..")]);
+    assert!(!Case::with_asker("ann", |asker| {
+        case.rules
+            .decide_any(&case.policy, asker, Operation::Write, Kind::Topic)
+    }));
+}
