@@ -224,12 +224,24 @@ fn respond(
     }
 }
 
-fn find(services: &Services, wanted: &Wanted) -> Result<Arc<Partition>, ErrorCode> {
-    let index = wanted.partition.partition;
-    match &wanted.topic {
-        Topic::Name(name) => services.partition_by_name(name, index),
-        Topic::Id(id) => services.partition_by_id(id, index),
+fn find(
+    services: &Services,
+    context: &Context,
+    wanted: &Wanted,
+) -> Result<Arc<Partition>, ErrorCode> {
+    let view = services.cluster.view();
+    let topic = match &wanted.topic {
+        Topic::Name(name) => view.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
+        Topic::Id(id) => view.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?,
+    };
+    if !services.may_fetch(context, topic) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
     }
+    services.partition_of(
+        &topic.id,
+        topic.partitions.len(),
+        wanted.partition.partition,
+    )
 }
 
 fn check(readable: &mut Question<'_>, topic: &Topic) -> Result<(), ErrorCode> {
@@ -288,7 +300,7 @@ async fn read_all(reader: &Reader<'_>, wanted: &[Wanted], previous: Pass) -> Pas
             pass.high_watermarks.push(high_watermark);
             continue;
         }
-        let found = allowed.and_then(|()| find(services, want));
+        let found = allowed.and_then(|()| find(services, context, want));
         pass.high_watermarks
             .push(found.as_ref().ok().map(|partition| partition.progress()));
         let mut response = match found {

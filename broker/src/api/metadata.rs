@@ -166,7 +166,8 @@ fn one(
     if let Some(topic) = state.topic(&name) {
         return Found::Answer(describe(services, topic, away));
     }
-    if !(allow_create && services.settings.now().config.topics.auto_create) {
+    let auto_create = allow_create && services.settings.now().config.topics.auto_create;
+    if !auto_create || services.is_reserved(&name) {
         let code = if is_legal(&name) {
             ErrorCode::UnknownTopicOrPartition
         } else {
@@ -187,7 +188,7 @@ async fn create(
     names: Vec<StrBytes>,
     away: &BTreeSet<i32>,
 ) -> Vec<MetadataResponseTopic> {
-    let new = |name: &StrBytes| match services.coordinators.spec_of(name) {
+    let new = |name: &StrBytes| match services.readable_spec(name) {
         // A Metadata request for a coordinator's topic must not create it with other settings.
         Some(spec) => spec.new_topic(&services.settings.now().config),
         None => NewTopic {

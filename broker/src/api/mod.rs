@@ -24,6 +24,7 @@ mod operations;
 mod orders;
 mod partitions;
 mod permission;
+mod private_topics;
 mod produce;
 mod producer_id;
 mod producers;
@@ -325,13 +326,6 @@ impl Services {
         let topic = state
             .topic(topic)
             .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        self.partition_of(&topic.id, topic.partitions.len(), index)
-    }
-
-    /// A partition by topic id (KIP-516).
-    fn partition_by_id(&self, topic: &Uuid, index: i32) -> Result<Arc<Partition>, ErrorCode> {
-        let state = self.cluster.view();
-        let topic = state.topic_by_id(topic).ok_or(ErrorCode::UnknownTopicId)?;
         self.partition_of(&topic.id, topic.partitions.len(), index)
     }
 

@@ -218,7 +218,7 @@ async fn queue(
         return Err(explained(
             index,
             ErrorCode::InvalidTopic,
-            "the topic is internal: only group requests write to it",
+            "the topic is internal: only the broker writes to it",
         ));
     }
     let begun = Instant::now();

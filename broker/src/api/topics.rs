@@ -1,6 +1,6 @@
 //! CreateTopics and DeleteTopics.
 
-use super::permission::note_change;
+use super::permission::{Question, note_change};
 use super::{Context, Services, configs, errors};
 use crate::access::{Kind, Operation, Resource};
 use crate::cluster::{CreatedTopic, NewTopic, Topic};
@@ -34,7 +34,9 @@ pub async fn create(
     let creatable = services.question(&context, Operation::Create, Kind::Topic);
     let mut creatable = creatable.or_with_cluster(Operation::Create);
     let names = request.topics.iter().map(|t| t.name.clone());
-    let names: Vec<_> = names.map(|n| (creatable.check(&n), n)).collect();
+    let names: Vec<_> = names
+        .map(|n| (check_creatable(&services, &mut creatable, &n), n))
+        .collect();
     let allowed = request.topics.into_iter().zip(&names);
     let allowed = allowed.filter(|(_, (allowed, _))| allowed.is_ok());
     let wanted = allowed
@@ -47,12 +49,8 @@ pub async fn create(
     let mut created = created.into_iter();
     let defaults = services.settings.now().topics.clone();
     let topics = names.into_iter().filter_map(|(allowed, name)| {
-        if let Err(code) = allowed {
-            return Some(not_created(
-                name,
-                code,
-                "you may not create this topic".into(),
-            ));
+        if let Err((code, why)) = allowed {
+            return Some(not_created(name, code, why.into()));
         }
         let topic = Resource::topic(&name);
         let shows = services.may_see(&context, Operation::DescribeConfigs, topic);
@@ -66,10 +64,29 @@ pub async fn create(
     message!(CreateTopicsResponse { topics })
 }
 
+fn check_creatable(
+    services: &Services,
+    creatable: &mut Question<'_>,
+    name: &str,
+) -> Result<(), (ErrorCode, &'static str)> {
+    let allowed = creatable.check(name);
+    allowed.map_err(|code| (code, "you may not create this topic"))?;
+    if !services.is_reserved(name) {
+        return Ok(());
+    }
+    Err(match services.cluster.view().topic(name) {
+        Some(_) => (ErrorCode::TopicAlreadyExists, "the topic already exists"),
+        None => (
+            ErrorCode::InvalidTopic,
+            "the name is reserved for a service, which creates the topic itself",
+        ),
+    })
+}
+
 fn new_topic(services: &Services, topic: CreatableTopic) -> NewTopic {
     NewTopic {
         // As in Kafka, the name decides, whoever creates the topic.
-        internal: services.coordinators.spec_of(&topic.name).is_some(),
+        internal: services.readable_spec(&topic.name).is_some(),
         name: topic.name.to_string(),
         partitions: (topic.num_partitions != DEFAULT).then_some(topic.num_partitions),
         replication: (i32::from(topic.replication_factor) != DEFAULT)
@@ -228,5 +245,16 @@ fn find_deletable(
         return Err((ErrorCode::TopicAuthorizationFailed, why));
     }
     let unknown = (ErrorCode::UnknownTopicOrPartition, "there is no such topic");
-    found.cloned().ok_or(unknown)
+    let topic = found.ok_or(unknown)?;
+    if services.is_private(topic) {
+        if !services.may_delete_private(context, topic) {
+            let why = "the topic holds the state of a service: only super users (`auth.super_users`) can delete it";
+            return Err((ErrorCode::TopicAuthorizationFailed, why));
+        }
+        if services.is_reserved(&topic.name) {
+            let why = "the topic holds the state of a running service: turn the service off on all brokers first";
+            return Err((ErrorCode::InvalidTopic, why));
+        }
+    }
+    Ok(topic.clone())
 }

@@ -18,6 +18,8 @@ pub struct DeniedAccess {
     pub operation: Operation,
     pub kind: Kind,
     pub name: String,
+    /// False if the operation is reserved for super users.
+    pub grantable: bool,
 }
 
 /// A denial and its repeats, as operators see them.
@@ -97,6 +99,7 @@ mod tests {
             operation: Operation::Read,
             kind: Kind::Topic,
             name: name.to_string(),
+            grantable: true,
         };
         let at = |seconds| start + Duration::from_secs(seconds);
         let count = |name, now| denials.count(access(name), [127, 0, 0, 1].into(), now);

@@ -115,7 +115,7 @@ impl Authorizer {
             denied = Some((operation, resource, decision));
         }
         if let Some((operation, resource, decision)) = denied {
-            self.record_denial(requester, operation, resource, &decision.why, mode);
+            self.record_denial(requester, operation, resource, Some(&decision.why), mode);
         }
         mode == Acls::Log
     }
@@ -128,6 +128,20 @@ impl Authorizer {
     pub fn permits_some(&self, asker: Asker<'_>, operation: Operation, kind: Kind) -> bool {
         self.mode() != Acls::On
             || self.with_rules(|rules, policy| rules.decide_any(policy, asker, operation, kind))
+    }
+
+    /// Authorizes an operation that is reserved for super users, whatever the mode.
+    pub fn authorize_super_user(
+        &self,
+        requester: Requester<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let allowed = self.is_super_user(requester.principal);
+        if !allowed {
+            self.record_denial(requester, operation, resource, None, Acls::On);
+        }
+        allowed
     }
 
     /// Authorizes an operation on a path in a namespace.
@@ -149,7 +163,7 @@ impl Authorizer {
                 requester,
                 operation,
                 Resource::topic(&name),
-                &decision.why,
+                Some(&decision.why),
                 mode,
             );
         }
@@ -174,7 +188,7 @@ impl Authorizer {
                 .with_rules(|rules, policy| rules.is_path_visible(policy, asker, namespace, path))
     }
 
-    /// Recent denials that the ACLs would still cause.
+    /// Recent denials that are still in effect and that a change of ACLs can lift.
     pub fn denials(&self) -> Vec<Denial> {
         let mut denials = self.denials.snapshot();
         denials.retain(
@@ -195,7 +209,7 @@ impl Authorizer {
                     }
                     None => self.decide(asker, access.operation, resource),
                 };
-                !decision.allowed
+                access.grantable && !decision.allowed
             },
         );
         denials
@@ -223,12 +237,13 @@ impl Authorizer {
         decide(&metadata.acls, &self.settings.now().config.auth.policy)
     }
 
+    /// `why` is `None` if the operation is reserved for super users.
     fn record_denial(
         &self,
         requester: Requester<'_>,
         operation: Operation,
         resource: Resource<'_>,
-        why: &Why,
+        why: Option<&Why>,
         mode: Acls,
     ) {
         metrics::denied(requester.api, mode == Acls::On);
@@ -237,14 +252,16 @@ impl Authorizer {
             operation,
             kind: resource.kind,
             name: shortened(resource.name).to_owned(),
+            grantable: why.is_some(),
         };
         let address = requester.peer.ip();
         let Some(suppressed) = self.denials.count(access, address, Instant::now()) else {
             return;
         };
         let why = match why {
-            Why::Acl(acl) => format!("an ACL forbids it: {acl}"),
-            _ => "no ACL allows it".to_owned(),
+            Some(Why::Acl(acl)) => format!("an ACL forbids it: {acl}"),
+            Some(_) => "no ACL allows it".to_owned(),
+            None => "only super users may (auth.super_users)".to_owned(),
         };
         audit!(
             requester,

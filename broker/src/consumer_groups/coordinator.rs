@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::cluster::FeatureLevel;
 use crate::coordinators::{
-    CoordinatorError, CorruptionPolicy, PendingResponse, RefusalPolicy, RegistrationError, Runtime,
-    Service, ServiceSpec, StandbyPolicy, TopicInfo,
+    ClientAccess, CoordinatorError, CorruptionPolicy, PendingResponse, RefusalPolicy,
+    RegistrationError, Runtime, Service, ServiceSpec, StandbyPolicy, TopicInfo,
 };
 use crate::metrics;
 use crate::partition::Ending;
@@ -29,6 +29,7 @@ const SPEC: ServiceSpec = ServiceSpec {
     topic: super::OFFSETS_TOPIC,
     partitions: |config| config.topics.offsets_partitions,
     feature_level: FeatureLevel::FIRST,
+    client_access: ClientAccess::Readable,
     on_corrupt_record: CorruptionPolicy::Skip,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 65_536,

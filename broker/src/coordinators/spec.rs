@@ -31,6 +31,18 @@ pub enum StandbyPolicy {
     Warm,
 }
 
+/// What Kafka's clients may do with a service's topic. They can never produce to it.
+#[derive(Clone, Copy, Debug)]
+pub enum ClientAccess {
+    /// As with Kafka's internal topics, ACLs decide who creates, fetches, configures and deletes it.
+    Readable,
+    /// Only the service creates it, its essential settings are fixed, and only super users fetch it.
+    Private {
+        /// While the service is enabled, clients can neither delete the topic nor create an ordinary one of its name.
+        is_enabled: fn(&Config) -> bool,
+    },
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceSpec {
     /// The internal topic, which also names the service.
@@ -39,6 +51,7 @@ pub struct ServiceSpec {
     pub partitions: fn(&Config) -> i32,
     /// Below this level the runtime neither creates the topic nor forwards requests.
     pub feature_level: FeatureLevel,
+    pub client_access: ClientAccess,
     pub on_corrupt_record: CorruptionPolicy,
     pub on_refused_write: RefusalPolicy,
     /// How many writes and messages a shard may accumulate behind its in-flight append. Further

@@ -14,6 +14,7 @@ const SPEC: ServiceSpec = ServiceSpec {
     topic: "__list",
     partitions: |_| 1,
     feature_level: BUILD,
+    client_access: ClientAccess::Readable,
     on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailAllPending,
     backlog_max: 100,

@@ -11,8 +11,9 @@ use super::shard::{Message, Request, Settings, TransactionShard, TxnResponder};
 use super::verification::{VerifyPartition, verdict};
 use crate::cluster::FeatureLevel;
 use crate::coordinators::{
-    CoordinatorError, CorruptionPolicy, Lease, Producer, RefusalPolicy, RegistrationError, Route,
-    Runtime, Service, ServiceSpec, ShardFactory, StandbyPolicy, TopicInfo,
+    ClientAccess, CoordinatorError, CorruptionPolicy, Lease, Producer, RefusalPolicy,
+    RegistrationError, Route, Runtime, Service, ServiceSpec, ShardFactory, StandbyPolicy,
+    TopicInfo,
 };
 use crate::partition::NotPart;
 use crate::{consumer_groups, metrics};
@@ -28,6 +29,7 @@ const SPEC: ServiceSpec = ServiceSpec {
     topic: TRANSACTIONS_TOPIC,
     partitions: |config| config.topics.transactions_partitions,
     feature_level: FeatureLevel::TRANSACTIONS,
+    client_access: ClientAccess::Readable,
     on_corrupt_record: CorruptionPolicy::Skip,
     // Each transactional id has at most one write pending.
     on_refused_write: RefusalPolicy::FailBatch,

@@ -7,8 +7,8 @@ use super::settings::TreeSettings;
 use super::shard::{ConnectionId, Message, TreeFactory};
 use crate::cluster::FeatureLevel;
 use crate::coordinators::{
-    CoordinatorError, CorruptionPolicy, PartitionLeader, RefusalPolicy, RegistrationError, Runtime,
-    Service, ServiceSpec, StandbyPolicy, TopicInfo,
+    ClientAccess, CoordinatorError, CorruptionPolicy, PartitionLeader, RefusalPolicy,
+    RegistrationError, Runtime, Service, ServiceSpec, StandbyPolicy, TopicInfo,
 };
 use logd_proto::zookeeper::ConnectRequest;
 use parking_lot::Mutex;
@@ -24,6 +24,9 @@ pub const SPEC: ServiceSpec = ServiceSpec {
     topic: TOPIC,
     partitions: |_| 1,
     feature_level: FeatureLevel::TREE,
+    client_access: ClientAccess::Private {
+        is_enabled: |_| false,
+    },
     on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     // The shard hands over one write at a time, and rolls back the others itself.
     on_refused_write: RefusalPolicy::FailBatch,

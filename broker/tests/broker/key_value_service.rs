@@ -21,6 +21,7 @@ const SPEC: ServiceSpec = ServiceSpec {
     topic: "__key_value",
     partitions: |_| 4,
     feature_level: BUILD,
+    client_access: ClientAccess::Readable,
     on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailBatch,
     backlog_max: 1_000,

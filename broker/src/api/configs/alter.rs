@@ -3,7 +3,7 @@
 //! Each resource is changed completely or not at all, and has a result of its own.
 
 use super::super::permission::note_change;
-use super::super::{Context, Services, errors};
+use super::super::{Context, Services, errors, private_topics};
 use super::{BROKER, GROUP, TOPIC, broker_named, guarded};
 use crate::access::{Kind, Operation};
 use crate::cluster::{
@@ -245,6 +245,11 @@ async fn alter(
     let cluster = &services.cluster;
     match wanted.kind {
         TOPIC => {
+            if services.names_private_topic(&wanted.name) {
+                let keys = alteration.changes.keys().map(String::as_str);
+                private_topics::check_settings(&wanted.name, keys, wanted.replace)
+                    .map_err(AlterTopicError::InvalidConfig)?;
+            }
             let done = cluster.alter_topic(&wanted.name, alteration, validate_only);
             Ok(done.await?)
         }

@@ -71,6 +71,9 @@ async fn one(
 }
 
 async fn end(services: &Services, topic: &str, index: i32, ending: Ending) -> ErrorCode {
+    if services.names_private_topic(topic) {
+        return ErrorCode::InvalidTopic;
+    }
     let partition = match services.partition_by_name(topic, index) {
         Ok(partition) => partition,
         Err(code) => return code,

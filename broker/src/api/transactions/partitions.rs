@@ -76,6 +76,8 @@ async fn one(
     let obstacles = topics.iter().flat_map(|topic| {
         let known = view.topic(&topic.name);
         let allowed = match is_from_broker {
+            // The transaction's marker would be written to it.
+            _ if known.is_some_and(|t| services.is_private(t)) => Err(denied(Kind::Topic)),
             true => Ok(()),
             // What the broker itself keeps is no client's to write.
             false if known.is_some_and(|t| t.internal) => Err(denied(Kind::Topic)),

@@ -1,0 +1,90 @@
+//! What Kafka's clients may do with a private internal topic: one whose records a service protects with permissions of
+//! its own, and which only that service creates.
+//!
+//! Produce, DeleteRecords and CreatePartitions refuse every internal topic, and need nothing from here.
+
+use super::{Context, Services};
+use crate::access::{Operation, Resource};
+use crate::cluster::Topic;
+use crate::coordinators::{ClientAccess, ServiceSpec};
+
+/// The settings of a private topic that may change. None of them can lose a record or limit the size of one.
+const TUNABLE_SETTINGS: [&str; 8] = [
+    "follower.replication.throttled.replicas",
+    "leader.replication.throttled.replicas",
+    "max.compaction.lag.ms",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "min.insync.replicas",
+    "segment.bytes",
+    "segment.ms",
+];
+
+impl Services {
+    /// An internal topic is private unless its service says otherwise, so the records stay protected at a broker that
+    /// does not run the service.
+    pub(super) fn is_private(&self, topic: &Topic) -> bool {
+        topic.internal && self.readable_spec(&topic.name).is_none()
+    }
+
+    pub(super) fn names_private_topic(&self, name: &str) -> bool {
+        let view = self.cluster.view();
+        view.topic(name).is_some_and(|topic| self.is_private(topic))
+    }
+
+    /// Whether a service that creates a private topic of this name is enabled at this broker.
+    pub(super) fn is_reserved(&self, name: &str) -> bool {
+        match self
+            .coordinators
+            .spec_of(name)
+            .map(|spec| spec.client_access)
+        {
+            Some(ClientAccess::Private { is_enabled }) => is_enabled(&self.settings.now().config),
+            _ => false,
+        }
+    }
+
+    /// Only super users fetch a private topic, even without ACLs: the service's own permissions apply there too.
+    pub(super) fn may_fetch(&self, context: &Context, topic: &Topic) -> bool {
+        let resource = Resource::topic(&topic.name);
+        !self.is_private(topic)
+            || self
+                .authorizer
+                .authorize_super_user(context.requester(), Operation::Read, resource)
+    }
+
+    /// Deleting a private topic erases its service's state. ACLs cannot grant that.
+    pub(super) fn may_delete_private(&self, context: &Context, topic: &Topic) -> bool {
+        let resource = Resource::topic(&topic.name);
+        self.are_open()
+            || self.authorizer.authorize_super_user(
+                context.requester(),
+                Operation::Delete,
+                resource,
+            )
+    }
+
+    /// The service whose topic has this name, if clients may create that topic for it.
+    pub(super) fn readable_spec(&self, name: &str) -> Option<ServiceSpec> {
+        let spec = self.coordinators.spec_of(name)?;
+        matches!(spec.client_access, ClientAccess::Readable).then_some(spec)
+    }
+}
+
+/// Checks a change to a private topic's settings. `replaces_all` resets the settings that are not named.
+///
+/// # Errors
+/// A message for the client.
+pub(super) fn check_settings<'a>(
+    topic: &str,
+    mut keys: impl Iterator<Item = &'a str>,
+    replaces_all: bool,
+) -> Result<(), String> {
+    if replaces_all || !keys.all(|key| TUNABLE_SETTINGS.contains(&key)) {
+        return Err(format!(
+            "{topic} holds the state of a service. Only these settings can be changed, with IncrementalAlterConfigs: {}",
+            TUNABLE_SETTINGS.join(", ")
+        ));
+    }
+    Ok(())
+}
