@@ -48,7 +48,10 @@ pub struct What {
     /// Transactional ids that the producer uses (Write, which implies Describe)
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
-    /// Operations on the resources given by --topic, --on-group, --on-transactional-id and --on-cluster
+    /// Node of the ZooKeeper tree, with everything below it (all operations, or those of --operation)
+    #[arg(long, value_name = "PATH", value_parser = Subtree::parse)]
+    tree: Vec<Subtree>,
+    /// Operations on the resources given by --topic, --on-group, --on-transactional-id, --on-cluster and --tree
     #[arg(long, value_delimiter = ',', value_parser = operation())]
     operation: Vec<Operation>,
     /// Apply --operation to this topic
@@ -82,6 +85,9 @@ pub struct Filter {
     /// Only ACLs that apply to this transactional id, including prefixed and wildcard ACLs
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
+    /// Only ACLs that apply to this node of the ZooKeeper tree or to all its children, including those of its ancestors
+    #[arg(long, value_name = "PATH", value_parser = Subtree::parse)]
+    tree: Option<Subtree>,
     /// Only ACLs on the cluster resource
     #[arg(long)]
     on_cluster: bool,
@@ -105,6 +111,44 @@ enum Permission {
     Deny,
 }
 
+/// Brokers read topic ACLs whose names start with this as ACLs of the ZooKeeper tree.
+pub const TREE_PREFIX: &str = "tree:";
+
+/// A `--tree` argument, as the name patterns of its ACLs.
+#[derive(Clone, Debug)]
+struct Subtree(Vec<String>);
+
+impl Subtree {
+    /// `/a` takes two patterns, because the prefix `/a` alone would also cover `/ab`.
+    fn parse(path: &str) -> Result<Self, &'static str> {
+        if !path.starts_with('/') || path.contains("//") {
+            return Err("write an absolute path, such as /solr");
+        }
+        let name = format!("{TREE_PREFIX}{}", path.trim_end_matches('/'));
+        Ok(Self(match path {
+            "/" => vec![format!("{name}/*")],
+            _ if name.ends_with('*') => vec![name],
+            _ => vec![name.clone(), format!("{name}/*")],
+        }))
+    }
+
+    fn selects(&self, acl: &Acl, exact: bool) -> bool {
+        // A broker ignores other allows for the tree.
+        let counts = !acl.allowed || acl.name.starts_with(TREE_PREFIX);
+        acl.kind == ResourceKind::Topic
+            && counts
+            && self.0.iter().any(|name| matches_name(acl, name, exact))
+    }
+}
+
+fn matches_name(acl: &Acl, name: &str, exact: bool) -> bool {
+    match acl.is_prefix {
+        _ if exact => acl.pattern() == name,
+        true => name.starts_with(&acl.name),
+        false => acl.name == name || acl.name == "*",
+    }
+}
+
 fn operation() -> impl TypedValueParser<Value = Operation> {
     let names = Operation::ALL.iter().map(|operation| operation.name());
     PossibleValuesParser::new(names).try_map(|name| {
@@ -118,6 +162,7 @@ impl What {
         let resources = [&self.topic, &self.on_group, &self.on_transactional_id];
         !self.operation.is_empty()
             && !self.on_cluster
+            && self.tree.is_empty()
             && resources.iter().all(|names| names.is_empty())
     }
 
@@ -157,9 +202,20 @@ impl What {
             let named = named.iter();
             named.map(|(kind, name)| (*operation, *kind, *name))
         });
-        let all = usual.chain(single).map(|(operation, kind, name)| {
-            Acl::allow(&self.principal, operation, kind, name).from_host(&self.host)
+        let tree_operations = match self.operation.as_slice() {
+            [] => &[Operation::All],
+            given => given,
+        };
+        let tree = tree_operations.iter().flat_map(|operation| {
+            let names = self.tree.iter().flat_map(|subtree| &subtree.0);
+            names.map(|name| (*operation, ResourceKind::Topic, name.as_str()))
         });
+        let all = usual
+            .chain(single)
+            .chain(tree)
+            .map(|(operation, kind, name)| {
+                Acl::allow(&self.principal, operation, kind, name).from_host(&self.host)
+            });
         all.collect()
     }
 }
@@ -177,7 +233,14 @@ impl Filter {
 
     fn matches_resource(&self, acl: &Acl, exact: bool) -> bool {
         let names = [&self.topic, &self.group, &self.transactional_id];
-        if !self.on_cluster && names.iter().all(|name| name.is_none()) {
+        if !self.on_cluster && self.tree.is_none() && names.iter().all(|name| name.is_none()) {
+            return true;
+        }
+        if self
+            .tree
+            .as_ref()
+            .is_some_and(|tree| tree.selects(acl, exact))
+        {
             return true;
         }
         let name = match acl.kind {
@@ -187,11 +250,8 @@ impl Filter {
             ResourceKind::Cluster => return self.on_cluster,
             _ => return false,
         };
-        name.as_ref().is_some_and(|name| match acl.is_prefix {
-            _ if exact => acl.pattern() == *name,
-            true => name.starts_with(&acl.name),
-            false => acl.name == *name || acl.name == "*",
-        })
+        name.as_ref()
+            .is_some_and(|name| matches_name(acl, name, exact))
     }
 }
 
@@ -251,7 +311,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
     if let Action::Allow(what) | Action::Deny(what) = &action
         && what.has_unused_operation()
     {
-        context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id or --on-cluster");
+        context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster or --tree");
     }
     match action {
         Action::Allow(what) => add(context, what.acls()).await,
@@ -351,6 +411,54 @@ mod tests {
         let single = acls("User:a --operation alter,describe --topic x --on-cluster");
         assert_eq!(single.len(), 4);
         assert!(single.contains(&(Operation::Alter, Cluster, "kafka-cluster".into())));
+    }
+
+    #[test]
+    fn a_subtree_covers_its_root_and_descendants_but_no_sibling() {
+        let names = |line| {
+            Vec::from_iter(
+                acls(line)
+                    .into_iter()
+                    .map(|(operation, _, name)| (operation, name)),
+            )
+        };
+        let all = |name: &str| (Operation::All, name.to_owned());
+        assert_eq!(
+            names("User:a --tree /a"),
+            [all("tree:/a"), all("tree:/a/*")]
+        );
+        assert_eq!(names("User:a --tree /a/"), names("User:a --tree /a"));
+        assert_eq!(names("User:a --tree /job-*"), [all("tree:/job-*")]);
+        assert_eq!(
+            names("User:a --tree / --operation read"),
+            [(Operation::Read, "tree:/*".to_owned())]
+        );
+        for path in ["", "a", "//", "/a//b"] {
+            assert!(Subtree::parse(path).is_err(), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_tree_filter_finds_the_acls_that_the_broker_applies() {
+        let filter = |exact| Filter {
+            tree: Subtree::parse("/a/b").ok(),
+            exact,
+            ..Filter::default()
+        };
+        let allow = |name| Acl::allow("User:a", Operation::Read, ResourceKind::Topic, name);
+        for (acl, applies, exact) in [
+            (allow("tree:/a/b"), true, true),
+            (allow("tree:/a/b/*"), true, true),
+            (allow("tree:/a/*"), true, false),
+            (allow("*").denied(), true, false),
+            (allow("*"), false, false),
+            (allow("t*"), false, false),
+            (allow("tree:/a/bc"), false, false),
+            (allow("tree:/a/b/c"), false, false),
+        ] {
+            let found = (filter(false).finds(&acl), filter(true).finds(&acl));
+            assert_eq!(found, (applies, exact), "{acl:?}");
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use super::ago;
+use crate::acl::TREE_PREFIX;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::output::{Shown, Table, or_dash};
@@ -73,6 +74,10 @@ fn command(
     name: &str,
 ) -> Option<String> {
     let what = match (operation, kind) {
+        // Not `--tree`, which would also allow everything below the node.
+        (_, ResourceKind::Topic) if name.starts_with(TREE_PREFIX) => {
+            format!("--operation {} --topic=", operation.name())
+        }
         (Operation::Write, ResourceKind::Topic) => "--produce=".to_owned(),
         (Operation::Read, ResourceKind::Topic) => "--consume=".to_owned(),
         (Operation::Read, ResourceKind::Group) => "--group=".to_owned(),
@@ -180,6 +185,7 @@ mod tests {
             denial("User:e", Operation::Delete, Topic, "$x"),
             denial("User:f", Operation::Write, TransactionalId, "t"),
             denial("User:g", Operation::Read, Group, "star*"),
+            denial("User:h", Operation::Read, Topic, "tree:/a"),
         ];
         let broker = || api::BrokerSecurity {
             denials: denials.clone(),
@@ -201,6 +207,7 @@ mod tests {
                 Some("logctl acl allow User:e --operation delete --topic='$x'"),
                 Some("logctl acl allow User:f --transactional-id=t"),
                 None,
+                Some("logctl acl allow User:h --operation read --topic=tree:/a"),
             ]
         );
     }
