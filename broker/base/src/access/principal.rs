@@ -36,7 +36,8 @@ impl Principal {
         }
     }
 
-    pub(super) fn with_alias(self, name: &str) -> Self {
+    /// Adds the name that logd up to 7423c59 derived from the same certificate.
+    pub fn with_alias(self, name: &str) -> Self {
         let alias = (name != self.name()).then(|| Self::user(name).text);
         Self { alias, ..self }
     }
@@ -47,7 +48,7 @@ impl Principal {
     }
 
     /// [`Principal::name`], then the alias's name.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> impl Iterator<Item = &str> {
         self.spellings()
             .map(|text| text.strip_prefix(USER).unwrap_or(text))
     }

@@ -4,10 +4,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use logd_proto::scram::{ITERATIONS, Keys, Mechanism};
+use logd_proto::scram::{ITERATIONS, Keys, Mechanism, SaltedPassword};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroU32;
 
 /// A user's keys for one mechanism, as the metadata log has them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +120,23 @@ impl Users {
         }
     }
 
+    /// For protocols that send the password itself: the first of `mechanisms` whose keys derive from `password`.
+    ///
+    /// Takes milliseconds. A name without a user takes as long as some user's, and every mechanism is always tried.
+    pub fn verify_password(
+        &self,
+        user: &str,
+        password: &[u8],
+        mechanisms: &[Mechanism],
+    ) -> Option<Mechanism> {
+        mechanisms.iter().fold(None, |found, &mechanism| {
+            let decoy = self.false_keys(user, mechanism);
+            let keys = self.keys(user, mechanism).unwrap_or(decoy);
+            let matches = derives_from(&keys, mechanism, password);
+            found.or(matches.then_some(mechanism))
+        })
+    }
+
     /// The keys that a name without a user seems to have: the same each time, and of the same shape as some user's. Nobody
     /// has a password for them.
     pub fn false_keys(&self, name: &str, mechanism: Mechanism) -> Keys {
@@ -138,6 +156,18 @@ impl Users {
             server: vec![0; SALT_BYTES],
         }
     }
+}
+
+fn derives_from(keys: &Keys, mechanism: Mechanism, password: &[u8]) -> bool {
+    let Some(iterations) = NonZeroU32::new(keys.iterations) else {
+        return false;
+    };
+    let salted = SaltedPassword::of(mechanism, password, &keys.salt, iterations);
+    let derived = Keys::new(mechanism, &salted, Vec::new(), keys.iterations);
+    // `hmac::verify` is ring's comparison in constant time.
+    let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &keys.salt);
+    let expected = ring::hmac::sign(&key, &keys.stored);
+    ring::hmac::verify(&key, &derived.stored, expected.as_ref()).is_ok()
 }
 
 /// How long salts are where there are no users yet.
@@ -175,6 +205,25 @@ mod tests {
         assert!(users.has("ann") && users.keys("ann", Mechanism::Sha256).is_none());
         users.change(change("ann", Mechanism::Sha512, None), "");
         assert!(users.is_empty());
+    }
+
+    #[test]
+    fn a_password_is_verified_against_the_enabled_mechanisms() {
+        let (mechanism, iterations) = (Mechanism::Sha256, NonZeroU32::new(2).unwrap());
+        let salted = SaltedPassword::of(mechanism, b"right", b"salt", iterations);
+        let keys = Keys::new(mechanism, &salted, b"salt".to_vec(), iterations.get());
+        let mut users = Users::default();
+        users.change(change("ann", mechanism, Some(&keys)), "secret");
+        assert_eq!(
+            users.verify_password("ann", b"right", &Mechanism::ALL),
+            Some(mechanism)
+        );
+        assert_eq!(
+            users.verify_password("ann", b"right", &[Mechanism::Sha512]),
+            None
+        );
+        assert_eq!(users.verify_password("ann", b"wrong", &[mechanism]), None);
+        assert_eq!(users.verify_password("bob", b"right", &[mechanism]), None);
     }
 
     #[test]
