@@ -9,6 +9,7 @@ pub mod node;
 pub mod admin;
 pub mod operator;
 pub mod server;
+pub mod zookeeper;
 
 pub mod api;
 pub mod authorizer;

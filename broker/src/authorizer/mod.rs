@@ -80,6 +80,11 @@ impl Authorizer {
         }
     }
 
+    /// The metadata that decisions are based on, for waiting until users or ACLs change.
+    pub fn metadata(&self) -> View {
+        self.metadata.clone()
+    }
+
     /// The current value of `auth.acls`.
     pub fn mode(&self) -> Acls {
         self.settings.now().config.auth.acls

@@ -29,14 +29,14 @@ pub struct Entrance {
 }
 
 /// A client whose stream is ready.
-pub(super) struct Entered {
+pub(crate) struct Entered {
     pub stream: Stream,
     pub encrypted: bool,
     pub certified: Option<Principal>,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Turned {
+pub(crate) enum Turned {
     #[error("nothing came")]
     Silent,
     #[error(
@@ -55,7 +55,7 @@ pub(super) enum Turned {
 
 impl Entrance {
     /// `patience`: how long the first byte may take.
-    pub(super) async fn enter(
+    pub(crate) async fn enter(
         &self,
         socket: TcpStream,
         patience: Duration,

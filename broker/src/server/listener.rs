@@ -263,7 +263,7 @@ pub fn tls_client() -> Option<IpAddr> {
 }
 
 /// Says that somebody was not let in: in the audit log each time.
-pub(super) fn turned_away(peer: SocketAddr, listener: &str, reason: &str) {
+pub(crate) fn turned_away(peer: SocketAddr, listener: &str, reason: &str) {
     debug!(target: AUDIT, %peer, listener, reason, "not let in");
     strangers().note(peer, listener, reason);
 }

@@ -1,0 +1,404 @@
+//! Authenticates ZooKeeper clients, at the broker that holds their socket.
+//!
+//! A client logs in with a certificate, or with a SCRAM user's password in a `digest` auth packet over TLS. A failure
+//! does not reveal whether the user exists. SASL is refused: SCRAM's stored keys cannot verify DIGEST-MD5.
+
+use super::credentials::{Credentials, PasswordLogin, Proof};
+use crate::access::{AUDIT, Principal, shortened};
+use crate::cluster::View;
+use crate::config::start::{ClientCertificates, Terms, TlsMode};
+use crate::login::{Admission, Failures};
+use crate::metrics;
+use crate::server::{Entrance, Turned, Visit, Visitors, turned_away};
+use crate::tls::{Stream, subject};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use parking_lot::Mutex;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, watch};
+use tracing::debug;
+
+/// Names the port in the audit log and the metrics, and stands in for the client id, which the protocol lacks.
+pub(super) const LISTENER: &str = "zookeeper";
+
+/// Values of the `mechanism` label of the login metric.
+const BY_CERTIFICATE: &str = "zookeeper-x509";
+const BY_PASSWORD: &str = "zookeeper-digest";
+const BY_SASL: &str = "zookeeper-sasl";
+
+const LOGIN_REQUIRED: &str = "this port requires a login: a client certificate, or a password over TLS if auth.mechanisms is set";
+
+/// How long a password may wait for its turn to be checked.
+const PASSWORD_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How many of an anonymous connection's `digest` packets are tried as a login.
+const OPTIONAL_ATTEMPTS_MAX: u8 = 4;
+
+/// Shared by a broker's ZooKeeper connections.
+#[derive(Debug, Clone)]
+pub struct Authenticator {
+    entrance: Entrance,
+    metadata: View,
+    visitors: Visitors,
+    failures: Arc<Mutex<Failures>>,
+    /// Hashing a password takes milliseconds. At most half of the processors do it at once.
+    password_checks: Arc<Semaphore>,
+}
+
+/// What the connection does with an auth packet.
+#[derive(Debug)]
+pub enum AuthOutcome {
+    /// The packet is no login. The tree handles it.
+    Forward,
+    /// The tree gets these credentials instead of the packet, which contains the password.
+    LoggedIn(Credentials),
+    /// The packet repeats the login's password. It succeeds without reaching the tree.
+    Repeated,
+    /// The client gets `AuthFailed`, and the connection closes.
+    Failed,
+}
+
+/// The login state of one connection.
+#[derive(Debug)]
+pub struct ClientLogin {
+    authenticator: Authenticator,
+    admission: watch::Receiver<Arc<Admission>>,
+    encrypted: bool,
+    credentials: Credentials,
+    failed_attempts: u8,
+    visit: Visit,
+}
+
+impl Authenticator {
+    pub fn new(entrance: Entrance, metadata: View, visitors: Visitors) -> Self {
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        Self {
+            entrance,
+            metadata,
+            visitors,
+            failures: Arc::default(),
+            password_checks: Arc::new(Semaphore::new(processors.div_ceil(2))),
+        }
+    }
+
+    /// Performs the TLS handshake, if any. `None`: the client is refused, and that has been audited.
+    pub async fn accept(
+        &self,
+        socket: TcpStream,
+        peer: SocketAddr,
+        first_byte_timeout: Duration,
+    ) -> Option<(Stream, ClientLogin)> {
+        let entered = match self.entrance.enter(socket, first_byte_timeout).await {
+            Ok(entered) => entered,
+            Err(Turned::Silent) => return None,
+            Err(error) => {
+                let reason = match error {
+                    Turned::Plain => "the client did not use TLS, which this port requires (in Java: zookeeper.client.secure=true)".into(),
+                    other => other.to_string(),
+                };
+                metrics::connection_closed("tls");
+                turned_away(peer, LISTENER, &reason);
+                return None;
+            }
+        };
+        let admission = self.entrance.admission.clone();
+        let (principal, proof) = match entered.certified {
+            Some(principal) => {
+                let subject = subject(entered.stream.certificate()?)?.name;
+                (principal, Proof::Certificate { subject })
+            }
+            None => {
+                let terms = &admission.borrow().terms;
+                (
+                    Principal::anonymous(),
+                    proof_without_certificate(terms, entered.encrypted),
+                )
+            }
+        };
+        let login = ClientLogin {
+            authenticator: self.clone(),
+            admission,
+            encrypted: entered.encrypted,
+            credentials: Credentials {
+                peer,
+                principal,
+                proof,
+            },
+            failed_attempts: 0,
+            visit: self
+                .visitors
+                .enter(peer.ip(), LISTENER.into(), entered.encrypted),
+        };
+        Some((entered.stream, login))
+    }
+
+    /// Checks `user:password` against the SCRAM users, on a blocking thread.
+    async fn verify(
+        &self,
+        terms: &Terms,
+        auth: &[u8],
+    ) -> Result<(Principal, PasswordLogin), String> {
+        // Without a colon the text may be a bare password, so no part of it is logged.
+        let (user, password) =
+            split_digest(auth).ok_or("the digest is not of the form user:password")?;
+        let failed = |why: &str| format!("{:?} did not log in: {why}", shortened(user));
+        let turn = self.password_checks.clone().acquire_owned();
+        let Ok(Ok(turn)) = tokio::time::timeout(PASSWORD_QUEUE_TIMEOUT, turn).await else {
+            return Err(failed("too many passwords are waiting to be checked"));
+        };
+        let metadata = self.metadata.borrow().clone();
+        let (users, mechanisms) = (metadata.users.clone(), terms.mechanisms.clone());
+        let (name, password) = (user.to_owned(), password.to_vec());
+        let check = tokio::task::spawn_blocking(move || {
+            // Held by the thread, which goes on if the connection closes.
+            let _turn = turn;
+            users.verify_password(&name, &password, &mechanisms)
+        });
+        let mechanism = check.await.ok().flatten();
+        let login = PasswordLogin {
+            mechanism: mechanism.ok_or_else(|| failed("user or password is wrong"))?,
+            digest: digest_id(user, auth),
+            metadata_index: metadata.applied,
+        };
+        Ok((Principal::user(user), login))
+    }
+}
+
+impl ClientLogin {
+    pub fn credentials(&self) -> Credentials {
+        self.credentials.clone()
+    }
+
+    /// Called for the connect request. `None`: the client has no way to log in, and the connection must close.
+    pub fn begin_session(&mut self) -> Option<Credentials> {
+        let admission = self.admission.borrow().clone();
+        if let Err(reason) =
+            check_admission(&admission.terms, self.encrypted, &self.credentials.proof)
+        {
+            self.refuse(reason);
+            return None;
+        }
+        match self.credentials.proof {
+            Proof::Certificate { .. } => self.record_login(BY_CERTIFICATE),
+            Proof::PasswordRequired => {}
+            _ => self.visit.says(&self.credentials.principal, LISTENER),
+        }
+        Some(self.credentials())
+    }
+
+    /// The size limit for the next frame.
+    pub fn frame_bytes_max(&self, usual: usize) -> usize {
+        match self.credentials.proof {
+            Proof::PasswordRequired => usual.min(self.admission.borrow().frame_bytes_max),
+            _ => usual,
+        }
+    }
+
+    /// Handles an auth packet. A failure returns only after its delay.
+    pub async fn add_auth(&mut self, scheme: &str, auth: &[u8]) -> AuthOutcome {
+        let required = match &self.credentials.proof {
+            Proof::PasswordRequired if scheme != "digest" => {
+                self.refuse("the client must log in with a certificate or the digest scheme");
+                return AuthOutcome::Failed;
+            }
+            _ if scheme != "digest" => return AuthOutcome::Forward,
+            Proof::PasswordRequired => true,
+            Proof::PasswordOptional if self.failed_attempts < OPTIONAL_ATTEMPTS_MAX => false,
+            Proof::Password(login)
+                if login.digest == digest_id(self.credentials.principal.name(), auth) =>
+            {
+                return AuthOutcome::Repeated;
+            }
+            _ => return AuthOutcome::Forward,
+        };
+        let admission = self.admission.borrow().clone();
+        let reason = match self.authenticator.verify(&admission.terms, auth).await {
+            Ok((principal, login)) => {
+                self.credentials.principal = principal;
+                self.credentials.proof = Proof::Password(login);
+                self.record_login(BY_PASSWORD);
+                return AuthOutcome::LoggedIn(self.credentials());
+            }
+            Err(reason) => reason,
+        };
+        metrics::logged_in(BY_PASSWORD, false);
+        let (peer, delay) = (self.credentials.peer, admission.failure_delay);
+        if required {
+            self.refuse(&reason);
+            let delay = self
+                .authenticator
+                .failures
+                .lock()
+                .note(peer.ip(), delay, Instant::now());
+            tokio::time::sleep(delay).await;
+            return AuthOutcome::Failed;
+        }
+        // Applications that predate the users have digests of their own for node ACLs. They stay anonymous, and the delay
+        // does not grow, since it would outlast their sessions.
+        self.failed_attempts += 1;
+        debug!(target: AUDIT, %peer, listener = LISTENER, reason, "not logged in");
+        tokio::time::sleep(delay).await;
+        AuthOutcome::Forward
+    }
+
+    /// Audits a SASL request. The connection must then close.
+    pub fn refuse_sasl(&mut self) {
+        metrics::logged_in(BY_SASL, false);
+        self.refuse("SASL is not supported on this port: use a certificate or the digest scheme (in Java: zookeeper.sasl.client=false)");
+    }
+
+    /// Resolves when changed settings no longer admit this connection. Cancel safe.
+    pub async fn revoked(&mut self) {
+        loop {
+            if self.admission.changed().await.is_err() {
+                // The broker is stopping, and closes its connections itself.
+                return std::future::pending().await;
+            }
+            let admission = self.admission.borrow_and_update().clone();
+            if let Err(reason) =
+                check_admission(&admission.terms, self.encrypted, &self.credentials.proof)
+            {
+                return self.refuse(reason);
+            }
+        }
+    }
+
+    fn record_login(&mut self, mechanism: &str) {
+        let Credentials {
+            peer, principal, ..
+        } = &self.credentials;
+        self.visit.says(principal, LISTENER);
+        metrics::logged_in(mechanism, true);
+        let principal = shortened(principal.as_str());
+        debug!(target: AUDIT, principal, %peer, listener = LISTENER, mechanism, "logged in");
+    }
+
+    fn refuse(&self, reason: &str) {
+        turned_away(self.credentials.peer, LISTENER, reason);
+    }
+}
+
+fn proof_without_certificate(terms: &Terms, encrypted: bool) -> Proof {
+    match (encrypted && !terms.mechanisms.is_empty(), terms.required) {
+        (true, true) => Proof::PasswordRequired,
+        (true, false) => Proof::PasswordOptional,
+        (false, true) => Proof::Impossible,
+        (false, false) => Proof::Anonymous,
+    }
+}
+
+/// Whether a connection may have a session under these terms. The error is the reason for the audit log.
+fn check_admission(terms: &Terms, encrypted: bool, proof: &Proof) -> Result<(), &'static str> {
+    if !encrypted && terms.tls == TlsMode::On {
+        return Err("this port requires TLS");
+    }
+    match (proof, terms.client_certificates) {
+        (Proof::Certificate { .. }, ClientCertificates::None) => {
+            Err("this port no longer accepts certificates")
+        }
+        (Proof::Certificate { .. }, _) => Ok(()),
+        (_, ClientCertificates::Required) => Err("this port requires a client certificate"),
+        (Proof::Password(login), _) if !terms.mechanisms.contains(&login.mechanism) => {
+            Err("the mechanism of the user's password is no longer in auth.mechanisms")
+        }
+        (Proof::Impossible, _) => Err(LOGIN_REQUIRED),
+        (Proof::Anonymous | Proof::PasswordOptional, _) if terms.required => Err(LOGIN_REQUIRED),
+        _ => Ok(()),
+    }
+}
+
+/// Splits at the first colon, as ZooKeeper does.
+fn split_digest(auth: &[u8]) -> Option<(&str, &[u8])> {
+    let mut parts = auth.splitn(2, |byte| *byte == b':');
+    Some((std::str::from_utf8(parts.next()?).ok()?, parts.next()?))
+}
+
+/// The id of ZooKeeper's `digest` scheme for `auth`, which is `user:password`.
+fn digest_id(user: &str, auth: &[u8]) -> String {
+    format!(
+        "{user}:{}",
+        BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, auth))
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_proto::scram::Mechanism;
+
+    fn secured() -> Terms {
+        Terms {
+            tls: TlsMode::Optional,
+            client_certificates: ClientCertificates::Requested,
+            mechanisms: vec![Mechanism::Sha512],
+            required: true,
+            session: None,
+        }
+    }
+
+    #[test]
+    fn a_password_is_accepted_only_over_tls() {
+        let terms = secured();
+        assert_eq!(
+            proof_without_certificate(&terms, true),
+            Proof::PasswordRequired
+        );
+        let plaintext = proof_without_certificate(&terms, false);
+        assert!(check_admission(&terms, false, &plaintext).is_err());
+        let optional = Terms {
+            required: false,
+            ..terms
+        };
+        assert_eq!(
+            proof_without_certificate(&optional, true),
+            Proof::PasswordOptional
+        );
+        assert_eq!(
+            proof_without_certificate(&optional, false),
+            Proof::Anonymous
+        );
+        assert_eq!(check_admission(&optional, false, &Proof::Anonymous), Ok(()));
+    }
+
+    #[test]
+    fn stricter_terms_revoke_the_connections_that_no_longer_qualify() {
+        let certificate = Proof::Certificate {
+            subject: "CN=ann".into(),
+        };
+        let password = Proof::Password(PasswordLogin {
+            mechanism: Mechanism::Sha512,
+            digest: String::new(),
+            metadata_index: 0,
+        });
+        let admitted = |change: fn(&mut Terms)| {
+            let mut terms = secured();
+            change(&mut terms);
+            [&certificate, &password, &Proof::PasswordOptional]
+                .map(|proof| check_admission(&terms, true, proof).is_ok())
+        };
+        assert_eq!(admitted(|terms| terms.required = false), [true, true, true]);
+        assert_eq!(admitted(|_| ()), [true, true, false]);
+        assert_eq!(
+            admitted(|terms| terms.mechanisms.clear()),
+            [true, false, false]
+        );
+        assert_eq!(
+            admitted(|terms| terms.client_certificates = ClientCertificates::Required),
+            [true, false, false]
+        );
+        assert_eq!(
+            admitted(|terms| terms.client_certificates = ClientCertificates::None),
+            [false, true, false]
+        );
+    }
+
+    #[test]
+    fn a_password_may_contain_colons() {
+        assert_eq!(split_digest(b"ann:a:b"), Some(("ann", &b"a:b"[..])));
+        assert_eq!(split_digest(b"secret"), None);
+    }
+}
