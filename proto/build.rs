@@ -17,7 +17,14 @@ fn generate_released_types() -> Result<(), Error> {
     /// The last field of `Envelope` in release 7423c59. `rpc::v1` stops there, because its enums are exhaustive.
     const LAST_RELEASED_BODY: i32 = 18;
 
-    let mut descriptors = protox::compile(["proto/broker.proto", "proto/admin.proto"], ["proto"])?;
+    let mut descriptors = protox::compile(
+        [
+            "proto/broker.proto",
+            "proto/admin.proto",
+            "proto/tunnel.proto",
+        ],
+        ["proto"],
+    )?;
     let messages = descriptors
         .file
         .iter_mut()

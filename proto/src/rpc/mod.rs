@@ -64,6 +64,22 @@ pub mod admin {
     tonic::include_proto!("logd.admin.v1");
 }
 
+/// Streams between brokers that each carry one client's connection.
+#[allow(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::all,
+    clippy::pedantic
+)]
+#[allow(
+    clippy::unwrap_used,
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing
+)]
+pub mod tunnel {
+    tonic::include_proto!("logd.tunnel.v1");
+}
+
 #[cfg(test)]
 mod tests {
     use super::v1::{IdentifyRequest, Identity};

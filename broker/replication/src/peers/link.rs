@@ -10,9 +10,9 @@ use super::body::{Calls, IsAwaited, Passed, Sending};
 use super::call::Client;
 use super::connector::Connector;
 use super::endpoint::RpcError;
-use super::fit::{Misfit, fit, past};
+use super::fit::{Misfit, fit};
 use super::hearing::{Hearing, SILENCE};
-use super::server::{BUILD, CLUSTER, DISK, KNOWN_START, LINEAGE, PROTOCOL, START, disk_of, said};
+use super::server::{caller_headers, disk_of};
 use super::{Address, Household, MESSAGE_BYTES_MAX, Standings};
 use crate::raft::{CallError, DiskId};
 use futures_util::future::BoxFuture;
@@ -450,27 +450,10 @@ impl Dialler {
         calls: mpsc::Receiver<Envelope>,
         is_awaited: IsAwaited,
     ) -> Result<Streaming<Envelope>, String> {
-        let us = self.household.identity();
-        let lineage = said(&past(&us));
         let mut request = Request::new(stream::empty::<Envelope>());
         let body = Passed::new(Calls::body(calls, is_awaited));
         request.extensions_mut().insert(body);
-        let known = self.household.known_start(self.caller.to);
-        let ours = disk_of(&us).unwrap_or(0);
-        for (name, value) in [
-            (CLUSTER, us.cluster_id),
-            (DISK, ours.to_string()),
-            (START, us.start.to_string()),
-            (KNOWN_START, known.to_string()),
-            (PROTOCOL, us.protocol_version.to_string()),
-            (BUILD, us.feature_version.to_string()),
-            (LINEAGE, lineage),
-        ] {
-            let value = value
-                .parse()
-                .map_err(|_| format!("{name} is no header value"))?;
-            request.metadata_mut().insert(name, value);
-        }
+        *request.metadata_mut() = caller_headers(&*self.household, self.caller.to)?;
         let mut client = BrokerClient::new(Sending(channel))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);

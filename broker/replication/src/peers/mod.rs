@@ -16,6 +16,8 @@ mod incoming;
 mod link;
 mod listener;
 mod server;
+mod tunnel;
+mod tunnel_service;
 
 pub use address_book::AddressBook;
 pub use call::Client;
@@ -26,6 +28,8 @@ pub use hearing::{Hearing, SILENCE};
 pub use incoming::{Caller, Certified};
 pub use link::Standing;
 pub use listener::RpcListener;
+pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
+pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
 
 use crate::raft::{self, CallError, DiskId, Exchange, Transport};
 use futures_util::future::BoxFuture;

@@ -5,9 +5,9 @@
 
 use super::address_book::{ADDRESS_HEADER, Announcement, REFERRALS_HEADER};
 use super::body::{Messages, Passed};
-use super::fit::{Misfit, fit};
+use super::fit::{Misfit, fit, past};
 use super::incoming::Caller;
-use super::{MESSAGE_BYTES_MAX, Served, disk_id};
+use super::{Household, MESSAGE_BYTES_MAX, Served, disk_id};
 use crate::raft::DiskId;
 use futures_util::future::BoxFuture;
 use futures_util::stream::poll_fn;
@@ -36,18 +36,43 @@ const AT_ONCE: usize = 4_096;
 const QUEUED_RESPONSES_MAX: usize = 1_024;
 
 /// The caller of an exchange says who it is in these headers.
-pub(super) const CLUSTER: &str = "logd-cluster";
-pub(super) const DISK: &str = "logd-disk";
-pub(super) const START: &str = "logd-start";
+const CLUSTER: &str = "logd-cluster";
+const DISK: &str = "logd-disk";
+const START: &str = "logd-start";
 /// The last start of the called broker that the caller knows of.
-pub(super) const KNOWN_START: &str = "logd-known-start";
+const KNOWN_START: &str = "logd-known-start";
 /// The version of the protocol, and the feature level, that the caller's build understands.
-pub(super) const PROTOCOL: &str = "logd-protocol";
-pub(super) const BUILD: &str = "logd-feature-version";
+const PROTOCOL: &str = "logd-protocol";
+const BUILD: &str = "logd-feature-version";
 /// Where the caller's metadata comes from: generation, survivor and term; absent from builds that know of no recovery.
-pub(super) const LINEAGE: &str = "logd-lineage";
+const LINEAGE: &str = "logd-lineage";
 
-pub(super) fn said(lineage: &Lineage) -> String {
+/// The headers that identify this broker when it opens a stream to `peer`.
+pub(super) fn caller_headers(
+    household: &dyn Household,
+    peer: DiskId,
+) -> Result<MetadataMap, String> {
+    let us = household.identity();
+    let (disk, lineage) = (disk_of(&us).unwrap_or(0), said(&past(&us)));
+    let mut headers = MetadataMap::new();
+    for (name, value) in [
+        (CLUSTER, us.cluster_id),
+        (DISK, disk.to_string()),
+        (START, us.start.to_string()),
+        (KNOWN_START, household.known_start(peer).to_string()),
+        (PROTOCOL, us.protocol_version.to_string()),
+        (BUILD, us.feature_version.to_string()),
+        (LINEAGE, lineage),
+    ] {
+        let value = value
+            .parse()
+            .map_err(|_| format!("{name} is no header value"))?;
+        headers.insert(name, value);
+    }
+    Ok(headers)
+}
+
+fn said(lineage: &Lineage) -> String {
     let Lineage {
         generation,
         survivor,
@@ -120,6 +145,14 @@ impl Service {
         };
         book.record(disk, announcement);
         Some(book.referrals())
+    }
+
+    /// The disk of the broker that opens a stream, if it belongs to this cluster.
+    pub fn authenticate<T>(&self, request: &Request<T>) -> Result<DiskId, Status> {
+        Self::only_brokers(request)?;
+        let disk = self.admit(request.metadata())?;
+        self.vouch(request, disk, None)?;
+        Ok(disk)
     }
 
     fn admit(&self, headers: &MetadataMap) -> Result<DiskId, Status> {
@@ -224,9 +257,7 @@ impl Broker for Service {
         &self,
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        Self::only_brokers(&request)?;
-        let disk = self.admit(request.metadata())?;
-        self.vouch(&request, disk, None)?;
+        let disk = self.authenticate(&request)?;
         let body = request.extensions().get::<Passed>().and_then(Passed::take);
         let body = body.ok_or_else(|| Status::internal("the exchange has no body"))?;
         info!(disk, "a peer opened a stream");

@@ -1,0 +1,153 @@
+//! Opens and accepts tunnels. All tunnels to a peer share one HTTP/2 connection, which carries nothing else.
+
+use super::endpoint::RpcError;
+use super::server::{Service, caller_headers};
+use super::tunnel::{SEGMENT_BYTES_MAX, TunnelReceiver, TunnelSender, tunnel};
+use super::{Peers, Served, Standing};
+use crate::raft::DiskId;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use logd_proto::rpc::tunnel::Segment;
+use logd_proto::rpc::tunnel::tunnel_client::TunnelClient;
+use logd_proto::rpc::tunnel::tunnel_server::{Tunnel, TunnelServer};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tonic::service::Routes;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status, Streaming};
+
+/// How long connecting and opening a tunnel may take together.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+
+type Handler = Box<dyn Fn(TunnelSender, TunnelReceiver) + Send + Sync>;
+
+/// Accepts the tunnels of authenticated brokers. It refuses them until it has a handler.
+#[derive(Clone, Default)]
+pub struct TunnelAcceptor(Arc<OnceLock<Handler>>);
+
+impl std::fmt::Debug for TunnelAcceptor {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TunnelAcceptor").finish_non_exhaustive()
+    }
+}
+
+impl TunnelAcceptor {
+    /// Only the first call has an effect. `handler` must not block.
+    pub fn set_handler(
+        &self,
+        handler: impl Fn(TunnelSender, TunnelReceiver) + Send + Sync + 'static,
+    ) {
+        self.0.get_or_init(|| Box::new(handler));
+    }
+
+    /// Adds the gRPC service to `routes`.
+    pub fn add_to(&self, routes: Routes, served: Served) -> Routes {
+        let service = TunnelService {
+            peers: Service::new(served),
+            acceptor: self.clone(),
+        };
+        routes.add_service(TunnelServer::new(service).max_decoding_message_size(SEGMENT_BYTES_MAX))
+    }
+}
+
+struct TunnelService {
+    peers: Service,
+    acceptor: TunnelAcceptor,
+}
+
+#[tonic::async_trait]
+impl Tunnel for TunnelService {
+    type OpenStream = BoxStream<'static, Result<Segment, Status>>;
+
+    async fn open(
+        &self,
+        request: Request<Streaming<Segment>>,
+    ) -> Result<Response<Self::OpenStream>, Status> {
+        self.peers.authenticate(&request)?;
+        let handler = self.acceptor.0.get();
+        let handler = handler.ok_or_else(|| Status::unavailable("the broker is starting"))?;
+        let ((sender, receiver), outgoing, sink) = tunnel();
+        tokio::spawn(sink.drain(request.into_inner()));
+        handler(sender, receiver);
+        Ok(Response::new(outgoing.map(Ok).boxed()))
+    }
+}
+
+/// Opens tunnels. It keeps the connection to the peer that it dialled last.
+#[derive(Debug)]
+pub struct TunnelDialer {
+    peers: Peers,
+    /// With the number of the link's connection. When the link reconnects, the peer's address, process or TLS mode may
+    /// have changed.
+    channel: Mutex<Option<(u64, Channel)>>,
+}
+
+impl TunnelDialer {
+    pub fn new(peers: Peers) -> Self {
+        Self {
+            peers,
+            channel: Mutex::default(),
+        }
+    }
+
+    /// # Errors
+    /// If the peer is down, refuses the tunnel, or does not answer in time.
+    pub async fn open(&self, peer: DiskId) -> Result<(TunnelSender, TunnelReceiver), RpcError> {
+        let standing = self.peers.standings().borrow().get(&peer).cloned();
+        let (Some(Standing::Alive { connection, .. }), Some(address)) =
+            (standing, self.peers.address_book().verified(peer))
+        else {
+            return Err(RpcError::Unreachable {
+                address: format!("the broker with disk {peer}"),
+                why: "it is not connected".into(),
+            });
+        };
+        let opened = tokio::time::timeout(OPEN_TIMEOUT, self.open_at(peer, connection, &address));
+        opened.await.unwrap_or_else(|_| {
+            // The connection may have been lost without a reset. If it is locked, a new one is being made.
+            if let Ok(mut channel) = self.channel.try_lock() {
+                *channel = None;
+            }
+            Err(RpcError::TimedOut {
+                address,
+                patience: OPEN_TIMEOUT,
+            })
+        })
+    }
+
+    async fn open_at(
+        &self,
+        peer: DiskId,
+        connection: u64,
+        address: &str,
+    ) -> Result<(TunnelSender, TunnelReceiver), RpcError> {
+        let refused = |why| RpcError::Refused {
+            address: address.to_owned(),
+            why,
+        };
+        let channel = self.channel(connection, address).await?;
+        let (halves, outgoing, sink) = tunnel();
+        let mut request = Request::new(outgoing);
+        *request.metadata_mut() =
+            caller_headers(&*self.peers.0.household, peer).map_err(refused)?;
+        let mut client = TunnelClient::new(channel).max_decoding_message_size(SEGMENT_BYTES_MAX);
+        let response = client.open(request).await;
+        let response = response.map_err(|status| refused(status.message().to_owned()))?;
+        tokio::spawn(sink.drain(response.into_inner()));
+        Ok(halves)
+    }
+
+    async fn channel(&self, connection: u64, address: &str) -> Result<Channel, RpcError> {
+        let mut cached = self.channel.lock().await;
+        if let Some((_, channel)) = cached
+            .as_ref()
+            .filter(|(made_for, _)| *made_for == connection)
+        {
+            return Ok(channel.clone());
+        }
+        let channel = self.peers.connector().open(address).await?;
+        *cached = Some((connection, channel.clone()));
+        Ok(channel)
+    }
+}
