@@ -95,6 +95,8 @@ pub struct Flags {
     pub rpc_tls: Option<String>,
     #[arg(long, value_name = "HOST:PORT", global = true, help = meaning("kafka.advertise"))]
     pub advertise: Option<String>,
+    #[arg(long, value_name = "HOST:PORT", global = true, help = meaning("zookeeper.listen"))]
+    pub zookeeper_listen: Option<String>,
     #[arg(long, value_name = "HOST:PORT,...", global = true,
         help = format!("{}; comma-separated, or repeat the flag", meaning("node.seeds")))]
     pub seed: Vec<String>,
@@ -121,6 +123,11 @@ impl Flags {
             ("rpc.advertise", "--rpc-advertise", &self.rpc_advertise),
             ("rpc.tls", "--rpc-tls", &self.rpc_tls),
             ("kafka.advertise", "--advertise", &self.advertise),
+            (
+                "zookeeper.listen",
+                "--zookeeper-listen",
+                &self.zookeeper_listen,
+            ),
             ("node.seeds", "--seed", &seeds),
             ("node.insecure", "--insecure", &insecure),
         ];

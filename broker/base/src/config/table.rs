@@ -3,56 +3,11 @@
 //! Promise: each key has a row, and each row says when a change of it applies. The tests fail for a
 //! key without a row. Not here: defaults, ranges and types (`config`).
 
+mod row;
+
 use crate::config::topic::Kind;
-
-/// When a change of a setting takes effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Applies {
-    /// While the broker runs.
-    AtOnce,
-    /// When the broker is started with it.
-    AtRestart,
-}
-
-impl Applies {
-    /// Part of the setting's description.
-    pub fn note(self) -> &'static str {
-        match self {
-            Applies::AtOnce => "Applies at once.",
-            Applies::AtRestart => "Needs a restart.",
-        }
-    }
-}
-
-/// The same for what is shown beside the settings and has only one possible value.
-pub const FIXED: &str = "Cannot be changed.";
-
-#[derive(Debug, Clone, Copy)]
-pub struct Row {
-    /// As it stands in the file: `section.key`.
-    pub key: &'static str,
-    /// Kafka's name for it, or ours behind `logd.`.
-    pub name: &'static str,
-    pub kind: Kind,
-    pub applies: Applies,
-    pub meaning: &'static str,
-}
-
-const fn row(
-    key: &'static str,
-    name: &'static str,
-    kind: Kind,
-    applies: Applies,
-    meaning: &'static str,
-) -> Row {
-    Row {
-        key,
-        name,
-        kind,
-        applies,
-        meaning,
-    }
-}
+use row::row;
+pub use row::{Applies, FIXED, Row};
 
 /// In the order of the file.
 pub const TABLE: &[Row] = &[
@@ -485,6 +440,48 @@ pub const TABLE: &[Row] = &[
         Kind::Int,
         Applies::AtOnce,
         "A transactional id expires after this long without a transaction.",
+    ),
+    row(
+        "zookeeper.listen",
+        "logd.zookeeper.listen",
+        Kind::String,
+        Applies::AtRestart,
+        "Bind address of the listener for ZooKeeper clients, usually on port 2181; empty: disabled.",
+    ),
+    row(
+        "zookeeper.min_session_timeout_ms",
+        "logd.zookeeper.min_session_timeout_ms",
+        Kind::Int,
+        Applies::AtOnce,
+        "A ZooKeeper client that requests a shorter session timeout gets this one.",
+    ),
+    row(
+        "zookeeper.max_session_timeout_ms",
+        "logd.zookeeper.max_session_timeout_ms",
+        Kind::Int,
+        Applies::AtOnce,
+        "A ZooKeeper client that requests a longer session timeout gets this one.",
+    ),
+    row(
+        "zookeeper.max_tree_bytes",
+        "logd.zookeeper.max_tree_bytes",
+        Kind::Long,
+        Applies::AtOnce,
+        "Memory for the ZooKeeper tree on each of its replicas; above it, creates and sets fail.",
+    ),
+    row(
+        "zookeeper.max_watch_bytes",
+        "logd.zookeeper.max_watch_bytes",
+        Kind::Long,
+        Applies::AtOnce,
+        "Memory for the watches of all ZooKeeper clients.",
+    ),
+    row(
+        "zookeeper.container_check_interval_ms",
+        "logd.zookeeper.container_check_interval_ms",
+        Kind::Long,
+        Applies::AtOnce,
+        "Interval between checks for empty container nodes and expired TTL nodes.",
     ),
     row(
         "storage.wal_budget_bytes",

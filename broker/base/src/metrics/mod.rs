@@ -13,6 +13,7 @@ mod process;
 mod table;
 mod topics;
 mod transactions;
+mod zookeeper;
 
 pub use access::{
     audit_lines_lost, denied, logged_in, tls_certificate_left, tls_handshake_failed, tls_reloaded,
@@ -21,6 +22,10 @@ pub use table::{Kind, Metric, TABLE};
 pub use topics::TopicTraffic;
 pub use transactions::{
     set_transaction_open, set_transactional_ids, transaction_ended, transaction_timed_out,
+};
+pub use zookeeper::{
+    ZooKeeperTraffic, ZooKeeperTree, set_zookeeper_traffic, set_zookeeper_tree,
+    zookeeper_connection_closed,
 };
 
 use histograms::{Histogram, Histograms};

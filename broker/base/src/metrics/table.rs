@@ -428,6 +428,84 @@ pub const RESIDENT_BYTES: Metric = gauge(
 pub const OPEN_FDS: Metric = gauge("process_open_fds", &[], "open file descriptors");
 pub const MAX_FDS: Metric = gauge("process_max_fds", &[], "limit on open file descriptors");
 
+// ZooKeeper. Absent unless the listener is enabled or the tree exists.
+pub const ZOOKEEPER_CONNECTIONS: Metric = gauge(
+    "logd_zookeeper_connections",
+    &["route"],
+    "ZooKeeper client connections with a session, served here (local) or passed on to the leader of the tree (relayed)",
+);
+pub const ZOOKEEPER_CONNECTIONS_CLOSED: Metric = counter(
+    "logd_zookeeper_connections_closed_total",
+    &["reason"],
+    "ZooKeeper client connections closed by the broker: connection limit, timeout, invalid request, failed login or no leader",
+);
+pub const ZOOKEEPER_REQUESTS: Metric = counter(
+    "logd_zookeeper_requests_total",
+    &[],
+    "ZooKeeper requests received from clients, including pings",
+);
+pub const ZOOKEEPER_BYTES: Metric = counter(
+    "logd_zookeeper_bytes_total",
+    &["direction"],
+    "bytes received from and sent to ZooKeeper clients",
+);
+pub const ZOOKEEPER_LEADER: Metric = gauge(
+    "logd_zookeeper_leader",
+    &[],
+    "1 if this broker leads the tree",
+);
+pub const ZOOKEEPER_SESSIONS: Metric = gauge(
+    "logd_zookeeper_sessions",
+    &[],
+    "ZooKeeper sessions, on the leader of the tree",
+);
+pub const ZOOKEEPER_NODES: Metric = gauge("logd_zookeeper_nodes", &[], "nodes in the tree");
+pub const ZOOKEEPER_EPHEMERAL_NODES: Metric = gauge(
+    "logd_zookeeper_ephemeral_nodes",
+    &[],
+    "ephemeral nodes in the tree",
+);
+pub const ZOOKEEPER_WATCHES: Metric = gauge(
+    "logd_zookeeper_watches",
+    &[],
+    "watches, on the leader of the tree",
+);
+pub const ZOOKEEPER_TREE_BYTES: Metric = gauge(
+    "logd_zookeeper_tree_bytes",
+    &[],
+    "estimated memory of the tree",
+);
+pub const ZOOKEEPER_TREE_BYTES_MAX: Metric = gauge(
+    "logd_zookeeper_tree_bytes_max",
+    &[],
+    "memory limit for the tree; above it, creates and sets fail",
+);
+pub const ZOOKEEPER_WATCH_BYTES: Metric = gauge(
+    "logd_zookeeper_watch_bytes",
+    &[],
+    "estimated memory of all watches",
+);
+pub const ZOOKEEPER_WATCH_BYTES_MAX: Metric = gauge(
+    "logd_zookeeper_watch_bytes_max",
+    &[],
+    "memory limit for all watches",
+);
+pub const ZOOKEEPER_SESSIONS_EXPIRED: Metric = counter(
+    "logd_zookeeper_sessions_expired_total",
+    &[],
+    "ZooKeeper sessions that timed out",
+);
+pub const ZOOKEEPER_WRITES_REFUSED: Metric = counter(
+    "logd_zookeeper_writes_refused_total",
+    &[],
+    "writes to the tree refused because of its memory limit or a full disk",
+);
+pub const ZOOKEEPER_SLOW_CLIENTS: Metric = counter(
+    "logd_zookeeper_slow_clients_total",
+    &[],
+    "ZooKeeper clients disconnected because their queue of unread responses was full",
+);
+
 /// All of the above.
 pub const TABLE: &[Metric] = &[
     REQUESTS,
@@ -500,6 +578,22 @@ pub const TABLE: &[Metric] = &[
     TRANSACTIONS_ENDED,
     TRANSACTIONS_TIMED_OUT,
     TRANSACTION_OPEN_SECONDS,
+    ZOOKEEPER_CONNECTIONS,
+    ZOOKEEPER_CONNECTIONS_CLOSED,
+    ZOOKEEPER_REQUESTS,
+    ZOOKEEPER_BYTES,
+    ZOOKEEPER_LEADER,
+    ZOOKEEPER_SESSIONS,
+    ZOOKEEPER_NODES,
+    ZOOKEEPER_EPHEMERAL_NODES,
+    ZOOKEEPER_WATCHES,
+    ZOOKEEPER_TREE_BYTES,
+    ZOOKEEPER_TREE_BYTES_MAX,
+    ZOOKEEPER_WATCH_BYTES,
+    ZOOKEEPER_WATCH_BYTES_MAX,
+    ZOOKEEPER_SESSIONS_EXPIRED,
+    ZOOKEEPER_WRITES_REFUSED,
+    ZOOKEEPER_SLOW_CLIENTS,
     READY,
     BUILD_INFO,
     UPTIME_SECONDS,

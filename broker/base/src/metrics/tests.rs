@@ -43,6 +43,9 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     transaction_timed_out();
     set_transactional_ids(&[("Ongoing", 1)]);
     set_transaction_open(Duration::from_secs(2));
+    set_zookeeper_traffic(ZooKeeperTraffic::default());
+    set_zookeeper_tree(ZooKeeperTree::default());
+    zookeeper_connection_closed("unread");
     set_fetch_sessions(1, 2, 3);
     set_ready(true);
     set_recovery(Duration::from_millis(3));

@@ -46,7 +46,10 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("node.id", "the cluster assigns broker ids"),
     ("controller.listener.names", NO_CONTROLLERS),
     ("process.roles", NO_CONTROLLERS),
-    ("zookeeper.connection.timeout.ms", "there is no ZooKeeper"),
+    (
+        "zookeeper.connection.timeout.ms",
+        "brokers do not connect to ZooKeeper",
+    ),
     (
         "inter.broker.listener.name",
         "inter-broker traffic uses rpc.addr",

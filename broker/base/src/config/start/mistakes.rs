@@ -30,6 +30,7 @@ pub fn mistakes(raw: &Raw) -> Vec<ConfigError> {
         } else {
             // A default conflicts with another value of its section, or a listener has a value of its own.
             (raw.limits, raw.group, given_up) = (Default::default(), Default::default(), true);
+            raw.zookeeper.min_session_timeout_ms = 1;
             (raw.tls, raw.auth) = (Default::default(), Default::default());
             for listener in &mut raw.kafka.listeners {
                 (listener.tls, listener.client_certificates) = (None, None);

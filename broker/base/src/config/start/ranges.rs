@@ -94,6 +94,7 @@ fn rows(raw: &Raw) -> impl Iterator<Item = Row> {
         topics(raw),
         broker(raw),
         auth(raw),
+        zookeeper(raw),
         storage(raw),
         limits(raw),
     ];
@@ -242,6 +243,33 @@ fn auth(raw: &Raw) -> Vec<Row> {
             a.frame_bytes_max as i128,
             1024,
             16 << 20,
+        ),
+    ]
+}
+
+fn zookeeper(raw: &Raw) -> Vec<Row> {
+    let z = &raw.zookeeper;
+    vec![
+        from_to(
+            "zookeeper.min_session_timeout_ms",
+            z.min_session_timeout_ms,
+            1,
+            i32::MAX.into(),
+        ),
+        from_to(
+            "zookeeper.max_session_timeout_ms",
+            z.max_session_timeout_ms,
+            z.min_session_timeout_ms.into(),
+            i32::MAX.into(),
+        )
+        .because(" (zookeeper.min_session_timeout_ms)"),
+        at_least("zookeeper.max_tree_bytes", z.max_tree_bytes as i128, 1024),
+        at_least("zookeeper.max_watch_bytes", z.max_watch_bytes as i128, 1024),
+        from_to(
+            "zookeeper.container_check_interval_ms",
+            z.container_check_interval_ms,
+            1,
+            YEAR_MS,
         ),
     ]
 }

@@ -16,6 +16,7 @@ pub struct Raw {
     pub auth: Auth,
     pub group: Group,
     pub transactions: Transactions,
+    pub zookeeper: ZooKeeper,
     pub storage: Storage,
     pub limits: Limits,
     pub log: Log,
@@ -331,6 +332,31 @@ impl Default for Transactions {
         Self {
             max_timeout_ms: 900_000,
             id_expiration_ms: 604_800_000,
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ZooKeeper {
+    /// Empty: there is no listener.
+    pub listen: String,
+    pub min_session_timeout_ms: i32,
+    pub max_session_timeout_ms: i32,
+    pub max_tree_bytes: usize,
+    pub max_watch_bytes: usize,
+    pub container_check_interval_ms: i64,
+}
+
+impl Default for ZooKeeper {
+    fn default() -> Self {
+        Self {
+            listen: String::new(),
+            min_session_timeout_ms: 4_000,
+            max_session_timeout_ms: 40_000,
+            max_tree_bytes: 1 << 30,
+            max_watch_bytes: 256 << 20,
+            container_check_interval_ms: 60_000,
         }
     }
 }

@@ -29,6 +29,7 @@ pub struct Config {
     pub auth: AuthConfig,
     pub group: GroupConfig,
     pub transactions: raw::Transactions,
+    pub zookeeper: ZooKeeperConfig,
     pub storage: StorageConfig,
     pub limits: LimitsConfig,
     pub log_format: LogFormat,
@@ -90,6 +91,17 @@ pub struct GroupConfig {
     pub max_size: usize,
     pub offsets_retention_ms: i64,
     pub consumer: ConsumerSettings,
+}
+
+#[derive(Debug, Clone)]
+pub struct ZooKeeperConfig {
+    /// `None` unless `zookeeper.listen` is set. The limits also apply without it, if this broker leads the tree.
+    pub listener: Option<ListenerConfig>,
+    pub min_session_timeout_ms: i32,
+    pub max_session_timeout_ms: i32,
+    pub max_tree_bytes: usize,
+    pub max_watch_bytes: usize,
+    pub container_check_interval_ms: i64,
 }
 
 #[derive(Debug, Clone)]
@@ -175,7 +187,11 @@ impl TryFrom<Raw> for Config {
             return Err(ConfigError::NoRpcAdvertise(rpc_addr));
         }
         let tls = security::files(&raw)?;
-        let auth = security::auth(&raw, listeners.iter().any(|l| l.terms.asks()))?;
+        let listen = Some(&raw.zookeeper.listen).filter(|address| !address.is_empty());
+        let listen = listen.map(|address| guarded("zookeeper.listen", address, true));
+        let zookeeper = zookeeper(&raw, listen.transpose()?)?;
+        let mut all_listeners = listeners.iter().chain(&zookeeper.listener);
+        let auth = security::auth(&raw, all_listeners.any(|l| l.terms.asks()))?;
         let log_format = match raw.log.format.as_str() {
             "text" => LogFormat::Text,
             "json" => LogFormat::Json,
@@ -209,6 +225,7 @@ impl TryFrom<Raw> for Config {
             auth,
             group: group(&raw.group),
             transactions: raw.transactions.clone(),
+            zookeeper,
             storage: StorageConfig {
                 wal_budget_bytes: s.wal_budget_bytes,
                 tail_budget_bytes: s.tail_budget_bytes,
@@ -250,7 +267,12 @@ impl LimitsConfig {
 impl Config {
     /// Whether any listener asks who connects.
     pub fn asks(&self) -> bool {
-        self.kafka.listeners.iter().any(|l| l.terms.asks())
+        self.listeners().any(|l| l.terms.asks())
+    }
+
+    /// The Kafka listeners, then the ZooKeeper listener.
+    pub fn listeners(&self) -> impl Iterator<Item = &ListenerConfig> + Clone {
+        self.kafka.listeners.iter().chain(&self.zookeeper.listener)
     }
 
     /// The same broker with other values for what changes while it runs; everything else stays.
@@ -277,6 +299,12 @@ impl Config {
                 None => raw.limits.max_frame_bytes,
             };
         }
+        let zookeeper = zookeeper(raw, self.zookeeper.listener.as_ref().map(|l| l.addr))?;
+        if let Some(listener) = &zookeeper.listener {
+            let before = security::terms(&self.written, None)?;
+            security::still_asks(&before, &listener.terms, raw, None)?;
+            asked |= before.asks() || listener.terms.asks();
+        }
         let asks = asked || listeners.iter().any(|l| l.terms.asks());
         let rpc = match self.rpc.by_flag {
             true => self.rpc.clone(),
@@ -300,6 +328,7 @@ impl Config {
             auth: security::auth(raw, asks)?,
             group: group(&raw.group),
             transactions: raw.transactions.clone(),
+            zookeeper,
             storage: StorageConfig {
                 retention_check_interval: Duration::from_millis(interval),
                 scrub_bytes_per_second: raw.storage.scrub_bytes_per_second,
@@ -334,6 +363,34 @@ fn kafka(k: &raw::Kafka, listeners: Vec<ListenerConfig>) -> Result<KafkaConfig, 
         fetch_max_bytes: k.fetch_max_bytes,
         replica_selector,
         producer_id_expiration_ms: k.producer_id_expiration_ms,
+    })
+}
+
+/// The listener at `addr` has the settings that are common to all listeners.
+fn zookeeper(raw: &Raw, addr: Option<SocketAddr>) -> Result<ZooKeeperConfig, ConfigError> {
+    let listener = addr.map(|addr| {
+        let terms = security::terms(raw, None)?;
+        not_exposed(
+            "zookeeper.listen",
+            addr,
+            raw.node.insecure || terms.are_closed(),
+        )?;
+        Ok(ListenerConfig {
+            name: "zookeeper".into(),
+            addr,
+            advertise: None,
+            max_frame_bytes: raw.limits.max_frame_bytes,
+            terms,
+        })
+    });
+    let z = &raw.zookeeper;
+    Ok(ZooKeeperConfig {
+        listener: listener.transpose()?,
+        min_session_timeout_ms: z.min_session_timeout_ms,
+        max_session_timeout_ms: z.max_session_timeout_ms,
+        max_tree_bytes: z.max_tree_bytes,
+        max_watch_bytes: z.max_watch_bytes,
+        container_check_interval_ms: z.container_check_interval_ms,
     })
 }
 
@@ -514,124 +571,4 @@ fn not_exposed(key: &str, address: SocketAddr, safe: bool) -> Result<(), ConfigE
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn with(change: impl FnOnce(&mut Raw)) -> Result<Config, ConfigError> {
-        let mut raw = Raw::default();
-        change(&mut raw);
-        Config::try_from(raw)
-    }
-
-    #[test]
-    fn the_defaults_are_a_working_broker_on_loopback() {
-        let config = with(|_| {}).unwrap();
-        assert_eq!(
-            config.kafka.listeners[0].addr,
-            "127.0.0.1:9092".parse().unwrap()
-        );
-        assert!(config.warnings.is_empty());
-    }
-
-    #[test]
-    fn listening_beyond_this_machine_needs_a_word() {
-        assert!(matches!(
-            with(|r| r.kafka.addr = "0.0.0.0:9092".into()),
-            Err(ConfigError::Exposed { .. })
-        ));
-        let config = with(|r| {
-            r.kafka.addr = "0.0.0.0:9092".into();
-            r.node.insecure = true;
-        })
-        .unwrap();
-        assert!(
-            config.warnings[0].contains("--advertise"),
-            "{:?}",
-            config.warnings
-        );
-    }
-
-    #[test]
-    fn an_advertised_address_that_cannot_work_is_said() {
-        let warned = |advertise: &str| {
-            let config = with(|r| {
-                r.kafka.addr = "0.0.0.0:9092".into();
-                r.kafka.advertise = advertise.into();
-                r.node.insecure = true;
-            })
-            .unwrap();
-            !config.warnings.is_empty()
-        };
-        assert!(warned("0.0.0.0:9092") && warned("localhost:9092") && warned("127.0.0.1:9092"));
-        assert!(!warned("logd.example.org:9092"));
-    }
-
-    #[test]
-    fn seeds_are_addresses_and_need_one_to_come_back_to() {
-        let seeds = || vec!["a:9645".to_owned(), "b:9645".to_owned()];
-        assert_eq!(
-            with(|r| r.node.seeds = seeds()).unwrap().node.seeds,
-            seeds()
-        );
-        assert!(matches!(
-            with(|r| r.node.seeds = vec!["a".into()]),
-            Err(ConfigError::Address { .. })
-        ));
-        let everywhere = |advertise: &str| {
-            with(|r| {
-                r.node.seeds = seeds();
-                r.node.insecure = true;
-                r.rpc.addr = "0.0.0.0:9645".into();
-                r.rpc.advertise = advertise.into();
-            })
-        };
-        assert!(matches!(
-            everywhere(""),
-            Err(ConfigError::NoRpcAdvertise(_))
-        ));
-        let advertised = everywhere("a:9645").unwrap().rpc_advertise;
-        assert_eq!(advertised, Some(("a".into(), 9645)));
-    }
-
-    #[test]
-    fn values_that_cannot_work_are_refused_with_the_range() {
-        let error = with(|r| r.topics.default_partitions = 0)
-            .unwrap_err()
-            .to_string();
-        assert_eq!(
-            error,
-            "`topics.default_partitions` is 0, must be from 1 to 10000"
-        );
-        assert!(with(|r| r.limits.in_flight_bytes = 1024).is_err());
-        assert!(with(|r| r.topics.max_message_bytes = 1 << 31).is_err());
-        assert!(with(|r| r.topics.retention_ms = -2).is_err());
-        assert!(with(|r| r.limits.max_connections = usize::MAX).is_err());
-        assert!(with(|r| r.limits.idle_timeout_ms = u64::MAX).is_err());
-        assert!(with(|r| r.log.format = "xml".into()).is_err());
-        assert!(with(|r| r.kafka.replica_selector = "any".into()).is_err());
-        assert!(matches!(
-            with(|r| r.admin.addr = "nowhere".into()),
-            Err(ConfigError::Address { .. })
-        ));
-    }
-
-    #[test]
-    fn offsets_that_are_to_be_kept_for_ever_are() {
-        let config = with(|r| r.group.offsets_retention_minutes = i64::MAX).unwrap();
-        assert_eq!(config.group.offsets_retention_ms, i64::MAX);
-        assert!(with(|r| r.group.offsets_retention_minutes = 0).is_err());
-    }
-
-    #[test]
-    fn two_listeners_may_not_share_a_name() {
-        let l = |addr: &str| Listener {
-            name: "x".into(),
-            addr: addr.into(),
-            ..Listener::default()
-        };
-        assert_eq!(
-            with(|r| r.kafka.listeners = vec![l("127.0.0.1:1"), l("127.0.0.1:2")]).unwrap_err(),
-            ConfigError::ListenerTwice("x".into())
-        );
-    }
-}
+mod tests;
