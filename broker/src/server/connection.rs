@@ -7,7 +7,8 @@
 //! idle, mid-frame, and with unread answers. What comes before a client is let in is for its [`Door`].
 
 use super::deadlines::{Deadlines, Late, Patience, Situation};
-use super::limits::{FREE_BYTES, Held, Limits};
+use super::inbox::Inbox;
+use super::limits::{Held, Limits};
 use super::listener::turned_away;
 use super::outbox::Outbox;
 use super::pipeline::{Depth, Pipeline, kind};
@@ -16,14 +17,14 @@ use crate::access::Principal;
 use crate::api::{Answer, Context, Handler};
 use crate::login::{self, Admission, Door, Failures, Judgement};
 use crate::metrics;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, FuturesOrdered, StreamExt, select_all, unfold};
 use logd_proto::api::served::{
     ApiKey, HeaderError, Request, RequestHeader, Response, split_request,
 };
 use logd_proto::api::unsupported_api_versions;
-use logd_proto::frame::{FrameError, SIZE_BYTES, check_size};
+use logd_proto::frame::{FrameError, SIZE_BYTES};
 use parking_lot::Mutex;
 use std::future::Future;
 use std::io;
@@ -38,9 +39,6 @@ use tracing::{debug, warn};
 
 /// Answers that may wait to be written before no more requests are read.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
-
-/// How far the buffer grows ahead of the bytes that have arrived.
-const READ_AHEAD_BYTES: usize = 1 << 20;
 
 /// When a connection ends, how long its client may read nothing, and then how long it may take to
 /// close.
@@ -121,113 +119,6 @@ struct Ready {
 
 type InFlight = Pin<Box<dyn Future<Output = Result<Ready, Ended>> + Send>>;
 
-/// The part of a frame that has arrived.
-struct Inbox {
-    buffer: BytesMut,
-    /// Size of the frame whose prefix has been read.
-    frame: Option<usize>,
-    held: Held,
-    /// How long the frame waited for room in the broker's budget, since that was last asked for.
-    waited: Duration,
-}
-
-/// Counts how long a frame waits, also when the wait is broken off.
-struct Waiting<'a> {
-    waited: &'a mut Duration,
-    since: Instant,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        *self.waited += self.since.elapsed();
-    }
-}
-
-impl Inbox {
-    fn new() -> Self {
-        Self {
-            buffer: BytesMut::with_capacity(FREE_BYTES),
-            frame: None,
-            held: Held::default(),
-            waited: Duration::ZERO,
-        }
-    }
-
-    /// Cuts a whole frame off the front, with the bytes of the budget it holds.
-    fn next(&mut self, limit: usize) -> Result<Option<(Bytes, Held)>, FrameError> {
-        if self.frame.is_none()
-            && let Some(prefix) = self.buffer.first_chunk::<SIZE_BYTES>()
-        {
-            self.frame = Some(check_size(*prefix, limit)?);
-            self.buffer.advance(SIZE_BYTES);
-        }
-        match self.frame {
-            Some(size) if self.buffer.len() >= size => {
-                self.frame = None;
-                let held = std::mem::take(&mut self.held);
-                let frame = match is_counted(size) {
-                    // The buffer holds nothing after this frame. The next frame gets a buffer of
-                    // its own, so that this one's memory is free when its bytes go back to the
-                    // budget.
-                    true => {
-                        std::mem::replace(&mut self.buffer, BytesMut::with_capacity(FREE_BYTES))
-                    }
-                    false => self.buffer.split_to(size),
-                };
-                Ok(Some((frame.freeze(), held)))
-            }
-            _ => Ok(None),
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.buffer.is_empty() && self.frame.is_none()
-    }
-
-    /// Reads what there is. The buffer grows with what has arrived, not with what was announced.
-    /// For a frame that counts against the budget, only its own bytes are read, so that its share
-    /// covers no other frame's.
-    async fn fill(
-        &mut self,
-        socket: &mut (impl AsyncRead + Unpin),
-        limits: &Limits,
-    ) -> Result<usize, Ended> {
-        let arrived = self.buffer.len();
-        let missing = self.frame.map_or(0, |size| size.saturating_sub(arrived));
-        let (room, needed) = match self.frame.is_some_and(is_counted) {
-            true => {
-                let room = missing.min(READ_AHEAD_BYTES);
-                self.wait_for_room(limits, arrived + room).await;
-                (room, room)
-            }
-            false => (FREE_BYTES, missing.max(1)),
-        };
-        if self.buffer.capacity() - arrived < needed {
-            self.buffer.reserve(room);
-        }
-        match socket.read_buf(&mut (&mut self.buffer).limit(room)).await? {
-            0 => Err(Ended::ByClient),
-            bytes => Ok(bytes),
-        }
-    }
-
-    async fn wait_for_room(&mut self, limits: &Limits, bytes: usize) {
-        if !limits.try_hold(&mut self.held, bytes) {
-            let _waiting = Waiting {
-                waited: &mut self.waited,
-                since: Instant::now(),
-            };
-            limits.hold(&mut self.held, bytes).await;
-        }
-    }
-}
-
-/// Whether a frame's bytes count against the broker's budget. Smaller ones are bounded by how many
-/// requests a connection may have in flight: a heartbeat does not wait for others' records.
-fn is_counted(frame_bytes: usize) -> bool {
-    frame_bytes > FREE_BYTES
-}
-
 /// A connection and everything it holds.
 pub struct Connection<S, H> {
     pub socket: S,
@@ -290,7 +181,7 @@ where
         } = self;
         let mut bounds = *changing.borrow_and_update();
         let (mut reader, mut writer) = tokio::io::split(socket);
-        let (mut inbox, mut outbox) = (Inbox::new(), Outbox::default());
+        let (mut inbox, mut outbox) = (Inbox::default(), Outbox::default());
         let mut in_flight: FuturesOrdered<InFlight> = FuturesOrdered::new();
         let mut pipeline = Pipeline::default();
         // A quota is charged with the response, so extra requests would be a burst beyond it.
@@ -383,14 +274,14 @@ where
             }
             let takes = takes && !pipeline.is_blocked();
             if takes {
-                match inbox.next(door.frame_bytes_max(bounds.frame_bytes_max)) {
+                match inbox.next_frame(door.frame_bytes_max(bounds.frame_bytes_max)) {
                     Ok(Some((frame, held))) => {
                         let now = Instant::now();
                         if door.has_expired(kind(&frame), now) {
                             parting.get_or_insert(login::Ended::Expired);
                             continue;
                         }
-                        deadlines.request(now, inbox.buffer.len());
+                        deadlines.request(now, inbox.buffered().len());
                         metrics::bytes_received(SIZE_BYTES + frame.len());
                         pipeline.put(frame, held);
                         continue;
@@ -401,7 +292,7 @@ where
             }
             if takes {
                 let unread = held_back.take().map_or(Duration::ZERO, |t| t.elapsed());
-                deadlines.excuse(std::mem::take(&mut inbox.waited) + unread);
+                deadlines.excuse(inbox.take_waited() + unread);
             } else {
                 held_back.get_or_insert_with(Instant::now);
             }
@@ -467,17 +358,18 @@ where
                     }
                 }
                 read = inbox.fill(&mut reader, &limits), if takes => match read {
+                    // A producer with acks=0 closes without waiting; its records still count in metrics and quotas.
+                    Ok(0) if pipeline.has_only_produce() => {
+                        let _ = tokio::time::timeout(PARTING, in_flight.count()).await;
+                        return Ended::ByClient;
+                    }
+                    Ok(0) => return Ended::ByClient,
                     Ok(bytes) => {
                         let now = Instant::now();
                         deadlines.arrived(now, bytes);
                         door.heard(now);
                     }
-                    // A producer with acks=0 closes without waiting; its records still count in metrics and quotas.
-                    Err(Ended::ByClient) if pipeline.has_only_produce() => {
-                        let _ = tokio::time::timeout(PARTING, in_flight.count()).await;
-                        return Ended::ByClient;
-                    }
-                    Err(ended) => return ended,
+                    Err(e) => return e.into(),
                 },
                 Some(()) = changes.next() => {}
                 () = &mut timer, if deadline.is_some() => {}
@@ -606,33 +498,4 @@ async fn take<H: Handler>(
             Answer::Close => Err(Ended::Refused),
         }
     }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_small_request_does_not_keep_the_memory_of_the_large_one_before_it() {
-        const LARGE: usize = 3 << 20;
-        let mut sent = Vec::new();
-        for size in [LARGE, 100] {
-            sent.extend_from_slice(&(size as u32).to_be_bytes());
-            sent.resize(sent.len() + size, 0);
-        }
-        let (mut socket, limits) = (&sent[..], Limits::new(1, 1, 8 << 20));
-        let (mut inbox, mut frames) = (Inbox::new(), Vec::new());
-        while frames.len() < 2 {
-            match inbox.next(LARGE).expect("sizes are allowed") {
-                Some((frame, _held)) => frames.push(frame),
-                None => drop(inbox.fill(&mut socket, &limits).await.expect("it is read")),
-            }
-        }
-        assert_eq!((frames[0].len(), frames[1].len()), (LARGE, 100));
-        let large = frames.remove(0).try_into_mut();
-        assert!(
-            large.is_ok(),
-            "the small frame shares the large one's buffer"
-        );
-    }
 }

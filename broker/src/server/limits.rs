@@ -166,7 +166,7 @@ impl Limits {
     }
 
     /// Watches how one more connection's client reads.
-    pub(super) fn watch_reading(&self) -> Reading {
+    pub(crate) fn watch_reading(&self) -> Reading {
         self.0.unread.watch()
     }
 

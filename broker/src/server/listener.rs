@@ -2,13 +2,13 @@
 
 use super::connection::{Connection, ConnectionLimits};
 use super::entrance::{Entrance, Turned};
-use super::limits::Limits;
+use super::limits::{Full, Limits};
 use crate::access::AUDIT;
 use crate::api::Handler;
 use crate::login::{Door, Failures};
 use crate::metrics;
 use parking_lot::Mutex;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Socket, Type};
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -49,7 +49,7 @@ impl Listener {
             let socket = Socket::new(
                 Domain::for_address(address),
                 Type::STREAM,
-                Some(Protocol::TCP),
+                Some(socket2::Protocol::TCP),
             )?;
             socket.set_reuse_address(true)?;
             socket.set_nonblocking(true)?;
@@ -120,21 +120,36 @@ impl Server {
         handler: &Arc<H>,
         limits: &Limits,
     ) -> Result<Self, BindError> {
-        let stop = watch::channel(false).0;
-        let mut accepting = JoinSet::new();
+        let mut server = Self {
+            stop: watch::channel(false).0,
+            accepting: JoinSet::new(),
+        };
         let failures = Arc::default();
         for (listener, bounds, entrance) in listeners {
-            accepting.spawn(accept(Accepting {
-                listener: listener.listen()?,
+            let kafka = Kafka {
+                listener: listener.name.clone(),
                 handler: handler.clone(),
                 limits: limits.clone(),
                 bounds,
                 entrance,
                 failures: Arc::clone(&failures),
-                stopping: stop.subscribe(),
-            }));
+            };
+            server.add(listener, kafka, limits)?;
         }
-        Ok(Self { stop, accepting })
+        Ok(server)
+    }
+
+    /// Listens and serves on one more listener. Its connections count against `limits`.
+    pub(crate) fn add(
+        &mut self,
+        listener: Listener,
+        protocol: impl Protocol,
+        limits: &Limits,
+    ) -> Result<(), BindError> {
+        let (listener, stopping) = (listener.listen()?, self.stop.subscribe());
+        self.accepting
+            .spawn(accept(listener, protocol, limits.clone(), stopping));
+        Ok(())
     }
 
     /// Takes no more requests, finishes those in flight, and closes; gives up at the deadline.
@@ -147,102 +162,134 @@ impl Server {
     }
 }
 
-/// A listener at work, with all that its connections take.
-struct Accepting<H> {
-    listener: Listening,
-    handler: Arc<H>,
-    limits: Limits,
-    bounds: watch::Receiver<ConnectionLimits>,
-    entrance: Entrance,
-    failures: Arc<Mutex<Failures>>,
-    stopping: watch::Receiver<bool>,
+/// What a listener does with the connections that it accepts.
+pub(crate) trait Protocol: Send + 'static {
+    /// Serves one client. The future must end soon after `stopping` turns true.
+    fn serve(
+        &self,
+        socket: TcpStream,
+        peer: SocketAddr,
+        stopping: watch::Receiver<bool>,
+    ) -> impl Future<Output = ()> + Send + use<Self>;
+
+    /// Counts a connection that a limit has refused.
+    fn refused(&self, limit: Full);
 }
 
-async fn accept<H: Handler>(mut at: Accepting<H>) {
+async fn accept(
+    listener: Listening,
+    protocol: impl Protocol,
+    limits: Limits,
+    mut stopping: watch::Receiver<bool>,
+) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
-            _ = at.stopping.changed() => break,
+            _ = stopping.changed() => break,
             Some(ended) = connections.join_next(), if !connections.is_empty() => if let Err(error) = ended {
                 error!(%error, "a connection's task panicked; the connection is gone, the broker goes on");
             },
-            accepted = at.listener.socket.accept() => match accepted {
-                Ok((socket, peer)) => match at.limits.enter(peer.ip().to_canonical()) {
+            accepted = listener.socket.accept() => match accepted {
+                Ok((socket, peer)) => match limits.enter(peer.ip().to_canonical()) {
                     Ok(place) => {
-                        let served = serve(&at, socket, peer);
-                        let open = metrics::connection_opened();
+                        // Answers are written whole; waiting for more to send only delays them.
+                        if let Err(error) = socket.set_nodelay(true) {
+                            warn!(%peer, %error, "TCP_NODELAY refused");
+                        }
+                        let served = protocol.serve(socket, peer, stopping.clone());
                         connections.spawn(async move {
                             served.await;
-                            drop((place, open));
+                            drop(place);
                         });
                     }
                     Err(full) => {
-                        metrics::connection_refused(full.label());
-                        strangers().note(peer, &at.listener.name, &full.to_string());
+                        protocol.refused(full);
+                        log_closed(peer, &listener.name, &full.to_string());
                     }
                 },
                 Err(error) => {
                     // Out of descriptors, most likely: accepting again at once would only spin.
-                    warn!(listener = %at.listener.name, %error, "accepting failed");
+                    warn!(listener = %listener.name, %error, "accepting failed");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             },
         }
     }
-    drop(at);
+    drop(listener);
     while connections.join_next().await.is_some() {}
 }
 
-/// One client, from its socket to its end.
-fn serve<H: Handler>(
-    at: &Accepting<H>,
-    socket: TcpStream,
-    peer: SocketAddr,
-) -> impl Future<Output = ()> + Send + use<H> {
-    // Answers are written whole; waiting for more to send only delays them.
-    if let Err(error) = socket.set_nodelay(true) {
-        warn!(%peer, %error, "TCP_NODELAY refused");
+/// What the connections of a Kafka listener share.
+struct Kafka<H> {
+    listener: Arc<str>,
+    handler: Arc<H>,
+    limits: Limits,
+    bounds: watch::Receiver<ConnectionLimits>,
+    entrance: Entrance,
+    failures: Arc<Mutex<Failures>>,
+}
+
+impl<H: Handler> Protocol for Kafka<H> {
+    fn serve(
+        &self,
+        socket: TcpStream,
+        peer: SocketAddr,
+        mut stopping: watch::Receiver<bool>,
+    ) -> impl Future<Output = ()> + Send + use<H> {
+        let (listener, handler, limits) = (
+            self.listener.clone(),
+            self.handler.clone(),
+            self.limits.clone(),
+        );
+        let (bounds, entrance, failures) = (
+            self.bounds.clone(),
+            self.entrance.clone(),
+            self.failures.clone(),
+        );
+        let open = metrics::connection_opened();
+        async move {
+            let _open = open;
+            let patience = bounds.borrow().patience.handshake;
+            let entered = tokio::select! {
+                entered = entrance.enter(socket, patience) => entered,
+                _ = stopping.wait_for(|stop| *stop) => return,
+            };
+            let entered = match entered {
+                Ok(entered) => entered,
+                Err(Turned::Silent) => return,
+                Err(why) => {
+                    metrics::connection_closed("tls");
+                    return turned_away(peer, &listener, &why.to_string());
+                }
+            };
+            let mut admission = entrance.admission;
+            let now = admission.borrow().clone();
+            // The settings may have changed since the socket was accepted: the connection checks them before its first request.
+            admission.mark_changed();
+            let connection = Connection {
+                socket: entered.stream,
+                peer,
+                listener,
+                handler,
+                limits,
+                admission,
+                door: Door::new(now, entered.encrypted, entered.certified),
+                failures,
+                bounds,
+                stopping,
+            };
+            connection.serve().await;
+        }
     }
-    let (listener, handler, limits) = (
-        at.listener.name.clone(),
-        at.handler.clone(),
-        at.limits.clone(),
-    );
-    let (bounds, entrance, failures) =
-        (at.bounds.clone(), at.entrance.clone(), at.failures.clone());
-    let mut stopping = at.stopping.clone();
-    async move {
-        let patience = bounds.borrow().patience.handshake;
-        let entered = tokio::select! {
-            entered = entrance.enter(socket, patience) => entered,
-            _ = stopping.wait_for(|stop| *stop) => return,
-        };
-        let entered = match entered {
-            Ok(entered) => entered,
-            Err(Turned::Silent) => return,
-            Err(why) => {
-                metrics::connection_closed("tls");
-                return turned_away(peer, &listener, &why.to_string());
-            }
-        };
-        let mut admission = entrance.admission;
-        let now = admission.borrow().clone();
-        // The settings may have changed since the socket was accepted: the connection checks them before its first request.
-        admission.mark_changed();
-        let connection = Connection {
-            socket: entered.stream,
-            peer,
-            listener,
-            handler,
-            limits,
-            admission,
-            door: Door::new(now, entered.encrypted, entered.certified),
-            failures,
-            bounds,
-            stopping,
-        };
-        connection.serve().await;
+
+    fn refused(&self, limit: Full) {
+        metrics::connection_refused(limit.label());
     }
+}
+
+/// Logs why the broker closed a connection, unless it has just logged another.
+pub(crate) fn log_closed(peer: SocketAddr, listener: &str, reason: &str) {
+    strangers().note(peer, listener, reason);
 }
 
 /// Logs connections that the broker closed, at most once a second: a scanner must not fill the log.

@@ -8,6 +8,7 @@
 mod connection;
 mod deadlines;
 mod entrance;
+mod inbox;
 mod limits;
 mod listener;
 mod outbox;
@@ -20,8 +21,14 @@ mod visitors;
 pub use connection::ConnectionLimits;
 pub use deadlines::Patience;
 pub use entrance::Entrance;
-pub(crate) use entrance::Turned;
 pub use limits::Limits;
-pub(crate) use listener::turned_away;
 pub use listener::{BindError, Listener, Server, tls_client};
 pub use visitors::{Visit, Visitor, Visitors};
+
+// For listeners of other protocols.
+pub(crate) use deadlines::{Deadlines, Late, Situation};
+pub(crate) use entrance::Turned;
+pub(crate) use inbox::Inbox;
+pub(crate) use limits::{Full, Held};
+pub(crate) use listener::{Protocol, log_closed, turned_away};
+pub(crate) use unread::Reading;

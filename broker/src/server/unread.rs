@@ -107,7 +107,7 @@ impl Unread {
 
 /// How one client reads its answers.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub struct Reading {
     connection: u64,
     unread: Unread,
     /// Since when it is watched, and how much it has read since. `None` while nothing waits for it.
