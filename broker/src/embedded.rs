@@ -27,6 +27,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Broker {
     addr: SocketAddr,
+    zookeeper_addr: Option<SocketAddr>,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
     _data: tempfile::TempDir,
 }
@@ -58,6 +59,11 @@ impl Broker {
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
+
+    /// The address of the ZooKeeper listener, which the setting `("zookeeper.listen", "127.0.0.1:0")` enables.
+    pub fn zookeeper_addr(&self) -> Option<SocketAddr> {
+        self.zookeeper_addr
+    }
 }
 
 fn start(settings: &[(&'static str, &str)]) -> anyhow::Result<Broker> {
@@ -88,9 +94,10 @@ fn start(settings: &[(&'static str, &str)]) -> anyhow::Result<Broker> {
                 drop(report.send(Err(error)));
             }
         })?;
-    let addr = started.recv().context("its thread panicked")??;
+    let (addr, zookeeper_addr) = started.recv().context("its thread panicked")??;
     Ok(Broker {
         addr,
+        zookeeper_addr,
         running: Some((stop, thread)),
         _data: data,
     })
@@ -98,7 +105,7 @@ fn start(settings: &[(&'static str, &str)]) -> anyhow::Result<Broker> {
 
 fn serve(
     config: Config,
-    report: &mpsc::SyncSender<anyhow::Result<SocketAddr>>,
+    report: &mpsc::SyncSender<anyhow::Result<(SocketAddr, Option<SocketAddr>)>>,
     stopped: oneshot::Receiver<()>,
 ) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -112,7 +119,8 @@ fn serve(
             .kafka
             .first()
             .context("it has no Kafka listener")?;
-        drop(report.send(Ok(listener.address)));
+        let zookeeper = node.bound().zookeeper.as_ref().map(|l| l.address);
+        drop(report.send(Ok((listener.address, zookeeper))));
         drop(stopped.await);
         node.stop(STOP_TIMEOUT).await;
         Ok(())

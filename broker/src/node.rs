@@ -28,6 +28,7 @@ mod stored_config;
 mod topic_catalog;
 mod vitals;
 mod wiring;
+mod zookeeper;
 
 pub use certificate_check::check_certificates;
 pub use rescue::{RecoverError, recover_metadata};
@@ -99,7 +100,7 @@ impl StartError {
     }
 }
 
-/// A Kafka listener as it was bound.
+/// A listener as it was bound.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BoundListener {
     pub name: String,
@@ -114,6 +115,8 @@ pub struct BoundListener {
 #[derive(Debug, Clone)]
 pub struct Bound {
     pub kafka: Vec<BoundListener>,
+    /// `None` unless `zookeeper.listen` is set.
+    pub zookeeper: Option<BoundListener>,
     pub admin: SocketAddr,
     pub rpc: SocketAddr,
     /// The certificate's name for this broker, where brokers speak TLS.
@@ -136,7 +139,7 @@ pub struct Node {
     /// Tells the other ports to close.
     stop: watch::Sender<bool>,
     failed: watch::Receiver<Option<String>>,
-    _sampling: metrics::Sampling,
+    _sampling: [metrics::Sampling; 2],
 }
 
 fn now_ms() -> i64 {

@@ -5,7 +5,7 @@
 //! Invariant: the number of meters is bounded. Each broker counts for itself, as in Kafka.
 
 use super::{Context, Services};
-use crate::access::{CONSUMED, Meter, PRODUCED, Principal, Sharers};
+use crate::access::{CONSUMED, Meter, PRODUCED, Principal, Quotas, Sharers};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -47,6 +47,26 @@ impl Meters {
     }
 }
 
+impl Throttles {
+    /// Counts bytes against one of a client's quotas. Returns how long the client has to wait.
+    pub(crate) fn charge(
+        &self,
+        quotas: &Quotas,
+        (user, client): (&Principal, &str),
+        quota: &'static str,
+        bytes: usize,
+    ) -> Duration {
+        let Some((limit, sharers)) = quotas.limit(user, client, quota) else {
+            return Duration::ZERO;
+        };
+        let now = Instant::now();
+        self.0
+            .lock()
+            .of((quota, sharers), now)
+            .add(bytes, limit, now)
+    }
+}
+
 fn names(context: &Context) -> (&Principal, &str) {
     let client = context.client_id.as_deref().unwrap_or_default();
     (&context.principal, client)
@@ -64,15 +84,9 @@ impl Services {
 
     /// Counts what a client has produced. Returns how long it has to wait.
     pub(super) fn produced(&self, context: &Context) -> Duration {
-        let view = self.cluster.view();
-        let (user, client) = names(context);
-        let Some((limit, sharers)) = view.quotas.limit(user, client, PRODUCED) else {
-            return Duration::ZERO;
-        };
-        let now = Instant::now();
-        let mut meters = self.throttles.0.lock();
-        let meter = meters.of((PRODUCED, sharers), now);
-        meter.add(context.request_bytes, limit, now)
+        let quotas = &self.cluster.view().quotas;
+        self.throttles
+            .charge(quotas, names(context), PRODUCED, context.request_bytes)
     }
 
     /// How much a fetch of this client may bring.
@@ -127,7 +141,7 @@ pub(super) fn told(wait: Duration) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::{Entity, QuotaChange, Quotas, Who};
+    use crate::access::{Entity, QuotaChange, Who};
 
     #[test]
     fn a_batch_of_more_than_ever_goes_at_once_is_slow_and_not_stuck() {

@@ -2,7 +2,7 @@
 //! acknowledgement means, and what to try.
 
 use crate::config::address::join_host_port;
-use crate::config::start::TlsMode;
+use crate::config::start::{Terms, TlsMode};
 use crate::node::Bound;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -38,6 +38,14 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
                 l.terms.told()
             ),
         );
+    }
+    if let Some(l) = &facts.bound.zookeeper {
+        // The listener does not offer the SASL mechanisms that `told` would name.
+        let tls = Terms {
+            tls: l.terms.tls,
+            ..Terms::OPEN
+        };
+        line("zookeeper", format!("{}{}", l.address, tls.told()));
     }
     line(
         "admin",
@@ -76,7 +84,6 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::start::Terms;
     use crate::node::BoundListener;
 
     #[test]
@@ -88,6 +95,7 @@ mod tests {
                 advertised: ("broker.example.org".into(), 9092),
                 terms: Terms::OPEN,
             }],
+            zookeeper: None,
             admin: "127.0.0.1:9644".parse().unwrap(),
             rpc: "127.0.0.1:9645".parse().unwrap(),
             rpc_host: None,

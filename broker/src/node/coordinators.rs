@@ -14,6 +14,8 @@ use std::sync::Arc;
 
 pub(super) struct Coordinators {
     pub runtime: Arc<Runtime>,
+    /// Monotonic.
+    pub clock: Clock,
     pub groups: Arc<consumer_groups::Coordinator>,
     pub transactions: Arc<TransactionCoordinator>,
 }
@@ -44,7 +46,7 @@ pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationErro
     let clock = settings.clock.clone();
     let runtime = Arc::new(Runtime::new(host.clone(), clock.clone()));
     let groups = Arc::new(consumer_groups::Coordinator::register(&runtime, settings)?);
-    let settings = transaction_settings(&member.settings, clock);
+    let settings = transaction_settings(&member.settings, clock.clone());
     let transactions = TransactionCoordinator::register(&runtime, settings, host, groups.clone())?;
 
     // Weak, because the runtime owns the peer connections, which own this handler.
@@ -54,6 +56,7 @@ pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationErro
     set.map_err(|_| RegistrationError("the coordinator runtime".into()))?;
     Ok(Coordinators {
         runtime,
+        clock,
         groups,
         transactions,
     })

@@ -33,7 +33,7 @@ pub(super) struct Dials {
     compaction: watch::Sender<CompactionSettings>,
     retention_every: watch::Sender<Duration>,
     scrub_bytes_per_second: watch::Sender<u64>,
-    /// One per listener, in the order of the settings.
+    /// One per listener, in the order of `Config::listeners`.
     connections: Vec<watch::Sender<ConnectionLimits>>,
     admissions: Vec<watch::Sender<Arc<Admission>>>,
 }
@@ -46,7 +46,7 @@ impl Dials {
         services: Arc<Services>,
         rpc_mode: watch::Sender<TlsMode>,
     ) -> Self {
-        let listeners = config.kafka.listeners.iter();
+        let listeners = config.listeners();
         let connections = listeners
             .clone()
             .map(|l| watch::channel(connection_limits(config, l)).0);
@@ -89,9 +89,22 @@ impl Dials {
         self.admissions.iter().map(watch::Sender::subscribe)
     }
 
+    /// The settings of the ZooKeeper listener, if there is one.
+    pub fn zookeeper(
+        &self,
+    ) -> Option<(
+        watch::Receiver<Arc<Admission>>,
+        watch::Receiver<ConnectionLimits>,
+    )> {
+        let kafka_listeners = self.services.settings.now().config.kafka.listeners.len();
+        self.admissions()
+            .zip(self.connections())
+            .nth(kafka_listeners)
+    }
+
     /// Who is let in: settings decide it, and users, who are none.
     fn admit(&self, config: &Config, users: &Arc<Users>) {
-        for (dial, listener) in self.admissions.iter().zip(&config.kafka.listeners) {
+        for (dial, listener) in self.admissions.iter().zip(config.listeners()) {
             set(dial, admission(config, listener, users));
         }
     }
@@ -125,7 +138,7 @@ impl Dials {
         let hash_seeds = self.compaction.borrow().hash_seeds;
         set(&self.compaction, compaction(config, hash_seeds));
         set(&self.scrub_bytes_per_second, s.scrub_bytes_per_second);
-        for (dial, listener) in self.connections.iter().zip(&config.kafka.listeners) {
+        for (dial, listener) in self.connections.iter().zip(config.listeners()) {
             set(dial, connection_limits(config, listener));
         }
     }

@@ -20,7 +20,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-pub(super) fn bind_kafka(
+pub(super) fn bind(
     wanted: &[ListenerConfig],
     certificates: Option<&Certificates>,
 ) -> Result<(Vec<Listener>, Vec<BoundListener>), StartError> {
@@ -138,6 +138,15 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
             super::wiring::advertised_rpc(config, bound),
             "The address of this broker's admin API, which logctl uses: its inter-broker listener.",
         ),
+        given(
+            "logd.zookeeper.address",
+            Kind::String,
+            bound
+                .zookeeper
+                .as_ref()
+                .map_or_else(String::new, |l| l.address.to_string()),
+            "The bound address of the listener for ZooKeeper clients; empty if it is disabled.",
+        ),
     ];
     Identity {
         described: described.into(),
@@ -180,6 +189,7 @@ mod tests {
                 advertised: ("broker-1".into(), 19092),
                 terms: Terms::OPEN,
             }],
+            zookeeper: None,
             admin: address,
             rpc: address,
             rpc_host: None,

@@ -10,6 +10,7 @@ use super::stored_config::initial_rpc_tls;
 use super::vitals::vitals;
 use super::{
     Bound, Node, StartError, coordinators, doorkeeper, duties, gauges, kafka_ports, seeds, wiring,
+    zookeeper,
 };
 use crate::admin::{AdminListener, Guard, Health, Phase, read_token};
 use crate::authorizer::Authorizer;
@@ -21,7 +22,7 @@ use crate::config::start::{Config, TlsMode};
 use crate::metrics;
 use crate::operator::Control;
 use crate::partition::Registry;
-use crate::peers::{Connector, Hearing, Peers, RpcListener, Security, Served};
+use crate::peers::{Connector, Hearing, Peers, RpcListener, Security, Served, TunnelAcceptor};
 use crate::raft::{Exchange, Links, Throttle};
 use crate::server::Listener;
 use crate::tls::{Certificates, Keeper as CertificateKeeper};
@@ -47,6 +48,7 @@ struct Ports {
     health: Health,
     rpc: RpcListener,
     kafka: Vec<Listener>,
+    zookeeper: Option<Listener>,
     certificates: Option<Certificates>,
     security: Option<Security>,
     rpc_mode: watch::Sender<TlsMode>,
@@ -66,6 +68,7 @@ struct Owned {
     /// Counts the reconciler's rounds.
     rounds: watch::Sender<u64>,
     control: Control,
+    tunnels: TunnelAcceptor,
 }
 
 /// `health` says how far the start is.
@@ -79,6 +82,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         health,
         rpc,
         kafka,
+        zookeeper,
         certificates,
         security,
         rpc_mode,
@@ -96,6 +100,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let (member, owned) = join_cluster(config, &bound, rpc, storage, &stop, &mut tasks).await?;
     open_partitions(&member, owned.rounds, &mut tasks).await;
     let coordinators = coordinators::register(&member)?;
+    let local_tree = zookeeper::register(&member, &coordinators, &owned.tunnels)?;
     duties::of_groups(&member, &coordinators.groups, &mut tasks);
     duties::of_transactions(&coordinators.transactions, &mut tasks);
 
@@ -111,7 +116,8 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     };
     let services = kafka_ports::services(&member.config, services, stopping.subscribe());
     let as_now = &member.settings.now().config;
-    for (bound, listener) in bound.kafka.iter_mut().zip(&as_now.kafka.listeners) {
+    let listeners = bound.kafka.iter_mut().chain(&mut bound.zookeeper);
+    for (bound, listener) in listeners.zip(as_now.listeners()) {
         bound.terms = listener.terms.clone();
     }
     let limits = dials::limits(as_now);
@@ -121,7 +127,16 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let throttle = member.links.throttle.clone();
     let dials = Dials::new(as_now, throttle, limits.clone(), services.clone(), rpc_mode);
     duties::of_a_disk(&member, &dials, &mut tasks);
-    let server = kafka_ports::serve(kafka, &dials, services, &limits, certificates.as_ref())?;
+    let mut server = kafka_ports::serve(kafka, &dials, services, &limits, certificates.as_ref())?;
+    let shared = zookeeper::Shared {
+        server: &mut server,
+        dials: &dials,
+        limits: &limits,
+        certificates: certificates.as_ref(),
+    };
+    let tree = local_tree.tree.clone();
+    let port = zookeeper::serve(zookeeper, &member, local_tree, shared, &mut tasks)?;
+    let sampling = [sampling, zookeeper::sample(&member, tree, port)];
     tasks.spawn(dials.follow(member.cluster.clone(), owned.keeper));
     health.set(Phase::Ready);
     metrics::set_ready(true);
@@ -172,10 +187,12 @@ async fn bind_ports(
         .as_ref()
         .filter(|_| config.rpc.tls != TlsMode::Off);
     let rpc_host = certified.and_then(|c| kafka_ports::host(&c.now(), rpc.address().ip()));
-    let (listeners, kafka) =
-        kafka_ports::bind_kafka(&config.kafka.listeners, certificates.as_ref())?;
+    let (listeners, kafka) = kafka_ports::bind(&config.kafka.listeners, certificates.as_ref())?;
+    let (mut zookeeper, mut zookeeper_bound) =
+        kafka_ports::bind(config.zookeeper.listener.as_slice(), certificates.as_ref())?;
     let bound = Bound {
         kafka,
+        zookeeper: zookeeper_bound.pop(),
         admin,
         rpc: rpc.address(),
         rpc_host,
@@ -192,6 +209,7 @@ async fn bind_ports(
         health,
         rpc,
         kafka: listeners,
+        zookeeper: zookeeper.pop(),
         certificates,
         security,
         rpc_mode,
@@ -246,8 +264,9 @@ async fn join_cluster(
         hearing: hearing.clone(),
         exchange: exchange.clone(),
     };
-    let control = Control::default();
-    let serving = rpc.serve(served, control.routes(), stopped(stop.subscribe()));
+    let (control, tunnels) = (Control::default(), TunnelAcceptor::default());
+    let routes = tunnels.add_to(control.routes(), served.clone());
+    let serving = rpc.serve(served, routes, stopped(stop.subscribe()));
     tasks.spawn(async move {
         if let Err(error) = serving.await {
             error!(%error, "the rpc port ended");
@@ -305,6 +324,7 @@ async fn join_cluster(
         keeper,
         rounds,
         control,
+        tunnels,
     };
     Ok((member, owned))
 }

@@ -44,6 +44,8 @@ const EDGES: &[(&str, &[&str])] = &[
             "server",
             "tls",
             "transactions",
+            "tree",
+            "zookeeper",
         ],
     ),
     ("admin", &["metrics", "tls"]),
@@ -83,8 +85,10 @@ const EDGES: &[(&str, &[&str])] = &[
             "authorizer",
             "cluster",
             "config",
+            "coordinators",
             "login",
             "metrics",
+            "peers",
             "server",
             "tls",
             "tree",
@@ -321,6 +325,20 @@ fn rooms_use_only_what_lies_below_them() {
     }
     let wrong: Vec<String> = wrong.into_iter().collect();
     assert!(wrong.is_empty(), "not in the tables:\n{}", wrong.join("\n"));
+}
+
+/// Otherwise the table above could grow an edge that ties the Kafka code to an optional service.
+#[test]
+fn only_the_wiring_may_depend_on_the_zookeeper_service() {
+    for (module, dependencies) in EDGES {
+        let depends = dependencies
+            .iter()
+            .any(|d| ["tree", "zookeeper"].contains(d));
+        assert!(
+            !depends || ["node", "zookeeper"].contains(module),
+            "{module}"
+        );
+    }
 }
 
 #[test]

@@ -21,6 +21,9 @@ const SAYS_KIND: i16 = 3;
 /// The config from which logctl discovers the admin API.
 const ADMIN_ADDRESS: &str = "logd.operators.address";
 
+/// Like the addresses in Metadata, it needs no permission: its users may have none outside the tree.
+const ZOOKEEPER_ADDRESS: &str = "logd.zookeeper.address";
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DescribeConfigsError {
     #[error("this needs DescribeConfigs on it, which you do not have")]
@@ -59,15 +62,16 @@ pub fn describe(
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let needed = guarded(kind, name);
         // Describe on the cluster authorizes the admin API, which lists this address for every broker.
-        let allowed = match is_address_lookup(resource) {
-            true => services.may_by_any(
+        let allowed = match only_broker_key(resource) {
+            Some(ZOOKEEPER_ADDRESS) => true,
+            Some(ADMIN_ADDRESS) => services.may_by_any(
                 context,
                 &[
                     (Operation::DescribeConfigs, needed),
                     (Operation::Describe, needed),
                 ],
             ),
-            false => services.may(context, Operation::DescribeConfigs, needed),
+            _ => services.may(context, Operation::DescribeConfigs, needed),
         };
         let found = match allowed {
             true => find(services, kind, name),
@@ -80,10 +84,12 @@ pub fn describe(
     })
 }
 
-/// Whether the request asks for a broker's admin API address and nothing else.
-fn is_address_lookup(resource: &DescribeConfigsResource) -> bool {
-    let keys = resource.configuration_keys.as_deref();
-    resource.resource_type == BROKER && matches!(keys, Some([key]) if key.as_str() == ADMIN_ADDRESS)
+/// The key, if the request asks for one config of a broker and nothing else.
+fn only_broker_key(resource: &DescribeConfigsResource) -> Option<&str> {
+    match resource.configuration_keys.as_deref() {
+        Some([key]) if resource.resource_type == BROKER => Some(key.as_str()),
+        _ => None,
+    }
 }
 
 fn find(services: &Services, kind: i8, name: &str) -> Result<Vec<Described>, DescribeConfigsError> {
