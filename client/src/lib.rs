@@ -37,6 +37,8 @@
 //! | [`GroupConsumer`] | A poll loop that decides itself what to commit, and when |
 //! | [`Consumer`] | Chosen partitions, without a group |
 //!
+//! The [`coordination`] module has locks, leader election and watched nodes.
+//!
 //! All futures are `Send` and can be passed to `tokio::spawn`.
 //!
 //! Use [`Tls`] for encryption and mTLS authentication, and [`Login`] for SASL/SCRAM. Builder methods state their
@@ -48,6 +50,7 @@
 //! Internally, `connection` sends requests to one broker over a `link` that `tls` may encrypt; `cluster` holds the
 //! metadata and retries requests for all other modules. The `logctl` command uses only the public interface.
 
+pub mod coordination;
 pub mod error;
 
 mod connection;

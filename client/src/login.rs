@@ -80,6 +80,10 @@ impl Login {
         self
     }
 
+    pub(crate) fn user_and_password(&self) -> (&str, &[u8]) {
+        (&self.user, &self.password)
+    }
+
     pub(crate) fn mechanism_first(&self) -> Mechanism {
         let agreed = self.agreed.get().copied();
         self.chosen.or(agreed).unwrap_or(Mechanism::Sha512)

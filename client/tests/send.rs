@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use logd_client::coordination::{Cache, Election, Lock, Session, SessionBuilder, TreeWatch, Watch};
 use logd_client::{
     AckConsumer, AckConsumerBuilder, Admin, Batch, ClientBuilder, Consumer, Delivery,
     GroupConsumer, GroupConsumerBuilder, PartitionStreams, Processor, Producer, Tls, Transaction,
@@ -75,10 +76,35 @@ fn every_future_can_be_sent_to_another_thread() {
         AckConsumer { close() }
         PartitionStreams { close() }
         Processor { next_batch(limit) close() }
+        SessionBuilder { connect() }
+        Session {
+            ended() close() create(node) set_null(path, version) delete(path, version) multi(operations)
+            get(path) get_and_watch(path) stat(path) stat_and_watch(path) children(path) children_and_watch(path)
+            watch_tree(path) acl(path) set_acl(path, acl, version) sync(path) contenders(path) revoke(holder)
+            cache(path, max_bytes)
+        }
+        Watch { changed() }
+        TreeWatch { next() }
+        Lock { lost() release() }
+        Election { leader() next_leader(known) }
+        Cache { changed() }
         Batch { send(topic, record) commit() }
         GroupConsumer { next_batch() next_batch_of(limit) next_event() join() commit() commit_offsets(offsets) rewind() close() leave() }
     };
-    let held: BTreeSet<String> = held.into_iter().map(str::to_owned).collect();
+    // These are generic over their data.
+    let _ = |session: &Session, election: &Election| {
+        sent(session.set("", "", None));
+        sent(session.lock("", ""));
+        sent(session.try_lock("", ""));
+        sent(election.campaign(""));
+    };
+    let generic = [
+        "Session::set",
+        "Session::lock",
+        "Session::try_lock",
+        "Election::campaign",
+    ];
+    let held: BTreeSet<String> = held.into_iter().chain(generic).map(str::to_owned).collect();
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut public = BTreeSet::new();
     futures_in(&sources, &public_types(), &mut public);
@@ -87,7 +113,13 @@ fn every_future_can_be_sent_to_another_thread() {
 
 /// The types that the library gives out, by its front page.
 fn public_types() -> BTreeSet<&'static str> {
-    let items = include_str!("../src/lib.rs").split("\npub ").skip(1);
+    let pages = [
+        include_str!("../src/lib.rs"),
+        include_str!("../src/coordination/mod.rs"),
+    ];
+    let items = pages
+        .into_iter()
+        .flat_map(|page| page.split("\npub ").skip(1));
     let heads = items.filter_map(|item| match item.starts_with("struct ") {
         true => item.split('{').next(),
         false => item.split(';').next(),
