@@ -8,6 +8,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use logd_client::coordination::{Session, SessionBuilder};
 use logd_client::{Client, ClientBuilder, Login, Mechanism, Tls};
 
 use crate::failure::Failure;
@@ -136,6 +137,18 @@ impl Access {
             client = client.login(login.clone());
         }
         client
+    }
+
+    /// A session with the ZooKeeper listeners at these addresses.
+    pub fn session(&self, addresses: Vec<String>) -> SessionBuilder {
+        let mut session = Session::builder(addresses);
+        if let Some(tls) = &self.tls {
+            session = session.tls(tls.clone());
+        }
+        if let Some(login) = &self.login {
+            session = session.login(login.clone());
+        }
+        session
     }
 }
 

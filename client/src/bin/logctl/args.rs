@@ -19,6 +19,8 @@ const PORT: u16 = 9092;
 /// Where brokers speak to each other, and to operators.
 const RPC_PORT: u16 = 9645;
 
+const ZOOKEEPER_PORT: u16 = 2181;
+
 /// Where a broker serves clients: `host`, `host:port`, `1.2.3.4:port`, `[::1]:port`.
 pub fn broker(text: &str) -> Result<String, String> {
     address(text, PORT)
@@ -27,6 +29,20 @@ pub fn broker(text: &str) -> Result<String, String> {
 /// Where a broker serves operators.
 pub fn rpc(text: &str) -> Result<String, String> {
     address(text, RPC_PORT)
+}
+
+/// The address of a ZooKeeper listener.
+pub fn zookeeper(text: &str) -> Result<String, String> {
+    match text.contains('/') {
+        true => Err("expected HOST:PORT without a path".to_owned()),
+        false => address(text, ZOOKEEPER_PORT),
+    }
+}
+
+/// The absolute path of a ZooKeeper node.
+pub fn node_path(text: &str) -> Result<String, String> {
+    logd_proto::zookeeper::validate_path(text).map_err(|error| error.to_string())?;
+    Ok(text.to_owned())
 }
 
 fn address(text: &str, usual: u16) -> Result<String, String> {

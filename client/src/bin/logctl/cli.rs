@@ -10,8 +10,8 @@ use clap::{ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand, 
 
 use crate::operator::Rpc;
 use crate::{
-    access, acl, args, bench, ca, cluster, consume, debug, dev, group, node, partition, produce,
-    quota, security, topic, txn, user,
+    access, acl, args, bench, ca, cluster, consume, debug, dev, group, lock, node, partition,
+    produce, quota, security, topic, tree, txn, user, zookeeper,
 };
 use crate::{completion, usage};
 
@@ -100,6 +100,20 @@ pub enum Command {
     Txn {
         #[command(subcommand)]
         action: txn::Action,
+    },
+    /// Run a command under a distributed lock; list and break locks
+    Lock {
+        #[command(flatten)]
+        server: zookeeper::Options,
+        #[command(subcommand)]
+        action: lock::Action,
+    },
+    /// Read, change, watch and migrate ZooKeeper nodes
+    Tree {
+        #[command(flatten)]
+        server: zookeeper::Options,
+        #[command(subcommand)]
+        action: tree::Action,
     },
     /// Show cluster health, change dynamic broker configs and rebalance partitions
     Cluster {

@@ -25,6 +25,8 @@ pub struct Context {
     pub brokers: Vec<String>,
     /// Where operators are answered, if the user's profile says so.
     pub rpc: Vec<String>,
+    /// The ZooKeeper listeners in the user's profile.
+    pub zookeeper: Vec<String>,
     pub access: Access,
     asked: access::Options,
     pub out: Out,
@@ -50,6 +52,7 @@ impl Context {
         Context {
             brokers: global.brokers,
             rpc: Vec::new(),
+            zookeeper: Vec::new(),
             access: Access::default(),
             asked: global.access,
             out: Out {
@@ -78,6 +81,7 @@ impl Context {
             self.brokers = vec![args::BROKER.to_owned()];
         }
         self.rpc = profile.rpc;
+        self.zookeeper = profile.zookeeper;
         Ok(())
     }
 

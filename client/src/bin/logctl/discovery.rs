@@ -123,7 +123,7 @@ async fn address_of(
 
 /// A broker that listens on all addresses of its machine, and was not told which of them others use, names none: then
 /// its clients' one is right.
-fn from_here(told: &str, clients: &str) -> String {
+pub fn from_here(told: &str, clients: &str) -> String {
     let everywhere = told.parse::<SocketAddr>().ok();
     let everywhere = everywhere.filter(|address| address.ip().is_unspecified());
     match (everywhere, clients.rsplit_once(':')) {

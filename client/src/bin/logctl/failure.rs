@@ -28,6 +28,8 @@ pub enum Exit {
     Interrupted,
     /// SIGTERM.
     Terminated,
+    /// A code of `logctl lock run`, which passes on that of its command.
+    Code(u8),
 }
 
 impl Exit {
@@ -41,6 +43,7 @@ impl Exit {
             Exit::CheckFailed => 6,
             Exit::Interrupted => 130,
             Exit::Terminated => 143,
+            Exit::Code(code) => code,
         }
     }
 }

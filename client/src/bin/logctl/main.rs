@@ -34,6 +34,10 @@ mod text;
 mod group;
 mod txn;
 
+mod lock;
+mod tree;
+mod zookeeper;
+
 mod acl;
 mod quota;
 mod security;
@@ -63,6 +67,9 @@ use debug::{DebugCommand, Verdict};
 use failure::{Exit, Failure};
 
 fn main() -> ExitCode {
+    if let Some(exit) = lock::supervisor::run_if_requested() {
+        return exit;
+    }
     let Cli { global, command } = cli::parse();
     let mut context = Context::new(global);
     let exit = match start(&mut context, command) {
@@ -104,6 +111,8 @@ async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Tail(options) => Box::pin(consume::tail::run(context, options)).await,
         Command::Group { action } => Box::pin(group::run(context, action)).await,
         Command::Txn { action } => Box::pin(txn::run(context, action)).await,
+        Command::Lock { server, action } => Box::pin(lock::run(context, server, action)).await,
+        Command::Tree { server, action } => Box::pin(tree::run(context, server, action)).await,
         Command::Acl { action } => Box::pin(acl::run(context, action)).await,
         Command::User { action } => Box::pin(user::run(context, action)).await,
         Command::Quota { action } => Box::pin(quota::run(context, action)).await,

@@ -4,6 +4,7 @@
 //! [production]
 //! brokers = ["kafka-1:9092", "kafka-2:9092"]
 //! rpc = ["kafka-1:9645"]          # seldom needed
+//! zookeeper = ["kafka-1:2181"]    # seldom needed
 //! tls = "pki/admin"               # from this file's folder, or ~/..
 //! user = "ann"
 //! password_file = "~/.secrets/ann"
@@ -25,6 +26,7 @@ pub struct Profile {
     pub brokers: Vec<String>,
     /// Where operators are answered.
     pub rpc: Vec<String>,
+    pub zookeeper: Vec<String>,
     pub tls: Option<PathBuf>,
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,
@@ -67,6 +69,10 @@ false => format!("no profile {name:?}; available profiles: {}", known.join(", ")
         }
         for rpc in &mut self.rpc {
             *rpc = args::rpc(rpc).map_err(|why| format!("rpc: {rpc:?}: {why}"))?;
+        }
+        for address in &mut self.zookeeper {
+            *address =
+                args::zookeeper(address).map_err(|why| format!("zookeeper: {address:?}: {why}"))?;
         }
         for path in self.tls.iter_mut().chain(&mut self.password_file) {
             *path = match path.strip_prefix("~") {

@@ -6,7 +6,7 @@
 mod csv;
 mod format;
 mod look;
-mod terminal;
+pub mod terminal;
 
 pub mod offset;
 mod source;

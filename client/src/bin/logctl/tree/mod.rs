@@ -1,0 +1,58 @@
+//! `logctl tree`: reads and changes the nodes that ZooKeeper clients see.
+
+mod change;
+mod copy;
+mod read;
+mod walk;
+
+use clap::Subcommand;
+
+use crate::context::Context;
+use crate::failure::{Exit, Failure};
+use crate::zookeeper;
+
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// List a node's children
+    #[command(visible_alias = "list")]
+    Ls(read::List),
+    /// Print a node's data
+    Get(read::Get),
+    /// Set a node's data, creating the node if necessary
+    Set(change::Set),
+    /// Delete a node
+    #[command(visible_alias = "rm")]
+    Delete(change::Delete),
+    /// Print changes to a node and its descendants as they happen
+    Watch(read::Watch),
+    /// Copy nodes from a ZooKeeper ensemble or another logd cluster
+    ///
+    /// Copies data and ACLs, and advances sequence counters so that new sequential nodes sort after the copied ones.
+    /// Ephemeral nodes and /zookeeper are skipped. Versions, zxids and times start anew. Containers and TTL nodes
+    /// become persistent nodes, because ZooKeeper does not reveal their type to clients.
+    ///
+    /// The copy is not a snapshot: stop the applications first. It can be repeated, and then updates the nodes that
+    /// differ. It deletes nothing.
+    Copy(copy::Options),
+}
+
+pub async fn run(
+    context: &Context,
+    server: zookeeper::Options,
+    action: Action,
+) -> Result<Exit, Failure> {
+    if let Action::Delete(options) = &action {
+        options.validate()?;
+    }
+    let session = server.connect(context).await?;
+    let result = match action {
+        Action::Ls(options) => read::list(context, &session, options).await,
+        Action::Get(options) => read::get(context, &session, options).await,
+        Action::Set(options) => change::set(context, &session, options).await,
+        Action::Delete(options) => change::delete(context, &session, options).await,
+        Action::Watch(options) => read::watch(context, &session, options).await,
+        Action::Copy(options) => copy::run(context, &session, server.digest_file(), options).await,
+    };
+    zookeeper::close(&session).await;
+    result
+}

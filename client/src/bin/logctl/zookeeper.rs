@@ -1,0 +1,183 @@
+//! Finds a cluster's ZooKeeper port and opens a session, for `logctl lock` and `logctl tree`.
+
+use std::error::Error as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use logd_client::ErrorCode;
+use logd_client::coordination::{Error, ErrorKind, Session, SessionBuilder};
+use logd_client::error::RequestError;
+
+use crate::context::Context;
+use crate::failure::{Exit, Failure};
+use crate::{args, discovery, password};
+
+/// The config in which a broker reports the address of its ZooKeeper listener.
+const ADDRESS_CONFIG: &str = "logd.zookeeper.address";
+
+/// How long discovery waits for the other brokers after one has reported its address.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Comma-separated addresses of the ZooKeeper listeners [default: discovered through the bootstrap servers]
+    #[arg(
+        long,
+        value_name = "HOST:PORT,..",
+        env = "LOGCTL_ZOOKEEPER",
+        global = true,
+        value_delimiter = ',',
+        value_parser = args::zookeeper
+    )]
+    zookeeper: Vec<String>,
+    /// Read USER:PASSWORD from the first line of this file, for nodes whose ACL has the scheme `digest`
+    #[arg(long, value_name = "FILE", global = true)]
+    digest_file: Option<PathBuf>,
+}
+
+impl Options {
+    pub fn digest_file(&self) -> Option<&Path> {
+        self.digest_file.as_deref()
+    }
+
+    /// Describes a session with the user's cluster, after discovering its addresses if necessary.
+    pub async fn session(&self, context: &Context) -> Result<SessionBuilder, Failure> {
+        let addresses = match (&self.zookeeper[..], &context.zookeeper[..]) {
+            ([], []) => discover(context).await?,
+            ([], given) | (given, _) => given.to_vec(),
+        };
+        let builder = context.access.session(addresses);
+        with_digest(
+            builder.request_timeout(context.timeout()),
+            self.digest_file(),
+        )
+    }
+
+    pub async fn connect(&self, context: &Context) -> Result<Session, Failure> {
+        Ok(self.session(context).await?.connect().await?)
+    }
+}
+
+pub fn with_digest(
+    builder: SessionBuilder,
+    file: Option<&Path>,
+) -> Result<SessionBuilder, Failure> {
+    let Some(file) = file else {
+        return Ok(builder);
+    };
+    let line = String::from_utf8(password::from_file(file)?).unwrap_or_default();
+    match line.split_once(':') {
+        Some((user, password)) => Ok(builder.digest(user, password)),
+        None => Err(Failure::usage(format!(
+            "{}: expected USER:PASSWORD in the first line",
+            file.display()
+        ))),
+    }
+}
+
+/// Collects the addresses of all brokers that answer, so that a session can move when its broker fails.
+async fn discover(context: &Context) -> Result<Vec<String>, Failure> {
+    let admin = &context.connect().await?.admin();
+    let brokers = admin.describe_cluster().await?.brokers;
+    let mut questions: FuturesUnordered<_> = brokers
+        .iter()
+        .map(|broker| async move {
+            (
+                broker,
+                admin.broker_setting(broker.id, ADDRESS_CONFIG).await,
+            )
+        })
+        .collect();
+    let (mut addresses, mut failure) = (Vec::new(), None);
+    loop {
+        let answer = match addresses.is_empty() {
+            true => questions.next().await,
+            false => tokio::time::timeout(STRAGGLER_WAIT, questions.next())
+                .await
+                .unwrap_or(None),
+        };
+        match answer {
+            Some((broker, Ok(config))) => {
+                let address = config
+                    .and_then(|config| config.value)
+                    .filter(|value| !value.is_empty());
+                addresses
+                    .extend(address.map(|address| discovery::from_here(&address, &broker.addr)));
+            }
+            Some((_, Err(error))) => failure = Some(Failure::from(error)),
+            None => break,
+        }
+    }
+    match failure {
+        _ if !addresses.is_empty() => Ok(addresses),
+        Some(failure) if failure.has_code(ErrorCode::ClusterAuthorizationFailed) => Err(failure
+            .hint("discovering the ZooKeeper port needs Describe on the cluster; or pass --zookeeper HOST:PORT")),
+        Some(failure) => Err(failure),
+        None => Err(Failure::new(Exit::Failed, "no broker has a ZooKeeper listener").hint(
+            "set zookeeper.listen on the brokers, for example to 127.0.0.1:2181, or run `logctl dev up --zookeeper`; \
+             --zookeeper HOST:PORT selects another server",
+        )),
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        let request = error
+            .source()
+            .and_then(|source| source.downcast_ref::<RequestError>());
+        if let Some(tls @ RequestError::Tls { .. }) = request {
+            return tls.clone().into();
+        }
+        let (exit, hint) = match error.kind() {
+            ErrorKind::NoNode => (Exit::NotFound, None),
+            ErrorKind::Unavailable => (
+                Exit::Unreachable,
+                Some(
+                    "check that the brokers are running, and --zookeeper if you set it; pass --tls if they require TLS",
+                ),
+            ),
+            ErrorKind::OutcomeUnknown => (
+                Exit::Unreachable,
+                Some("`logctl tree get` shows the node's state"),
+            ),
+            ErrorKind::NotAuthorized => (
+                Exit::Failed,
+                Some(
+                    "`logctl acl allow PRINCIPAL --tree PATH` grants access; a node's own ACL may need --digest-file",
+                ),
+            ),
+            ErrorKind::AuthenticationFailed => (
+                Exit::Failed,
+                Some("check --tls, --user and --password-file"),
+            ),
+            _ => (Exit::Failed, None),
+        };
+        let failure = Failure::new(exit, error.to_string());
+        match hint {
+            Some(hint) => failure.hint(hint),
+            None => failure,
+        }
+    }
+}
+
+/// Turns the error of a missing node into `None`.
+pub fn if_exists<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// A session id as ZooKeeper's tools print it.
+pub fn session_id(id: i64) -> String {
+    format!("{id:#x}")
+}
+
+/// Closes a session that has done its work. If that fails, the session expires.
+pub async fn close(session: &Session) {
+    if let Err(error) = session.close().await {
+        tracing::debug!(%error, "the session was not closed");
+    }
+}
