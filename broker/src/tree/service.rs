@@ -25,7 +25,7 @@ pub const SPEC: ServiceSpec = ServiceSpec {
     partitions: |_| 1,
     feature_level: FeatureLevel::TREE,
     client_access: ClientAccess::Private {
-        is_enabled: |_| false,
+        is_enabled: |config| config.zookeeper.listener.is_some(),
     },
     on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     // The shard hands over one write at a time, and rolls back the others itself.

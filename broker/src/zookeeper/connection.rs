@@ -154,6 +154,7 @@ async fn serve(port: &Port, socket: TcpStream, peer: SocketAddr) {
         inbox: Inbox::default(),
         deadlines: Deadlines::new(timeouts, Instant::now()),
         login,
+        has_session: false,
     };
     let mut writer = Writer {
         port,
@@ -195,6 +196,7 @@ async fn converse(
         .connect(&request, &credentials, reader.closed())
         .await?;
 
+    reader.has_session = true;
     let is_relayed = leader != Leader::Local;
     let accounting = Accounting {
         port,
@@ -237,6 +239,8 @@ struct Reader<'a> {
     inbox: Inbox,
     deadlines: Deadlines,
     login: ClientLogin,
+    /// From the handshake on, stricter settings can revoke the connection.
+    has_session: bool,
 }
 
 impl Reader<'_> {
@@ -252,7 +256,7 @@ impl Reader<'_> {
             let deadline = self.deadlines.next(situation);
             let read = tokio::select! {
                 biased;
-                () = self.login.revoked() => return Err(CloseReason::Login),
+                () = self.login.revoked(), if self.has_session => return Err(CloseReason::Login),
                 read = self.inbox.fill(&mut self.socket, &self.port.parts.limits) => Some(read?),
                 () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => None,
             };
