@@ -64,3 +64,4 @@ mod transactions_on_bad_days;
 mod trap_table;
 mod unread;
 mod vanishing_members;
+mod zookeeper;

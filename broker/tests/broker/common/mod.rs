@@ -10,7 +10,7 @@ pub mod requests;
 pub mod transactional;
 pub mod versions;
 
-use ports::free_port;
+pub use ports::free_port;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
