@@ -23,7 +23,7 @@ pub enum Login {
     Done(Identity),
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Identity {
     /// Such as `User:alice`. Only the same principal can resume a session.
     pub principal: String,
@@ -33,6 +33,13 @@ pub struct Identity {
     /// not store it: it is a weak hash of the user's password.
     pub login_digest: Option<Id>,
     pub authorizer: Arc<dyn PathAuthorizer>,
+}
+
+/// Omits the password hash.
+impl std::fmt::Debug for Identity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Identity").field(&self.principal).finish()
+    }
 }
 
 /// What a request does to the node at a path.

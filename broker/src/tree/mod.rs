@@ -7,13 +7,28 @@
 //! leader lease.
 //! Not here: sockets, TLS, logins and the relay between brokers (`zookeeper`).
 
+mod acl;
 mod channel;
 mod client;
+mod commit_queue;
+mod inspect;
+mod message;
+mod node;
+mod outbox;
+mod pipeline;
+mod reads;
+mod records;
 mod report;
 mod service;
+mod sessions;
 mod settings;
 mod shard;
+mod state;
+mod store;
+mod transaction;
+mod watches;
 
+pub use acl::digest_id;
 pub use channel::{ConnectionClosed, RequestSender, ResponseReceiver};
 pub use client::{Client, Identity, Login, PathAuthorizer, PathOperation, Unrestricted};
 pub use report::{ConnectionReport, Report, ReportKind, SessionReport, TreeStats, WatchReport};

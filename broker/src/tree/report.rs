@@ -29,6 +29,21 @@ pub struct TreeStats {
     pub slow_clients_total: u64,
 }
 
+impl TreeStats {
+    /// The totals, with every other figure zero.
+    pub(super) fn totals(self) -> Self {
+        Self {
+            reads_total: self.reads_total,
+            writes_total: self.writes_total,
+            refused_writes_total: self.refused_writes_total,
+            notifications_total: self.notifications_total,
+            expired_sessions_total: self.expired_sessions_total,
+            slow_clients_total: self.slow_clients_total,
+            ..Self::default()
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportKind {
     Connections,

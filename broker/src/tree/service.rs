@@ -2,9 +2,10 @@
 
 use super::channel::{self, RequestSender, ResponseReceiver};
 use super::client::Client;
+use super::message::{ConnectionId, Message, PARTITION};
 use super::report::{Report, ReportKind, TreeStats};
 use super::settings::TreeSettings;
-use super::shard::{ConnectionId, Message, TreeFactory};
+use super::shard::TreeFactory;
 use crate::cluster::FeatureLevel;
 use crate::coordinators::{
     ClientAccess, CoordinatorError, CorruptionPolicy, PartitionLeader, RefusalPolicy,
@@ -16,9 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub const TOPIC: &str = "__tree";
-
-/// The topic's only partition.
-pub(super) const PARTITION: i32 = 0;
 
 pub const SPEC: ServiceSpec = ServiceSpec {
     topic: TOPIC,
@@ -66,7 +64,10 @@ impl TreeService {
     ) -> Result<Arc<Self>, RegistrationError> {
         let stats = Arc::<Mutex<TreeStats>>::default();
         let shared = stats.clone();
-        let factory = move |_| TreeFactory::new(settings.clone(), shared.clone());
+        let factory = move |_| TreeFactory {
+            settings: settings.clone(),
+            stats: shared.clone(),
+        };
         Ok(Arc::new(Self {
             service: runtime.register(SPEC, factory)?,
             stats,

@@ -1,0 +1,133 @@
+//! The shard's state. `sessions`, `pipeline` and `shard` implement its behaviour.
+
+use super::acl::Credentials;
+use super::commit_queue::{Command, CommitQueue};
+use super::message::{ConnectionId, Input};
+use super::node::{Session, SessionId};
+use super::outbox::Outbox;
+use super::report::TreeStats;
+use super::settings::{Limits, TreeSettings};
+use super::store::Store;
+use super::watches::Watches;
+use crate::coordinators::{Millis, Timers};
+use parking_lot::Mutex;
+use std::collections::{HashMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+pub(super) struct TreeShard {
+    /// Includes the transactions in `queue`.
+    pub store: Store,
+    pub queue: CommitQueue,
+    /// The partition's generation at the last load.
+    pub generation: u64,
+    pub leader: LeaderState,
+
+    pub settings: TreeSettings,
+    /// The limits and both clocks, read once for each message.
+    pub limits: Limits,
+    pub now: Millis,
+    pub wall_time: Millis,
+
+    /// The totals since they were last added to `published`.
+    pub unpublished: TreeStats,
+    pub published: Arc<Mutex<TreeStats>>,
+}
+
+/// What exists only during a leadership.
+#[derive(Default)]
+pub(super) struct LeaderState {
+    pub connections: HashMap<ConnectionId, Connection>,
+    /// The sessions that are not ending.
+    pub sessions: HashMap<SessionId, SessionLease>,
+    pub watches: Watches,
+    pub timers: Timers<Timer>,
+    /// After a forced recovery, while clients may still believe in sessions that were lost.
+    pub is_recovering: bool,
+    /// The next path of a running check of containers and TTL nodes.
+    pub expiry_cursor: String,
+    /// The shard's own commands that the partition refused.
+    pub retries: Vec<Command>,
+    /// The connections whose paused requests may be able to run.
+    pub runnable: Vec<ConnectionId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Timer {
+    Session(SessionId),
+    Login(ConnectionId),
+    ExpireNodes,
+    Retry,
+    EndRecovery,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SessionLease {
+    pub deadline: Millis,
+    pub connection: Option<ConnectionId>,
+}
+
+pub(super) enum ConnectionState {
+    /// The client may only ping. A new session is not stored yet; a resumed one is not taken over yet.
+    AwaitingLogin { new_session: Option<Session> },
+    Attached {
+        credentials: Credentials,
+        may_log_in: bool,
+    },
+}
+
+pub(super) struct Connection {
+    pub session: SessionId,
+    pub timeout_ms: i32,
+    pub state: ConnectionState,
+    /// A step that closes the connection is queued, so no further request runs.
+    pub is_closing: bool,
+    pub inputs: VecDeque<Input>,
+    pub outbox: Outbox,
+    /// The connection's steps in the commit queue, and the sum of their costs.
+    pub queued_steps: usize,
+    pub queued_cost: usize,
+
+    pub address: SocketAddr,
+    pub broker: i32,
+    pub established: Millis,
+    pub received: u64,
+    pub sent: u64,
+}
+
+impl Connection {
+    pub(super) fn credentials(&self) -> Option<&Credentials> {
+        match &self.state {
+            ConnectionState::Attached { credentials, .. } => Some(credentials),
+            ConnectionState::AwaitingLogin { .. } => None,
+        }
+    }
+}
+
+impl TreeShard {
+    pub(super) fn new(settings: TreeSettings, published: Arc<Mutex<TreeStats>>) -> Self {
+        Self {
+            store: Store::new(),
+            queue: CommitQueue::default(),
+            generation: 0,
+            leader: LeaderState::default(),
+            settings,
+            limits: Limits::default(),
+            now: 0,
+            wall_time: 0,
+            unpublished: TreeStats::default(),
+            published,
+        }
+    }
+
+    /// Closes a connection at once. Its queued transactions still commit, and its session lives on.
+    pub(super) fn disconnect(&mut self, id: ConnectionId) {
+        let Some(connection) = self.leader.connections.remove(&id) else {
+            return;
+        };
+        self.leader.watches.remove_connection(id);
+        if let Some(lease) = self.leader.sessions.get_mut(&connection.session) {
+            lease.connection.take_if(|current| *current == id);
+        }
+    }
+}
