@@ -1,7 +1,7 @@
 //! `logctl dev` with real brokers: processes that outlive the commands, found again, paused, killed, stopped.
 
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
@@ -104,6 +104,41 @@ fn a_broker_outlives_its_command_a_kill_and_a_stop() {
         .dev(&["down"])
         .code(3)
         .says("there is no cluster in");
+}
+
+fn answers_ruok(address: &str) -> bool {
+    let Ok(mut socket) = TcpStream::connect(address) else {
+        return false;
+    };
+    socket.set_read_timeout(Some(PATIENCE)).expect("an option");
+    socket.write_all(b"ruok").expect("it is sent");
+    std::io::read_to_string(socket).is_ok_and(|answer| answer == "imok")
+}
+
+#[test]
+fn a_stopped_cluster_gains_zookeeper_ports_and_keeps_them() {
+    let cluster = Cluster::new();
+    let address = format!("127.0.0.1:{}", cluster.base_port + 554);
+    let up = cluster.up(&["-n", "1", "-o", "json"]);
+    assert_eq!(up.code(0).json().get("zookeeper"), None);
+    assert!(!answers_ruok(&address));
+    let refused = cluster.up(&["--zookeeper"]);
+    refused.code(1).says("without ZooKeeper ports");
+
+    cluster.dev(&["down"]).code(0);
+    let up = cluster.up(&["--zookeeper"]);
+    let line = format!("\nzookeeper: {address}\n");
+    assert!(up.code(0).out.contains(&line), "{up:?}");
+    assert!(answers_ruok(&address));
+
+    cluster.dev(&["kill", "1"]).code(0);
+    cluster.dev(&["start", "1"]).code(0);
+    assert!(answers_ruok(&address));
+    cluster.dev(&["down"]).code(0);
+    let up = cluster.up(&["-o", "json"]);
+    assert_eq!(up.code(0).json()["zookeeper"], *address);
+    assert_eq!(cluster.nodes()[0]["zookeeper"], *address);
+    assert!(answers_ruok(&address));
 }
 
 #[test]

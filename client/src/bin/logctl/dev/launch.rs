@@ -184,6 +184,9 @@ pub fn spawn(
     if cluster.secure {
         command.envs(secure::settings(home, number)?);
     }
+    if let Some(port) = node.ports.zookeeper {
+        command.env("LOGD_ZOOKEEPER__LISTEN", local(port));
+    }
     command
         .stdin(Stdio::null())
         .stdout(out.try_clone().map_err(cannot)?)

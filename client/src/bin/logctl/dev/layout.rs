@@ -17,6 +17,9 @@ pub const ADMIN: &str = "admin";
 /// The default Kafka port of the first broker.
 pub const KAFKA_PORT: u16 = 9092;
 
+/// The first broker's ZooKeeper port in a cluster with the default ports.
+const ZOOKEEPER_PORT: u16 = 2181;
+
 /// From a broker's Kafka port to the first broker's admin port, and from one admin port to the next.
 const ADMIN_DISTANCE: u16 = 9644 - KAFKA_PORT;
 const ADMIN_STEP: u16 = 10;
@@ -30,6 +33,9 @@ pub struct Ports {
     pub kafka: u16,
     pub admin: u16,
     pub rpc: u16,
+    /// Set only by `dev up --zookeeper`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zookeeper: Option<u16>,
 }
 
 impl Ports {
@@ -41,16 +47,32 @@ impl Ports {
             kafka: base + (node - 1),
             admin,
             rpc: admin + 1,
+            zookeeper: None,
+        }
+    }
+
+    /// As [`Ports::of`], with a ZooKeeper port: from 2181 on if `base` is 9092, otherwise the one after the RPC port.
+    pub fn with_zookeeper(base: u16, node: u16) -> Ports {
+        let ports = Ports::of(base, node);
+        let zookeeper = match base {
+            KAFKA_PORT => ZOOKEEPER_PORT + (node - 1),
+            _ => ports.rpc + 1,
+        };
+        Ports {
+            zookeeper: Some(zookeeper),
+            ..ports
         }
     }
 
     /// Each with the name of what listens there.
-    pub fn named(self) -> [(&'static str, u16); 3] {
-        [
+    pub fn named(self) -> impl Iterator<Item = (&'static str, u16)> {
+        let always = [
             ("kafka", self.kafka),
             ("admin", self.admin),
             ("rpc", self.rpc),
-        ]
+        ];
+        let zookeeper = self.zookeeper.map(|port| ("zookeeper", port));
+        always.into_iter().chain(zookeeper)
     }
 }
 
@@ -137,14 +159,16 @@ mod tests {
         assert_eq!(ports.map(|p| p.kafka), [9092, 9093, 9094]);
         assert_eq!(ports.map(|p| p.admin), [9644, 9654, 9664]);
         assert_eq!(ports.map(|p| p.rpc), [9645, 9655, 9665]);
+        let zookeeper = [1, 2, 3].map(|node| Ports::with_zookeeper(KAFKA_PORT, node).zookeeper);
+        assert_eq!(zookeeper, [2181, 2182, 2183].map(Some));
     }
 
     #[test]
     fn no_two_ports_of_a_cluster_meet_and_the_highest_exists() {
         for base in [1, KAFKA_PORT, BASE_PORT_MAX] {
-            let all = (1..=NODES_MAX).flat_map(|node| Ports::of(base, node).named());
+            let all = (1..=NODES_MAX).flat_map(|node| Ports::with_zookeeper(base, node).named());
             let all: BTreeSet<u16> = all.map(|(_, port)| port).collect();
-            assert_eq!(all.len(), usize::from(NODES_MAX) * 3, "from {base}");
+            assert_eq!(all.len(), usize::from(NODES_MAX) * 4, "from {base}");
         }
     }
 

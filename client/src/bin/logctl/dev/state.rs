@@ -65,6 +65,19 @@ impl Cluster {
         all.collect::<Vec<_>>().join(",")
     }
 
+    /// Gives every broker a ZooKeeper port, from its next start on.
+    pub fn enable_zookeeper(&mut self) {
+        for node in &mut self.nodes {
+            node.ports = Ports::with_zookeeper(self.base_port, node.node);
+        }
+    }
+
+    /// The connect string for ZooKeeper clients; `None` if the cluster has no such ports.
+    pub fn zookeeper(&self) -> Option<String> {
+        let all = self.nodes.iter().map(|n| n.ports.zookeeper.map(local));
+        Some(all.collect::<Option<Vec<_>>>()?.join(","))
+    }
+
     /// What brokers are given to find each other.
     pub fn seeds(&self) -> String {
         let all = self.nodes.iter().map(|node| local(node.ports.rpc));

@@ -66,6 +66,8 @@ pub struct Row {
     kafka: String,
     admin: String,
     rpc: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zookeeper: Option<String>,
     uptime_seconds: Option<u64>,
     /// What the broker says of itself; absent if it says nothing.
     readiness: Option<String>,
@@ -77,6 +79,9 @@ pub struct Row {
 pub struct Status {
     dir: String,
     pub bootstrap: String,
+    /// The connect string for ZooKeeper clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zookeeper: Option<String>,
     nodes: Vec<Row>,
 }
 
@@ -96,20 +101,12 @@ impl Status {
 
 impl Shown for Status {
     fn table(&self) -> String {
-        let headers = [
-            ">NODE",
-            "STATE",
-            ">ID",
-            ">PID",
-            "KAFKA",
-            "ADMIN",
-            "RPC",
-            ">UPTIME",
-            "READINESS",
-        ];
+        let mut headers = vec![">NODE", "STATE", ">ID", ">PID", "KAFKA", "ADMIN", "RPC"];
+        headers.extend(self.zookeeper.as_ref().map(|_| "ZOOKEEPER"));
+        headers.extend([">UPTIME", "READINESS"]);
         let mut table = Table::new(&headers);
         for row in &self.nodes {
-            table.row([
+            let mut cells = vec![
                 row.node.to_string(),
                 row.state.name().to_owned(),
                 or_dash(row.broker_id),
@@ -117,9 +114,13 @@ impl Shown for Status {
                 row.kafka.clone(),
                 row.admin.clone(),
                 row.rpc.clone(),
+            ];
+            cells.extend(row.zookeeper.clone());
+            cells.extend([
                 or_dash(row.uptime_seconds.map(span)),
                 or_dash(row.readiness.as_ref()),
             ]);
+            table.row(cells);
         }
         table.render()
     }
@@ -154,6 +155,7 @@ pub async fn of(home: &Home, cluster: &Cluster) -> Status {
     Status {
         dir: home.to_string(),
         bootstrap: cluster.bootstrap(),
+        zookeeper: cluster.zookeeper(),
         nodes,
     }
 }
@@ -191,6 +193,7 @@ async fn row(home: &Home, node: &Node) -> Row {
         kafka: local(node.ports.kafka),
         admin: local(node.ports.admin),
         rpc: local(node.ports.rpc),
+        zookeeper: node.ports.zookeeper.map(local),
         uptime_seconds: process.and_then(|process| Some(process.uptime()?.as_secs())),
         readiness: match readiness {
             Readiness::Ready => Some("ready".to_owned()),

@@ -42,6 +42,9 @@ pub struct Options {
     /// Secure a new cluster with TLS on all ports, mTLS and SASL authentication, and ACLs
     #[arg(long)]
     secure: bool,
+    /// Also serve ZooKeeper clients, from port 2181 on; a stopped cluster gains the ports and keeps them
+    #[arg(long)]
+    zookeeper: bool,
     #[command(flatten)]
     binary: Binary,
 }
@@ -62,17 +65,19 @@ impl Shown for Up {
         let (table, bootstrap) = (self.status.table(), &self.status.bootstrap);
         let java = self.client_properties.as_ref();
         let java = java.map_or_else(String::new, |file| format!("client.properties: {file}\n"));
-        format!("{table}\nbootstrap: {bootstrap}\n{java}try:\n{next}")
+        let zookeeper = self.status.zookeeper.as_ref();
+        let zookeeper = zookeeper.map_or_else(String::new, |all| format!("zookeeper: {all}\n"));
+        format!("{table}\nbootstrap: {bootstrap}\n{zookeeper}{java}try:\n{next}")
     }
 }
 
-/// Three commands to try next. `admin`: a closed cluster's certificates for its administrator.
+/// Commands to try next. `admin`: a closed cluster's certificates for its administrator.
 fn next(home: &Home, cluster: &Cluster, admin: Option<&str>) -> Vec<String> {
     let mut bootstrap = format!("export LOGCTL_BROKERS={}", cluster.bootstrap());
     if let Some(admin) = admin {
         bootstrap += &format!(" LOGCTL_TLS={admin}");
     }
-    match cluster.nodes.len() {
+    let mut commands = match cluster.nodes.len() {
         1 => vec![
             bootstrap,
             "logctl topic create greetings".to_owned(),
@@ -92,7 +97,11 @@ fn next(home: &Home, cluster: &Cluster, admin: Option<&str>) -> Vec<String> {
                 home.command("kill 1")
             ),
         ],
+    };
+    if cluster.zookeeper().is_some() {
+        commands.push("logctl lock run demo -- printenv LOGD_LOCK_TOKEN".to_owned());
     }
+    commands
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
@@ -109,7 +118,16 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
             cluster
         }
     };
+    let stored = cluster.clone();
     let down: Vec<u16> = down_nodes(&cluster).map(|node| node.node).collect();
+    if options.zookeeper && cluster.zookeeper().is_none() {
+        if down.len() < cluster.nodes.len() {
+            let message = format!("the cluster in {home} is running without ZooKeeper ports");
+            let hint = format!("stop it with `{}`, then try again", home.command("down"));
+            return Err(Failure::new(Exit::Failed, message).hint(hint));
+        }
+        cluster.enable_zookeeper();
+    }
     if down.is_empty() {
         let message = format!("the cluster in {home} is running already");
         let hint = format!(
@@ -127,7 +145,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     fs::create_dir_all(home.path()).map_err(home_is)?;
     let _lock = state::lock(&home)?;
     // Another command may have come between.
-    if state::find(&home)?.is_some_and(|now| now != cluster) {
+    if state::find(&home)?.is_some_and(|now| now != stored) {
         let message = format!("another logctl command has changed the cluster in {home}");
         return Err(Failure::new(Exit::Failed, message).hint("try again"));
     }
