@@ -3,6 +3,7 @@
 use super::test_log::{LogFault, MemoryLog, real_log};
 use super::*;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use logd_proto::record_batch::{BatchBuilder, HEADER_BYTES};
 use logd_replication::test_support::disk_options;
 use logd_replication::test_support::trio::Trio;
@@ -30,7 +31,7 @@ async fn check_healthy_leader(log: &dyn StateLog) {
         assert!(!log.holds_lease(other).await);
         assert_eq!(append_one(log, other).await, Err(AppendError::NotLeader));
     }
-    assert_eq!(log.settled_range().await, Ok(0..0));
+    assert_eq!(log.settled_end().await, Ok(0));
 
     // More than one read's worth, in batches of many sizes.
     let (mut written, mut end) = (Vec::new(), 0);
@@ -41,7 +42,8 @@ async fn check_healthy_leader(log: &dyn StateLog) {
         assert_eq!(appended, Ok(end));
         written.push((end, epoch, bytes.slice(HEADER_BYTES..)));
         end += records as i64;
-        assert_eq!(log.settled_range().await, Ok(0..end));
+        assert_eq!(log.settled_end().await, Ok(end));
+        assert_eq!(log.committed_beyond(end - 1).await, end);
         let newest = log.read(end - 1).await.unwrap();
         assert_eq!((newest.batches.len(), newest.next_offset), (1, end));
     }
@@ -78,7 +80,20 @@ async fn check_isolated_leader(log: &dyn StateLog) {
     let epoch = log.leader_epoch().expect("it has not stepped down");
     assert!(!log.holds_lease(epoch).await);
     assert_eq!(append_one(log, epoch).await, Err(AppendError::NotLeader));
-    assert_eq!(log.read(0).await.unwrap_err(), ReadError::NotLeader);
+    assert!(log.read(0).await.is_ok(), "reads need no lease");
+}
+
+/// `commit` makes the leader commit a batch to the empty log.
+async fn check_follower(log: &dyn StateLog, commit: impl AsyncFn(Bytes)) {
+    assert_eq!((log.leader_epoch(), log.generation()), (None, 0));
+    let mut waiting = log.committed_beyond(0);
+    assert!((&mut waiting).now_or_never().is_none());
+    assert_eq!(log.read(0).await.unwrap().next_offset, 0);
+    commit(batch(3, 1)).await;
+    assert_eq!(waiting.await, 3);
+    assert!(log.committed_beyond(3).now_or_never().is_none());
+    let chunk = log.read(1).await.unwrap();
+    assert_eq!((chunk.batches[0].0.base_offset, chunk.next_offset), (0, 3));
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,6 +106,20 @@ async fn the_memory_log() {
     check_healthy_leader(&*with(LogFault::None)).await;
     check_full_disk(&*with(LogFault::DiskFull)).await;
     check_isolated_leader(&*with(LogFault::Isolated)).await;
+    let follower = MemoryLog::default();
+    check_follower(&follower, async |batch| follower.commit(1, &batch)).await;
+}
+
+#[tokio::test]
+async fn a_partition_that_follows() {
+    let trio = Trio::open().await;
+    let (leader, follower) = (real_log(&trio.leader).0, real_log(&trio.others[0].1).0);
+    let epoch = leader.leader_epoch().unwrap();
+    let commit = async |batch| {
+        let appended = leader.append(epoch, batch, WriteClass::Essential).await;
+        assert_eq!(appended, Ok(0));
+    };
+    check_follower(&*follower, commit).await;
 }
 
 #[tokio::test]

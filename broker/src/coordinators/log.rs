@@ -2,11 +2,10 @@
 //!
 //! `contract_tests` holds both implementations, `replicated` and `test_log`, to this contract.
 
-use crate::partition::WriteClass;
+use crate::partition::{ReplayCursors, WriteClass};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::record_batch::BatchHeader;
-use std::ops::Range;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -59,9 +58,18 @@ pub trait StateLog: Send + Sync + 'static {
     /// Whether this replica leads in `epoch` and no other leader can have been elected.
     fn holds_lease(&self, epoch: i32) -> BoxFuture<'_, bool>;
 
-    /// From the log start offset to the high watermark, once every earlier append is committed,
-    /// including those whose callers gave up.
-    fn settled_range(&self) -> BoxFuture<'_, Result<Range<i64>, ReadError>>;
+    /// How often the partition was recovered by force. A recovery replaces the replica.
+    fn generation(&self) -> u64;
+
+    /// The readers' positions, which compaction respects and a snapshot clears.
+    fn cursors(&self) -> &ReplayCursors;
+
+    /// The leader's high watermark, once every earlier append is committed, including those whose
+    /// callers gave up.
+    fn settled_end(&self) -> BoxFuture<'_, Result<i64, ReadError>>;
+
+    /// This replica's high watermark, once it is above `offset`.
+    fn committed_beyond(&self, offset: i64) -> BoxFuture<'_, i64>;
 
     /// The size of the largest batch that may be appended.
     fn batch_bytes_max(&self) -> usize {
@@ -76,7 +84,7 @@ pub trait StateLog: Send + Sync + 'static {
         class: WriteClass,
     ) -> BoxFuture<'_, Result<i64, AppendError>>;
 
-    /// Committed batches, beginning with the one that holds `from`.
+    /// Committed batches, beginning with the first that ends after `from`. Needs no leadership.
     fn read(&self, from: i64) -> BoxFuture<'_, Result<LogChunk, ReadError>>;
 }
 

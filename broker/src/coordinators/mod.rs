@@ -6,7 +6,7 @@
 //! other brokers. `docs/internals/coordinators.md` describes the contract.
 //!
 //! Invariant: one task owns a shard, and has at most one append in flight. When leadership ends, or
-//! the outcome of an append is unknown, the shard is dropped and loaded again.
+//! the outcome of an append is unknown, the shard is deactivated, and serves again only after a replay.
 //! Not here: the services (`consumer_groups`, `transactions`).
 
 mod error;
@@ -25,6 +25,8 @@ mod write_queue;
 
 #[cfg(test)]
 mod contract_tests;
+#[cfg(test)]
+mod standby_tests;
 #[cfg(test)]
 pub(crate) mod test_log;
 #[cfg(test)]

@@ -1,12 +1,11 @@
 //! [`StateLog`] over a real partition.
 
 use super::log::{AppendError, BATCH_BYTES_MAX, LogChunk, ReadError, StateLog};
-use crate::partition::{self, Partition, ReadFrom, ReadRequest, Registry, ValidBatch, WriteClass};
+use crate::partition::{self, Partition, Registry, ReplayCursors, ValidBatch, WriteClass};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
 use logd_proto::record_batch::BatchHeader;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -66,7 +65,15 @@ impl StateLog for ReplicatedLog {
         })
     }
 
-    fn settled_range(&self) -> BoxFuture<'_, Result<Range<i64>, ReadError>> {
+    fn generation(&self) -> u64 {
+        self.partition.generation().into()
+    }
+
+    fn cursors(&self) -> &ReplayCursors {
+        self.partition.cursors()
+    }
+
+    fn settled_end(&self) -> BoxFuture<'_, Result<i64, ReadError>> {
         Box::pin(async move {
             let is_settled = tokio::select! {
                 biased;
@@ -77,8 +84,17 @@ impl StateLog for ReplicatedLog {
                 let why = "earlier appends are not committed yet";
                 return Err(ReadError::Storage(why.into()));
             }
-            let offsets = self.partition.offsets();
-            Ok(offsets.log_start..offsets.high_watermark)
+            Ok(self.partition.offsets().high_watermark)
+        })
+    }
+
+    /// Subscribes only while it waits: commits notify nobody while the standby is busy or leads.
+    fn committed_beyond(&self, offset: i64) -> BoxFuture<'_, i64> {
+        Box::pin(async move {
+            let mut progress = self.partition.progress();
+            // The partition owns the sender, so the wait cannot fail.
+            let end = progress.wait_for(|end| *end > offset).await;
+            end.map_or(offset, |end| *end)
         })
     }
 
@@ -104,22 +120,12 @@ impl StateLog for ReplicatedLog {
 
     fn read(&self, from: i64) -> BoxFuture<'_, Result<LogChunk, ReadError>> {
         Box::pin(async move {
-            let request = ReadRequest {
-                offset: from,
-                max_bytes: READ_BYTES_MAX,
-                at_least_one: true,
-                current_leader_epoch: -1,
-                from: ReadFrom::Leader,
-                committed_only: false,
-            };
-            let read = self.partition.read(request).await;
-            let read = read.map_err(|error| match error {
-                partition::ReadError::NotLeader { .. } => ReadError::NotLeader,
-                other => ReadError::Storage(other.to_string()),
-            })?;
-            let batches: Result<Vec<_>, _> = read.batches.collect();
+            let offsets = self.partition.offsets();
+            let (from, end) = (from.max(offsets.log_start), offsets.high_watermark);
+            let read = self.partition.read_local(from..end, READ_BYTES_MAX).await;
+            let read = read.map_err(|error| ReadError::Storage(error.to_string()))?;
+            let batches: Result<Vec<_>, _> = read.collect();
             let batches = batches.map_err(|error| ReadError::Storage(error.to_string()))?;
-            let end = read.offsets.high_watermark;
             let next_offset = match batches.last() {
                 Some((header, _)) => header.next_offset(),
                 None if self.partition.has_batch_in(from..end) => from,

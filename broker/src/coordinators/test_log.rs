@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cluster::{BUILD, FeatureLevel};
-use crate::partition::{Partition, RecordBatches, Registry};
+use crate::partition::{Partition, RecordBatches, Registry, ReplayCursors};
 use crate::raft::{CallError, DiskId};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -10,9 +10,8 @@ use logd_proto::Uuid;
 use logd_proto::record_batch::{BatchHeader, patch};
 use logd_proto::rpc::peer::envelope::Body;
 use parking_lot::Mutex;
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -34,7 +33,11 @@ pub enum LogFault {
 #[derive(Default)]
 pub struct MemoryLog {
     batches: Mutex<Vec<Bytes>>,
+    high_watermark: watch::Sender<i64>,
+    cursors: ReplayCursors,
     changed: watch::Sender<()>,
+    pub generation: AtomicU64,
+    pub reads: AtomicUsize,
     /// 0 while this broker does not lead.
     pub epoch: AtomicI32,
     pub fault: Mutex<LogFault>,
@@ -61,7 +64,22 @@ impl MemoryLog {
     }
 
     fn end(&self) -> i64 {
-        self.batches.lock().last().map_or(0, next_offset)
+        *self.high_watermark.borrow()
+    }
+
+    /// Commits a batch that the leader of `epoch` wrote, on this broker or another.
+    pub fn commit(&self, epoch: i32, batch: &[u8]) {
+        let mut bytes = batch.to_vec();
+        patch(&mut bytes, self.end(), epoch);
+        let bytes = Bytes::from(bytes);
+        self.batches.lock().push(bytes.clone());
+        self.high_watermark.send_replace(next_offset(&bytes));
+    }
+
+    /// Replaces the log with a snapshot that has only its last batch.
+    pub fn install_snapshot(&self) {
+        self.batches.lock().retain(|b| next_offset(b) == self.end());
+        self.cursors.clear();
     }
 
     fn leased_epoch(&self) -> Option<i32> {
@@ -87,11 +105,24 @@ impl StateLog for MemoryLog {
         Box::pin(async move { self.leased_epoch() == Some(epoch) })
     }
 
-    fn settled_range(&self) -> BoxFuture<'_, Result<Range<i64>, ReadError>> {
+    fn generation(&self) -> u64 {
+        self.generation.load(Ordering::SeqCst)
+    }
+
+    fn cursors(&self) -> &ReplayCursors {
+        &self.cursors
+    }
+
+    fn committed_beyond(&self, offset: i64) -> BoxFuture<'_, i64> {
+        let mut ends = self.high_watermark.subscribe();
+        Box::pin(async move { *ends.wait_for(|end| *end > offset).await.unwrap() })
+    }
+
+    fn settled_end(&self) -> BoxFuture<'_, Result<i64, ReadError>> {
         let delay = *self.load_delay.lock();
         Box::pin(async move {
             sleep(delay).await;
-            Ok(0..self.end())
+            Ok(self.end())
         })
     }
 
@@ -114,9 +145,7 @@ impl StateLog for MemoryLog {
             {
                 return Err(AppendError::Refused);
             }
-            let mut bytes = batch.to_vec();
-            patch(&mut bytes, base_offset, epoch);
-            self.batches.lock().push(bytes.into());
+            self.commit(epoch, &batch);
             match fault {
                 LogFault::LoseAcks => Err(AppendError::Unknown),
                 _ => Ok(base_offset),
@@ -126,7 +155,7 @@ impl StateLog for MemoryLog {
 
     fn read(&self, from: i64) -> BoxFuture<'_, Result<LogChunk, ReadError>> {
         Box::pin(async move {
-            self.leased_epoch().ok_or(ReadError::NotLeader)?;
+            self.reads.fetch_add(1, Ordering::SeqCst);
             let mut stored = self.batches.lock().clone();
             stored.pop_if(|_| *self.fault.lock() == LogFault::ShortReads);
             stored.retain(|batch| next_offset(batch) > from);

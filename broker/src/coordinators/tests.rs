@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-const SPEC: ServiceSpec = ServiceSpec {
+pub(super) const SPEC: ServiceSpec = ServiceSpec {
     topic: "__list",
     partitions: |_| 1,
     feature_level: BUILD,

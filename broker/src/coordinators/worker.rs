@@ -1,15 +1,15 @@
-//! The task that owns the shard of one replica: it loads on election, serves, and unloads.
+//! The task that owns the shard of one replica: it follows or waits, loads on election, and serves.
 //!
 //! Messages are handled in the order they were sent. Writes that queue up behind the in-flight
 //! append share the next one.
 
 use super::error::CoordinatorError;
-use super::load::{LoadError, load};
+use super::load::{LoadError, READ_RETRY, Replay, ShardSlot};
 use super::log::{AppendError, Lease, ReadError, StateLog};
 use super::shard::{LogPosition, MessageOf, Shard, ShardFactory, Write, WriteError};
-use super::spec::{RefusalPolicy, ServiceSpec};
+use super::spec::{RefusalPolicy, ServiceSpec, StandbyPolicy};
 use super::write_queue::pop_batch;
-use crate::partition::Clock;
+use crate::partition::{Clock, ReplayCursor};
 use futures_util::future::{BoxFuture, OptionFuture};
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -24,10 +24,12 @@ const BURST: usize = 256;
 /// Requests wait this long for a load, which spares most clients their retry back-off.
 const LOAD_GRACE: Duration = Duration::from_millis(200);
 
-/// The pauses before another load: without a lease, after a failed read, after a corrupt record.
+/// The pauses before another load: without a lease, after a corrupt record.
 const LEASE_RETRY: Duration = Duration::from_millis(200);
-const READ_RETRY: Duration = Duration::from_secs(1);
 const CORRUPTION_RETRY: Duration = Duration::from_secs(30);
+
+/// Nobody waits for a standby, and a replica that is rebuilt after damage gets a new worker.
+const STANDBY_CORRUPTION_RETRY: Duration = Duration::from_secs(600);
 
 /// A replica that fails sends no notification, so waits for the end of a leadership also poll.
 const LEADERSHIP_POLL: Duration = Duration::from_secs(1);
@@ -66,50 +68,81 @@ pub(super) struct Worker<F: ShardFactory> {
 
 impl<F: ShardFactory> Worker<F> {
     pub(super) async fn run(mut self) {
-        let mut changes = self.log.leadership_changes();
-        loop {
-            changes.mark_unchanged();
+        let mut slot = ShardSlot::new(self.spec, self.log.clone());
+        let mut is_open = true;
+        while is_open {
             let outcome = match self.log.leader_epoch() {
                 Some(epoch) => {
                     let log = self.log.clone();
-                    self.lead(Lease { log, epoch }).await
+                    self.lead(Lease { log, epoch }, &mut slot).await
                 }
-                None => {
-                    let elected = changed(&mut changes);
-                    self.reject_until(CoordinatorError::NotCoordinator, elected)
-                        .await
-                }
+                None => self.follow(&mut slot).await,
             };
-            if let Err(MailboxClosed) = outcome {
-                return;
-            }
+            is_open = outcome.is_ok();
         }
+        slot.discard();
+    }
+
+    /// Waits for an election. A warm standby replays the log meanwhile.
+    async fn follow(&mut self, slot: &mut ShardSlot<F::Shard>) -> Result<(), MailboxClosed> {
+        let (topic, partition) = (self.spec.topic, self.partition);
+        let (log, error) = (self.log.clone(), CoordinatorError::NotCoordinator);
+        if self.spec.standby == StandbyPolicy::Cold {
+            let elected = while_following(&*log, std::future::pending::<()>());
+            return self.reject_until(error, elected).await.map(drop);
+        }
+        let mut replay = slot.resume(|| self.factory.create());
+        let following = while_following(&*log, replay.follow());
+        let Some(why) = self.reject_until(error, following).await? else {
+            return Ok(());
+        };
+        slot.discard();
+        if matches!(why, LoadError::Superseded) {
+            tracing::info!(topic, partition, %why, "a standby starts afresh");
+            return Ok(());
+        }
+        tracing::error!(topic, partition, %why, "a standby refuses to load its log");
+        let pause = while_following(&*log, sleep(STANDBY_CORRUPTION_RETRY));
+        self.reject_until(error, pause).await.map(drop)
     }
 
     /// Loads a shard and serves it, or waits until the next attempt is due.
-    async fn lead(&mut self, lease: Lease) -> Result<(), MailboxClosed> {
+    async fn lead(
+        &mut self,
+        lease: Lease,
+        slot: &mut ShardSlot<F::Shard>,
+    ) -> Result<(), MailboxClosed> {
         let (topic, partition) = (self.spec.topic, self.partition);
-        let loading = load(&lease, self.factory.create(), self.spec.on_corrupt_record);
-        let mut loading = Box::pin(while_leading(&lease, loading));
-        let loaded = match timeout(LOAD_GRACE, &mut loading).await {
-            Ok(loaded) => loaded,
-            Err(_) => {
-                self.reject_until(CoordinatorError::Loading, loading)
-                    .await?
+        let mut replay = slot.resume(|| self.factory.create());
+        let failure = match self.load(&lease, &mut replay).await? {
+            Some(Ok(())) => {
+                let unresolved = self.serve(&lease, replay).await?;
+                if self.spec.standby == StandbyPolicy::Cold {
+                    slot.discard();
+                }
+                // A timed-out append must not reach the log behind a new load in the same epoch.
+                let resolved = while_leading(&lease, OptionFuture::from(unresolved));
+                let error = CoordinatorError::NotCoordinator;
+                return self.reject_until(error, resolved).await.map(drop);
             }
+            Some(Err(why)) => Some(why),
+            None => None,
         };
-        let (error, pause) = match loaded {
-            None => return Ok(()),
-            Some(Ok(shard)) => return self.serve(&lease, shard).await,
+        let is_corrupt = failure.as_ref().is_some_and(LoadError::is_corruption);
+        if is_corrupt || self.spec.standby == StandbyPolicy::Cold {
+            slot.discard();
+        }
+        let (error, pause) = match failure {
+            None | Some(LoadError::Superseded) => return Ok(()),
             // Another broker may lead by now, so clients must look for it.
-            Some(Err(LoadError::Read(ReadError::NotLeader))) => {
+            Some(LoadError::Read(ReadError::NotLeader)) => {
                 (CoordinatorError::NotCoordinator, LEASE_RETRY)
             }
-            Some(Err(why @ LoadError::Corrupt { .. })) => {
+            Some(why) if is_corrupt => {
                 tracing::error!(topic, partition, %why, "a coordinator refuses to load its log");
                 (CoordinatorError::CorruptLog, CORRUPTION_RETRY)
             }
-            Some(Err(why)) => {
+            Some(why) => {
                 tracing::warn!(topic, partition, %why, "a coordinator's log could not be read");
                 (CoordinatorError::Loading, READ_RETRY)
             }
@@ -119,26 +152,44 @@ impl<F: ShardFactory> Worker<F> {
             .map(drop)
     }
 
-    async fn serve(&mut self, lease: &Lease, mut shard: F::Shard) -> Result<(), MailboxClosed> {
-        self.factory.activate(&mut shard, lease.epoch);
+    /// `None` if the leadership ended first.
+    async fn load(
+        &mut self,
+        lease: &Lease,
+        replay: &mut Replay<'_, F::Shard>,
+    ) -> Result<Option<Result<(), LoadError>>, MailboxClosed> {
+        let mut loading = Box::pin(while_leading(lease, replay.load(lease)));
+        match timeout(LOAD_GRACE, &mut loading).await {
+            Ok(loaded) => Ok(loaded),
+            Err(_) => self.reject_until(CoordinatorError::Loading, loading).await,
+        }
+    }
+
+    /// Serves until the shard is deactivated. Returns the append that is still in flight, if any.
+    async fn serve<'l>(
+        &mut self,
+        lease: &'l Lease,
+        replay: Replay<'_, F::Shard>,
+    ) -> Result<Option<AppendOutcome<'l>>, MailboxClosed> {
+        let Replay { shard, cursor, .. } = replay;
+        self.factory.activate(shard, lease.epoch);
         let mut active = ActiveShard {
             worker: self,
             lease,
-            shard,
+            shard: &mut *shard,
+            cursor,
             queue: VecDeque::new(),
             in_flight: None,
             unflushed_messages: 0,
             tasks: JoinSet::new(),
         };
-        let why = active.run().await?;
+        let why = active.run().await;
         let unresolved = active.in_flight.take().map(|append| append.outcome);
         drop(active);
-        tracing::debug!(topic = self.spec.topic, partition = self.partition, %why, "shard unloaded");
-        // A timed-out append must not reach the log behind a new load in the same epoch.
-        let resolved = while_leading(lease, OptionFuture::from(unresolved));
-        self.reject_until(CoordinatorError::NotCoordinator, resolved)
-            .await
-            .map(drop)
+        self.factory.deactivate(shard);
+        let why = why?;
+        tracing::debug!(topic = self.spec.topic, partition = self.partition, %why, "shard deactivated");
+        Ok(unresolved)
     }
 
     async fn reject_until<T>(
@@ -182,11 +233,29 @@ async fn while_leading<T>(lease: &Lease, work: impl Future<Output = T>) -> Optio
     }
 }
 
+/// Runs `work`, unless this replica is elected first.
+async fn while_following<T>(log: &dyn StateLog, work: impl Future<Output = T>) -> Option<T> {
+    let mut changes = log.leadership_changes();
+    let elected = async {
+        while log.leader_epoch().is_none() {
+            changed(&mut changes).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = elected => None,
+        done = work => Some(done),
+    }
+}
+
+type AppendOutcome<'a> = BoxFuture<'a, Result<i64, AppendError>>;
+
 type TokenOf<F> = <<F as ShardFactory>::Shard as Shard>::Token;
 
 struct InFlightAppend<'a, T> {
     tokens: Vec<(T, i64)>,
-    outcome: BoxFuture<'a, Result<i64, AppendError>>,
+    records: i64,
+    outcome: AppendOutcome<'a>,
     deadline: Instant,
 }
 
@@ -204,7 +273,8 @@ enum UnloadReason {
 struct ActiveShard<'w, 'l, F: ShardFactory> {
     worker: &'w mut Worker<F>,
     lease: &'l Lease,
-    shard: F::Shard,
+    shard: &'w mut F::Shard,
+    cursor: &'w ReplayCursor,
     queue: VecDeque<Write<TokenOf<F>>>,
     in_flight: Option<InFlightAppend<'l, TokenOf<F>>>,
     /// The messages handled since the shard's writes were last taken.
@@ -222,7 +292,7 @@ impl<F: ShardFactory> ActiveShard<'_, '_, F> {
                 self.shard.on_deadline();
             }
             self.flush();
-            for task in self.worker.factory.take_tasks(&mut self.shard, self.lease) {
+            for task in self.worker.factory.take_tasks(self.shard, self.lease) {
                 self.tasks.spawn(task);
             }
             // One more, as the shard's milliseconds and the timer's need not be aligned.
@@ -292,6 +362,7 @@ impl<F: ShardFactory> ActiveShard<'_, '_, F> {
                 Ok(bytes) => {
                     self.in_flight = Some(InFlightAppend {
                         tokens: batch.tokens,
+                        records: batch.records,
                         outcome: log.append(*epoch, bytes, batch.class),
                         deadline: Instant::now() + APPEND_TIMEOUT,
                     });
@@ -305,10 +376,19 @@ impl<F: ShardFactory> ActiveShard<'_, '_, F> {
     }
 
     fn complete_append(&mut self, outcome: Result<i64, AppendError>) -> Result<(), UnloadReason> {
-        let tokens = self.in_flight.take().map(|append| append.tokens);
-        let tokens = tokens.unwrap_or_default();
+        let Some(InFlightAppend {
+            tokens, records, ..
+        }) = self.in_flight.take()
+        else {
+            return Ok(());
+        };
         match outcome {
             Ok(base_offset) => {
+                match self.cursor.position() == Some(base_offset) {
+                    true => self.cursor.advance(base_offset + records),
+                    // The shard has not seen all records, so it must not outlive this leadership.
+                    false => self.cursor.clear(),
+                }
                 for (token, delta) in tokens {
                     let position = LogPosition {
                         offset: base_offset + delta,

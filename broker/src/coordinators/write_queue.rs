@@ -16,6 +16,8 @@ const RECORD_OVERHEAD: usize = 32;
 pub(super) struct PackedBatch<T> {
     /// Each write's token, and the offset of its first record relative to the batch.
     pub tokens: Vec<(T, i64)>,
+    /// The number of offsets that the batch takes.
+    pub records: i64,
     pub class: WriteClass,
     pub bytes: Result<Bytes, BuildError>,
 }
@@ -44,6 +46,8 @@ pub(super) fn pop_batch<T>(
     });
     Some(PackedBatch {
         tokens: tokens.collect(),
+        // A marker is one record.
+        records: next_delta.max(1),
         class,
         bytes,
     })

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-const SPEC: ServiceSpec = ServiceSpec {
+pub const SPEC: ServiceSpec = ServiceSpec {
     topic: "__key_value",
     partitions: |_| 4,
     feature_level: BUILD,
@@ -29,22 +29,22 @@ const SPEC: ServiceSpec = ServiceSpec {
     topic_config: &[],
 };
 
-/// Stores the value if there is one, and returns the key's entry.
+/// Stores the value if there is one, and returns the key's entry. An empty value deletes the key.
 #[derive(Clone, prost::Message)]
-struct KeyRequest {
+pub struct KeyRequest {
     #[prost(bytes = "bytes", optional, tag = "1")]
     value: Option<Bytes>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct VersionedValue {
+pub struct VersionedValue {
     #[prost(bytes = "bytes", optional, tag = "1")]
-    value: Option<Bytes>,
+    pub value: Option<Bytes>,
     #[prost(int64, tag = "2")]
-    version: i64,
+    pub version: i64,
 }
 
-type KeyMessage = (Bytes, Option<Bytes>, Responder<VersionedValue>);
+pub type KeyMessage = (Bytes, Option<Bytes>, Responder<VersionedValue>);
 
 impl RoutedRequest for KeyRequest {
     type Message = KeyMessage;
@@ -62,9 +62,18 @@ impl RoutedRequest for KeyRequest {
 }
 
 #[derive(Default)]
-struct KeyValueShard {
+pub struct KeyValueShard {
     entries: HashMap<Bytes, VersionedValue>,
     writes: Vec<Write<KeyMessage>>,
+}
+
+impl KeyValueShard {
+    fn apply(&mut self, key: Bytes, value: Option<Bytes>, version: i64) {
+        match value {
+            Some(_) => self.entries.insert(key, VersionedValue { value, version }),
+            None => self.entries.remove(&key),
+        };
+    }
 }
 
 impl Shard for KeyValueShard {
@@ -72,20 +81,21 @@ impl Shard for KeyValueShard {
     type Token = KeyMessage;
 
     fn replay(&mut self, record: LogRecord) -> Result<(), String> {
-        let (value, version) = (record.value, record.position.offset);
-        self.entries
-            .insert(record.key, VersionedValue { value, version });
+        self.apply(record.key, record.value, record.position.offset);
         Ok(())
     }
 
     fn handle(&mut self, (key, value, responder): KeyMessage) {
         match value {
             None => drop(responder.send(self.entries.get(&key).cloned().unwrap_or_default())),
-            Some(_) => self.writes.push(Write {
-                content: Content::Plain(vec![(key.clone(), value.clone())]),
-                class: WriteClass::UserData,
-                token: (key, value, responder),
-            }),
+            Some(value) => {
+                let value = Some(value).filter(|value| !value.is_empty());
+                self.writes.push(Write {
+                    content: Content::Plain(vec![(key.clone(), value.clone())]),
+                    class: WriteClass::UserData,
+                    token: (key, value, responder),
+                });
+            }
         }
     }
 
@@ -98,24 +108,25 @@ impl Shard for KeyValueShard {
         (key, value, responder): KeyMessage,
         outcome: Result<LogPosition, WriteError>,
     ) {
-        if let Ok(LogPosition {
-            offset: version, ..
-        }) = outcome
-        {
-            self.entries
-                .insert(key.clone(), VersionedValue { value, version });
+        if let Ok(position) = outcome {
+            self.apply(key.clone(), value, position.offset);
         }
         self.handle((key, None, responder));
     }
 }
 
-struct KeyValueFactory;
+pub struct KeyValueFactory;
 
 impl ShardFactory for KeyValueFactory {
     type Shard = KeyValueShard;
 
     fn create(&self) -> KeyValueShard {
         KeyValueShard::default()
+    }
+
+    /// Entries change only on commit, so there is nothing to roll back.
+    fn deactivate(&mut self, shard: &mut KeyValueShard) {
+        shard.writes.clear();
     }
 }
 
@@ -126,7 +137,11 @@ fn register(node: &Node) -> Arc<Service<KeyMessage>> {
     service.expect("it is the first registration")
 }
 
-async fn call(service: &Service<KeyMessage>, key: &str, value: Option<Bytes>) -> VersionedValue {
+pub async fn call(
+    service: &Service<KeyMessage>,
+    key: &str,
+    value: Option<Bytes>,
+) -> VersionedValue {
     let (request, deadline) = (KeyRequest { value }, Instant::now() + PATIENCE);
     service
         .call(key, &request, deadline)
@@ -134,10 +149,10 @@ async fn call(service: &Service<KeyMessage>, key: &str, value: Option<Bytes>) ->
         .expect("a response")
 }
 
-async fn start_brokers(count: usize, data: &Path) -> Vec<Node> {
+pub fn broker_configs(count: usize, data: &Path, more: &[(&'static str, String)]) -> Vec<Config> {
     let places: Vec<Place> = (0..count).map(|_| place()).collect();
     let seeds: Vec<String> = places.iter().map(|[.., rpc]| rpc.to_string()).collect();
-    let starts = places.iter().map(|[kafka, admin, rpc]| {
+    let configs = places.iter().map(|[kafka, admin, rpc]| {
         let settings = [
             (
                 "node.data_dir",
@@ -148,10 +163,18 @@ async fn start_brokers(count: usize, data: &Path) -> Vec<Node> {
             ("admin.addr", admin.to_string()),
             ("rpc.addr", rpc.to_string()),
         ];
-        let settings = settings.map(|(key, value)| (key, "test", value)).to_vec();
+        let settings = settings.into_iter().chain(more.iter().cloned());
+        let settings = settings.map(|(key, value)| (key, "test", value)).collect();
         let loaded = load(None, std::iter::empty(), settings).expect("known settings");
-        Node::start(Config::try_from(loaded.raw).expect("valid settings"))
+        Config::try_from(loaded.raw).expect("valid settings")
     });
+    configs.collect()
+}
+
+async fn start_brokers(count: usize, data: &Path) -> Vec<Node> {
+    let starts = broker_configs(count, data, &[])
+        .into_iter()
+        .map(Node::start);
     let started = join_all(starts).await.into_iter();
     started.map(|node| node.expect("it starts")).collect()
 }
@@ -174,7 +197,7 @@ async fn any_broker_serves_any_key_across_a_failover() {
     for n in 0..24 {
         let (key, value) = (
             format!("{}{n}", "k".repeat(n)),
-            Bytes::from(vec![2; n * n * 50]),
+            Bytes::from(vec![2; n * n * 50 + 1]),
         );
         let entry = call(&services[n % 4], &key, Some(value.clone())).await;
         assert_eq!(entry.value, Some(value));

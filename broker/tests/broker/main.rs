@@ -64,4 +64,5 @@ mod transactions_on_bad_days;
 mod trap_table;
 mod unread;
 mod vanishing_members;
+mod warm_standby;
 mod zookeeper;

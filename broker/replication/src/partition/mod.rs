@@ -10,6 +10,7 @@ mod append_error;
 mod batches;
 mod committed;
 mod compaction;
+mod cursor;
 mod delete_records;
 mod ending;
 mod fates;
@@ -42,6 +43,7 @@ mod unnumbered;
 pub use append::{AppendError, Appended, Appending, Client, ValidBatch};
 pub use batches::RecordBatches;
 pub use compaction::{Settings as CompactionSettings, keep as keep_compacted};
+pub use cursor::{ReplayCursor, ReplayCursors, StandbyState};
 pub use delete_records::DeleteRecordsError;
 pub use ending::{Decision, Ending, decide as decide_ending};
 pub use fenced::WriteClass;
@@ -368,9 +370,12 @@ impl Partition {
         self.group.remove_learner(disk).await
     }
 
-    /// What this replica can say about the group's leadership.
+    /// What this replica can say about the group's leadership. One whose standby is loading reports
+    /// itself as fresh, so that a failover prefers any other replica with an equally long log.
     pub fn outlook(&self) -> Outlook {
-        self.group.outlook()
+        let mut outlook = self.group.outlook();
+        outlook.fresh |= self.standby_state() == StandbyState::Loading;
+        outlook
     }
 
     /// A disk does not lead any more: it has restarted, or says so itself.

@@ -5,6 +5,7 @@
 //! so whoever it wakes up finds the entry.
 //! Not here: leadership, proposals, bytes of records.
 
+use super::cursor::ReplayCursors;
 use super::line::Lines;
 use super::producers::{ActiveProducer, Producers, Sequence};
 use super::transactions::{Transactions, Writer};
@@ -56,6 +57,7 @@ pub struct Progress {
     cleanable: AtomicI64,
     /// Batches that wait for others to be committed.
     lines: Arc<Lines>,
+    pub cursors: ReplayCursors,
 }
 
 impl Progress {
@@ -67,6 +69,7 @@ impl Progress {
             first_open: AtomicI64::new(i64::MAX),
             has_transactions: AtomicBool::new(false),
             cleanable: AtomicI64::new(0),
+            cursors: ReplayCursors::default(),
         })
     }
 
@@ -268,7 +271,9 @@ impl Replica {
     }
 
     fn raise_log_start(&self, to: i64) {
-        self.progress.log_start.fetch_max(to, Ordering::AcqRel);
+        if self.progress.log_start.fetch_max(to, Ordering::AcqRel) < to {
+            self.progress.cursors.clear();
+        }
         self.log.set_floor(self.progress.log_start());
     }
 }
@@ -309,6 +314,8 @@ impl Apply for Replica {
 
     fn restore(&mut self, state: Bytes, _applied: Option<EntryId>) -> io::Result<()> {
         let (high_watermark, log_start, producers, transactions) = decode(state)?;
+        // The snapshot's files may lack tombstones that a cursor has not reached.
+        self.progress.cursors.clear();
         self.producers = producers;
         self.transactions = transactions;
         self.tell_transactions(high_watermark);

@@ -3,11 +3,16 @@
 //! A transfer cannot be cancelled, and the partition accepts no writes until it ends. The failure
 //! detector does not prove that the target is ready: a peer counts as alive through 1.5 s of packet
 //! loss, and after a network partition the two directions reconnect independently. So the leader
-//! checks the target first, and keeps serving meanwhile.
+//! checks the target first, and keeps serving meanwhile. The check includes the target's warm standby.
 
 use crate::cluster::handle::Cluster;
-use crate::partition::Partition;
+use crate::cluster::metadata::level::FeatureLevel;
+use crate::partition::{Partition, StandbyState};
 use crate::raft::{DiskId, ProposeError};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use logd_proto::Uuid;
+use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -19,6 +24,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Peers ping every 200 ms. An older ping indicates that the peer's connection is stalled.
 const PING_AGE_MAX: Duration = Duration::from_millis(500);
+
+/// A peer that does not describe its standby in this time is judged by its log alone.
+const STANDBY_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Cluster {
     /// Transfers the leadership of `partition` to `target`, once the target is ready for it.
@@ -32,6 +40,12 @@ impl Cluster {
         target: DiskId,
     ) -> Result<(), ProposeError> {
         let last_index = partition.members().last_index;
+        if self.is_loading_standby(partition, target).await {
+            return Err(ProposeError::ChangeRefused(format!(
+                "replica {target} is still loading the partition into memory; \
+                 the leader is unchanged, try again in a few seconds"
+            )));
+        }
         let ready = async {
             while partition.leadership().serving {
                 let caught_up = partition.members().matched.get(&target) >= Some(&last_index);
@@ -48,6 +62,58 @@ impl Cluster {
             ))
         })?;
         partition.hand_over(|disk| disk == target).await
+    }
+
+    /// Transfers the leadership of `partition` to a voter that `is_eligible`, if possible to one that
+    /// can serve at once.
+    ///
+    /// # Errors
+    /// As [`Partition::hand_over`].
+    pub(in crate::cluster) async fn transfer_to_any(
+        &self,
+        partition: &Partition,
+        is_eligible: impl Fn(DiskId) -> bool,
+    ) -> Result<(), ProposeError> {
+        let mut voters: Vec<DiskId> = partition.members().voters.into_iter().collect();
+        voters.retain(|disk| *disk != self.disk() && is_eligible(*disk));
+        let checks = voters.iter().map(|disk| async move {
+            let is_loading = self.is_loading_standby(partition, *disk).await;
+            is_loading.then_some(*disk)
+        });
+        let checks: Vec<_> = checks.collect();
+        let mut avoided: Vec<DiskId> = join_all(checks).await.into_iter().flatten().collect();
+        if avoided.len() == voters.len() {
+            avoided.clear();
+        }
+        let is_preferred = |disk| is_eligible(disk) && !avoided.contains(&disk);
+        partition.hand_over(is_preferred).await
+    }
+
+    /// Whether a transfer to `peer` would interrupt a service that this broker can provide.
+    async fn is_loading_standby(&self, partition: &Partition, peer: DiskId) -> bool {
+        if partition.standby_state() != StandbyState::Ready
+            || self.view().features < FeatureLevel::TREE
+        {
+            return false;
+        }
+        let request = Body::StandbyRequest(rpc::StandbyRequest {
+            topic_id: Bytes::copy_from_slice(partition.topic_id().as_bytes()),
+            partition: partition.index() as u32,
+        });
+        let response = self.peers.ask(peer, request, STANDBY_TIMEOUT).await;
+        matches!(response, Ok(Body::StandbyResponse(standby)) if standby.loading)
+    }
+
+    pub(in crate::cluster) fn describe_standby(
+        &self,
+        request: &rpc::StandbyRequest,
+    ) -> rpc::StandbyResponse {
+        let topic = <[u8; 16]>::try_from(&request.topic_id[..]).map(Uuid::from_bytes);
+        let replica = |topic| self.registry.get(&topic, request.partition as i32);
+        let state = topic.ok().and_then(replica).map(|p| p.standby_state());
+        rpc::StandbyResponse {
+            loading: state == Some(StandbyState::Loading),
+        }
     }
 
     /// Our connection carries the transfer request, and the peer's connection its vote request.

@@ -78,7 +78,7 @@ pub async fn hand_over_all(cluster: &Cluster, patience: Duration) {
     let all = async {
         let handed = futures_util::stream::iter(&led)
             .map(|partition| async move {
-                match partition.hand_over(there).await {
+                match cluster.transfer_to_any(partition, there).await {
                     Ok(()) => true,
                     Err(error) => {
                         debug!(topic = partition.topic(), partition = partition.index(), %error, "leadership transfer failed");

@@ -246,6 +246,11 @@ impl Household for PeerRequests {
                 let refused = done.err().unwrap_or_default();
                 Body::HandedOver(rpc::HandedOver { refused })
             })),
+            Body::StandbyRequest(request) => {
+                let response = cluster.map(|cluster| cluster.describe_standby(&request));
+                let response = Body::StandbyResponse(response.unwrap_or_default());
+                Some(Box::pin(std::future::ready(response)))
+            }
             Body::AskQuorum(asked) => {
                 let quorum = cluster.map(|c| rpc::Quorum {
                     dismissed: c.view().removed.contains(&asked.disk),

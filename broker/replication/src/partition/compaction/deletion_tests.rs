@@ -2,6 +2,7 @@
 
 use super::super::transactions_tests::{PLAIN, end, read_all, records};
 use super::*;
+use crate::config::topic::{TopicConfig, TopicDefaults};
 use crate::test_support::open;
 
 const SETTINGS: Settings = Settings {
@@ -47,6 +48,32 @@ async fn compaction_succeeds_after_delete_records() {
             "from {start}"
         );
     }
+}
+
+#[tokio::test]
+async fn compaction_stays_below_a_replay_cursor_and_delete_records_clears_it() {
+    let (_dir, partition) = dirty_partition().await;
+    let compacted = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
+    let compacted = TopicConfig::parse(&compacted).unwrap();
+    partition.reconfigure(&compacted, &TopicDefaults::default());
+    let planned = || partition.dirt(WaitFor::Nobody, 0).map(|dirt| dirt.to);
+    partition.move_snapshot(DIRT.to).await.unwrap();
+    assert_eq!(planned(), Some(DIRT.to));
+
+    let cursor = partition.cursors().open(false);
+    cursor.rewind();
+    assert_eq!(planned(), None);
+    cursor.advance(DIRT.to - 1);
+    assert_eq!(planned(), Some(3));
+
+    // A run that was planned before the replay began.
+    let registry = Arc::new(Registry::default());
+    registry.insert(partition.clone());
+    let outcome = compact(&registry, &partition, DIRT, &watch::channel(SETTINGS).1, 0).await;
+    assert!(matches!(outcome, Err(RunError::Stopped)), "{outcome:?}");
+
+    partition.delete_records(1).await.unwrap();
+    assert_eq!(cursor.position(), None);
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 //!
 //! One log at a time, the one with most to gain first, on a thread of its own and below a rate.
 //! Each replica compacts for itself what it has applied: sealed segments below the high watermark,
-//! never the segment with the newest records. First the snapshot moves past these segments, so that
+//! never the segment with the newest records, nor one that a coordinator has yet to replay. First the snapshot moves past these segments, so that
 //! they leave the Raft log: replicas that lack them are sent files, never what is left of an entry.
 //! For that reason a leader waits for a while if a live follower still lacks some of these entries.
 //! Invariant: a log whose compaction fails is reported and set aside for a while; the others go on.
@@ -170,7 +170,11 @@ async fn compact(
     let (registry, partition, settings) = (registry.clone(), partition.clone(), settings.clone());
     let work = async move {
         let begun_with = *settings.borrow();
-        let wanted = || *settings.borrow() == begun_with && holds(&registry, &partition);
+        let wanted = || {
+            // A replay may have begun since the run was planned.
+            let is_replayed = partition.cursors().compaction_limit() >= dirt.to;
+            is_replayed && *settings.borrow() == begun_with && holds(&registry, &partition)
+        };
         partition.compact(dirt, begun_with, now_ms, &wanted).await
     };
     let outcome = off_the_loop_in_steps(work).await;
@@ -190,7 +194,7 @@ impl Partition {
         let bounds = self.log.bounds();
         let limits = plan::Limits {
             // What is open may still be aborted.
-            offset: self.offsets().last_stable,
+            offset: (self.offsets().last_stable).min(self.cursors().compaction_limit()),
             index: self
                 .index_of_all(wait_for)
                 .max(bounds.purged.map_or(0, |p| p.index)),
