@@ -163,6 +163,13 @@ def admin_address(broker):
     return until(10, "the broker says where its admin port is", lambda: re.search(r"http://(\S+) \(/livez", broker.log_text()))[1]
 
 
+def zookeeper_mode(port):
+    """Asks for the server's mode, which makes the broker create the tree."""
+    with socket.create_connection((brokers.HOST, port), timeout=30) as connection:
+        connection.sendall(b"srvr")
+        return re.search(r"Mode: (\w+)", connection.makefile().read())
+
+
 def settled_names(admin, within=20):
     """What is exposed as soon as all that is asked for is, or at the end: some is sampled every few seconds only."""
     wanted = {name for _, expression in queries() for name, _ in promql.reads(expression)[0]} - OF_PROMETHEUS.keys()
@@ -220,9 +227,12 @@ def main():
     settings = {"LOGD_LIMITS__MAX_CONNECTIONS_PER_ADDRESS": str(CONNECTIONS_MAX), "LOGD_TLS__MODE": "off", **certificate}
     # Anonymous clients may do everything, but count as authorization failures.
     settings |= {"LOGD_AUTH__MECHANISMS": "SCRAM-SHA-256", "LOGD_AUTH__REQUIRED": "false", "LOGD_AUTH__ACLS": "log"}
+    zookeeper = brokers.free_port()
+    settings |= {"LOGD_ZOOKEEPER__LISTEN": f"{brokers.HOST}:{zookeeper}"}
     broker = brokers.make(options, settings=settings).start()
     try:
         admin = admin_address(broker)
+        until(30, "the tree has a leader", lambda: zookeeper_mode(zookeeper))
         with Traffic(broker), Prometheus(binaries, broker.home, [admin]) as prometheus:
             until(10, "the traffic is counted", lambda: "refused_total{" in get(f"http://{admin}/metrics"))
             exposed = settled_names(admin)

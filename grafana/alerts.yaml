@@ -164,3 +164,33 @@ groups:
           summary: "Consumer group {{ $labels.group }} lags by at least {{ $value | humanize }} records and is not catching up"
           description: "Its consumers are down, stuck or too slow, and will miss records that retention deletes first. `logctl group describe` shows its members and partitions."
           runbook: "docs/alerts.md#logdgroupfallsbehind"
+
+      # A failover closes connections once, which stays in the range for two minutes.
+      - alert: LogdZooKeeperUnavailable
+        expr: sum by (job) (rate(logd_zookeeper_connections_closed_total{job="logd",reason="no_leader"}[2m])) > 0
+        for: 3m
+        labels: { severity: critical }
+        annotations:
+          summary: "ZooKeeper clients are disconnected because no broker serves the tree"
+          description: "Their sessions and locks are in doubt. `logctl cluster health` shows whether __tree has a leader; otherwise the broker logs give the reason."
+          runbook: "docs/alerts.md#logdzookeeperunavailable"
+
+      - alert: LogdZooKeeperMemoryHigh
+        expr: >-
+          max by (job) (logd_zookeeper_tree_bytes{job="logd"} / logd_zookeeper_tree_bytes_max{job="logd"}) > 0.8
+          or
+          max by (job) (logd_zookeeper_watch_bytes{job="logd"} / logd_zookeeper_watch_bytes_max{job="logd"}) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The ZooKeeper tree or its watches use {{ $value | humanizePercentage }} of their memory limit"
+          description: "Delete unused nodes, or raise zookeeper.max_tree_bytes or zookeeper.max_watch_bytes."
+          runbook: "docs/alerts.md#logdzookeepermemoryhigh"
+
+      - alert: LogdZooKeeperWritesRefused
+        expr: sum by (job) (increase(logd_zookeeper_writes_refused_total{job="logd"}[5m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes to the ZooKeeper tree are refused"
+          description: "Creates and sets fail, so no lock can be acquired. The tree is at its memory limit, or the leader's disk is full."
+          runbook: "docs/alerts.md#logdzookeeperwritesrefused"

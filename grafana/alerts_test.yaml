@@ -249,3 +249,59 @@ tests:
             exp_annotations: *stuck
       # A day later nobody has cared.
       - { alertname: LogdGroupFallsBehind, eval_time: 28h }
+
+  - name: the ZooKeeper tree fails over, and later loses its leader
+    interval: 1m
+    input_series:
+      - { series: 'logd_zookeeper_connections_closed_total{job="logd",instance="a",reason="no_leader"}', values: "0 0 50x8 60+10x10" }
+      - { series: 'logd_zookeeper_connections_closed_total{job="logd",instance="a",reason="login"}', values: "0+10x21" }
+    alert_rule_test:
+      - { alertname: LogdZooKeeperUnavailable, eval_time: 3m }
+      - { alertname: LogdZooKeeperUnavailable, eval_time: 5m }
+      - { alertname: LogdZooKeeperUnavailable, eval_time: 6m }
+      - alertname: LogdZooKeeperUnavailable
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: critical }
+            exp_annotations:
+              summary: "ZooKeeper clients are disconnected because no broker serves the tree"
+              description: "Their sessions and locks are in doubt. `logctl cluster health` shows whether __tree has a leader; otherwise the broker logs give the reason."
+              runbook: docs/alerts.md#logdzookeeperunavailable
+
+  - name: the ZooKeeper tree fills up and is cleaned, then its watches grow
+    interval: 1m
+    input_series:
+      - { series: 'logd_zookeeper_tree_bytes{job="logd",instance="a"}', values: "50x4 100x9 50x15" }
+      - { series: 'logd_zookeeper_tree_bytes_max{job="logd",instance="a"}', values: "100x30" }
+      - { series: 'logd_zookeeper_watch_bytes{job="logd",instance="a"}', values: "1x19 9x10" }
+      - { series: 'logd_zookeeper_watch_bytes_max{job="logd",instance="a"}', values: "10x30" }
+      - { series: 'logd_zookeeper_writes_refused_total{job="logd",instance="a"}', values: "0x4 1+1x9 10x15" }
+    alert_rule_test:
+      - { alertname: LogdZooKeeperMemoryHigh, eval_time: 4m }
+      - alertname: LogdZooKeeperMemoryHigh
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: warning }
+            exp_annotations:
+              summary: "The ZooKeeper tree or its watches use 100% of their memory limit"
+              description: "Delete unused nodes, or raise zookeeper.max_tree_bytes or zookeeper.max_watch_bytes."
+              runbook: docs/alerts.md#logdzookeepermemoryhigh
+      - { alertname: LogdZooKeeperMemoryHigh, eval_time: 18m }
+      - alertname: LogdZooKeeperMemoryHigh
+        eval_time: 27m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: warning }
+            exp_annotations:
+              summary: "The ZooKeeper tree or its watches use 90% of their memory limit"
+              description: "Delete unused nodes, or raise zookeeper.max_tree_bytes or zookeeper.max_watch_bytes."
+              runbook: docs/alerts.md#logdzookeepermemoryhigh
+      - { alertname: LogdZooKeeperWritesRefused, eval_time: 4m }
+      - alertname: LogdZooKeeperWritesRefused
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: critical }
+            exp_annotations:
+              summary: "Writes to the ZooKeeper tree are refused"
+              description: "Creates and sets fail, so no lock can be acquired. The tree is at its memory limit, or the leader's disk is full."
+              runbook: docs/alerts.md#logdzookeeperwritesrefused
+      - { alertname: LogdZooKeeperWritesRefused, eval_time: 25m }
