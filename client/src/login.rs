@@ -108,7 +108,7 @@ pub(crate) struct Session {
 
 impl Session {
     /// Logs in on a new connection, and returns how long that counts if it ends.
-    pub async fn begin(
+    pub(crate) async fn begin(
         &self,
         announced: &HashMap<i16, RangeInclusive<i16>>,
     ) -> Result<Option<Duration>, RequestError> {
@@ -132,7 +132,7 @@ impl Session {
     }
 
     /// Logs in again whenever most of the session is over.
-    pub async fn renew(self, mut lifetime: Duration) {
+    pub(crate) async fn renew(self, mut lifetime: Duration) {
         loop {
             tokio::time::sleep(lifetime.mul_f64(0.85).max(RENEWED_AFTER_MIN)).await;
             let _alone = self.link.alone().await;
