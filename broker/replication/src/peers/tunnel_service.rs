@@ -78,9 +78,16 @@ impl Tunnel for TunnelService {
 #[derive(Debug)]
 pub struct TunnelDialer {
     peers: Peers,
-    /// With the number of the link's connection. When the link reconnects, the peer's address, process or TLS mode may
-    /// have changed.
-    channel: Mutex<Option<(u64, Channel)>>,
+    channel: Mutex<Option<CachedChannel>>,
+}
+
+#[derive(Debug)]
+struct CachedChannel {
+    channel: Channel,
+    /// The number of the link's connection at the time. When the link reconnects, the peer's address or process may have
+    /// changed.
+    link_connection: u64,
+    encrypted: bool,
 }
 
 impl TunnelDialer {
@@ -139,15 +146,19 @@ impl TunnelDialer {
     }
 
     async fn channel(&self, connection: u64, address: &str) -> Result<Channel, RpcError> {
-        let mut cached = self.channel.lock().await;
-        if let Some((_, channel)) = cached
-            .as_ref()
-            .filter(|(made_for, _)| *made_for == connection)
+        let (mut cached, connector) = (self.channel.lock().await, self.peers.connector());
+        if let Some(cached) = &*cached
+            && cached.link_connection == connection
+            && (cached.encrypted || !connector.requires_tls())
         {
-            return Ok(channel.clone());
+            return Ok(cached.channel.clone());
         }
-        let channel = self.peers.connector().open(address).await?;
-        *cached = Some((connection, channel.clone()));
+        let (channel, encrypted) = connector.channel(address).await?;
+        *cached = Some(CachedChannel {
+            channel: channel.clone(),
+            link_connection: connection,
+            encrypted,
+        });
         Ok(channel)
     }
 }
