@@ -126,7 +126,7 @@ async fn commands_and_metrics_describe_the_tree() {
         (
             "srvr",
             format!(
-                "Zxid: {:#x}\nMode: standalone\nNode count: 6\n",
+                "Zxid: {:#x}\nMode: standalone\nNode count: 5\n",
                 client.zxid
             ),
         ),

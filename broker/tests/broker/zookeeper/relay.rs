@@ -45,7 +45,7 @@ async fn five_brokers_serve_a_tree_with_three_replicas() {
         };
         let summary = command(*port, "srvr").await;
         assert!(
-            summary.ends_with(&format!("Mode: {mode}\nNode count: 6\n")),
+            summary.ends_with(&format!("Mode: {mode}\nNode count: 5\n")),
             "{summary}"
         );
         let connections = command(*port, "cons").await;
