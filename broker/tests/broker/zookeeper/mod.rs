@@ -58,9 +58,10 @@ impl Ensemble {
             member.wait();
             Client::connect(*port).await;
         }
+        // Otherwise the return to the preferred leader would disconnect a test's clients.
         let in_sync = async || members[0].describe("__tree").await;
         until_seen("the tree's replicas", in_sync, |tree| {
-            tree.len() == 1 && tree[0].is_whole()
+            tree.len() == 1 && tree[0].is_whole() && tree[0].leader == tree[0].replicas[0]
         })
         .await;
         Self { members, ports }
