@@ -160,6 +160,5 @@ impl ResponseReceiver {
 
 /// An injected bug, which shows that the linearizability check can fail.
 fn skips_lease_check() -> bool {
-    cfg!(feature = "mutants")
-        && std::env::var_os("LOGD_MUTANT").is_some_and(|name| name == "tree-lease")
+    cfg!(feature = "mutants") && std::env::var_os("TREE_MUTANT").is_some_and(|name| name == "lease")
 }

@@ -28,6 +28,9 @@ mod store;
 mod transaction;
 mod watches;
 
+#[cfg(test)]
+mod tests;
+
 pub use acl::digest_id;
 pub use channel::{ConnectionClosed, RequestSender, ResponseReceiver};
 pub use client::{Client, Identity, Login, PathAuthorizer, PathOperation, Unrestricted};
