@@ -174,7 +174,7 @@ proptest! {
 
     #[test]
     fn random_words_never_panic(words in vec(prop_oneof![-2..24, 99..108, any::<i32>()], 0..24)) {
-        decode_as_everything(&words.iter().flat_map(|word| word.to_be_bytes()).collect());
+        decode_as_everything(&words.iter().flat_map(|word: &i32| word.to_be_bytes()).collect());
     }
 }
 
