@@ -2,7 +2,7 @@
 //! beside `logctl`.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use serde_json::Value;
@@ -37,6 +37,10 @@ impl Cluster {
     }
 
     pub fn run(&self, line: &[&str]) -> Ended {
+        Ended::of(self.spawn(line), line)
+    }
+
+    pub fn spawn(&self, line: &[&str]) -> Child {
         let mut command = Command::new(env!("CARGO_BIN_EXE_logctl"));
         command.args(line).stdin(Stdio::null());
         let brokers = (0..NODES).map(|n| format!("127.0.0.1:{}", self.base_port + n));
@@ -49,7 +53,7 @@ impl Cluster {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn();
-        Ended::of(child.expect("logctl runs"), line)
+        child.expect("logctl runs")
     }
 
     /// A command of the family, about this cluster.

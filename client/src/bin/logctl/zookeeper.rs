@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use logd_client::ErrorCode;
 use logd_client::coordination::{Error, ErrorKind, Session, SessionBuilder};
 use logd_client::error::RequestError;
 
@@ -112,9 +111,7 @@ async fn discover(context: &Context) -> Result<Vec<String>, Failure> {
     }
     match failure {
         _ if !addresses.is_empty() => Ok(addresses),
-        Some(failure) if failure.has_code(ErrorCode::ClusterAuthorizationFailed) => Err(failure
-            .hint("discovering the ZooKeeper port needs Describe on the cluster; or pass --zookeeper HOST:PORT")),
-        Some(failure) => Err(failure),
+        Some(failure) => Err(failure.hint("pass --zookeeper HOST:PORT to skip the discovery of the port")),
         None => Err(Failure::new(Exit::Failed, "no broker has a ZooKeeper listener").hint(
             "set zookeeper.listen on the brokers, for example to 127.0.0.1:2181, or run `logctl dev up --zookeeper`; \
              --zookeeper HOST:PORT selects another server",
