@@ -1,17 +1,17 @@
-//! The top of the command line: options that every command has, and the families of commands.
+//! The top of the command line: the families of commands.
 //!
-//! Not here: a family's own options, which stand beside its code.
+//! Not here: a family's own options, which stand beside its code, and the global ones ([`crate::context`]).
 
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use clap::builder::Resettable;
-use clap::{ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::context::Global;
 use crate::operator::Rpc;
 use crate::{
-    access, acl, args, bench, ca, cluster, consume, debug, dev, group, lock, node, partition,
-    produce, quota, security, topic, tree, txn, user, zookeeper,
+    acl, bench, ca, cluster, consume, debug, dev, group, lock, node, partition, produce, quota,
+    security, topic, tree, txn, user, zookeeper,
 };
 use crate::{completion, usage};
 
@@ -31,47 +31,6 @@ pub struct Cli {
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
-}
-
-/// What every command understands, before or behind its name.
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Global options")]
-pub struct Global {
-    /// Comma-separated bootstrap servers; one reachable broker is enough [default: 127.0.0.1:9092]
-    #[arg(
-        short = 'b',
-        long,
-        visible_alias = "bootstrap-server",
-        alias = "bootstrap-servers",
-        value_name = "HOST:PORT,..",
-        env = "LOGCTL_BROKERS",
-        global = true
-    )]
-    #[arg(value_delimiter = ',', value_parser = args::broker)]
-    pub brokers: Vec<String>,
-    #[command(flatten)]
-    pub access: access::Options,
-    /// Output format; csv is for `consume` and `tail` only
-    #[arg(short, long, value_enum, default_value_t, global = true)]
-    pub output: Output,
-    /// Timeout including retries, such as 500ms, 10s or 2m [default: 10s; 2m for record delivery]
-    #[arg(long, value_name = "TIME", value_parser = args::duration, global = true)]
-    pub timeout: Option<Duration>,
-    /// Log client activity to stderr; repeat for more detail
-    #[arg(short, long, action = ArgAction::Count, global = true)]
-    pub verbose: u8,
-    /// Print only data and errors
-    #[arg(short, long, conflicts_with = "verbose", global = true)]
-    pub quiet: bool,
-}
-
-/// What `--output` takes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Output {
-    #[default]
-    Table,
-    Json,
-    Csv,
 }
 
 #[derive(Debug, Subcommand)]
@@ -207,6 +166,7 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::context::Output;
 
     #[test]
     fn the_command_line_is_well_formed() {

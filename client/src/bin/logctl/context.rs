@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use clap::{ArgAction, Args, ValueEnum};
 use logd_client::{Client, ClientBuilder, RetryPolicy};
 use tracing::level_filters::LevelFilter;
 
 use crate::access::{self, Access};
 use crate::args;
-use crate::cli::{Global, Output};
 use crate::failure::Failure;
 use crate::output::{Format, Out, has_colours};
 
@@ -19,6 +19,47 @@ const ANSWER: Duration = Duration::from_secs(5);
 
 /// Records may queue behind many others before they are stored.
 const STORE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// What every command understands, before or behind its name.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Global options")]
+pub struct Global {
+    /// Comma-separated bootstrap servers; one reachable broker is enough [default: 127.0.0.1:9092]
+    #[arg(
+        short = 'b',
+        long,
+        visible_alias = "bootstrap-server",
+        alias = "bootstrap-servers",
+        value_name = "HOST:PORT,..",
+        env = "LOGCTL_BROKERS",
+        global = true
+    )]
+    #[arg(value_delimiter = ',', value_parser = args::broker)]
+    pub brokers: Vec<String>,
+    #[command(flatten)]
+    pub access: access::Options,
+    /// Output format; csv is for `consume` and `tail` only
+    #[arg(short, long, value_enum, default_value_t, global = true)]
+    pub output: Output,
+    /// Timeout including retries, such as 500ms, 10s or 2m [default: 10s; 2m for record delivery]
+    #[arg(long, value_name = "TIME", value_parser = args::duration, global = true)]
+    pub timeout: Option<Duration>,
+    /// Log client activity to stderr; repeat for more detail
+    #[arg(short, long, action = ArgAction::Count, global = true)]
+    pub verbose: u8,
+    /// Print only data and errors
+    #[arg(short, long, conflicts_with = "verbose", global = true)]
+    pub quiet: bool,
+}
+
+/// What `--output` takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Output {
+    #[default]
+    Table,
+    Json,
+    Csv,
+}
 
 #[derive(Debug)]
 pub struct Context {
