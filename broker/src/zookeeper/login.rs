@@ -11,10 +11,8 @@ use crate::login::{Admission, Failures};
 use crate::metrics;
 use crate::server::{Entrance, Turned, Visit, Visitors, turned_away};
 use crate::tls::{Stream, subject};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use crate::tree::digest_id;
 use parking_lot::Mutex;
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -161,7 +159,7 @@ impl Authenticator {
         let mechanism = check.await.ok().flatten();
         let login = PasswordLogin {
             mechanism: mechanism.ok_or_else(|| failed("user or password is wrong"))?,
-            digest: digest_id(user, auth),
+            digest: digest_id(auth).id,
             metadata_index: metadata.applied,
         };
         Ok((Principal::user(user), login))
@@ -208,9 +206,7 @@ impl ClientLogin {
             _ if scheme != "digest" => return AuthOutcome::Forward,
             Proof::PasswordRequired => true,
             Proof::PasswordOptional if self.failed_attempts < OPTIONAL_ATTEMPTS_MAX => false,
-            Proof::Password(login)
-                if login.digest == digest_id(self.credentials.principal.name(), auth) =>
-            {
+            Proof::Password(login) if login.digest == digest_id(auth).id => {
                 return AuthOutcome::Repeated;
             }
             _ => return AuthOutcome::Forward,
@@ -315,14 +311,6 @@ fn check_admission(terms: &Terms, encrypted: bool, proof: &Proof) -> Result<(), 
 fn split_digest(auth: &[u8]) -> Option<(&str, &[u8])> {
     let mut parts = auth.splitn(2, |byte| *byte == b':');
     Some((std::str::from_utf8(parts.next()?).ok()?, parts.next()?))
-}
-
-/// The id of ZooKeeper's `digest` scheme for `auth`, which is `user:password`.
-fn digest_id(user: &str, auth: &[u8]) -> String {
-    format!(
-        "{user}:{}",
-        BASE64.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, auth))
-    )
 }
 
 #[cfg(test)]
