@@ -2,8 +2,12 @@
 
 mod bad_clients;
 pub mod client;
+mod logins;
 mod one_broker;
+mod permissions;
+mod private_topic;
 mod relay;
+mod secured;
 
 use crate::common::members::{Member, place, until_seen};
 use crate::common::{Broker, free_port};
