@@ -47,10 +47,14 @@ fn tls(mode: TlsMode) -> String {
 fn ports(services: &Services, bound: &Bound) -> Vec<api::Port> {
     let now = services.settings.now();
     let config = &now.config;
-    let listeners = bound.kafka.iter().zip(&config.kafka.listeners);
+    let kafka = bound.kafka.iter().zip(&config.kafka.listeners);
+    let zookeeper = bound.zookeeper.iter().zip(&config.zookeeper.listener);
+    let listeners = kafka
+        .map(|pair| ("kafka", pair))
+        .chain(zookeeper.map(|pair| ("zookeeper", pair)));
     let mut ports: Vec<_> = listeners
-        .map(|(bound, listener)| api::Port {
-            kind: "kafka".into(),
+        .map(|(kind, (bound, listener))| api::Port {
+            kind: kind.into(),
             name: bound.name.clone(),
             address: join_host_port(&bound.advertised.0, bound.advertised.1),
             tls: tls(listener.terms.tls),

@@ -15,6 +15,10 @@ struct SecuredBroker {
 
 impl SecuredBroker {
     fn start() -> SecuredBroker {
+        SecuredBroker::with(&[])
+    }
+
+    fn with(more: &[(&'static str, &str)]) -> SecuredBroker {
         let home = tempfile::tempdir().expect("a directory");
         for line in [
             "ca init pki",
@@ -25,13 +29,15 @@ impl SecuredBroker {
         }
         std::fs::write(home.path().join("password"), "secret\n").expect("a file");
         let file = |name| format!("{}/pki/127.0.0.1/{name}", home.path().display());
-        let broker = Broker::with(&[
-            ("tls.cert_file", &file("tls.crt")),
-            ("tls.key_file", &file("tls.key")),
-            ("tls.ca_file", &file("ca.crt")),
+        let [certificate, key, authority] = ["tls.crt", "tls.key", "ca.crt"].map(file);
+        let secured = [
+            ("tls.cert_file", certificate.as_str()),
+            ("tls.key_file", &key),
+            ("tls.ca_file", &authority),
             ("auth.mechanisms", "SCRAM-SHA-512"),
             ("auth.super_users", "User:CN=admin"),
-        ]);
+        ];
+        let broker = Broker::with(&[&secured, more].concat());
         SecuredBroker { broker, home }
     }
 
@@ -124,6 +130,54 @@ fn a_single_acl_can_be_deleted_and_broader_matches_warn() {
     }
     broker.run(ADMIN, delete).code(0).says("use --exact");
     assert_eq!(broker.admin("acl list"), json!([]));
+}
+
+#[test]
+fn tree_acls_and_security_reports_cover_the_zookeeper_port() {
+    let broker = SecuredBroker::with(&[("zookeeper.listen", "127.0.0.1:0")]);
+    broker.admin("user set ann --new-password-file password");
+    broker.admin("acl allow User:ann --operation describe --on-cluster");
+    broker.admin("tree set /a 1");
+    broker
+        .run(PASSWORD, "tree get /a")
+        .code(1)
+        .says("--tree PATH");
+    let denied = broker.admin("security denied");
+    let denied = denied
+        .as_array()
+        .expect("a list")
+        .iter()
+        .find(|denial| denial["name"] == "tree:/a");
+    let command = denied.expect("the denial")["allow"]
+        .as_str()
+        .expect("a command");
+    let allowed = broker.admin(command.trim_start_matches("logctl "));
+    broker.run(PASSWORD, "tree get /a").code(0);
+    assert_eq!(broker.admin("acl delete --tree /a -y"), allowed);
+
+    let subtree = broker.admin("acl allow User:ann --tree /a");
+    broker.run(PASSWORD, "tree set /a/b 1").code(0);
+    broker
+        .run(PASSWORD, "tree set /ab 1")
+        .code(1)
+        .says("--tree PATH");
+    assert_eq!(broker.admin("acl list --tree /a"), subtree);
+
+    let clients = broker.admin("security clients --all");
+    let is_ann =
+        |client: &Value| client["client_id"] == "zookeeper" && client["principal"] == "User:ann";
+    assert!(
+        clients.as_array().expect("a list").iter().any(is_ann),
+        "{clients}"
+    );
+    let checked = broker.admin("security check");
+    assert_eq!(checked["ports"][1]["port"], "zookeeper");
+    broker.admin("cluster config set logd.auth.required=false");
+    let checked = broker.run(ADMIN, "security check").code(6).json();
+    assert_eq!(
+        checked["ports"][1]["wrong"],
+        json!(["authentication is not required"])
+    );
 }
 
 #[test]

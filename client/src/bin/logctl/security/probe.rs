@@ -43,11 +43,30 @@ const STATUS_PAGE: Probe = Probe {
     served: b"HTTP/1.1 200",
 };
 
+/// ZooKeeper's `ruok`, which needs no authentication.
+const RUOK: Probe = Probe {
+    request: b"ruok",
+    offset: 0,
+    served: b"imok",
+};
+
+/// Opens a ZooKeeper session, sends `whoAmI`, which needs authentication but no ACL, and closes the session. The error code
+/// of `whoAmI` follows the 41 bytes of the connect response and its own length, xid and zxid.
+const WHO_AM_I: Probe = Probe {
+    request: b"\0\0\0\x2d\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x10\0\0\0\0\0\0\0\0\0\
+        \0\0\0\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\
+        \0\0\0\x08\0\0\0\x01\0\0\0\x6b\
+        \0\0\0\x08\0\0\0\x02\xff\xff\xff\xf5",
+    offset: 41 + 16,
+    served: b"\0\0\0\0",
+};
+
 /// The ALPN name of the port's protocol.
 pub(super) fn protocol(port: &api::Port) -> &'static str {
     match port.kind.as_str() {
         "rpc" => "h2",
         "admin" => "http/1.1",
+        "zookeeper" => "zookeeper",
         _ => "kafka",
     }
 }
@@ -64,6 +83,7 @@ pub(super) async fn violations(
     let (public, protected) = match port.kind.as_str() {
         "rpc" => (&HTTP_2, &HTTP_2),
         "admin" => (&STATUS_PAGE, &STATUS_PAGE),
+        "zookeeper" => (&RUOK, &WHO_AM_I),
         _ => (&API_VERSIONS, &METADATA),
     };
     let mut found = Vec::new();
@@ -148,10 +168,16 @@ mod tests {
         [raw.kafka.addr, raw.rpc.addr, raw.admin.addr] = ["127.0.0.1:0"; 3].map(String::from);
         (raw.tls.cert_file, raw.tls.key_file) = (path("crt"), path("key"));
         raw.tls.mode = "optional".into();
+        raw.zookeeper.listen = "127.0.0.1:0".into();
         let node = Node::start(Config::try_from(raw).unwrap()).await.unwrap();
         let (bound, tls) = (node.bound(), Tls::read(path("crt")).unwrap());
         for (kind, address, tls) in [
             ("kafka", bound.kafka[0].address, Some(&tls)),
+            (
+                "zookeeper",
+                bound.zookeeper.as_ref().unwrap().address,
+                Some(&tls),
+            ),
             ("rpc", bound.rpc, None),
             ("admin", bound.admin, None),
         ] {
