@@ -72,7 +72,10 @@ fn everything_in_the_table_is_exported_with_its_help() {
         assert!(page.contains(&help), "{} is missing:\n{page}", metric.name);
         let sample = page
             .lines()
-            .find(|l| l.starts_with(metric.name) && !l.starts_with(&format!("{}_by_", metric.name)))
+            .find(|l| {
+                let series = l.split([' ', '{']).next().unwrap();
+                series.trim_end_matches("_bucket") == metric.name
+            })
             .expect(metric.name);
         for label in metric.labels {
             assert!(
