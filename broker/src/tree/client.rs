@@ -61,7 +61,7 @@ pub trait PathAuthorizer: std::fmt::Debug + Send + Sync + 'static {
     /// The same decision without auditing, for filtering notifications and lists.
     fn permits(&self, operation: PathOperation, path: &str) -> bool;
 
-    /// Whether `path` is an ancestor of a path that the client has a grant for. `exists` may see it.
+    /// Whether `exists` may see `path` without a right to read it, as for the ancestors of a grant.
     fn can_see(&self, path: &str) -> bool;
 
     /// A super user passes node ACLs too.

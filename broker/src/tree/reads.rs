@@ -217,10 +217,7 @@ impl Reader<'_> {
     }
 
     fn authorize_existence(&self, path: &str) -> Result<(), ErrorCode> {
-        match self
-            .credentials
-            .sees_only_as_ancestor(PathOperation::Read, path)
-        {
+        match self.credentials.identity.authorizer.can_see(path) {
             true => Ok(()),
             false => self.authorize(path),
         }

@@ -185,6 +185,14 @@ async fn a_running_tree_is_secured_step_by_step() {
     );
     let mut ann = ensemble.by_password(relay, "ann").await;
     ann.create("/app/ann", b"", CreateMode::EPHEMERAL).await;
+    // Only what enforcement would deny is counted, and an ancestor of a grant is visible.
+    let root = Request::Exists {
+        path: "/".into(),
+        watch: false,
+    };
+    ann.call(&root).await.expect("the root");
+    let series = "logd_access_denied_total{api=\"ZooKeeper\",outcome=\"logged\"}";
+    assert_eq!(metric(ensemble.members[leader].admin, series), 1.0);
 
     // The login has changed the session's principal, which a new connection must prove again.
     let mut anonymous = ensemble.handshake(leader, None, &ann.resumption()).await;
