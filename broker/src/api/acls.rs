@@ -5,7 +5,6 @@
 //! authorizer.
 //! Not here: what ACLs mean (`access`), and where they are kept (`cluster`).
 
-use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{Acl, AclFilter, Kind, NameFilter, Operation, Pattern, Permission, Resource};
 use logd_proto::messages::create_acls_request::AclCreation;
@@ -127,7 +126,7 @@ pub async fn create(
     let done = alter(&services, add.clone(), Vec::new()).await;
     if done.is_ok() {
         for acl in &add {
-            note_change(&context, &format!("added an ACL: {acl}"));
+            context.audit_change(&format!("added an ACL: {acl}"));
         }
     }
     let results = asked.into_iter().map(|asked| {
@@ -160,7 +159,7 @@ pub async fn delete(
     let done = alter(&services, Vec::new(), remove.clone()).await;
     if done.is_ok() {
         for acl in &remove {
-            note_change(&context, &format!("deleted an ACL: {acl}"));
+            context.audit_change(&format!("deleted an ACL: {acl}"));
         }
     }
     let results = found.into_iter().map(|found| {

@@ -5,7 +5,6 @@
 //! broker and not at the next would fail.
 //! Not here: when the level rises by itself (`cluster`).
 
-use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{Operation, Resource};
 use crate::cluster::{
@@ -104,7 +103,7 @@ pub(super) async fn update(
             Ok(Some(level)) if !request.validate_only => {
                 let risen = rise(&services.cluster, level, patience).await;
                 if risen.is_ok() {
-                    note_change(&context, &format!("let the feature level rise to {level}"));
+                    context.audit_change(&format!("let the feature level rise to {level}"));
                 }
                 risen
             }

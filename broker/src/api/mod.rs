@@ -221,7 +221,7 @@ impl Handler for Api {
             if let Answer::Respond(response) = &answer
                 && let Some(change) = order.done(response)
             {
-                permission::note_change(&context, &change);
+                context.audit_change(&change);
             }
             answer
         })

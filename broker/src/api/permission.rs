@@ -161,9 +161,9 @@ impl Context {
             api: self.api.name(),
         }
     }
-}
 
-/// Audits a change that a client made. `change` must not contain secrets, such as the values of settings.
-pub(super) fn note_change(context: &Context, change: &str) {
-    context.requester().audit_change(change);
+    /// Audits a change that the client made. `change` must not contain secrets, such as the values of settings.
+    pub(super) fn audit_change(&self, change: &str) {
+        self.requester().audit_change(change);
+    }
 }

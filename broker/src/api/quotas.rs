@@ -3,7 +3,6 @@
 //! Invariant: setting an unsupported quota is refused. Removing or listing one succeeds, since none is ever stored.
 //! Not here: keeping to them ([`super::throttle`]).
 
-use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{CONSUMED, Entity, Operation, PRODUCED, QuotaChange, Resource, Who};
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -179,7 +178,7 @@ pub async fn alter(
             let done = services.cluster.alter_quotas(good.clone()).await;
             if done.is_ok() {
                 for change in &good {
-                    note_change(&context, &told(change));
+                    context.audit_change(&told(change));
                 }
             }
             done.map_err(|error| (errors::alter_access(&error), error.to_string()))

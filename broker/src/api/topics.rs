@@ -1,6 +1,6 @@
 //! CreateTopics and DeleteTopics.
 
-use super::permission::{Question, note_change};
+use super::permission::Question;
 use super::{Context, Services, configs, errors};
 use crate::access::{Kind, Operation, Resource};
 use crate::cluster::{CreatedTopic, NewTopic, Topic};
@@ -186,7 +186,7 @@ async fn delete_one(
         .next();
     let (code, message) = match result {
         Some(Ok(())) => {
-            note_change(context, &format!("deleted topic {:?}", topic.name));
+            context.audit_change(&format!("deleted topic {:?}", topic.name));
             (ErrorCode::None, None)
         }
         Some(Err(error)) => (

@@ -3,7 +3,6 @@
 //! As in Kafka it moves no partitions. A broker that has some keeps them and stays registered: to
 //! empty it, operators decommission it.
 
-use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{Operation, Resource};
 use crate::cluster::UnregisterError;
@@ -26,7 +25,7 @@ pub async fn unregister(
     let done: Result<(), UnregisterError> = services.cluster.unregister(request.broker_id).await;
     let (code, why) = match done {
         Ok(()) => {
-            note_change(&context, &format!("removed broker {}", request.broker_id));
+            context.audit_change(&format!("removed broker {}", request.broker_id));
             (0, None)
         }
         Err(error) => (

@@ -4,7 +4,6 @@
 //! nor a part of it is ever logged. Keys that cannot log in are made of it here, before anything is proposed.
 //! Not here: logins, and where users are kept (`cluster`).
 
-use super::permission::note_change;
 use super::{Context, Services, errors};
 use crate::access::{Kind, Operation, Principal, Resource, StoredKeys, UserChange, Users};
 use logd_proto::messages::alter_user_scram_credentials_request::{
@@ -121,10 +120,9 @@ pub async fn alter(
                 None => "deleted",
             };
             let (user, mechanism) = (&change.user, &change.mechanism);
-            note_change(
-                &context,
-                &format!("{what} the password of user {user:?} for {mechanism}"),
-            );
+            context.audit_change(&format!(
+                "{what} the password of user {user:?} for {mechanism}"
+            ));
         }
     }
     let done = done.map_err(|error| (errors::alter_access(&error), error.to_string()));

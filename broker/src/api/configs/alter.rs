@@ -2,7 +2,6 @@
 //!
 //! Each resource is changed completely or not at all, and has a result of its own.
 
-use super::super::permission::note_change;
 use super::super::{Context, Services, errors, private_topics};
 use super::{BROKER, GROUP, TOPIC, broker_named, guarded};
 use crate::access::{Kind, Operation};
@@ -159,7 +158,7 @@ async fn alter_all(
             }
         };
         if done.is_ok() && !validate_only {
-            note_change(context, &told(&wanted));
+            context.audit_change(&told(&wanted));
         }
         let (code, why) = match done {
             Ok(()) => (0, None),
