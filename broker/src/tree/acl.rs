@@ -12,6 +12,9 @@ use std::net::IpAddr;
 /// Every change of a node stores its ACL again.
 const ACL_BYTES_MAX: usize = 64 << 10;
 
+/// Every request for a node examines its ACL.
+const ACL_ENTRIES_MAX: usize = 256;
+
 /// What an entry adds to that limit besides its scheme and id.
 const ENTRY_OVERHEAD: usize = 16;
 
@@ -186,7 +189,7 @@ impl Credentials {
             }
             for id in ids {
                 size += ENTRY_OVERHEAD + id.scheme.len() + id.id.len();
-                if size > ACL_BYTES_MAX {
+                if size > ACL_BYTES_MAX || entries.len() == ACL_ENTRIES_MAX {
                     return Err(ErrorCode::INVALID_ACL);
                 }
                 if requested.len() == 1 || seen.insert((permissions, id)) {

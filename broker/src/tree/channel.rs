@@ -6,10 +6,13 @@ use super::outbox::{Outbox, OutboxReader};
 use crate::coordinators::{Lease, Service};
 use bytes::Bytes;
 use std::sync::Arc;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The request bytes of one connection that may wait for execution.
 const WINDOW_BYTES: u32 = 1 << 20;
+
+/// What a login counts towards that window.
+const LOGIN_BYTES: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the tree has closed the connection")]
@@ -44,33 +47,35 @@ impl RequestSender {
     /// If the connection is closed. Its remaining responses can still be received.
     pub async fn send(&self, frames: Vec<Bytes>) -> Result<(), ConnectionClosed> {
         let size: usize = frames.iter().map(|f| f.len() + REQUEST_OVERHEAD).sum();
-        let size = u32::try_from(size).map_or(WINDOW_BYTES, |size| size.min(WINDOW_BYTES));
-        let permit = self.window.clone().acquire_many_owned(size).await;
-        let permit = permit.map_err(|_| ConnectionClosed)?;
         let requests = Input::Requests {
+            _permit: Some(self.reserve(size).await?),
             frames: frames.into(),
-            _permit: Some(permit),
         };
         self.submit(Message::Input(self.id, requests)).await
     }
 
-    /// Reports a successful password login, in place of its `addauth` frame. The tree answers that frame.
+    /// Reports a password login in place of its `addauth` frame, which had `xid`. The tree answers
+    /// that frame; without an identity it answers `AUTH_FAILED` and closes the connection.
     ///
     /// # Errors
     /// As [`RequestSender::send`].
-    pub async fn log_in(&self, identity: Identity) -> Result<(), ConnectionClosed> {
-        self.submit(Message::Input(self.id, Input::LoggedIn(Box::new(identity))))
-            .await
+    pub async fn log_in(
+        &self,
+        xid: i32,
+        identity: Option<Identity>,
+    ) -> Result<(), ConnectionClosed> {
+        let login = Input::Login {
+            xid,
+            identity: identity.map(Box::new),
+            _permit: Some(self.reserve(LOGIN_BYTES).await?),
+        };
+        self.submit(Message::Input(self.id, login)).await
     }
 
-    /// Reports a failed login, in place of its `addauth` frame. The tree answers that frame with
-    /// `AUTH_FAILED` and closes the connection.
-    ///
-    /// # Errors
-    /// As [`RequestSender::send`].
-    pub async fn fail_login(&self) -> Result<(), ConnectionClosed> {
-        self.submit(Message::Input(self.id, Input::LoginFailed))
-            .await
+    async fn reserve(&self, size: usize) -> Result<OwnedSemaphorePermit, ConnectionClosed> {
+        let size = u32::try_from(size).map_or(WINDOW_BYTES, |size| size.min(WINDOW_BYTES));
+        let permit = self.window.clone().acquire_many_owned(size).await;
+        permit.map_err(|_| ConnectionClosed)
     }
 
     /// Expires the connection's session, for example because its user was deleted.

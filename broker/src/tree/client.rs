@@ -90,7 +90,36 @@ impl PathAuthorizer for Unrestricted {
     }
 }
 
+/// The authorizer of a client that has not logged in yet.
+#[derive(Debug)]
+struct DenyAll;
+
+impl PathAuthorizer for DenyAll {
+    fn allows(&self, _: PathOperation, _: &str) -> bool {
+        false
+    }
+
+    fn permits(&self, _: PathOperation, _: &str) -> bool {
+        false
+    }
+
+    fn can_see(&self, _: &str) -> bool {
+        false
+    }
+
+    fn is_super_user(&self) -> bool {
+        false
+    }
+}
+
 impl Identity {
+    pub(super) fn unauthenticated() -> Self {
+        Self {
+            authorizer: Arc::new(DenyAll),
+            ..Self::unrestricted()
+        }
+    }
+
     /// A client of an unsecured cluster.
     pub fn unrestricted() -> Self {
         Self {

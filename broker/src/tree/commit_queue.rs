@@ -32,7 +32,15 @@ pub(super) enum Command {
 #[derive(Debug)]
 pub(super) enum Response {
     Handshake(ConnectResponse),
-    Reply { xid: i32, outcome: Outcome },
+    /// The reply to `addauth`. It precedes `setWatches`, so it must not advance the client's zxid.
+    Auth {
+        xid: i32,
+        is_accepted: bool,
+    },
+    Reply {
+        xid: i32,
+        outcome: Outcome,
+    },
 }
 
 /// What the release of a step does to a connection.
@@ -67,6 +75,8 @@ pub(super) struct CommitQueue {
     committed: Zxid,
     executed: Zxid,
     acl_changed: Zxid,
+    /// The sum of the steps' costs.
+    cost: usize,
 }
 
 impl CommitQueue {
@@ -88,6 +98,10 @@ impl CommitQueue {
         self.steps.len()
     }
 
+    pub(super) fn cost(&self) -> usize {
+        self.cost
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
@@ -105,6 +119,7 @@ impl CommitQueue {
                 self.acl_changed = transaction.zxid;
             }
         }
+        self.cost += step.cost;
         self.steps.push_back(step);
     }
 
@@ -138,6 +153,7 @@ impl CommitQueue {
         let is_committed =
             |step: &mut Step| step.transaction.as_ref().is_none_or(|t| t.zxid <= zxid);
         let step = self.steps.pop_front_if(is_committed)?;
+        self.cost -= step.cost;
         if let Some(transaction) = &step.transaction {
             self.committed = transaction.zxid;
         }
@@ -151,7 +167,7 @@ impl CommitQueue {
                 transaction.roll_back(store);
             }
         }
-        (self.executed, self.acl_changed) = (self.committed, 0);
+        (self.executed, self.acl_changed, self.cost) = (self.committed, 0, 0);
         std::mem::take(&mut self.steps)
     }
 }

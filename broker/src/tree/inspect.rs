@@ -62,8 +62,8 @@ impl TreeShard {
                 address: connection.address,
                 broker: connection.broker,
                 principal: connection
-                    .credentials()
-                    .map(|c| c.identity.principal.clone()),
+                    .is_attached()
+                    .then(|| connection.credentials.identity.principal.clone()),
                 session_id: connection.session,
                 timeout_ms: connection.timeout_ms,
                 established: connection.established,

@@ -42,6 +42,10 @@ pub(super) enum Input {
         /// Frees the sender's window when all frames have been executed.
         _permit: Option<OwnedSemaphorePermit>,
     },
-    LoggedIn(Box<Identity>),
-    LoginFailed,
+    /// In place of the `addauth` frame with this xid. `None` if the password was wrong.
+    Login {
+        xid: i32,
+        identity: Option<Box<Identity>>,
+        _permit: Option<OwnedSemaphorePermit>,
+    },
 }

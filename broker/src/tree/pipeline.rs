@@ -33,6 +33,14 @@ impl Delivery {
         }
     }
 
+    pub(super) fn auth(connection: ConnectionId, xid: i32, is_accepted: bool) -> Self {
+        Self {
+            connection,
+            response: Response::Auth { xid, is_accepted },
+            closes: !is_accepted,
+        }
+    }
+
     pub(super) fn then_close(self) -> Self {
         Self {
             closes: true,
@@ -53,9 +61,8 @@ impl TreeShard {
             && !connection.outbox.pause_at(output_max)
         {
             let Input::Requests { frames, .. } = input else {
-                match connection.inputs.pop_front() {
-                    Some(Input::LoggedIn(identity)) => self.log_in(id, *identity),
-                    _ => self.fail_login(id),
+                if let Some(Input::Login { xid, identity, .. }) = connection.inputs.pop_front() {
+                    self.log_in(id, xid, identity.map(|identity| *identity));
                 }
                 continue;
             };
@@ -89,8 +96,23 @@ impl TreeShard {
         let Ok((_, request)) = Request::decode(frame.clone()) else {
             return self.respond(reply(Err(ErrorCode::MARSHALLING_ERROR)));
         };
+        if let Request::Auth {
+            scheme,
+            credentials,
+        } = &request
+        {
+            let is_accepted = connection.credentials.add(scheme, credentials);
+            return self.respond(Delivery::auth(id, xid, is_accepted));
+        }
         let session = connection.session;
-        let credentials = match (&mut connection.state, opcode) {
+        let credentials = &connection.credentials;
+        match (&connection.state, opcode) {
+            // The reply would suggest that the session lives.
+            (ConnectionState::AwaitingLogin { new_session: None }, _)
+                if !self.leader.sessions.contains_key(&session) =>
+            {
+                return self.disconnect(id);
+            }
             (_, opcode::PING) => return self.respond(reply(Ok(Reply::Empty))),
             (_, opcode::SASL) => {
                 // Clients read a token, here a null one, even beside an error.
@@ -100,29 +122,18 @@ impl TreeShard {
                 };
                 return self.respond(Delivery::reply(id, xid, outcome).then_close());
             }
-            (ConnectionState::Attached { credentials, .. }, _) => credentials,
+            (ConnectionState::Attached { .. }, _) => {}
             (ConnectionState::AwaitingLogin { .. }, _) => {
                 let result = match opcode {
                     opcode::CLOSE_SESSION => Ok(Reply::Empty),
-                    opcode::AUTH => Err(ErrorCode::AUTH_FAILED),
                     _ => Err(ErrorCode::SESSION_CLOSED_REQUIRE_AUTH),
                 };
                 return self.respond(reply(result).then_close());
             }
-        };
+        }
         let (transaction, outcome, is_settled) = match request {
             Request::CloseSession => {
                 return self.end_session(session, Some(reply(Ok(Reply::Empty))));
-            }
-            Request::Auth {
-                scheme,
-                credentials: secret,
-            } => {
-                let delivery = match credentials.add(&scheme, &secret) {
-                    true => reply(Ok(Reply::Empty)),
-                    false => reply(Err(ErrorCode::AUTH_FAILED)).then_close(),
-                };
-                return self.respond(delivery);
             }
             Request::Create(_)
             | Request::Delete { .. }
@@ -286,16 +297,13 @@ impl TreeShard {
                 (WriteClass::UserData, command, _) => self.run_command(command, delivery),
                 (WriteClass::Essential, command, _) => {
                     id.into_iter().for_each(|id| self.disconnect(id));
-                    let retry = match command {
-                        // Another connection may have resumed the session meanwhile.
-                        Command::PutSession(session, _) => {
-                            self.revoke_lease(session);
-                            Some(Command::EndSession(session))
-                        }
-                        Command::EndSession(_) | Command::SetGeneration(_) => Some(command),
-                        Command::Request(_) | Command::Expire(_) | Command::None => None,
-                    };
-                    if let Some(command) = retry {
+                    // Another connection may have resumed the new session meanwhile.
+                    if let Command::PutSession(session, _) = command
+                        && self.store.session(session).is_none()
+                    {
+                        self.revoke_lease(session);
+                    }
+                    if matches!(command, Command::EndSession(_) | Command::SetGeneration(_)) {
                         self.leader.retries.push(command);
                         self.leader
                             .timers
@@ -315,11 +323,7 @@ impl TreeShard {
         } = event;
         let mut frame = BytesMut::new();
         for id in self.leader.watches.trigger(*event_type, path) {
-            let credentials = self
-                .leader
-                .connections
-                .get(&id)
-                .and_then(|c| c.credentials());
+            let credentials = self.leader.connections.get(&id).map(|c| &c.credentials);
             if credentials.is_some_and(|c| may_notify(c, *event_type, path, Some(acl))) {
                 if frame.is_empty() {
                     WatchEvent {
@@ -366,12 +370,23 @@ impl TreeShard {
         connection.sent += 1;
         match response {
             Response::Handshake(response) => connection.outbox.write(|out| response.encode(out)),
-            Response::Reply { xid, outcome } => {
-                // The reply to `addauth` precedes `setWatches`, so it must not advance the client's zxid.
-                let zxid = match xid {
-                    logd_proto::zookeeper::xid::AUTH => 0,
-                    _ => self.queue.committed(),
+            Response::Auth { xid, is_accepted } => {
+                let error = if is_accepted {
+                    ErrorCode::OK
+                } else {
+                    ErrorCode::AUTH_FAILED
                 };
+                let header = ReplyHeader {
+                    xid,
+                    zxid: 0,
+                    error,
+                };
+                connection
+                    .outbox
+                    .write(|out| header.encode(&Reply::Empty, out));
+            }
+            Response::Reply { xid, outcome } => {
+                let zxid = self.queue.committed();
                 let header = ReplyHeader {
                     xid,
                     zxid,

@@ -28,7 +28,8 @@ pub const SPEC: ServiceSpec = ServiceSpec {
     on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     // The shard hands over one write at a time, and rolls back the others itself.
     on_refused_write: RefusalPolicy::FailBatch,
-    backlog_max: 65_536,
+    // Each connection has its own flow control. A limit here would stop pings during a slow append.
+    backlog_max: usize::MAX,
     standby: StandbyPolicy::Warm,
     topic_config: &[
         // The end of a session deletes its ephemeral nodes in one batch.

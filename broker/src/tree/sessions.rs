@@ -9,9 +9,7 @@ use super::outbox::Outbox;
 use super::state::{Connection, ConnectionState, SessionLease, Timer, TreeShard};
 use crate::coordinators::Millis;
 use bytes::Bytes;
-use logd_proto::zookeeper::{
-    ConnectRequest, ConnectResponse, ErrorCode, PASSWORD_BYTES, Reply, xid,
-};
+use logd_proto::zookeeper::{ConnectRequest, ConnectResponse, PASSWORD_BYTES};
 use ring::digest::{SHA256, digest};
 
 /// Further sessions are refused. They outlive their connections, so connection limits do not bound them.
@@ -19,6 +17,13 @@ const SESSIONS_MAX: usize = 250_000;
 
 /// The time from the handshake to the password, unless the session timeout is shorter.
 const LOGIN_TIMEOUT_MS: Millis = 10_000;
+
+/// Added to an overdue session once. If the broker stalled, its client's pings are about to be read.
+pub(super) const EXPIRY_GRACE_MS: Millis = 100;
+
+/// No connection is accepted while this much waits for a commit. Each brings its own flow control
+/// window, so reconnecting clients could fill the memory during a slow append.
+const QUEUE_BYTES_MAX: usize = 256 << 20;
 
 fn hash(password: &[u8]) -> Vec<u8> {
     digest(&SHA256, password).as_ref().to_vec()
@@ -76,6 +81,9 @@ impl TreeShard {
             );
             return;
         }
+        if self.queue.cost() > QUEUE_BYTES_MAX {
+            return;
+        }
         let (identity, may_log_in) = match client.login {
             Login::Required => (None, true),
             Login::Optional(identity) => (Some(identity), true),
@@ -113,9 +121,11 @@ impl TreeShard {
 
         response.timeout_ms = timeout_ms.unwrap_or(0);
         let connection = Connection {
-            session: response.session_id,
+            // A refused client must not renew the session that it named.
+            session: timeout_ms.map_or(0, |_| response.session_id),
             timeout_ms: response.timeout_ms,
             state: ConnectionState::AwaitingLogin { new_session },
+            credentials: Credentials::new(Identity::unauthenticated(), client.address.ip()),
             is_closing: false,
             inputs: Default::default(),
             outbox,
@@ -146,6 +156,7 @@ impl TreeShard {
             (Some(timeout_ms), None) => {
                 let deadline = self.now + LOGIN_TIMEOUT_MS.min(timeout_ms.into());
                 self.leader.timers.wake(&Timer::Login(id), deadline);
+                self.renew_session(id);
                 self.respond(handshake(response));
             }
         }
@@ -177,11 +188,8 @@ impl TreeShard {
         };
         let (session_id, timeout_ms) = (connection.session, connection.timeout_ms);
         let principal = identity.principal.clone();
-        let credentials = Credentials::new(identity, connection.address.ip());
-        let state = ConnectionState::Attached {
-            credentials,
-            may_log_in,
-        };
+        connection.credentials.identity = identity;
+        let state = ConnectionState::Attached { may_log_in };
         let changed = match std::mem::replace(&mut connection.state, state) {
             ConnectionState::AwaitingLogin { new_session } => new_session,
             ConnectionState::Attached { .. } => self.store.session(session_id).cloned(),
@@ -210,11 +218,14 @@ impl TreeShard {
         }
     }
 
-    pub(super) fn log_in(&mut self, id: ConnectionId, identity: Identity) {
-        let Some(connection) = self.leader.connections.get(&id) else {
-            return;
+    /// `identity` is `None` if the password was wrong.
+    pub(super) fn log_in(&mut self, id: ConnectionId, xid: i32, identity: Option<Identity>) {
+        let [accepted, refused] =
+            [true, false].map(|is_accepted| Delivery::auth(id, xid, is_accepted));
+        let (Some(connection), Some(identity)) = (self.leader.connections.get(&id), identity)
+        else {
+            return self.respond(refused);
         };
-        let accepted = Delivery::reply(id, xid::AUTH, Ok(Reply::Empty));
         let stored = self.store.session(connection.session);
         let stored = stored.filter(|_| self.leader.sessions.contains_key(&connection.session));
         let is_owner = stored.is_some_and(|session| session.principal == identity.principal);
@@ -227,16 +238,12 @@ impl TreeShard {
             ConnectionState::AwaitingLogin { .. } if is_owner => {
                 self.attach(identity, false, accepted)
             }
-            ConnectionState::Attached {
-                may_log_in: true, ..
-            } => self.attach(identity, false, accepted),
+            ConnectionState::Attached { may_log_in: true } => {
+                self.attach(identity, false, accepted)
+            }
             ConnectionState::Attached { .. } if is_owner => self.respond(accepted),
-            _ => self.fail_login(id),
+            _ => self.respond(refused),
         }
-    }
-
-    pub(super) fn fail_login(&mut self, id: ConnectionId) {
-        self.respond(Delivery::reply(id, xid::AUTH, Err(ErrorCode::AUTH_FAILED)).then_close());
     }
 
     pub(super) fn on_login_timeout(&mut self, id: ConnectionId) {
@@ -244,7 +251,7 @@ impl TreeShard {
             .leader
             .connections
             .get(&id)
-            .is_some_and(|c| c.credentials().is_none())
+            .is_some_and(|c| !c.is_attached())
         {
             self.disconnect(id);
         }
@@ -261,6 +268,7 @@ impl TreeShard {
             session,
             SessionLease {
                 deadline,
+                is_overdue: false,
                 connection,
             },
         );
@@ -273,28 +281,30 @@ impl TreeShard {
         (self.leader.sessions.get(&session)?.connection == Some(id)).then_some(session)
     }
 
+    /// Also for a connection that waits for its login: its client has shown the session's password,
+    /// and takes any answer for a renewal.
     pub(super) fn renew_session(&mut self, id: ConnectionId) {
         if let Some(connection) = self.leader.connections.get(&id)
             && let Some(lease) = self.leader.sessions.get_mut(&connection.session)
-            && lease.connection == Some(id)
         {
             lease.deadline = self.now + Millis::from(connection.timeout_ms);
+            lease.is_overdue = false;
         }
     }
 
     pub(super) fn on_session_timer(&mut self, session: SessionId) {
-        match self
-            .leader
-            .sessions
-            .get(&session)
-            .map(|lease| lease.deadline)
-        {
-            Some(deadline) if deadline > self.now => {
-                self.leader.timers.wake(&Timer::Session(session), deadline)
+        let Some(lease) = self.leader.sessions.get_mut(&session) else {
+            return;
+        };
+        if lease.deadline <= self.now {
+            if std::mem::replace(&mut lease.is_overdue, true) {
+                return self.expire_session(session);
             }
-            Some(_) => self.expire_session(session),
-            None => {}
+            lease.deadline = self.now + EXPIRY_GRACE_MS;
         }
+        self.leader
+            .timers
+            .wake(&Timer::Session(session), lease.deadline);
     }
 
     pub(super) fn expire_session(&mut self, session: SessionId) {

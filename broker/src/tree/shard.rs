@@ -76,6 +76,7 @@ impl TreeShard {
             Timer::Session(session) => self.on_session_timer(session),
             Timer::Login(connection) => self.on_login_timeout(connection),
             Timer::ExpireNodes => self.expire_nodes(),
+            Timer::FreeWatches => self.free_watches(),
             Timer::EndRecovery => self.end_recovery(),
             Timer::Retry => {
                 for command in std::mem::take(&mut self.leader.retries) {

@@ -15,6 +15,9 @@ use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+/// How many watches of closed connections are removed between two messages.
+const WATCH_BURST: usize = 5_000;
+
 pub(super) struct TreeShard {
     /// Includes the transactions in `queue`.
     pub store: Store,
@@ -57,6 +60,7 @@ pub(super) enum Timer {
     Session(SessionId),
     Login(ConnectionId),
     ExpireNodes,
+    FreeWatches,
     Retry,
     EndRecovery,
 }
@@ -64,14 +68,17 @@ pub(super) enum Timer {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SessionLease {
     pub deadline: Millis,
+    /// The deadline has passed once, and been extended for requests that may be waiting.
+    pub is_overdue: bool,
     pub connection: Option<ConnectionId>,
 }
 
 pub(super) enum ConnectionState {
     /// The client may only ping. A new session is not stored yet; a resumed one is not taken over yet.
-    AwaitingLogin { new_session: Option<Session> },
+    AwaitingLogin {
+        new_session: Option<Session>,
+    },
     Attached {
-        credentials: Credentials,
         may_log_in: bool,
     },
 }
@@ -80,6 +87,7 @@ pub(super) struct Connection {
     pub session: SessionId,
     pub timeout_ms: i32,
     pub state: ConnectionState,
+    pub credentials: Credentials,
     /// A step that closes the connection is queued, so no further request runs.
     pub is_closing: bool,
     pub inputs: VecDeque<Input>,
@@ -96,11 +104,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn credentials(&self) -> Option<&Credentials> {
-        match &self.state {
-            ConnectionState::Attached { credentials, .. } => Some(credentials),
-            ConnectionState::AwaitingLogin { .. } => None,
-        }
+    pub(super) fn is_attached(&self) -> bool {
+        matches!(self.state, ConnectionState::Attached { .. })
     }
 }
 
@@ -126,8 +131,16 @@ impl TreeShard {
             return;
         };
         self.leader.watches.remove_connection(id);
+        self.free_watches();
         if let Some(lease) = self.leader.sessions.get_mut(&connection.session) {
             lease.connection.take_if(|current| *current == id);
+        }
+    }
+
+    /// In slices, as a connection can leave a million watches behind.
+    pub(super) fn free_watches(&mut self) {
+        if self.leader.watches.free_orphans(WATCH_BURST) {
+            self.leader.timers.wake(&Timer::FreeWatches, self.now + 1);
         }
     }
 }

@@ -55,6 +55,8 @@ pub(super) struct Watches {
     by_connection: HashMap<ConnectionId, BTreeSet<Arc<str>>>,
     /// The recursive watches again: every change looks up each of its ancestors.
     recursive: BTreeMap<Arc<str>, BTreeSet<ConnectionId>>,
+    /// The paths of closed connections whose watches are still in the maps.
+    orphans: Vec<(ConnectionId, BTreeSet<Arc<str>>)>,
     memory: usize,
 }
 
@@ -70,6 +72,7 @@ impl Watches {
         let old = self.by_path.get(&key).copied().unwrap_or_default();
         let new = WatchKinds(old.0 | kind.0);
         let added = memory(path, new) - memory(path, old);
+        while self.memory + added > memory_max && self.free_orphans(1) {}
         if added > 0 && self.memory + added > memory_max {
             return Err(WatchLimitReached);
         }
@@ -126,9 +129,23 @@ impl Watches {
     }
 
     pub(super) fn remove_connection(&mut self, connection: ConnectionId) {
-        for path in self.by_connection.remove(&connection).unwrap_or_default() {
-            self.remove(connection, path, WatchKinds::ALL);
+        if let Some(paths) = self.by_connection.remove(&connection) {
+            self.orphans.push((connection, paths));
         }
+    }
+
+    /// Removes up to `count` watches of closed connections. Returns whether more may remain.
+    pub(super) fn free_orphans(&mut self, count: usize) -> bool {
+        for _ in 0..count {
+            let Some((connection, paths)) = self.orphans.last_mut() else {
+                return false;
+            };
+            match (*connection, paths.pop_first()) {
+                (connection, Some(path)) => _ = self.remove(connection, path, WatchKinds::ALL),
+                (_, None) => drop(self.orphans.pop()),
+            }
+        }
+        true
     }
 
     /// The connections to notify of a change, each once. Removes their one-time watches.

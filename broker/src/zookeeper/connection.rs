@@ -186,7 +186,10 @@ async fn converse(
     let (frame, _) = reader.frame(HANDSHAKE_BYTES_MAX).await?;
     let handshake_bytes = SIZE_BYTES + frame.len();
     let request = ConnectRequest::decode(frame).map_err(|_| CloseReason::Malformed)?;
-    let credentials = reader.login.begin_session().ok_or(CloseReason::Login)?;
+    let credentials = reader
+        .login
+        .begin_session(request.session_id != 0)
+        .ok_or(CloseReason::Login)?;
     let router = &port.parts.router;
     let Route {
         leader,
@@ -371,7 +374,7 @@ impl Reader<'_> {
         requests: &mut Requests,
         accounting: &Accounting<'_>,
     ) -> Result<(), CloseReason> {
-        let (_, request) = Request::decode(frame.clone()).map_err(|_| CloseReason::Malformed)?;
+        let (xid, request) = Request::decode(frame.clone()).map_err(|_| CloseReason::Malformed)?;
         let Request::Auth {
             scheme,
             credentials,
@@ -387,16 +390,17 @@ impl Reader<'_> {
         };
         let input = match self.login.add_auth(&scheme, &credentials).await {
             AuthOutcome::Forward => ClientInput::Requests(vec![frame]),
-            AuthOutcome::Repeated => ClientInput::LoggedIn(self.login.credentials()),
+            AuthOutcome::Repeated => ClientInput::LoggedIn(xid, self.login.credentials()),
             AuthOutcome::LoggedIn(credentials) => {
                 accounting
                     .principal
                     .lock()
                     .clone_from(credentials.principal());
-                ClientInput::LoggedIn(credentials)
+                ClientInput::LoggedIn(xid, credentials)
             }
+            AuthOutcome::Overloaded => return Err(CloseReason::Login),
             AuthOutcome::Failed => {
-                send(requests, ClientInput::LoginFailed).await;
+                send(requests, ClientInput::LoginFailed(xid)).await;
                 return Err(CloseReason::Login);
             }
         };

@@ -14,8 +14,9 @@ use tokio::task::JoinSet;
 pub(super) enum ClientInput {
     /// Frames without their lengths.
     Requests(Vec<Bytes>),
-    LoggedIn(Credentials),
-    LoginFailed,
+    /// In place of the auth packet with this xid.
+    LoggedIn(i32, Credentials),
+    LoginFailed(i32),
 }
 
 /// This broker's tree, behind the broker's ACLs. It serves only while this broker leads the tree.
@@ -67,10 +68,10 @@ impl LocalSender {
     pub async fn send(&mut self, input: ClientInput) -> Result<(), ConnectionClosed> {
         match input {
             ClientInput::Requests(frames) => self.sender.send(frames).await,
-            ClientInput::LoginFailed => self.sender.fail_login().await,
-            ClientInput::LoggedIn(credentials) => {
+            ClientInput::LoginFailed(xid) => self.sender.log_in(xid, None).await,
+            ClientInput::LoggedIn(xid, credentials) => {
                 self.sender
-                    .log_in(self.access.identity(&credentials))
+                    .log_in(xid, Some(self.access.identity(&credentials)))
                     .await?;
                 if self.user_watch.is_empty() {
                     let (deleted, sender) =

@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::debug;
 
 /// Names the port in the audit log and the metrics, and stands in for the client id, which the protocol lacks.
@@ -33,8 +33,8 @@ const LOGIN_REQUIRED: &str = "this port requires a login: a client certificate, 
 /// How long a password may wait for its turn to be checked.
 const PASSWORD_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many of an anonymous connection's `digest` packets are tried as a login.
-const OPTIONAL_ATTEMPTS_MAX: u8 = 4;
+/// How many of a connection's `digest` packets are tried as a login.
+const ATTEMPTS_MAX: u8 = 4;
 
 /// Shared by a broker's ZooKeeper connections.
 #[derive(Debug, Clone)]
@@ -58,6 +58,8 @@ pub enum AuthOutcome {
     Repeated,
     /// The client gets `AuthFailed`, and the connection closes.
     Failed,
+    /// The password was not checked. The connection closes without an answer, because clients take `AuthFailed` as final.
+    Overloaded,
 }
 
 /// The login state of one connection.
@@ -67,6 +69,7 @@ pub struct ClientLogin {
     admission: watch::Receiver<Arc<Admission>>,
     encrypted: bool,
     credentials: Credentials,
+    resumes_session: bool,
     failed_attempts: u8,
     visit: Visit,
 }
@@ -126,6 +129,7 @@ impl Authenticator {
                 principal,
                 proof,
             },
+            resumes_session: false,
             failed_attempts: 0,
             visit: self
                 .visitors
@@ -139,15 +143,12 @@ impl Authenticator {
         &self,
         terms: &Terms,
         auth: &[u8],
+        turn: OwnedSemaphorePermit,
     ) -> Result<(Principal, PasswordLogin), String> {
         // Without a colon the text may be a bare password, so no part of it is logged.
         let (user, password) =
             split_digest(auth).ok_or("the digest is not of the form user:password")?;
         let failed = |why: &str| format!("{:?} did not log in: {why}", shortened(user));
-        let turn = self.password_checks.clone().acquire_owned();
-        let Ok(Ok(turn)) = tokio::time::timeout(PASSWORD_QUEUE_TIMEOUT, turn).await else {
-            return Err(failed("too many passwords are waiting to be checked"));
-        };
         let metadata = self.metadata.borrow().clone();
         let (users, mechanisms) = (metadata.users.clone(), terms.mechanisms.clone());
         let (name, password) = (user.to_owned(), password.to_vec());
@@ -172,7 +173,8 @@ impl ClientLogin {
     }
 
     /// Called for the connect request. `None`: the client has no way to log in, and the connection must close.
-    pub fn begin_session(&mut self) -> Option<Credentials> {
+    pub fn begin_session(&mut self, resumes: bool) -> Option<Credentials> {
+        self.resumes_session = resumes;
         let admission = self.admission.borrow().clone();
         if let Err(reason) =
             check_admission(&admission.terms, self.encrypted, &self.credentials.proof)
@@ -205,14 +207,23 @@ impl ClientLogin {
             }
             _ if scheme != "digest" => return AuthOutcome::Forward,
             Proof::PasswordRequired => true,
-            Proof::PasswordOptional if self.failed_attempts < OPTIONAL_ATTEMPTS_MAX => false,
+            Proof::PasswordOptional if self.failed_attempts < ATTEMPTS_MAX => false,
             Proof::Password(login) if login.digest == digest_id(auth).id => {
                 return AuthOutcome::Repeated;
             }
             _ => return AuthOutcome::Forward,
         };
         let admission = self.admission.borrow().clone();
-        let reason = match self.authenticator.verify(&admission.terms, auth).await {
+        let turn = self.authenticator.password_checks.clone().acquire_owned();
+        let Ok(Ok(turn)) = tokio::time::timeout(PASSWORD_QUEUE_TIMEOUT, turn).await else {
+            self.refuse("too many passwords are waiting to be checked");
+            return AuthOutcome::Overloaded;
+        };
+        let reason = match self
+            .authenticator
+            .verify(&admission.terms, auth, turn)
+            .await
+        {
             Ok((principal, login)) => {
                 self.credentials.principal = principal;
                 self.credentials.proof = Proof::Password(login);
@@ -222,6 +233,7 @@ impl ClientLogin {
             Err(reason) => reason,
         };
         metrics::logged_in(BY_PASSWORD, false);
+        self.failed_attempts += 1;
         let (peer, delay) = (self.credentials.peer, admission.failure_delay);
         if required {
             self.refuse(&reason);
@@ -231,11 +243,14 @@ impl ClientLogin {
                 .lock()
                 .note(peer.ip(), delay, Instant::now());
             tokio::time::sleep(delay).await;
-            return AuthOutcome::Failed;
+            // A reconnecting client repeats its digests in any order, so its login may still follow.
+            return match self.resumes_session && self.failed_attempts < ATTEMPTS_MAX {
+                true => AuthOutcome::Forward,
+                false => AuthOutcome::Failed,
+            };
         }
         // Applications that predate the users have digests of their own for node ACLs. They stay anonymous, and the delay
         // does not grow, since it would outlast their sessions.
-        self.failed_attempts += 1;
         debug!(target: AUDIT, %peer, listener = LISTENER, reason, "not logged in");
         tokio::time::sleep(delay).await;
         AuthOutcome::Forward

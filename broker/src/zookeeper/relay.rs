@@ -25,7 +25,7 @@ const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(prost::Message)]
 #[prost(skip_debug)]
 struct Upstream {
-    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "Step", tags = "1, 2, 3, 4")]
     step: Option<Step>,
 }
 
@@ -38,11 +38,8 @@ enum Step {
     Query(Query),
     #[prost(message, tag = "3")]
     Requests(Requests),
-    /// The client's new credentials.
-    #[prost(bytes = "bytes", tag = "4")]
-    LoggedIn(Bytes),
-    #[prost(message, tag = "5")]
-    LoginFailed(()),
+    #[prost(message, tag = "4")]
+    Login(Login),
 }
 
 #[derive(prost::Message)]
@@ -64,6 +61,16 @@ struct Requests {
     frames: Vec<Bytes>,
 }
 
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+struct Login {
+    #[prost(sint32, tag = "1")]
+    xid: i32,
+    /// The client's new credentials. Absent if the login failed.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    credentials: Option<Bytes>,
+}
+
 impl Step {
     fn into_message(self) -> Bytes {
         Upstream { step: Some(self) }.encode_to_vec().into()
@@ -76,10 +83,10 @@ impl Step {
     fn into_input(self) -> Option<ClientInput> {
         match self {
             Self::Requests(requests) => Some(ClientInput::Requests(requests.frames)),
-            Self::LoggedIn(credentials) => {
-                Credentials::decode(&credentials).map(ClientInput::LoggedIn)
-            }
-            Self::LoginFailed(()) => Some(ClientInput::LoginFailed),
+            Self::Login(Login { xid, credentials }) => Some(match credentials {
+                Some(credentials) => ClientInput::LoggedIn(xid, Credentials::decode(&credentials)?),
+                None => ClientInput::LoginFailed(xid),
+            }),
             Self::Connect(_) | Self::Query(_) => None,
         }
     }
@@ -132,8 +139,14 @@ pub(super) async fn send(
 ) -> Result<(), TunnelClosed> {
     let step = match input {
         ClientInput::Requests(frames) => Step::Requests(Requests { frames }),
-        ClientInput::LoggedIn(credentials) => Step::LoggedIn(credentials.encode()),
-        ClientInput::LoginFailed => Step::LoginFailed(()),
+        ClientInput::LoggedIn(xid, credentials) => Step::Login(Login {
+            xid,
+            credentials: Some(credentials.encode()),
+        }),
+        ClientInput::LoginFailed(xid) => Step::Login(Login {
+            xid,
+            credentials: None,
+        }),
     };
     tunnel.send(step.into_message()).await
 }

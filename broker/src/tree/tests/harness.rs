@@ -149,6 +149,12 @@ impl Harness {
         }
     }
 
+    /// Passes `ms`, and then the grace period of the sessions that are overdue by then.
+    pub fn expire_after(&mut self, ms: i64) {
+        self.pass(ms);
+        self.pass(crate::tree::sessions::EXPIRY_GRACE_MS);
+    }
+
     pub fn open(&mut self, request: ConnectRequest, login: Login) -> TestClient {
         self.connections += 1;
         let (id, outbox) = (ConnectionId(self.connections), Outbox::default());
@@ -218,10 +224,12 @@ impl Harness {
 
     pub fn log_in(&mut self, client: &mut TestClient, identity: Identity) -> Vec<Frame> {
         client.opcodes.push_back(opcode::AUTH);
-        self.shard.handle(Message::Input(
-            client.id,
-            Input::LoggedIn(Box::new(identity)),
-        ));
+        let login = Input::Login {
+            xid: 7,
+            identity: Some(Box::new(identity)),
+            _permit: None,
+        };
+        self.shard.handle(Message::Input(client.id, login));
         self.commit();
         self.receive(client)
     }

@@ -111,7 +111,7 @@ fn a_client_that_reads_nothing_holds_little_memory_and_expires() {
 
     tree.pass(TIMEOUT_MS - 1);
     tree.send(client, Request::Ping);
-    tree.pass(1);
+    tree.expire_after(1);
     tree.commit();
     assert!(tree.resume(client).is_expired());
 }

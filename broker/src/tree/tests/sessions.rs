@@ -17,7 +17,7 @@ fn a_session_expires_a_timeout_after_its_last_request_or_a_failover() {
     tree.fail_over(0);
     tree.pass(TIMEOUT_MS - 1);
     assert!(tree.has("/e"));
-    tree.pass(1);
+    tree.expire_after(1);
     tree.commit();
     assert!(!tree.has("/e") && tree.resume(client).is_expired());
 }
@@ -114,7 +114,7 @@ fn a_refused_expiry_is_repeated_and_not_reported_before() {
     let mut tree = Harness::new();
     let client = &mut tree.connect();
     tree.call(client, ephemeral("/e")).unwrap();
-    tree.pass(TIMEOUT_MS);
+    tree.expire_after(TIMEOUT_MS);
     tree.finish_append(|_| false);
     let refused = tree.resume(client);
     assert!(tree.has("/e") && refused.is_closed && refused.handshake.is_none());
@@ -139,4 +139,65 @@ fn after_a_forced_recovery_nobody_gets_a_session_for_the_longest_timeout() {
     tree.call(next, ephemeral("/lock")).unwrap();
     tree.fail_over(1);
     assert!(!tree.resume(next).is_closed, "the recovery is stored");
+}
+
+#[test]
+fn a_ping_that_waited_out_a_stall_of_the_broker_saves_its_session() {
+    let mut tree = Harness::new();
+    let client = &mut tree.connect();
+    tree.pass(3 * TIMEOUT_MS);
+    tree.call(client, Request::Ping).unwrap();
+    tree.expire_after(TIMEOUT_MS - 1);
+    tree.call(client, Request::Ping).unwrap();
+}
+
+#[test]
+fn a_handshake_renews_the_session_while_its_password_is_checked() {
+    let mut tree = Harness::new();
+    let first = &mut tree.connect_as(None, Login::Done(user("alice")));
+    tree.pass(TIMEOUT_MS - 1);
+    let second = &mut tree.connect_as(Some(first), Login::Required);
+    tree.expire_after(TIMEOUT_MS / 2);
+    tree.call(second, Request::Ping).unwrap();
+
+    tree.call(first, Request::CloseSession).unwrap();
+    tree.send(second, Request::Ping);
+    assert!(tree.receive(second).is_empty() && second.is_closed);
+}
+
+/// go-zookeeper gives these requests ordinary xids, and takes its last zxid from their replies.
+#[test]
+fn digests_before_a_login_count_and_auth_replies_have_the_xid_and_no_zxid() {
+    let mut tree = Harness::new();
+    let add_auth = || Request::Auth {
+        scheme: "digest".into(),
+        credentials: "app:key".into(),
+    };
+    let reply = |xid| {
+        Frame::Reply(
+            ReplyHeader {
+                xid,
+                zxid: 0,
+                error: ErrorCode::OK,
+            },
+            Ok(Reply::Empty),
+        )
+    };
+    let mut previous = None;
+    for _ in 0..2 {
+        let mut client =
+            tree.connect_as(previous.as_ref(), Login::Optional(Identity::unrestricted()));
+        tree.send(&mut client, add_auth());
+        assert_eq!(
+            tree.log_in(&mut client, user("alice")),
+            [reply(1), reply(7)]
+        );
+        let ids = [("ip", "127.0.0.1"), ("sasl", "alice"), ("digest", "app")]
+            .map(|(scheme, id)| Id::new(scheme, id));
+        assert_eq!(
+            tree.call(&mut client, Request::WhoAmI),
+            Ok(Reply::Identities(ids.into()))
+        );
+        previous = Some(client);
+    }
 }

@@ -163,3 +163,23 @@ fn a_client_that_leaves_too_many_notifications_unread_is_disconnected() {
     assert!(tree.receive(slow).is_empty() && slow.is_closed && !quick.is_closed);
     assert!(!tree.resume(slow).is_closed, "its session lives on");
 }
+
+#[test]
+fn a_closed_connections_watches_go_in_slices_and_make_way_for_its_successor() {
+    let mut tree = Harness::new();
+    let exists: Vec<String> = (0..12_000).map(|n| format!("/{n}")).collect();
+    let restore = Request::SetWatches(WatchLists {
+        exists,
+        ..WatchLists::default()
+    });
+    let first = &mut tree.connect();
+    tree.call(first, restore.clone()).unwrap();
+    tree.limits.lock().max_watch_bytes = tree.shard.leader.watches.memory() as u64;
+
+    let second = &mut tree.resume(first);
+    assert_eq!(tree.shard.leader.watches.iter().len(), 7_000);
+    tree.call(second, restore).unwrap();
+    tree.call(second, Request::CloseSession).unwrap();
+    (0..3).for_each(|_| tree.pass(1));
+    assert_eq!(tree.shard.leader.watches.memory(), 0);
+}
