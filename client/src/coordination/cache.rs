@@ -25,7 +25,8 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 ///
 /// The copy lags behind the server, and may show only part of a `multi` for a moment. During an outage it keeps its
 /// contents, and afterwards it is read again. It omits nodes that the session may not read. A node's `stat` is from
-/// when its data was last read, so it does not follow changes of its children.
+/// when its data was last read, so it does not follow changes of its children. Watches do not report ACL
+/// changes, so a node that becomes unreadable keeps its last state until the next reconnect.
 #[derive(Debug)]
 pub struct Cache {
     contents: watch::Receiver<Contents>,
@@ -40,6 +41,10 @@ struct Contents {
 }
 
 impl Contents {
+    fn nodes(&self) -> Result<&BTreeMap<String, Node>, Error> {
+        self.failure.clone().map_or(Ok(&self.nodes), Err)
+    }
+
     fn update(&mut self, path: String, node: Option<Node>) {
         let fixed = NODE_OVERHEAD_BYTES + path.len();
         let size = |node: &Node| fixed + node.data.as_ref().map_or(0, |data| data.len());
@@ -77,13 +82,19 @@ impl Session {
 
 impl Cache {
     /// Returns the node at an absolute path.
-    pub fn get(&self, path: &str) -> Option<Node> {
-        self.contents.borrow().nodes.get(path).cloned()
+    ///
+    /// # Errors
+    /// As [`changed`](Cache::changed).
+    pub fn get(&self, path: &str) -> Result<Option<Node>, Error> {
+        Ok(self.contents.borrow().nodes()?.get(path).cloned())
     }
 
     /// Returns all nodes by absolute path. Their data is shared, not copied.
-    pub fn snapshot(&self) -> BTreeMap<String, Node> {
-        self.contents.borrow().nodes.clone()
+    ///
+    /// # Errors
+    /// As [`changed`](Cache::changed).
+    pub fn snapshot(&self) -> Result<BTreeMap<String, Node>, Error> {
+        self.contents.borrow().nodes().cloned()
     }
 
     /// Waits until the cache has been updated since the last call. Cancel safe.

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
 use logd_proto::zookeeper::{
     ConnectRequest, ConnectResponse, ErrorCode, PASSWORD_BYTES, ReplyHeader, Request, WatchEvent,
     opcode, split_frame, xid,
@@ -62,7 +63,7 @@ pub(super) struct Call {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub id: i64,
-    /// Why the session is over. It is set once.
+    /// Why the session is over. It is set once. Setting it makes the driver close the session.
     pub end: watch::Sender<Option<Error>>,
     status: Mutex<Status>,
 }
@@ -79,13 +80,10 @@ impl Shared {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether the session was still open.
-    pub fn end_with(&self, error: Error) -> bool {
-        self.end.send_if_modified(|end| {
-            let was_open = end.is_none();
+    pub fn end_with(&self, error: Error) {
+        self.end.send_modify(|end| {
             end.get_or_insert(error);
-            was_open
-        })
+        });
     }
 }
 
@@ -95,7 +93,6 @@ pub(super) struct Handle {
     pub shared: Arc<Shared>,
     pub calls: mpsc::Sender<Call>,
     pub dropped_watches: mpsc::UnboundedSender<String>,
-    pub task: tokio::task::AbortHandle,
 }
 
 struct InFlight {
@@ -134,14 +131,15 @@ impl Pipeline {
         if call.response.is_closed() || call.claimed.swap(true, Ordering::AcqRel) {
             return;
         }
-        let (frame, is_close) = (call.frame.clone(), call.opcode == opcode::CLOSE_SESSION);
+        let frame = call.frame.clone();
         let xid = self.track(Some(call));
         self.output.extend_from_slice(&frame[..4]);
         self.output.extend_from_slice(&xid.to_be_bytes());
         self.output.extend_from_slice(&frame[8..]);
-        if is_close {
-            self.close_xid = Some(xid);
-        }
+    }
+
+    fn close(&mut self) {
+        self.close_xid = Some(self.send_own(&Request::CloseSession));
     }
 
     fn send_own(&mut self, request: &Request) -> i32 {
@@ -277,11 +275,11 @@ fn spawn(
         dropped_watches,
         watches: Registry::default(),
     };
+    tokio::spawn(driver.run(connection));
     Handle {
         shared,
         calls: call_sender,
         dropped_watches: watch_sender,
-        task: tokio::spawn(driver.run(connection)).abort_handle(),
     }
 }
 
@@ -295,7 +293,9 @@ impl Drop for Driver {
 
 impl Driver {
     async fn run(mut self, mut connection: Connection) {
+        let mut outage_start = Instant::now();
         let end = loop {
+            let renewed = self.shared.status().lease.renewed;
             let address = connection.address.clone();
             let connected = Instant::now();
             let reason = match self.serve(connection).await {
@@ -310,9 +310,12 @@ impl Driver {
             );
             self.shared.status().outage =
                 Some(format!("lost the connection to {address}: {reason}"));
-            // A server that hangs up after every handshake must not cause a busy loop.
+            // A server that hangs up after every handshake must neither end the outage nor cause a busy loop.
+            if self.shared.status().lease.renewed > renewed {
+                outage_start = Instant::now();
+            }
             tokio::time::sleep_until(connected + BACKOFF.backoff_min).await;
-            connection = match self.reconnect().await {
+            connection = match self.reconnect(outage_start).await {
                 Ok(connection) => connection,
                 Err(error) => break error,
             };
@@ -320,15 +323,25 @@ impl Driver {
         self.shared.end_with(end);
     }
 
-    async fn reconnect(&mut self) -> Result<Connection, Error> {
+    async fn reconnect(&mut self, outage_start: Instant) -> Result<Connection, Error> {
         let session_timeout = self.shared.status().lease.timeout;
         let limit = GIVE_UP_AFTER.max(2 * session_timeout);
-        let deadline = Instant::now() + limit;
         let timeout = (session_timeout / 4).clamp(Duration::from_secs(1), HANDSHAKE_TIMEOUT);
-        for round in 1.. {
+        let mut round = 0;
+        loop {
             for _ in 0..self.servers.addresses.len() {
                 if self.calls.is_closed() {
                     return Err(Error::closed());
+                }
+                if outage_start.elapsed() >= limit {
+                    let (id, outage) = (
+                        self.shared.id,
+                        self.shared.status().outage.take().unwrap_or_default(),
+                    );
+                    let message = format!(
+                        "session {id:#x} was given up after {limit:?} without a server ({outage})"
+                    );
+                    return Err(Error::new(ErrorKind::SessionExpired, message));
                 }
                 let index = self.next_server % self.servers.addresses.len();
                 self.next_server = index + 1;
@@ -350,20 +363,12 @@ impl Driver {
                     }
                 }
             }
-            if Instant::now() >= deadline {
-                break;
-            }
+            round += 1;
             tokio::time::sleep(BACKOFF.backoff(round)).await;
             while let Ok(path) = self.dropped_watches.try_recv() {
                 self.watches.prune(&path);
             }
         }
-        let outage = self.shared.status().outage.take().unwrap_or_default();
-        let message = format!(
-            "session {:#x} was given up after {limit:?} without a server ({outage})",
-            self.shared.id
-        );
-        Err(Error::new(ErrorKind::SessionExpired, message))
     }
 
     async fn serve(
@@ -384,6 +389,7 @@ impl Driver {
         let mut ticks = tokio::time::interval((ping_interval / 2).max(Duration::from_millis(1)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_flushed = true;
+        let mut end = self.shared.end.subscribe();
         loop {
             let is_open = pipeline.close_xid.is_none();
             if is_open
@@ -401,10 +407,14 @@ impl Driver {
             // process that was paused reads its responses before it finds the server silent.
             let step = tokio::select! {
                 biased;
+                () = end.wait_for(Option::is_some).map(drop), if is_open => {
+                    pipeline.close();
+                    Ok(())
+                }
                 call = self.calls.recv(), if has_space => {
                     match call {
                         Some(call) => pipeline.send(call),
-                        None => pipeline.close_xid = Some(pipeline.send_own(&Request::CloseSession)),
+                        None => pipeline.close(),
                     }
                     Ok(())
                 }

@@ -80,8 +80,10 @@ pub struct Contender {
     pub session_id: i64,
     /// When the contender asked for the lock, in milliseconds since 1970.
     pub created_ms: i64,
-    /// The description that the contender gave.
+    /// The description that the contender gave. It is empty after a revocation.
     pub data: Bytes,
+    /// Whether the contender was asked to release the lock.
+    pub revoked: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -186,7 +188,8 @@ impl Session {
             token: node.stat.czxid,
             session_id: node.stat.ephemeral_owner,
             created_ms: node.stat.ctime,
-            data: node.data.unwrap_or_default(),
+            revoked: node.data.as_deref() == Some(REVOKE),
+            data: node.data.filter(|data| data != REVOKE).unwrap_or_default(),
         }))
     }
 

@@ -294,8 +294,14 @@ impl Operation {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OperationResult {
-    /// The path of the new node.
-    Created(String),
+    /// A node was created.
+    #[non_exhaustive]
+    Created {
+        /// The node's path, including the sequence number of a sequential node.
+        path: String,
+        /// The node's metadata, if the server returned it.
+        stat: Option<Stat>,
+    },
     /// The metadata after a set.
     Set(Stat),
     /// A delete or a check succeeded.

@@ -76,8 +76,12 @@ impl Session {
         let mut replies = Vec::new();
         for (index, (result, path)) in results.into_iter().zip(&paths).enumerate() {
             match result {
-                Ok((_, Reply::Path(path) | Reply::Created { path, .. })) => {
-                    replies.push(OperationResult::Created(path))
+                Ok((_, Reply::Path(path))) => {
+                    replies.push(OperationResult::Created { path, stat: None })
+                }
+                Ok((_, Reply::Created { path, stat })) => {
+                    let stat = Some(Stat::from_wire(stat));
+                    replies.push(OperationResult::Created { path, stat });
                 }
                 Ok((_, Reply::Stat(stat))) => {
                     replies.push(OperationResult::Set(Stat::from_wire(stat)))

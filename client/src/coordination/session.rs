@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use logd_proto::zookeeper::{ErrorCode, REQUEST_BYTES_MAX, Reply, Request};
+use logd_proto::zookeeper::{ErrorCode, Id, REQUEST_BYTES_MAX, Reply, Request};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ use crate::{Login, Tls};
 #[must_use]
 pub struct SessionBuilder {
     servers: Servers,
-    login: Option<Credentials>,
+    login: Option<Login>,
     session_timeout: Duration,
     request_timeout: Duration,
 }
@@ -49,10 +49,9 @@ impl SessionBuilder {
     }
 
     /// Logs in as a user of the logd cluster. This protocol sends the password itself, so it requires
-    /// [`tls`](SessionBuilder::tls).
+    /// [`tls`](SessionBuilder::tls). A client certificate takes precedence.
     pub fn login(mut self, login: Login) -> Self {
-        let (user, password) = login.user_and_password();
-        self.login = Some(Credentials::new(user, password));
+        self.login = Some(login);
         self
     }
 
@@ -70,18 +69,25 @@ impl SessionBuilder {
     /// # Errors
     /// Fails if no server grants a session in time, or if TLS or the login fails.
     pub async fn connect(mut self) -> Result<Session, Error> {
-        if let Some(login) = self.login {
+        let login = self.login.as_ref().map(Login::user_and_password);
+        if let Some((user, password)) = login {
             if self.servers.tls.is_none() {
                 let message = "a password login to the ZooKeeper port requires TLS";
                 return Err(Error::new(ErrorKind::AuthenticationFailed, message));
             }
-            self.servers.credentials.insert(0, login);
+            self.servers
+                .credentials
+                .insert(0, Credentials::new(user, password));
         }
         let deadline = Instant::now() + self.request_timeout;
-        Ok(Session {
+        let session = Session {
             handle: Arc::new(driver::start(self.servers, self.session_timeout, deadline).await?),
             request_timeout: self.request_timeout,
-        })
+        };
+        if let Some((user, _)) = login {
+            session.verify_login(user).await?;
+        }
+        Ok(session)
     }
 }
 
@@ -145,27 +151,27 @@ impl Session {
     /// Ends the session for all clones, which deletes its ephemeral nodes and releases its locks.
     ///
     /// # Errors
-    /// Fails if no server confirms it in time. The server then expires the session.
+    /// Fails if no server confirms it in time. Closing then continues in the background, as it does if the call is
+    /// cancelled.
     pub async fn close(&self) -> Result<(), Error> {
-        if !self.handle.shared.end_with(Error::closed()) {
-            return Ok(());
-        }
-        let request = Request::CloseSession;
-        let frame = encode("", &request)?;
-        let deadline = Instant::now() + self.request_timeout;
-        // If the response is lost, the driver ends when it learns that the session is gone.
-        while self
-            .exchange(&frame, &request, None, deadline)
+        self.handle.shared.end_with(Error::closed());
+        let closed = tokio::time::timeout(self.request_timeout, self.handle.calls.closed());
+        closed
             .await
-            .is_err()
-            && !self.handle.calls.is_closed()
-        {
-            if Instant::now() >= deadline {
-                self.handle.task.abort();
-                return Err(self.unavailable(&format!("session {:#x}", self.id())));
+            .map_err(|_| self.unavailable(&format!("session {:#x}", self.id())))
+    }
+
+    /// A cluster that does not require a login takes a wrong password as a `digest` identity of an anonymous client.
+    async fn verify_login(&self, user: &str) -> Result<(), Error> {
+        let is_login = |id: &Id| id.scheme == "x509" || (id.scheme == "sasl" && id.id == user);
+        match self.read("/", &Request::WhoAmI).await? {
+            Reply::Identities(ids) if ids.iter().any(is_login) => Ok(()),
+            _ => {
+                let message =
+                    format!("the server did not accept the user name or password of {user:?}");
+                Err(Error::new(ErrorKind::AuthenticationFailed, message))
             }
         }
-        Ok(())
     }
 
     /// Returns `None` once the session is over.

@@ -83,7 +83,18 @@ impl TreeWatch {
     /// # Errors
     /// As [`Watch::changed`].
     pub async fn next(&mut self) -> Result<Event, Error> {
-        self.events.recv().await.ok_or_else(|| self.guard.failure())
+        let event = self
+            .events
+            .recv()
+            .await
+            .ok_or_else(|| self.guard.failure())?;
+        if event.kind == EventKind::Missed {
+            // The caller's new read covers the waiting events, and a full queue would report `Missed` again and again.
+            for _ in 0..self.events.len() {
+                self.events.try_recv().ok();
+            }
+        }
+        Ok(event)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use logd_client::coordination::{CreateMode, ErrorKind, LockLoss, NewNode, Operation};
 
@@ -111,6 +112,7 @@ async fn a_holder_learns_of_a_revocation_and_of_a_deletion() {
     );
     other.revoke(&holder).await.unwrap();
     assert_eq!(within(lock.lost()).await, LockLoss::Revoked);
+    assert!(other.contenders(path).await.unwrap()[0].revoked);
     assert!(
         other.try_lock(path, "").await.unwrap().is_none(),
         "held until dropped"
@@ -167,4 +169,17 @@ async fn an_observer_follows_the_leader() {
         within(observer.next_leader(second.as_ref())).await.unwrap(),
         None
     );
+}
+
+#[tokio::test]
+async fn a_close_that_is_cancelled_in_an_outage_still_releases_the_lock() {
+    let fixture = Fixture::new().await;
+    let path = &fixture.path("lock");
+    let (session, proxy) = fixture.connect_through_proxy(40).await;
+    let lock = session.lock(path, "").await.unwrap();
+    proxy.set(Mode::Down).await;
+    assert!(session.close().now_or_never().is_none());
+    assert_eq!(within(lock.lost()).await, LockLoss::SessionEnded);
+    proxy.set(Mode::Forward).await;
+    fixture.wait_for_children(path, 0).await;
 }

@@ -78,12 +78,13 @@ async fn a_multi_applies_all_or_nothing_and_names_the_failed_operation() {
     assert_eq!(session.stat(path).await.unwrap(), None);
     let results = session.multi(operations(0)).await.unwrap();
     let stat = session.stat(path).await.unwrap().unwrap();
-    let expected = [
-        OperationResult::Created(path.clone()),
-        OperationResult::Done,
-        OperationResult::Set(stat),
-    ];
-    assert_eq!(results, expected);
+    assert!(
+        matches!(&results[0], OperationResult::Created { path: created, .. } if created == path)
+    );
+    assert_eq!(
+        results[1..],
+        [OperationResult::Done, OperationResult::Set(stat)]
+    );
 }
 
 #[tokio::test]
@@ -221,7 +222,7 @@ async fn a_digest_identity_survives_a_reconnect() {
 
 async fn wait_for_contents(cache: &mut Cache, root: &str, expected: &[&str]) {
     let contents = |cache: &Cache| {
-        let nodes = cache.snapshot().into_iter();
+        let nodes = cache.snapshot().unwrap().into_iter();
         let line = |path: &str, data: &[u8]| {
             format!("{}={}", &path[root.len()..], String::from_utf8_lossy(data))
         };
@@ -240,7 +241,7 @@ async fn a_cache_follows_changes_and_is_read_again_after_an_outage() {
     let (session, proxy) = fixture.connect_through_proxy(40).await;
     let (a, b) = (fixture.create("a").await, fixture.create("a/b").await);
     let mut cache = session.cache(&fixture.root, 10_000).await.unwrap();
-    assert!(cache.get(&b).is_some());
+    assert!(cache.get(&b).unwrap().is_some());
     fixture.session.set(&b, "1", None).await.unwrap();
     wait_for_contents(&mut cache, &fixture.root, &["=", "/a=", "/a/b=1"]).await;
 
@@ -257,6 +258,7 @@ async fn a_cache_follows_changes_and_is_read_again_after_an_outage() {
         .unwrap();
     while within(cache.changed()).await.is_ok() {}
     assert_eq!(kind(cache.changed().await), ErrorKind::QuotaExceeded);
+    assert_eq!(kind(cache.get(&a)), ErrorKind::QuotaExceeded);
     assert_eq!(
         kind(session.cache(&fixture.root, 10_000).await),
         ErrorKind::QuotaExceeded
