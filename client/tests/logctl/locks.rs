@@ -188,6 +188,32 @@ fn the_command_stops_when_the_supervisor_is_killed() {
 }
 
 #[test]
+fn the_command_is_killed_without_grace_when_its_node_is_deleted() {
+    let broker = Broker::with(&[LISTEN]);
+    // This command exits with a message seven seconds into the grace period of eight.
+    let mut holder = hold(
+        &broker,
+        "40s",
+        "trap 'sleep 7; echo survived; exit' TERM; echo $PPID; sleep 600 & wait",
+    );
+    let supervisor = std::fs::read(format!("/proc/{}/cmdline", holder.line()));
+    assert_eq!(
+        supervisor.expect("a process"),
+        b"lock-supervisor\0",
+        "`pkill -f` must not match it"
+    );
+    broker.run(&["tree", "delete", "-ry", "/locks/job"]).code(0);
+    assert_eq!(
+        holder
+            .stdout
+            .read_line(&mut String::new())
+            .expect("the end"),
+        0
+    );
+    holder.end().code(76).says("deleted its node");
+}
+
+#[test]
 fn break_asks_the_holder_first_and_then_deletes_its_node() {
     let broker = Broker::with(&[LISTEN]);
     let mut holder = hold(&broker, "40s", "echo $$; exec sleep 600");

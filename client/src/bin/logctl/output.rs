@@ -11,6 +11,7 @@ use comfy_table::CellAlignment;
 use comfy_table::presets::NOTHING;
 use serde::Serialize;
 
+use crate::consume::terminal;
 use crate::failure::{Exit, Failure};
 
 /// How data is printed.
@@ -125,8 +126,15 @@ fn say(head: &str, text: &str) {
 
 /// Indented, for readers; JSON processors do not mind.
 pub fn json(value: &impl Serialize) -> Result<String, Failure> {
-    serde_json::to_string_pretty(value)
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot write JSON: {error}")))
+    let json = serde_json::to_string_pretty(value)
+        .map_err(|error| Failure::new(Exit::Failed, format!("cannot write JSON: {error}")))?;
+    // serde_json leaves DEL and the C1 controls as they are, and terminals act on them.
+    if !json.contains(|c| matches!(c, '\u{7f}'..='\u{9f}')) {
+        return Ok(json);
+    }
+    let mut escaped = Vec::new();
+    terminal::escape_json(&json, &mut escaped);
+    Ok(String::from_utf8_lossy(&escaped).into_owned())
 }
 
 /// Rows under headers. A header that begins with `>` has its column of numbers on the right.

@@ -4,7 +4,8 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::{fs, io};
 
-use rustix::process::Signal;
+use futures_util::FutureExt;
+use rustix::process::{Pid, Signal};
 use tokio::signal::unix::{self, SignalKind};
 
 const FORWARDED: [Signal; 6] = [
@@ -17,7 +18,10 @@ const FORWARDED: [Signal; 6] = [
 ];
 
 /// From its creation on, the forwarded signals no longer end this process.
-pub struct ForwardedSignals(Vec<(Signal, unix::Signal)>);
+pub struct ForwardedSignals {
+    handlers: Vec<(Signal, unix::Signal)>,
+    interrupted: bool,
+}
 
 impl ForwardedSignals {
     /// A signal that is ignored, as under `nohup`, gets no handler, so the command inherits it as ignored.
@@ -30,14 +34,24 @@ impl ForwardedSignals {
                 handlers.push((signal, unix::signal(kind)?));
             }
         }
-        Ok(ForwardedSignals(handlers))
+        Ok(ForwardedSignals {
+            handlers,
+            interrupted: false,
+        })
+    }
+
+    /// Whether SIGINT has arrived at any time.
+    pub fn was_interrupted(&mut self) -> bool {
+        while self.next().now_or_never().is_some() {}
+        self.interrupted
     }
 
     /// Cancel safe.
     pub async fn next(&mut self) -> Signal {
         poll_fn(|context| {
-            for (signal, handler) in &mut self.0 {
+            for (signal, handler) in &mut self.handlers {
                 if handler.poll_recv(context).is_ready() {
+                    self.interrupted |= *signal == Signal::INT;
                     return Poll::Ready(*signal);
                 }
             }
@@ -53,11 +67,12 @@ fn ignored_mask(status: &str) -> u64 {
     mask.unwrap_or(0)
 }
 
-/// Whether the terminal has sent this signal to the whole foreground job, which includes the command. Many programs
-/// skip their cleanup on a second Ctrl-C, so it must not be forwarded as well.
-pub fn is_from_terminal(signal: Signal) -> bool {
+/// Whether a terminal may have sent this signal to the process, as a member of its foreground job. If that holds for
+/// both logctl and the command, the signal is not forwarded: many programs skip their cleanup on a second Ctrl-C.
+pub fn is_from_terminal(signal: Signal, process: Pid) -> bool {
+    let stat = || fs::read(format!("/proc/{}/stat", process.as_raw_nonzero()));
     matches!(signal, Signal::INT | Signal::QUIT)
-        && fs::read_to_string("/proc/self/stat").is_ok_and(|stat| is_in_foreground(&stat))
+        && stat().is_ok_and(|stat| is_in_foreground(&String::from_utf8_lossy(&stat)))
 }
 
 /// Compares the process group with the terminal's foreground group, which is -1 without a terminal.

@@ -248,7 +248,12 @@ async fn break_lock(
         return Ok(Exit::Failed);
     }
     let change = async {
-        if_exists(session.revoke(&holder).await)?;
+        // Deleting needs another permission than writing, and works on a full disk.
+        if let Err(error) = if_exists(session.revoke(&holder).await) {
+            context
+                .out
+                .warn(&format!("cannot ask the holder to stop: {error}"));
+        }
         if let Ok(released) =
             tokio::time::timeout(options.grace, deleted(session, &holder.path)).await
         {

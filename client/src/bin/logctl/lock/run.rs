@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 use logd_client::coordination::{ErrorKind, Lock, LockLoss, Session, SessionBuilder};
-use rustix::process::Signal;
+use rustix::process::{Signal, getpid};
 
 use super::forward::{self, ForwardedSignals};
 use super::supervisor::{self, Channel, Deadlines, Instruction, Outcome, boot_time};
@@ -19,6 +19,8 @@ use crate::{args, zookeeper};
 /// `EX_TEMPFAIL` of sysexits.h.
 const NOT_ACQUIRED: Exit = Exit::Code(75);
 const LOST: Exit = Exit::Code(76);
+
+const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -73,20 +75,35 @@ pub async fn run(
         }
     };
     let result = match &acquired {
-        Ok(lock) => hold(lock, &session, &mut supervisor, &mut signals, &options).await,
+        Ok(lock) => {
+            hold(
+                context,
+                lock,
+                &session,
+                &mut supervisor,
+                &mut signals,
+                &options,
+            )
+            .await
+        }
         Err(failure) => Err(failure.clone()),
     };
     // Closing the session deletes the lock's node.
     let closed = tokio::select! {
         closed = session.close() => closed,
-        _ = signals.next() => Ok(()),
+        // The signal that ended the command may still be pending, and must not leave the lock held.
+        _ = async { tokio::time::sleep(PAUSE).await; signals.next().await } => Ok(()),
     };
     if let (Err(error), Ok(_)) = (closed, &result) {
         context.out.warn(&format!(
             "the lock may stay held until its TTL has passed: {error}"
         ));
     }
-    result
+    let exit = result.unwrap_or_else(|failure| context.out.fail(&failure));
+    if exit.code() == Exit::Interrupted.code() && signals.was_interrupted() {
+        supervisor::die_of_interrupt();
+    }
+    Ok(exit)
 }
 
 /// Replaces a session that expires while it waits.
@@ -132,7 +149,7 @@ async fn acquire(
                     context
                         .out
                         .note("the session expired; joining the queue again");
-                    *session = builder.clone().connect().await?;
+                    *session = reconnect(builder).await?;
                 }
                 acquired => return Ok(acquired?),
             }
@@ -143,6 +160,16 @@ async fn acquire(
         acquired = contend => acquired,
         message = timeout => Err(Failure::new(NOT_ACQUIRED, message)),
         never = notice => never,
+    }
+}
+
+/// Waits for as long as the brokers are down.
+async fn reconnect(builder: &SessionBuilder) -> Result<Session, Failure> {
+    loop {
+        match builder.clone().connect().await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => tokio::time::sleep(PAUSE).await,
+            connected => return Ok(connected?),
+        }
     }
 }
 
@@ -181,8 +208,10 @@ fn deadlines(lock: &Lock, ttl: Duration) -> Deadlines {
     }
 }
 
-/// Runs the command. When this returns, none of its processes is left.
+/// Runs the command. When this returns, none of its processes is left, unless the user gave up on one that cannot be
+/// killed.
 async fn hold(
+    context: &Context,
     lock: &Lock,
     session: &Session,
     supervisor: &mut Channel,
@@ -196,7 +225,7 @@ async fn hold(
         token: lock.token(),
         deadlines: current,
     });
-    let mut loss = None;
+    let (mut loss, mut is_killing) = (None, false);
     let mut renewals =
         tokio::time::interval((session.timeout() / 100).max(Duration::from_millis(1)));
     renewals.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -209,9 +238,8 @@ async fn hold(
                 supervisor.send(&Instruction::Stop);
             }
             signal = signals.next() => {
-                if !forward::is_from_terminal(signal) {
-                    supervisor.send(&Instruction::Forward(signal.as_raw()));
-                }
+                let from_terminal = forward::is_from_terminal(signal, getpid());
+                supervisor.send(&Instruction::Forward { signal: signal.as_raw(), from_terminal });
             }
             _ = renewals.tick() => {
                 let renewed = deadlines(lock, session.timeout());
@@ -224,6 +252,11 @@ async fn hold(
                 }
             }
         }
+        if loss.is_some() && !is_killing && lock.valid_for().is_zero() {
+            is_killing = true;
+            current.kill = current.kill.min(boot_time());
+            supervisor.send(&Instruction::Kill);
+        }
     };
     match (outcome, loss) {
         (Some(Outcome::Exited(code)), _) => Ok(Exit::Code(code)),
@@ -233,10 +266,7 @@ async fn hold(
         )),
         (Some(Outcome::Stopped), loss) => Err(lost(name, loss.unwrap_or(LockLoss::Disconnected))),
         (None, loss) => {
-            while descendants::reap(|_, _| {}) {
-                descendants::signal(&[Signal::KILL]);
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+            kill_descendants(context, signals).await?;
             let ended = || {
                 Failure::new(
                     Exit::Failed,
@@ -245,6 +275,32 @@ async fn hold(
             };
             Err(loss.map_or_else(ended, |loss| lost(name, loss)))
         }
+    }
+}
+
+/// Takes over from a supervisor that is dead, paused or unable to kill a process.
+async fn kill_descendants(
+    context: &Context,
+    signals: &mut ForwardedSignals,
+) -> Result<(), Failure> {
+    let kill = async {
+        let mut interval = Duration::from_millis(10);
+        while descendants::reap(|_, _| {}) {
+            descendants::signal(&[Signal::KILL]);
+            tokio::time::sleep(interval).await;
+            interval = (interval * 2).min(PAUSE);
+        }
+    };
+    let give_up = async {
+        tokio::time::sleep(2 * PAUSE).await;
+        context
+            .out
+            .warn("a process of the command survives SIGKILL, perhaps under sudo; waiting for it");
+        signals.next().await
+    };
+    tokio::select! {
+        () = kill => Ok(()),
+        _ = give_up => Err(Failure::new(LOST, "a process of the command still runs, without the lock")),
     }
 }
 

@@ -8,7 +8,7 @@
 //! that a signal to the whole job does not pause or kill it.
 
 use std::ffi::OsString;
-use std::io::{self, IoSlice, IoSliceMut};
+use std::io::{self, IoSlice, IoSliceMut, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream as StdUnixStream;
@@ -20,7 +20,7 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, send, sendmsg,
 };
-use rustix::process::{Pid, Signal, WaitStatus, kill_process, setpgid};
+use rustix::process::{Pid, Signal, WaitStatus, getpid, kill_process, setpgid};
 use rustix::time::{ClockId, clock_gettime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -29,10 +29,13 @@ use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::descendants;
-use super::forward::ForwardedSignals;
+use super::forward::{ForwardedSignals, is_from_terminal};
 
 /// The supervisor is the logctl executable under this name, which `killall logctl` does not match.
 const PROGRAM_NAME: &str = "lock-supervisor";
+
+/// Under this name the executable only sends itself SIGINT.
+const INTERRUPTED_NAME: &str = "logctl-interrupted";
 
 /// Timers stand still while the machine is suspended, so deadlines are compared with the clock this often.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -58,8 +61,14 @@ pub enum Instruction {
         deadlines: Deadlines,
     },
     Renew(Deadlines),
-    Forward(i32),
+    Forward {
+        signal: i32,
+        from_terminal: bool,
+    },
+    /// Stop the command, with a grace period.
     Stop,
+    /// The lock has passed on, so there is no time left.
+    Kill,
 }
 
 /// The supervisor's only message.
@@ -114,9 +123,10 @@ pub fn spawn(command: &[OsString]) -> io::Result<Channel> {
     sendmsg(&ours, &byte, &mut ancillary, SendFlags::NOSIGNAL)?;
     Command::new("/proc/self/exe")
         .arg0(PROGRAM_NAME)
-        .args(command)
         .stdin(OwnedFd::from(theirs))
         .spawn()?;
+    // As arguments, the command would make `pkill -f` match the supervisor too.
+    (&ours).write_all((serde_json::to_string(command)? + "\n").as_bytes())?;
     Channel::new(ours)
 }
 
@@ -138,20 +148,29 @@ fn receive_stdin(socket: &StdUnixStream) -> io::Result<OwnedFd> {
     received.ok_or_else(|| io::Error::other("logctl sent no standard input"))
 }
 
-/// Runs the supervisor if this process was started by [`spawn`].
+/// Ends this process by SIGINT, which tells a calling shell to abandon its loop or script. Only `exec` can remove the
+/// signal's handler without unsafe code. Returns if that fails.
+pub fn die_of_interrupt() {
+    let error = Command::new("/proc/self/exe").arg0(INTERRUPTED_NAME).exec();
+    tracing::debug!(%error, "cannot end by SIGINT");
+}
+
+/// Does the work of a process that was started by [`spawn`] or [`die_of_interrupt`].
 pub fn run_if_requested() -> Option<ExitCode> {
-    let mut arguments = std::env::args_os();
-    if arguments.next()? != PROGRAM_NAME {
+    let name = std::env::args_os().next()?;
+    if name == INTERRUPTED_NAME {
+        kill_process(getpid(), Signal::INT).ok();
+        return Some(ExitCode::from(130));
+    }
+    if name != PROGRAM_NAME {
         return None;
     }
-    let mut command = Command::new(arguments.next()?);
-    command.args(arguments);
     // Otherwise `top` shows "exe".
     std::fs::write("/proc/self/comm", PROGRAM_NAME).ok();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    match runtime.and_then(|runtime| runtime.block_on(run(command))) {
+    match runtime.and_then(|runtime| runtime.block_on(run())) {
         Ok(()) => Some(ExitCode::SUCCESS),
         Err(error) => {
             eprintln!("error: {PROGRAM_NAME}: {error}");
@@ -160,14 +179,20 @@ pub fn run_if_requested() -> Option<ExitCode> {
     }
 }
 
-async fn run(mut command: Command) -> io::Result<()> {
+async fn run() -> io::Result<()> {
     // A service manager signals every process of a unit. The supervisor has to outlive the command.
     let _ignored = ForwardedSignals::install()?;
     let child_exits = signal(SignalKind::child())?;
     descendants::adopt_orphans()?;
     let socket = StdUnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    command.stdin(receive_stdin(&socket)?);
+    let stdin = receive_stdin(&socket)?;
     let mut channel = Channel::new(socket)?;
+    let line: Vec<OsString> = channel.receive().await.unwrap_or_default();
+    let Some((program, arguments)) = line.split_first() else {
+        return Ok(());
+    };
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(stdin);
 
     let Some(Instruction::Start {
         lock,
@@ -246,11 +271,16 @@ async fn supervise(
         tokio::select! {
             instruction = channel.receive(), if connected => match instruction {
                 Some(Instruction::Renew(later)) => deadlines = later,
-                Some(Instruction::Forward(number)) => {
+                Some(Instruction::Forward { signal, from_terminal }) => {
                     // Once the command is reaped, its pid may belong to another process.
-                    if let (None, Some(signal)) = (exit_code, Signal::from_named_raw(number)) {
+                    if let (None, Some(signal)) = (exit_code, Signal::from_named_raw(signal))
+                        && !(from_terminal && is_from_terminal(signal, child))
+                    {
                         kill_process(child, signal).ok();
                     }
+                }
+                Some(Instruction::Kill) => {
+                    stopping = Some((Duration::ZERO, stopping.map_or(exit_code, |(_, own_exit)| own_exit)));
                 }
                 Some(Instruction::Stop | Instruction::Start { .. }) => stop_requested = true,
                 None => (stop_requested, connected) = (true, false),

@@ -182,14 +182,6 @@ impl Shown for NodeDetails {
     }
 }
 
-/// Prints JSON in which no character can control a terminal.
-fn print_json(context: &Context, json: &str) -> Result<(), Failure> {
-    let mut text = Vec::new();
-    terminal::escape_json(json, &mut text);
-    text.push(b'\n');
-    context.out.data(&text)
-}
-
 pub async fn get(context: &Context, session: &Session, options: Get) -> Result<Exit, Failure> {
     let path = options.path;
     let node = if_exists(session.get(&path).await)?.ok_or_else(|| walk::not_found(&path))?;
@@ -226,10 +218,7 @@ pub async fn get(context: &Context, session: &Session, options: Get) -> Result<E
         data_encoding,
         stat: node.stat.into(),
     };
-    match context.out.format {
-        Format::Table => context.out.show(&details)?,
-        Format::Json => print_json(context, &output::json(&details)?)?,
-    }
+    context.out.show(&details)?;
     Ok(Exit::Done)
 }
 
@@ -255,17 +244,18 @@ pub async fn watch(context: &Context, session: &Session, options: Watch) -> Resu
             }
             _ => "changed",
         };
+        let mut line = Vec::new();
         match context.out.format {
-            Format::Json => print_json(
-                context,
-                &serde_json::json!({"event": kind, "path": event.path}).to_string(),
-            )?,
+            Format::Json => {
+                let json = serde_json::json!({"event": kind, "path": event.path});
+                terminal::escape_json(&json.to_string(), &mut line);
+            }
             Format::Table => {
-                let mut line = Vec::new();
-                terminal::escape(format!("{kind:<7}  {}\n", event.path).as_bytes(), &mut line);
-                context.out.data(&line)?;
+                terminal::escape(format!("{kind:<7}  {}", event.path).as_bytes(), &mut line)
             }
         }
+        line.push(b'\n');
+        context.out.data(&line)?;
     }
     Ok(Exit::Done)
 }
