@@ -159,6 +159,11 @@ fn copy_keeps_data_acls_and_sequence_order_and_can_be_repeated() {
     }
     assert_eq!(create(&from, item()), "/app/queue/item-0000000005");
 
+    // The highest number is gone, and must not be issued again.
+    runtime
+        .block_on(from.delete(&create(&from, item()), None))
+        .expect("a delete");
+
     let directory = tempfile::tempdir().expect("a directory");
     let digest = directory.path().join("digest");
     fs::write(&digest, "ann:secret\n").expect("a file");
@@ -182,11 +187,31 @@ fn copy_keeps_data_acls_and_sequence_order_and_can_be_repeated() {
     copy(&[]).code(2).says("--yes");
     source.run(&["tree", "set", "/app/queue", "new"]).code(0);
     assert_eq!(
-        counts(copy(&["-y", "--digest-file", digest]).code(0).json()),
+        counts(
+            copy(&[
+                "-y",
+                "--digest-file",
+                digest,
+                "--source-digest-file",
+                digest
+            ])
+            .code(0)
+            .json()
+        ),
         [1, 1, 1, 0]
     );
     assert_eq!(
-        counts(copy(&["-y", "--digest-file", digest]).code(0).json()),
+        counts(
+            copy(&[
+                "-y",
+                "--digest-file",
+                digest,
+                "--source-digest-file",
+                digest
+            ])
+            .code(0)
+            .json()
+        ),
         [0, 0, 1, 0]
     );
 
@@ -200,9 +225,13 @@ fn copy_keeps_data_acls_and_sequence_order_and_can_be_repeated() {
         };
         assert_eq!(read(&to), read(&from), "{path}");
     }
-    assert_eq!(create(&to, item()), "/app/queue/item-0000000006");
+    assert_eq!(create(&to, item()), "/app/queue/item-0000000007");
 
     let subtree = format!("{source_address}/app/queue");
+    source
+        .run(&["tree", "copy", &subtree, "/app", "-y"])
+        .code(2)
+        .says("overlap");
     destination
         .run(&["tree", "copy", &subtree, "/moved/here"])
         .code(0);

@@ -37,10 +37,6 @@ pub struct Options {
 }
 
 impl Options {
-    pub fn digest_file(&self) -> Option<&Path> {
-        self.digest_file.as_deref()
-    }
-
     /// Describes a session with the user's cluster, after discovering its addresses if necessary.
     pub async fn session(&self, context: &Context) -> Result<SessionBuilder, Failure> {
         let addresses = match (&self.zookeeper[..], &context.zookeeper[..]) {
@@ -50,7 +46,7 @@ impl Options {
         let builder = context.access.session(addresses);
         with_digest(
             builder.request_timeout(context.timeout()),
-            self.digest_file(),
+            self.digest_file.as_deref(),
         )
     }
 

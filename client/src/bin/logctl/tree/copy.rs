@@ -3,8 +3,9 @@
 //! A node's ACL may forbid creating its children. So a parent first gets an ACL that also grants everything to this
 //! session, and its real ACL when the whole subtree is there.
 
-use std::collections::HashMap;
-use std::path::{Path, PathBuf};
+use std::cell::Cell;
+use std::collections::HashSet;
+use std::path::PathBuf;
 
 use clap::Args;
 use futures_util::{StreamExt, stream};
@@ -18,7 +19,7 @@ use super::walk::{self, Entry, PIPELINE_DEPTH, child_path};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::interrupt::Interruptible;
-use crate::output::{Shown, Table};
+use crate::output::{Shown, Table, count};
 use crate::zookeeper::{self, if_exists};
 use crate::{args, confirm};
 
@@ -39,10 +40,13 @@ pub struct Options {
     /// The destination's absolute path [default: the source's path]
     #[arg(value_parser = args::node_path)]
     path: Option<String>,
-    /// Connect to the source with TLS; the value is as for --tls. --digest-file applies to both sides
+    /// Connect to the source with TLS; the value is as for --tls
     #[arg(long, value_name = "PATH")]
     source_tls: Option<PathBuf>,
-    /// Skip the confirmation prompt for a destination that is not empty
+    /// Like --digest-file, for the source; without --source-tls the password is sent in plaintext
+    #[arg(long, value_name = "FILE")]
+    source_digest_file: Option<PathBuf>,
+    /// Skip the confirmation prompt for a destination that has contents or an ACL
     #[arg(short, long)]
     yes: bool,
 }
@@ -103,7 +107,7 @@ enum Copied {
 /// What is left to do for a node after its descendants are copied.
 struct Pending {
     path: String,
-    next_sequence: Option<i64>,
+    counter: u32,
     acl: Option<Vec<NodeAcl>>,
 }
 
@@ -135,7 +139,6 @@ impl From<Error> for CopyError {
 pub async fn run(
     context: &Context,
     destination: &Session,
-    digest_file: Option<&Path>,
     options: Options,
 ) -> Result<Exit, Failure> {
     let from = &options.source.path;
@@ -152,91 +155,42 @@ pub async fn run(
             Tls::read(path).map_err(|error| Failure::usage(format!("--source-tls: {error}")))?,
         );
     }
-    let source = zookeeper::with_digest(builder, digest_file)?
+    let source = zookeeper::with_digest(builder, options.source_digest_file.as_deref())?
         .connect()
         .await;
     let source = source.map_err(|error| {
         Failure::from(error).hint("check the source's address and --source-tls")
     })?;
-    let result = async {
-        if !options.yes && is_occupied(destination, to).await? {
-            confirm::must_be_able_to_ask(false, "copying to a destination that is not empty")?;
-            if !confirm::agreed(
-                &format!("{to:?} is not empty.\n"),
-                "Overwrite nodes that differ?",
-            )? {
-                context.out.note("nothing was copied");
-                return Ok(Exit::Failed);
-            }
-        }
-        let levels = walk::levels(&source, from, usize::MAX).await?;
-        let copier = Copier {
-            source: &source,
-            destination,
-            from,
-            to,
-            next_sequences: next_sequences(&levels),
-        };
-        let look = format!("logctl tree ls -r {to}");
-        let summary = Interruptible::new()
-            .run(to, &look, copier.copy(context, &levels))
-            .await?;
-        context.out.show(&summary)?;
-        context.out.note("versions, zxids and times were not preserved; containers and TTL nodes are now persistent");
-        match summary.failed {
-            0 => Ok(Exit::Done),
-            _ => Err(Failure::new(Exit::Failed, "some nodes were not copied")
-                .hint("fix the cause and repeat the command; protected nodes need --digest-file or a certificate")),
-        }
+    let copier = Copier {
+        source: &source,
+        destination,
+        from,
+        to,
+        temporary_acls: Cell::new(0),
     };
-    let result = result.await;
+    let result = copier.run(context, options.yes).await;
+    if let nodes @ 1.. = copier.temporary_acls.get() {
+        context.out.warn(&format!(
+            "the ACL of {} still grants everything to logctl's identity, or to everyone if it has none; repeat the copy \
+             until it succeeds",
+            count(nodes, "node")
+        ));
+    }
     zookeeper::close(&source).await;
     result
 }
 
-async fn is_occupied(session: &Session, path: &str) -> Result<bool, Error> {
-    let own_children = i32::from(path == "/");
-    let stat = session.stat(path).await?;
-    Ok(stat.is_some_and(|stat| stat.data_length > 0 || stat.num_children > own_children))
-}
-
 /// The number that the node's next sequential child gets. `cversion` counts creates and deletes, the counter only
-/// creates.
-fn sequence_counter(stat: &Stat) -> i64 {
-    (i64::from(stat.cversion.cast_unsigned()) + i64::from(stat.num_children)) / 2
+/// creates. The root's `cversion` starts at -1.
+fn sequence_counter(stat: &Stat) -> u32 {
+    stat.cversion
+        .wrapping_add(stat.num_children)
+        .cast_unsigned()
+        / 2
 }
 
-/// For each parent of sequential nodes, the number after the highest one. A suffix that the parent's counter has not
-/// reached, such as a timestamp, is not a sequence number.
-fn next_sequences(levels: &[Vec<Entry>]) -> HashMap<&str, i64> {
-    let entries = || levels.iter().flatten();
-    let parents = entries().filter_map(|entry| Some((entry.path.as_str(), entry.stat?)));
-    let parents = parents.filter(|(_, stat)| stat.num_children > 0);
-    let counters: HashMap<_, _> = parents
-        .map(|(path, stat)| (path, sequence_counter(&stat)))
-        .collect();
-    let mut next = HashMap::new();
-    for (parent, number) in entries().filter_map(|entry| sequence_suffix(&entry.path)) {
-        if counters
-            .get(parent)
-            .is_some_and(|counter| number < *counter)
-        {
-            let highest = next.entry(parent).or_default();
-            *highest = (number + 1).max(*highest);
-        }
-    }
-    next
-}
-
-/// The parent, and the ten digits in which the node's name ends.
-fn sequence_suffix(path: &str) -> Option<(&str, i64)> {
-    let (parent, name) = path.rsplit_once('/')?;
-    let digits = name.get(name.len().checked_sub(10)?..)?;
-    let number = digits
-        .parse()
-        .ok()
-        .filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
-    Some((if parent.is_empty() { "/" } else { parent }, number))
+fn is_below(path: &str, ancestor: &str) -> bool {
+    path != ancestor && path.starts_with(&child_path(ancestor, ""))
 }
 
 struct Copier<'a> {
@@ -244,10 +198,79 @@ struct Copier<'a> {
     destination: &'a Session,
     from: &'a str,
     to: &'a str,
-    next_sequences: HashMap<&'a str, i64>,
+    /// The nodes that do not have their real ACL yet.
+    temporary_acls: Cell<u64>,
 }
 
 impl Copier<'_> {
+    async fn run(&self, context: &Context, yes: bool) -> Result<Exit, Failure> {
+        let (from, to) = (self.from, self.to);
+        let root = self
+            .source
+            .stat(from)
+            .await?
+            .ok_or_else(|| walk::not_found(from))?;
+        // Within one tree, the copy would overwrite nodes before it has read them.
+        if (is_below(from, to) || is_below(to, from))
+            && self.destination.stat(from).await.ok() == Some(Some(root))
+        {
+            return Err(Failure::usage(format!(
+                "{from} and {to} overlap in the same tree"
+            )));
+        }
+        if to == "/" && root.data_length > 0 {
+            context.out.warn(&format!(
+                "the data of {from} is not copied to the root node"
+            ));
+        }
+        if !yes && self.is_occupied().await? {
+            confirm::must_be_able_to_ask(
+                false,
+                "copying to a destination that has contents or an ACL",
+            )?;
+            if !confirm::agreed(
+                &format!("{to:?} has contents or an ACL.\n"),
+                "Overwrite nodes that differ?",
+            )? {
+                context.out.note("nothing was copied");
+                return Ok(Exit::Failed);
+            }
+        }
+        let levels = walk::levels(self.source, from, usize::MAX).await?;
+        let look = format!("logctl tree ls -r {to}");
+        let summary = Interruptible::new()
+            .run(to, &look, self.copy(context, &levels))
+            .await?;
+        context.out.show(&summary)?;
+        context.out.note("versions, zxids and times were not preserved; containers and TTL nodes are now persistent");
+        match summary.failed {
+            0 => Ok(Exit::Done),
+            _ => Err(Failure::new(Exit::Failed, "some nodes were not copied").hint(
+                "fix the cause and repeat the command; protected nodes need --source-digest-file and --digest-file, or \
+                 certificates",
+            )),
+        }
+    }
+
+    async fn is_occupied(&self) -> Result<bool, Error> {
+        Ok(match self.destination.stat(self.to).await? {
+            None => false,
+            Some(stat) if self.to == "/" => stat.num_children > 1,
+            Some(stat) => {
+                stat.data_length > 0
+                    || stat.num_children > 0
+                    || self.destination.acl(self.to).await? != [NodeAcl::open()]
+            }
+        })
+    }
+
+    fn destination_path(&self, entry: &Entry) -> String {
+        match entry.path[self.from.len()..].trim_start_matches('/') {
+            "" => self.to.to_owned(),
+            relative => child_path(self.to, relative),
+        }
+    }
+
     async fn copy(&self, context: &Context, levels: &[Vec<Entry>]) -> Result<Summary, Failure> {
         let progress = match context.out.is_watched() {
             true => ProgressBar::new(levels.iter().map(|level| level.len() as u64).sum()),
@@ -267,13 +290,13 @@ impl Copier<'_> {
             }
         };
         create_parents(self.destination, self.to).await?;
-        let mut pending = Vec::new();
+        let (mut pending, mut incomplete) = (Vec::new(), HashSet::new());
         for level in levels {
             let entries = level.iter().filter(|entry| !walk::is_reserved(&entry.path));
-            let mut copies = stream::iter(entries)
-                .map(|entry| self.copy_node(entry))
-                .buffered(PIPELINE_DEPTH);
-            while let Some(result) = copies.next().await {
+            let copies = stream::iter(entries)
+                .map(|entry| async move { (entry, self.copy_node(entry).await) });
+            let mut copies = copies.buffered(PIPELINE_DEPTH);
+            while let Some((entry, result)) = copies.next().await {
                 progress.inc(1);
                 match result {
                     Ok((copied, rest)) => {
@@ -285,39 +308,46 @@ impl Copier<'_> {
                             Copied::Skipped => &mut summary.skipped,
                         } += 1;
                     }
-                    Err(error) => fail(&mut summary.failed, error)?,
+                    Err(error) => {
+                        let path = self.destination_path(entry);
+                        incomplete
+                            .extend(path.rsplit_once('/').map(|(parent, _)| parent.to_owned()));
+                        fail(&mut summary.failed, error)?;
+                    }
                 }
             }
         }
+        progress.finish_and_clear();
+        // With its real ACL, a parent might refuse the missing children when the copy is repeated.
+        pending.retain(|node| !incomplete.contains(&node.path));
         let mut finishes = stream::iter(pending)
-            .map(|node| self.finish(node))
+            .map(|node| self.finish(context, node))
             .buffer_unordered(PIPELINE_DEPTH);
         while let Some(result) = finishes.next().await {
             result.or_else(|error| fail(&mut summary.failed, error.into()))?;
         }
-        progress.finish_and_clear();
         Ok(summary)
     }
 
     async fn copy_node(&self, entry: &Entry) -> Result<(Copied, Option<Pending>), CopyError> {
-        let path = match entry.path[self.from.len()..].trim_start_matches('/') {
-            "" => self.to.to_owned(),
-            relative => child_path(self.to, relative),
-        };
+        let path = self.destination_path(entry);
         let mut pending = Pending {
             path: path.clone(),
-            next_sequence: self.next_sequences.get(entry.path.as_str()).copied(),
+            counter: entry.stat.as_ref().map_or(0, sequence_counter),
             acl: None,
         };
         // The root's data and ACL stay as they are, so a copy cannot open or close the whole tree.
         if path == "/" {
             return Ok((Copied::Unchanged, Some(pending)));
         }
+        if walk::is_reserved(&path) {
+            return Err(CopyError::Node(format!(
+                "destination {path}: the path belongs to the server"
+            )));
+        }
         let read = tokio::try_join!(self.source.get(&entry.path), self.source.acl(&entry.path));
         let found = if_exists(read).map_err(CopyError::at("source"))?;
-        let found =
-            found.filter(|(node, _)| node.stat.ephemeral_owner == 0 && !walk::is_reserved(&path));
-        let Some((node, acl)) = found else {
+        let Some((node, acl)) = found.filter(|(node, _)| node.stat.ephemeral_owner == 0) else {
             return Ok((Copied::Skipped, None));
         };
         if acl
@@ -329,7 +359,11 @@ impl Copier<'_> {
         }
 
         let is_open = acl.contains(&NodeAcl::open());
-        let needs_access = !is_open && node.stat.num_children > 0;
+        let is_parent = pending.counter > 0 || node.stat.num_children > 0;
+        let mut defer_acl = || {
+            self.temporary_acls.update(|nodes| nodes + 1);
+            pending.acl = Some(acl.clone());
+        };
         let copied = match if_exists(self.destination.get(&path).await)? {
             None => {
                 let new = match node.data {
@@ -337,11 +371,12 @@ impl Copier<'_> {
                     None => NewNode::new(&path).null_data(),
                 };
                 let create = |acl| self.destination.create(new.clone().acl(acl));
-                match needs_access {
-                    true => with_own_access(&acl, create).await?,
-                    false => create(acl.clone()).await?,
-                };
-                pending.acl = needs_access.then_some(acl);
+                if is_parent && !is_open {
+                    with_own_access(&acl, create).await?;
+                    defer_acl();
+                } else {
+                    create(acl.clone()).await?;
+                }
                 Copied::Created
             }
             Some(existing) if existing.stat.ephemeral_owner != 0 => {
@@ -351,42 +386,61 @@ impl Copier<'_> {
             }
             Some(existing) => {
                 let data_differs = existing.data != node.data;
+                let acl_differs = self.destination.acl(&path).await? != acl;
+                // The ACL comes first, so that the old one never exposes the new data.
+                let set_acl = |acl| self.destination.set_acl(&path, acl, None);
+                if acl_differs && !is_open && (is_parent || data_differs) {
+                    with_own_access(&acl, set_acl).await?;
+                    defer_acl();
+                } else if acl_differs {
+                    set_acl(acl.clone()).await?;
+                }
                 if data_differs {
                     match node.data {
                         Some(data) => self.destination.set(&path, data, None).await?,
                         None => self.destination.set_null(&path, None).await?,
                     };
                 }
-                let existing_acl = self.destination.acl(&path).await?;
-                pending.acl = (existing_acl != acl).then_some(acl);
-                match data_differs || pending.acl.is_some() {
+                match data_differs || acl_differs {
                     true => Copied::Updated,
                     false => Copied::Unchanged,
                 }
             }
         };
-        let is_pending = pending.acl.is_some() || pending.next_sequence.is_some();
-        Ok((copied, is_pending.then_some(pending)))
+        Ok((
+            copied,
+            (is_parent || pending.acl.is_some()).then_some(pending),
+        ))
     }
 
-    async fn finish(&self, node: Pending) -> Result<(), Error> {
-        let advanced = match node.next_sequence {
-            Some(next) => self.advance_counter(&node.path, next).await,
-            None => Ok(()),
-        };
+    async fn finish(&self, context: &Context, node: Pending) -> Result<(), Error> {
+        self.advance_counter(context, &node.path, node.counter)
+            .await?;
         if let Some(acl) = node.acl {
             self.destination.set_acl(&node.path, acl, None).await?;
+            self.temporary_acls.update(|nodes| nodes - 1);
         }
-        advanced
+        Ok(())
     }
 
-    /// The protocol cannot set a counter, so this creates and deletes a child until the counter is high enough.
-    async fn advance_counter(&self, path: &str, next: i64) -> Result<(), Error> {
+    /// The protocol cannot set a counter, so this creates and deletes a child until the counter is high enough. A
+    /// parent without sequential children needs it too, since applications use deleted ones as unique ids.
+    async fn advance_counter(
+        &self,
+        context: &Context,
+        path: &str,
+        target: u32,
+    ) -> Result<(), Error> {
         let child = child_path(path, COUNTER_CHILD);
         let per_batch = (COUNTER_BATCH_BYTES / (2 * child.len() + 80)).max(1);
         let stat = self.destination.stat(path).await?;
-        let missing = stat.map_or(0, |stat| next - sequence_counter(&stat));
-        let mut missing = usize::try_from(missing).unwrap_or(0);
+        let mut missing =
+            stat.map_or(0, |stat| target.saturating_sub(sequence_counter(&stat))) as usize;
+        if missing > 100 * per_batch {
+            context.out.note(&format!(
+                "advancing the sequence counter of {path} by {missing}"
+            ));
+        }
         while missing > 0 {
             let pairs = missing.min(per_batch);
             let pair = |_| {
@@ -404,15 +458,15 @@ impl Copier<'_> {
     }
 }
 
-/// Calls `create` with the ACL plus all permissions for this session's identities. A session without an identity was
+/// Calls `write` with the ACL plus all permissions for this session's identities. A session without an identity was
 /// able to read the source anonymously, and has to grant them to everyone.
 async fn with_own_access<T, F: Future<Output = Result<T, Error>>>(
     acl: &[NodeAcl],
-    create: impl Fn(Vec<NodeAcl>) -> F,
+    write: impl Fn(Vec<NodeAcl>) -> F,
 ) -> Result<T, Error> {
     let plus = |entry| [acl, &[entry]].concat();
-    match create(plus(NodeAcl::new("auth", "", NodeAcl::ALL))).await {
-        Err(error) if error.kind() == ErrorKind::InvalidAcl => create(plus(NodeAcl::open())).await,
+    match write(plus(NodeAcl::new("auth", "", NodeAcl::ALL))).await {
+        Err(error) if error.kind() == ErrorKind::InvalidAcl => write(plus(NodeAcl::open())).await,
         result => result,
     }
 }
@@ -428,14 +482,5 @@ mod tests {
         assert_eq!(source.path, "/solr/a");
         assert_eq!(Source::parse("zk-1").unwrap().path, "/");
         assert!(Source::parse("/solr").is_err());
-    }
-
-    #[test]
-    fn a_sequence_suffix_has_ten_digits() {
-        assert_eq!(sequence_suffix("/q/n-0000000012"), Some(("/q", 12)));
-        assert_eq!(sequence_suffix("/0000000003"), Some(("/", 3)));
-        for path in ["/q/12", "/q/n-000000012", "/q/ä000000012", "/"] {
-            assert_eq!(sequence_suffix(path), None, "{path}");
-        }
     }
 }

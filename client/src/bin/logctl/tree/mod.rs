@@ -27,7 +27,7 @@ pub enum Action {
     Watch(read::Watch),
     /// Copy nodes from a ZooKeeper ensemble or another logd cluster
     ///
-    /// Copies data and ACLs, and advances sequence counters so that new sequential nodes sort after the copied ones.
+    /// Copies data and ACLs, and advances sequence counters, so that new sequential nodes continue the numbering.
     /// Ephemeral nodes and /zookeeper are skipped. Versions, zxids and times start anew. Containers and TTL nodes
     /// become persistent nodes, because ZooKeeper does not reveal their type to clients.
     ///
@@ -51,7 +51,7 @@ pub async fn run(
         Action::Set(options) => change::set(context, &session, options).await,
         Action::Delete(options) => change::delete(context, &session, options).await,
         Action::Watch(options) => read::watch(context, &session, options).await,
-        Action::Copy(options) => copy::run(context, &session, server.digest_file(), options).await,
+        Action::Copy(options) => copy::run(context, &session, options).await,
     };
     zookeeper::close(&session).await;
     result
