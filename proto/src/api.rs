@@ -402,13 +402,40 @@ pub fn encode_request<R: RequestResponsePair>(
     correlation_id: i32,
     client_id: Option<&str>,
 ) -> Result<EncodedFrame, EncodeError> {
+    request_frame::<R>(version, correlation_id, client_id, |out| {
+        put_message(request, out, version)
+    })
+}
+
+/// Like [`encode_request`], but the frame shares the memory of the record batches instead of copying them.
+///
+/// # Errors
+/// When the request is too large for a frame.
+pub fn encode_produce_request(
+    request: &ProduceRequest,
+    version: i16,
+    correlation_id: i32,
+    client_id: Option<&str>,
+) -> Result<EncodedFrame, EncodeError> {
+    request_frame::<crate::messages::ProduceRequest>(version, correlation_id, client_id, |out| {
+        request.put(out, version);
+        Ok(())
+    })
+}
+
+fn request_frame<R: RequestResponsePair>(
+    version: i16,
+    correlation_id: i32,
+    client_id: Option<&str>,
+    put_body: impl FnOnce(&mut Gather) -> Result<(), EncodeError>,
+) -> Result<EncodedFrame, EncodeError> {
     let mut out = Gather::frame();
     out.i16(R::API_KEY.value());
     out.i16(version);
     out.i32(correlation_id);
     out.nullable_string(false, client_id);
     out.no_tags(R::is_flexible(ApiVersion::new(version)));
-    put_message(request, &mut out, version)?;
+    put_body(&mut out)?;
     let too_large = EncodeError::TooLarge {
         message: R::NAME,
         version,

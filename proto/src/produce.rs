@@ -75,6 +75,30 @@ impl ProduceRequest {
         reader.skip_tags(flexible)?;
         Ok(request)
     }
+
+    pub(crate) fn put(&self, out: &mut Gather, version: i16) {
+        let flexible = version >= FLEXIBLE_FROM;
+        out.nullable_string(flexible, self.transactional_id.as_deref());
+        out.i16(self.acks);
+        out.i32(self.timeout_ms);
+        out.array_length(flexible, Some(self.topics.len()));
+        for topic in &self.topics {
+            if version >= TOPIC_IDS_FROM {
+                out.uuid(topic.topic_id);
+            } else {
+                out.string(flexible, &topic.name);
+            }
+            out.array_length(flexible, Some(topic.partitions.len()));
+            for partition in &topic.partitions {
+                out.i32(partition.index);
+                out.bytes_length(flexible, partition.records.as_ref().map(Bytes::len));
+                out.slice(partition.records.clone().unwrap_or_default());
+                out.no_tags(flexible);
+            }
+            out.no_tags(flexible);
+        }
+        out.no_tags(flexible);
+    }
 }
 
 fn read_topic(reader: &mut Reader, version: i16) -> Result<ProduceTopic, ReadError> {

@@ -16,7 +16,7 @@ use kafka_wire_core::DecodeError as Null;
 use kafka_wire_core::{ApiVersion, DecodeLimits, KafkaDecode, KafkaEncode};
 use logd_proto::ErrorCode;
 use logd_proto::api::served::{ApiKey, Request, Response, split_request};
-use logd_proto::api::{DecodeError, decode_response, encode_request};
+use logd_proto::api::{DecodeError, decode_response, encode_produce_request, encode_request};
 use logd_proto::frame::split_frame;
 use logd_proto::messages::{self, RequestResponsePair};
 use logd_proto::{fetch, produce};
@@ -297,6 +297,21 @@ fn compare_produce_request(request: &theirs::ProduceRequest, version: i16) {
         let expected: Vec<_> = generated.partition_data.iter().map(partition).collect();
         assert_eq!(ours.partitions, expected);
     }
+
+    let mut untagged = request.clone();
+    untagged.unknown_tagged_fields.clear();
+    for topic in &mut untagged.topic_data {
+        topic.unknown_tagged_fields.clear();
+        for partition in &mut topic.partition_data {
+            partition.unknown_tagged_fields.clear();
+        }
+    }
+    let mut expected = BytesMut::new();
+    untagged.encode(&mut expected, version).unwrap();
+    let frame = encode_produce_request(&ours, version, CORRELATION, None).unwrap();
+    let (header, body) = split_request(frame.to_bytes().slice(4..)).unwrap();
+    assert_eq!((header.api, header.version), (ApiKey::Produce, version));
+    assert_eq!(body, expected);
 }
 
 fn compare_fetch_request(request: &theirs::FetchRequest, version: i16) {

@@ -4,7 +4,7 @@
 //!
 //! Not here: when a batch is full; callers watch [`BatchBuilder::bytes`].
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 
 use super::{Attributes, Compression, CompressionError, HEADER_BYTES, NONE, checksum, compress};
 
@@ -36,8 +36,8 @@ pub enum BuildError {
 /// ```
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
-    records: BytesMut,
-    scratch: BytesMut,
+    /// Empty, or room for the header followed by the records, so that building copies nothing.
+    buffer: Vec<u8>,
     count: i32,
     base_offset: i64,
     partition_leader_epoch: i32,
@@ -60,8 +60,7 @@ impl BatchBuilder {
     /// An empty batch at offset 0: uncompressed, of no producer.
     pub fn new() -> BatchBuilder {
         BatchBuilder {
-            records: BytesMut::new(),
-            scratch: BytesMut::new(),
+            buffer: Vec::new(),
             count: 0,
             base_offset: 0,
             partition_leader_epoch: -1,
@@ -131,7 +130,7 @@ impl BatchBuilder {
 
     /// The size so far, before compression.
     pub fn bytes(&self) -> usize {
-        self.records.len().saturating_add(HEADER_BYTES)
+        self.buffer.len().max(HEADER_BYTES)
     }
 
     /// Adds a record.
@@ -149,23 +148,37 @@ impl BatchBuilder {
             self.base_timestamp = timestamp;
             self.max_timestamp = timestamp;
         }
-        self.scratch.clear();
-        self.scratch.put_i8(0);
-        put_varlong(
-            &mut self.scratch,
-            timestamp.wrapping_sub(self.base_timestamp),
-        );
-        put_varint(&mut self.scratch, self.count);
-        put_nullable(&mut self.scratch, key)?;
-        put_nullable(&mut self.scratch, value)?;
-        put_varint(&mut self.scratch, length(headers.len())?);
-        for (name, value) in headers {
-            put_nullable(&mut self.scratch, Some(name.as_bytes()))?;
-            put_nullable(&mut self.scratch, *value)?;
+        let timestamp_delta = timestamp.wrapping_sub(self.base_timestamp);
+        let header_count = length(headers.len())?;
+        // The attributes take one byte.
+        let mut size = 1_usize;
+        for number in [timestamp_delta, self.count.into(), header_count.into()] {
+            size = size.saturating_add(varlong_bytes(number));
         }
+        size = size.saturating_add(pair_bytes(key, value));
+        for (name, value) in headers {
+            size = size.saturating_add(pair_bytes(Some(name.as_bytes()), *value));
+        }
+        // No field is longer than its record, so nothing fails once writing has begun.
+        let record_length = length(size)?;
         let count = self.count.checked_add(1).ok_or(BuildError::TooLarge)?;
-        put_varint(&mut self.records, length(self.scratch.len())?);
-        self.records.put_slice(&self.scratch);
+
+        let start = self.bytes();
+        let end = start.saturating_add(varlong_bytes(record_length.into()));
+        let out = &mut self.buffer;
+        out.reserve(end.saturating_add(size).saturating_sub(out.len()));
+        out.resize(start, 0);
+        put_varint(out, record_length);
+        out.push(0);
+        put_varlong(out, timestamp_delta);
+        put_varint(out, self.count);
+        put_nullable(out, key)?;
+        put_nullable(out, value)?;
+        put_varint(out, header_count);
+        for (name, value) in headers {
+            put_nullable(out, Some(name.as_bytes()))?;
+            put_nullable(out, *value)?;
+        }
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.count = count;
         Ok(())
@@ -180,39 +193,54 @@ impl BatchBuilder {
         if last_offset_delta < 0 {
             return Err(BuildError::Empty);
         }
-        let records = match self.compression {
-            Compression::None => self.records,
-            codec => BytesMut::from(compress(codec, &self.records)?.as_slice()),
+        let mut batch = match (self.compression, self.buffer.split_at_checked(HEADER_BYTES)) {
+            (Compression::None, _) | (_, None) => self.buffer,
+            (codec, Some((header, records))) => [header, &compress(codec, records)?].concat(),
         };
-        let size = records.len().saturating_add(HEADER_BYTES);
-        let mut batch = BytesMut::with_capacity(size);
-        batch.put_i64(self.base_offset);
-        batch.put_i32(length(size.saturating_sub(super::LENGTH_OVERHEAD))?);
-        batch.put_i32(self.partition_leader_epoch);
-        batch.put_i8(2);
-        batch.put_u32(0);
-        batch.put_i16(self.attributes | i16::from(self.compression.id()));
-        batch.put_i32(last_offset_delta);
-        batch.put_i64(self.base_timestamp);
-        batch.put_i64(self.max_timestamp);
-        batch.put_i64(self.producer_id);
-        batch.put_i16(self.producer_epoch);
-        batch.put_i32(self.base_sequence);
-        batch.put_i32(self.count);
-        batch.put_slice(&records);
+        let size = length(batch.len().saturating_sub(super::LENGTH_OVERHEAD))?;
+        let mut header = batch.as_mut_slice();
+        header.put_i64(self.base_offset);
+        header.put_i32(size);
+        header.put_i32(self.partition_leader_epoch);
+        header.put_i8(2);
+        header.put_u32(0);
+        header.put_i16(self.attributes | i16::from(self.compression.id()));
+        header.put_i32(last_offset_delta);
+        header.put_i64(self.base_timestamp);
+        header.put_i64(self.max_timestamp);
+        header.put_i64(self.producer_id);
+        header.put_i16(self.producer_epoch);
+        header.put_i32(self.base_sequence);
+        header.put_i32(self.count);
         let crc = checksum(&batch);
         if let Some(bytes) = batch.get_mut(17..super::CHECKSUMMED_FROM) {
             bytes.copy_from_slice(&crc.to_be_bytes());
         }
-        Ok(batch.freeze())
+        // Callers account for a batch by its length, so it keeps no spare capacity.
+        Ok(batch.into_boxed_slice().into())
     }
+}
+
+/// The encoded size of a varint or varlong.
+fn varlong_bytes(value: i64) -> usize {
+    let zigzag = ((value << 1) ^ (value >> 63)) as u64;
+    (zigzag | 1).ilog2().saturating_add(1).div_ceil(7) as usize
+}
+
+/// The encoded size of a key and a value.
+fn pair_bytes(key: Option<&[u8]>, value: Option<&[u8]>) -> usize {
+    let size = |field: Option<&[u8]>| {
+        let bytes = field.map_or(0, <[u8]>::len);
+        bytes.saturating_add(varlong_bytes(bytes as i64))
+    };
+    size(key).saturating_add(size(value))
 }
 
 fn length(length: usize) -> Result<i32, BuildError> {
     i32::try_from(length).map_err(|_| BuildError::TooLarge)
 }
 
-pub(super) fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) -> Result<(), BuildError> {
+pub(super) fn put_nullable(out: &mut impl BufMut, bytes: Option<&[u8]>) -> Result<(), BuildError> {
     match bytes {
         None => put_varint(out, -1),
         Some(bytes) => {
@@ -223,19 +251,34 @@ pub(super) fn put_nullable(out: &mut BytesMut, bytes: Option<&[u8]>) -> Result<(
     Ok(())
 }
 
-pub(super) fn put_varint(out: &mut BytesMut, value: i32) {
+pub(super) fn put_varint(out: &mut impl BufMut, value: i32) {
     let zigzag = (value << 1) ^ (value >> 31);
     put_unsigned(out, u64::from(zigzag as u32));
 }
 
-pub(super) fn put_varlong(out: &mut BytesMut, value: i64) {
+pub(super) fn put_varlong(out: &mut impl BufMut, value: i64) {
     put_unsigned(out, ((value << 1) ^ (value >> 63)) as u64);
 }
 
-pub(super) fn put_unsigned(out: &mut BytesMut, mut value: u64) {
+pub(super) fn put_unsigned(out: &mut impl BufMut, mut value: u64) {
     while value >= 0x80 {
         out.put_u8((value & 0x7f) as u8 | 0x80);
         value >>= 7;
     }
     out.put_u8(value as u8);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn computed_sizes_match_the_encoding_at_every_boundary() {
+        let near = |bit: u32| [-1, 0, 1].map(|step| (1_i64 << bit).wrapping_add(step));
+        for value in (0..64).flat_map(near).flat_map(|n| [n, n.wrapping_neg()]) {
+            let mut encoded = Vec::new();
+            put_varlong(&mut encoded, value);
+            assert_eq!(varlong_bytes(value), encoded.len(), "{value}");
+        }
+    }
 }
