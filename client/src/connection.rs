@@ -183,6 +183,20 @@ impl Connection {
         self.link.start(request, version, timeout).await
     }
 
+    /// Like [`start`](Connection::start), without copying the record batches.
+    pub async fn start_produce(
+        &self,
+        request: &logd_proto::produce::ProduceRequest,
+        cap: i16,
+        timeout: Duration,
+    ) -> Result<Reply<logd_proto::messages::ProduceRequest>, RequestError> {
+        let version = self.version(ApiKey::Produce, cap)?;
+        let encode = logd_proto::api::encode_produce_request;
+        self.link
+            .start_with(encode, request, version, timeout)
+            .await
+    }
+
     pub fn refused(&self, api: &'static str, code: ErrorCode) -> RequestError {
         let addr = Arc::clone(&self.link.addr);
         RequestError::Refused { addr, api, code }

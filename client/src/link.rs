@@ -9,15 +9,15 @@
 //! Not here: which versions both sides speak ([`crate::connection`]).
 
 use std::collections::HashMap;
-use std::io;
+use std::io::{self, IoSlice};
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use logd_proto::api;
-use logd_proto::frame::{FrameError, RESPONSE_BYTES_MAX, SIZE_BYTES, check_size};
+use logd_proto::api::{self, EncodeError};
+use logd_proto::frame::{EncodedFrame, FrameError, RESPONSE_BYTES_MAX, SIZE_BYTES, check_size};
 use logd_proto::messages::RequestResponsePair;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{RwLock, RwLockWriteGuard, mpsc, oneshot};
@@ -47,6 +47,9 @@ const SPARE_FRAME_BYTES_MAX: usize = 32 << 20;
 
 /// How long a broker's last words may take to be read, once it does not listen any more.
 const LAST_WORDS: Duration = Duration::from_millis(50);
+
+/// Makes a frame from a request, its version, its correlation id and the client id.
+type Encoder<B> = fn(&B, i16, i32, Option<&str>) -> Result<EncodedFrame, EncodeError>;
 
 /// A way to a broker that is open.
 #[derive(Debug)]
@@ -217,11 +220,23 @@ impl Link {
         version: i16,
         timeout: Duration,
     ) -> Result<Reply<R>, RequestError> {
+        self.start_with(api::encode_request, request, version, timeout)
+            .await
+    }
+
+    /// Like [`start`](Link::start), for a request with its own encoder.
+    pub async fn start_with<R: RequestResponsePair, B>(
+        self: &Arc<Self>,
+        encode: Encoder<B>,
+        request: &B,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<Reply<R>, RequestError> {
         let deadline = Instant::now() + timeout;
         let Ok(_turn) = timeout_at(deadline, self.turn.read()).await else {
             return Err(self.late::<R>(timeout));
         };
-        self.send(request, version, deadline, timeout).await
+        self.send(encode, request, version, deadline, timeout).await
     }
 
     /// Asks while nobody else may, and waits for the answer.
@@ -232,13 +247,14 @@ impl Link {
         timeout: Duration,
     ) -> Result<R::Response, RequestError> {
         let deadline = Instant::now() + timeout;
-        let reply = self.send(request, version, deadline, timeout).await?;
-        reply.wait().await
+        let sent = self.send::<R, R>(api::encode_request, request, version, deadline, timeout);
+        sent.await?.wait().await
     }
 
-    async fn send<R: RequestResponsePair>(
+    async fn send<R: RequestResponsePair, B>(
         self: &Arc<Self>,
-        request: &R,
+        encode: Encoder<B>,
+        request: &B,
         version: i16,
         deadline: Instant,
         timeout: Duration,
@@ -247,7 +263,7 @@ impl Link {
             tracing::trace_span!("request", api = api_name::<R>(), version, broker = %self.addr);
         tracing::trace!(parent: &span, "sending");
         let correlation = self.next_correlation.fetch_add(1, Ordering::Relaxed);
-        let frame = api::encode_request(request, version, correlation, Some(&self.client_id))
+        let frame = encode(request, version, correlation, Some(&self.client_id))
             .map_err(RequestError::Encode)?;
         let (by, answer) = oneshot::channel();
         {
@@ -351,8 +367,13 @@ async fn write_requests(
 }
 
 async fn write(socket: &mut (impl AsyncWrite + Unpin), chunks: &[Bytes]) -> io::Result<()> {
-    for chunk in chunks {
-        socket.write_all(chunk).await?;
+    let mut slices: Vec<_> = chunks.iter().map(|chunk| IoSlice::new(chunk)).collect();
+    let mut rest = slices.as_mut_slice();
+    while !rest.is_empty() {
+        match socket.write_vectored(rest).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut rest, written),
+        }
     }
     socket.flush().await
 }
@@ -512,6 +533,15 @@ mod tests {
         let request = [Bytes::from_static(b"who "), Bytes::from_static(b"leads?")];
         write(&mut socket, &request).await.unwrap();
         assert_eq!(socket.get_ref(), b"who leads?");
+    }
+
+    #[tokio::test]
+    async fn partial_writes_continue_in_the_middle_of_a_chunk() {
+        let (mut socket, mut peer) = tokio::io::duplex(3);
+        let request = ["a", "bcdefgh", "ij"].map(Bytes::from);
+        let mut received = [0; 10];
+        tokio::try_join!(write(&mut socket, &request), peer.read_exact(&mut received)).unwrap();
+        assert_eq!(&received, b"abcdefghij");
     }
 
     #[tokio::test]

@@ -14,10 +14,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use logd_proto::ErrorCode;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::DeliveryResult;
+use super::delivery::PendingDeliveries;
 use super::parts::parts;
 
 /// Brokers remember the last five batches of a producer to recognise duplicates, no more.
@@ -38,7 +37,7 @@ pub(crate) struct Flight {
     /// The batch that its records were collected in.
     pub batch: u64,
     pub bytes: Bytes,
-    pub deliveries: Vec<oneshot::Sender<DeliveryResult>>,
+    pub deliveries: PendingDeliveries,
     pub permits: usize,
     pub born: Instant,
     pub sent: bool,
@@ -196,13 +195,13 @@ impl Lane {
         let (parts, bytes_max) = divided?;
         let mut behind = self.flights.split_off(at);
         let whole = behind.pop_front().ok_or("the batch is gone")?;
-        let (count, mut deliveries) = (parts.len(), whole.deliveries.into_iter());
+        let (count, mut deliveries) = (parts.len(), whole.deliveries);
         for ((part, id), place) in parts.into_iter().zip(first..).zip(1..) {
             self.flights.push_back(Flight {
                 id,
                 batch: whole.batch,
                 bytes: part.bytes,
-                deliveries: deliveries.by_ref().take(part.records).collect(),
+                deliveries: deliveries.split_to(part.records),
                 // The last one gives the room back.
                 permits: if place == count { whole.permits } else { 0 },
                 born: whole.born,
@@ -275,11 +274,13 @@ mod tests {
     const US: Identity = Identity { id: 7, epoch: 0 };
 
     fn flight(id: u64, records: usize) -> Flight {
+        let mut deliveries = PendingDeliveries::default();
+        (0..records).for_each(|_| drop(deliveries.push()));
         Flight {
             id,
             batch: id,
             bytes: Bytes::new(),
-            deliveries: (0..records).map(|_| oneshot::channel().0).collect(),
+            deliveries,
             permits: 0,
             born: Instant::now(),
             sent: true,

@@ -6,6 +6,7 @@
 //!
 //! Not here: records that nobody acknowledges, whose fate nobody would know.
 
+mod delivery;
 mod lane;
 mod partitioner;
 mod parts;
@@ -15,11 +16,9 @@ mod sender;
 mod transaction;
 mod wire;
 
-use std::collections::HashMap;
-use std::pin::Pin;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use logd_proto::record_batch::Compression;
@@ -30,13 +29,12 @@ use crate::cluster::{Cluster, TopicInfo};
 use crate::error::{DeliveryError, MetadataError, SendError};
 use crate::record::Record;
 use crate::retry::{RetryPolicy, bounded};
+pub use delivery::{Delivery, RecordMetadata};
 use partitioner::{Custom, Sticky};
-use queues::{LaneKey, Limits, Queues};
+use queues::{Limits, Queues};
 use scope::Scope;
 use sender::{Command, Sender};
 pub use transaction::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
-
-pub(crate) type DeliveryResult = Result<RecordMetadata, DeliveryError>;
 
 /// The acknowledgements that a write requires (`acks`). With either value, logd responds after a majority of the
 /// replicas has fsynced the record.
@@ -56,35 +54,6 @@ impl Acks {
             Acks::All => -1,
             Acks::Leader => 1,
         }
-    }
-}
-
-/// The position of an acknowledged record.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RecordMetadata {
-    /// The topic.
-    pub topic: Arc<str>,
-    /// The partition.
-    pub partition: i32,
-    /// The offset; `None` if the broker detected a duplicate batch and no longer knew its offset.
-    pub offset: Option<i64>,
-    /// The broker's timestamp, if the topic uses `LogAppendTime`.
-    pub append_timestamp: Option<i64>,
-}
-
-/// A future for one record's delivery report. Dropping it does not cancel the send.
-#[derive(Debug)]
-#[must_use = "a record whose delivery nobody awaits may be lost unnoticed"]
-pub struct Delivery {
-    receiver: oneshot::Receiver<DeliveryResult>,
-}
-
-impl Future for Delivery {
-    type Output = DeliveryResult;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<DeliveryResult> {
-        let answer = Pin::new(&mut self.receiver).poll(context);
-        answer.map(|result| result.unwrap_or(Err(DeliveryError::Closed)))
     }
 }
 
@@ -231,7 +200,7 @@ impl ProducerBuilder {
             shared,
             commands,
             options,
-            topics: Mutex::default(),
+            sticky: Mutex::default(),
         };
         Producer {
             inner: Arc::new(inner),
@@ -287,7 +256,8 @@ struct Inner {
     /// Bounded by the callers: each waits for the answer to its one command.
     commands: mpsc::UnboundedSender<Command>,
     options: Options,
-    topics: Mutex<HashMap<String, (Arc<str>, Sticky)>>,
+    /// By topic.
+    sticky: Mutex<BTreeMap<String, Sticky>>,
 }
 
 impl Producer {
@@ -306,7 +276,7 @@ impl Producer {
             return Err(SendError::TooLarge { bytes, limit });
         }
         let info = inner.cluster.topic(topic).await?;
-        let key = inner.place(&info, &record, bytes)?;
+        let partition = inner.place(&info, &record, bytes)?;
         inner.reserve(bytes).await?;
         let timestamp = record.timestamp.unwrap_or_else(now_ms);
         let pushed = {
@@ -315,16 +285,20 @@ impl Producer {
                 inner.shared.buffer.add_permits(bytes);
                 return Err(SendError::Closed);
             }
-            queues.push(&key, &record, timestamp, bytes, Instant::now())
+            queues.push(
+                (&info.name, partition),
+                &record,
+                timestamp,
+                bytes,
+                Instant::now,
+            )
         };
         match pushed {
             Ok(pushed) => {
                 if pushed.wake {
                     inner.shared.wake.notify_one();
                 }
-                Ok(Delivery {
-                    receiver: pushed.delivery,
-                })
+                Ok(pushed.delivery)
             }
             Err(error) => {
                 inner.shared.buffer.add_permits(bytes);
@@ -360,45 +334,43 @@ impl Producer {
 }
 
 impl Inner {
-    fn place(&self, info: &TopicInfo, record: &Record, bytes: usize) -> Result<LaneKey, SendError> {
+    fn place(&self, info: &TopicInfo, record: &Record, bytes: usize) -> Result<i32, SendError> {
         let count = info.partitions.len();
         let chosen = record
             .partition
             .or_else(|| self.partitioner.as_ref()?.0(record, info));
-        let mut topics = self.topics.lock().unwrap_or_else(PoisonError::into_inner);
-        let (topic, sticky) = match topics.get_mut(&info.name) {
-            Some(known) => known,
-            None => topics
-                .entry(info.name.clone())
-                .or_insert((info.name.as_str().into(), Sticky::default())),
-        };
         let at = match (chosen, &record.key) {
             (Some(chosen), _) => info
                 .partitions
                 .binary_search_by_key(&chosen, |p| p.index)
                 .ok(),
             (None, Some(key)) => Some(partitioner::for_key(key, count)),
-            (None, None) => {
-                let is_led =
-                    |at: usize| info.partitions.get(at).is_some_and(|p| p.leader.is_some());
-                let place = sticky.next(bytes, self.options.batch_bytes, count, is_led);
-                if place.passed_over {
-                    // Nobody else may ask whether it has a leader again.
-                    self.shared.queues().unled.insert(Arc::clone(topic));
-                }
-                Some(place.partition)
-            }
+            (None, None) => Some(self.sticky_partition(info, bytes)),
         };
         match at.and_then(|at| info.partitions.get(at)) {
-            Some(place) => Ok(LaneKey {
-                topic: Arc::clone(topic),
-                partition: place.index,
-            }),
+            Some(place) => Ok(place.index),
             None => Err(SendError::Metadata(MetadataError::UnknownPartition {
                 topic: info.name.clone(),
                 partition: chosen.unwrap_or(-1),
             })),
         }
+    }
+
+    /// The position in `info.partitions` for a record without a key.
+    fn sticky_partition(&self, info: &TopicInfo, bytes: usize) -> usize {
+        let mut topics = self.sticky.lock().unwrap_or_else(PoisonError::into_inner);
+        let sticky = match topics.get_mut(&info.name) {
+            Some(sticky) => sticky,
+            None => topics.entry(info.name.clone()).or_default(),
+        };
+        let is_led = |at: usize| info.partitions.get(at).is_some_and(|p| p.leader.is_some());
+        let count = info.partitions.len();
+        let place = sticky.next(bytes, self.options.batch_bytes, count, is_led);
+        // Nothing else would refresh the metadata of a partition that gets no records.
+        if place.passed_over && self.shared.queues().unled.insert(info.name.as_str().into()) {
+            self.shared.wake.notify_one();
+        }
+        place.partition
     }
 
     /// Takes room out of the buffer. A caller that has to wait first sends off the batches that

@@ -11,10 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logd_proto::record_batch::{BatchBuilder, BuildError};
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::DeliveryResult;
+use super::delivery::{Delivery, PendingDeliveries};
 use crate::record::Record;
 
 /// A partition by name.
@@ -24,13 +23,20 @@ pub(crate) struct LaneKey {
     pub partition: i32,
 }
 
+impl LaneKey {
+    fn new(topic: &Arc<str>, partition: i32) -> LaneKey {
+        let topic = Arc::clone(topic);
+        LaneKey { topic, partition }
+    }
+}
+
 /// Records that will be sent together.
 #[derive(Debug)]
 pub(crate) struct Batch {
     /// Ascending in the order batches were begun.
     pub id: u64,
     pub builder: BatchBuilder,
-    pub deliveries: Vec<oneshot::Sender<DeliveryResult>>,
+    pub deliveries: PendingDeliveries,
     /// What it holds of the producer's buffer.
     pub permits: usize,
     pub born: Instant,
@@ -48,12 +54,14 @@ pub(crate) struct Limits {
 pub(crate) struct Queues {
     limits: Limits,
     /// Those that are emptied go: each look at what is due would pass every partition that ever had records.
-    lanes: BTreeMap<LaneKey, VecDeque<Batch>>,
+    topics: BTreeMap<Arc<str>, BTreeMap<i32, VecDeque<Batch>>>,
     /// Topics that have refused full batches, and how large theirs are since.
     smaller: BTreeMap<Arc<str>, usize>,
     next_id: u64,
     /// Batches older than this do not linger.
     flush_below: u64,
+    /// Whether the sender will wake up for a lingering batch. Younger batches are due no earlier.
+    has_timer: bool,
     pub closed: bool,
     /// Topics in which records were kept from a partition because it has no leader.
     pub unled: BTreeSet<Arc<str>>,
@@ -62,8 +70,8 @@ pub(crate) struct Queues {
 /// What a caller of [`Queues::push`] gets.
 #[derive(Debug)]
 pub(crate) struct Pushed {
-    pub delivery: oneshot::Receiver<DeliveryResult>,
-    /// Whether the sender should look: a batch was begun or filled.
+    pub delivery: Delivery,
+    /// Whether the sender must be woken: a batch is full, or has begun while no linger timer is set.
     pub wake: bool,
 }
 
@@ -71,56 +79,53 @@ impl Queues {
     pub fn new(limits: Limits) -> Queues {
         Queues {
             limits,
-            lanes: BTreeMap::new(),
+            topics: BTreeMap::new(),
             smaller: BTreeMap::new(),
             next_id: 0,
             flush_below: 0,
+            has_timer: false,
             closed: false,
             unled: BTreeSet::new(),
         }
     }
 
-    /// Adds a record to its partition's youngest batch, or begins one.
+    /// Adds a record to its partition's youngest batch, or begins one. Only a new batch reads the clock.
     pub fn push(
         &mut self,
-        key: &LaneKey,
+        (topic, partition): (&str, i32),
         record: &Record,
         timestamp: i64,
         permits: usize,
-        now: Instant,
+        now: impl FnOnce() -> Instant,
     ) -> Result<Pushed, BuildError> {
-        let batch_bytes = self.batch_bytes(&key.topic);
-        let lane = match self.lanes.get_mut(key) {
-            Some(lane) => lane,
-            None => self.lanes.entry(key.clone()).or_default(),
-        };
-        if let Some(last) = lane.back_mut()
-            && last.builder.bytes().saturating_add(permits) > batch_bytes
-        {
-            last.full = true;
+        let batch_bytes = self.batch_bytes(topic);
+        let lanes = self.topics.get_mut(topic);
+        let last = lanes.and_then(|lanes| lanes.get_mut(&partition)?.back_mut());
+        let mut has_filled = false;
+        if let Some(last) = last.filter(|last| !last.full) {
+            if last.builder.bytes().saturating_add(permits) <= batch_bytes {
+                let delivery = last.push(record, timestamp, permits, batch_bytes)?;
+                let wake = last.full;
+                return Ok(Pushed { delivery, wake });
+            }
+            (last.full, has_filled) = (true, true);
         }
-        let mut fresh = None;
-        let batch = match lane.back_mut().filter(|batch| !batch.full) {
-            Some(batch) => batch,
-            None => fresh.insert(Batch {
-                id: self.next_id,
-                builder: BatchBuilder::new(),
-                deliveries: Vec::new(),
-                permits: 0,
-                born: now,
-                full: false,
-            }),
+        let mut batch = Batch {
+            id: self.next_id,
+            builder: BatchBuilder::new(),
+            deliveries: PendingDeliveries::default(),
+            permits: 0,
+            born: now(),
+            full: false,
         };
-        push_into(&mut batch.builder, record, timestamp)?;
-        let (sender, delivery) = oneshot::channel();
-        batch.deliveries.push(sender);
-        batch.permits += permits;
-        batch.full = batch.builder.bytes() >= batch_bytes;
-        let wake = batch.full || fresh.is_some();
-        if let Some(batch) = fresh {
-            self.next_id += 1;
-            lane.push_back(batch);
-        }
+        let delivery = batch.push(record, timestamp, permits, batch_bytes)?;
+        let wake = has_filled || batch.full || !self.has_timer || self.limits.linger.is_zero();
+        self.next_id += 1;
+        let lanes = match self.topics.get_mut(topic) {
+            Some(lanes) => lanes,
+            None => self.topics.entry(topic.into()).or_default(),
+        };
+        lanes.entry(partition).or_default().push_back(batch);
         Ok(Pushed { delivery, wake })
     }
 
@@ -135,22 +140,29 @@ impl Queues {
         self.smaller.insert(Arc::clone(topic), bytes);
     }
 
-    /// Lanes whose oldest batch is due.
-    pub fn due(&self, now: Instant) -> Vec<LaneKey> {
-        let due = self
-            .lanes
-            .iter()
-            .filter(|(_, lane)| lane.front().is_some_and(|batch| self.due_at(batch) <= now));
-        due.map(|(key, _)| key.clone()).collect()
+    /// The oldest batch of each partition, ordered by topic and partition.
+    fn fronts(&self) -> impl Iterator<Item = (&Arc<str>, i32, &Batch)> {
+        self.topics.iter().flat_map(|(topic, lanes)| {
+            let lanes = lanes.iter();
+            lanes.filter_map(move |(partition, lane)| Some((topic, *partition, lane.front()?)))
+        })
     }
 
-    /// When the next batch that is not due yet will be.
-    pub fn next_due(&self, now: Instant) -> Option<Instant> {
-        let fronts = self.lanes.values().filter_map(VecDeque::front);
-        fronts
-            .map(|batch| self.due_at(batch))
-            .filter(|at| *at > now)
-            .min()
+    /// Lanes whose oldest batch is due, each with the id of that batch.
+    pub fn due(&self, now: Instant) -> Vec<(u64, LaneKey)> {
+        let due = self
+            .fronts()
+            .filter(|(.., batch)| self.due_at(batch) <= now);
+        due.map(|(topic, partition, batch)| (batch.id, LaneKey::new(topic, partition)))
+            .collect()
+    }
+
+    /// When the next batch that is not due yet will be. The sender must wake up by then.
+    pub fn set_timer(&mut self, now: Instant) -> Option<Instant> {
+        let times = self.fronts().map(|(.., batch)| self.due_at(batch));
+        let next = times.filter(|at| *at > now).min();
+        self.has_timer = next.is_some();
+        next
     }
 
     fn due_at(&self, batch: &Batch) -> Instant {
@@ -164,37 +176,46 @@ impl Queues {
     /// Takes a lane's oldest batch if it is due.
     pub fn take(&mut self, key: &LaneKey, now: Instant) -> Option<Batch> {
         self.due_len(key, now)?;
-        let lane = self.lanes.get_mut(key)?;
+        let lanes = self.topics.get_mut(&key.topic)?;
+        let lane = lanes.get_mut(&key.partition)?;
         let batch = lane.pop_front();
         if lane.is_empty() {
-            self.lanes.remove(key);
+            lanes.remove(&key.partition);
+        }
+        if lanes.is_empty() {
+            self.topics.remove(&key.topic);
         }
         batch
     }
 
     /// How many records a lane's oldest batch holds, if it is due.
     pub fn due_len(&self, key: &LaneKey, now: Instant) -> Option<usize> {
-        let front = self.lanes.get(key)?.front()?;
+        let front = self.topics.get(&key.topic)?.get(&key.partition)?.front()?;
         (self.due_at(front) <= now).then(|| front.builder.len())
     }
 
     /// Takes everything, due or not.
     pub fn take_all(&mut self) -> Vec<(LaneKey, Batch)> {
-        let lanes = std::mem::take(&mut self.lanes).into_iter();
-        let all = lanes.flat_map(|(key, lane)| lane.into_iter().map(move |b| (key.clone(), b)));
-        all.collect()
+        self.take_while(|_| true)
     }
 
     /// Takes every batch that was begun at `oldest` or before, due or not.
     pub fn take_expired(&mut self, oldest: Instant) -> Vec<(LaneKey, Batch)> {
-        let mut expired = Vec::new();
-        self.lanes.retain(|key, lane| {
-            while lane.front().is_some_and(|batch| batch.born <= oldest) {
-                expired.extend(lane.pop_front().map(|batch| (key.clone(), batch)));
-            }
-            !lane.is_empty()
+        self.take_while(|batch| batch.born <= oldest)
+    }
+
+    fn take_while(&mut self, is_taken: impl Fn(&Batch) -> bool) -> Vec<(LaneKey, Batch)> {
+        let mut taken = Vec::new();
+        self.topics.retain(|topic, lanes| {
+            lanes.retain(|partition, lane| {
+                while let Some(batch) = lane.pop_front_if(|batch| is_taken(batch)) {
+                    taken.push((LaneKey::new(topic, *partition), batch));
+                }
+                !lane.is_empty()
+            });
+            !lanes.is_empty()
         });
-        expired
+        taken
     }
 
     /// Ends the lingering of all batches begun so far; returns the id that bounds them.
@@ -205,39 +226,34 @@ impl Queues {
 
     /// The id of the oldest batch that waits here.
     pub fn oldest(&self) -> Option<u64> {
-        self.lanes
-            .values()
-            .filter_map(|lane| lane.front())
-            .map(|batch| batch.id)
-            .min()
+        self.fronts().map(|(.., batch)| batch.id).min()
     }
 
     /// When the oldest batch was begun.
     pub fn oldest_born(&self) -> Option<Instant> {
-        self.lanes
-            .values()
-            .filter_map(|lane| lane.front())
-            .map(|batch| batch.born)
-            .min()
+        self.fronts().map(|(.., batch)| batch.born).min()
     }
 }
 
-fn push_into(
-    builder: &mut BatchBuilder,
-    record: &Record,
-    timestamp: i64,
-) -> Result<(), BuildError> {
-    let headers: Vec<(&str, Option<&[u8]>)> = record
-        .headers
-        .iter()
-        .map(|(name, value)| (name.as_str(), value.as_deref()))
-        .collect();
-    builder.push(
-        timestamp,
-        record.key.as_deref(),
-        record.value.as_deref(),
-        &headers,
-    )
+impl Batch {
+    fn push(
+        &mut self,
+        record: &Record,
+        timestamp: i64,
+        permits: usize,
+        batch_bytes: usize,
+    ) -> Result<Delivery, BuildError> {
+        let headers: Vec<(&str, Option<&[u8]>)> = record
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_deref()))
+            .collect();
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        self.builder.push(timestamp, key, value, &headers)?;
+        self.permits += permits;
+        self.full = self.builder.bytes() >= batch_bytes;
+        Ok(self.deliveries.push())
+    }
 }
 
 #[cfg(test)]
@@ -264,7 +280,7 @@ mod tests {
         let record = Record::value(vec![0; bytes]);
         let permits = record.encoded_bytes_max();
         queues
-            .push(&lane(partition), &record, 0, permits, now)
+            .push(("orders", partition), &record, 0, permits, || now)
             .unwrap()
             .wake
     }
@@ -278,10 +294,10 @@ mod tests {
         );
         assert!(!push(&mut queues, 0, 10, now), "the timer is set already");
         assert!(queues.take(&lane(0), now).is_none());
-        assert_eq!(queues.next_due(now), Some(now + LINGER));
+        assert_eq!(queues.set_timer(now), Some(now + LINGER));
         let batch = queues.take(&lane(0), now + LINGER).unwrap();
         assert_eq!((batch.builder.len(), batch.deliveries.len()), (2, 2));
-        assert!(queues.lanes.is_empty());
+        assert!(queues.topics.is_empty());
     }
 
     #[test]
@@ -290,10 +306,23 @@ mod tests {
         for _ in 0..2 {
             push(&mut queues, 0, 150, now);
         }
-        assert_eq!(queues.due(now), [lane(0)]);
+        assert_eq!(queues.due(now), [(0, lane(0))]);
         assert_eq!(queues.take(&lane(0), now).unwrap().id, 0);
         assert!(queues.take(&lane(0), now).is_none());
         assert_eq!(queues.oldest(), Some(1));
+    }
+
+    #[test]
+    fn a_new_batch_wakes_the_sender_unless_a_timer_covers_it() {
+        let (mut queues, now) = (queues(), Instant::now());
+        assert!(push(&mut queues, 0, 10, now));
+        assert_eq!(queues.set_timer(now), Some(now + LINGER));
+        assert!(!push(&mut queues, 2, 10, now));
+        assert!(push(&mut queues, 2, 200, now), "the previous batch is full");
+        assert!(push(&mut queues, 3, 500, now), "the new batch is full");
+        // Batches that are due but cannot be sent, for example without a leader, set no timer.
+        assert_eq!(queues.set_timer(now + LINGER), None);
+        assert!(push(&mut queues, 4, 10, now + LINGER));
     }
 
     #[test]
@@ -316,7 +345,7 @@ mod tests {
         push(&mut queues, 1, 10, now);
         assert_eq!(queues.flush(), 2);
         push(&mut queues, 2, 10, now);
-        assert_eq!(queues.due(now), [lane(0), lane(1)]);
+        assert_eq!(queues.due(now), [(0, lane(0)), (1, lane(1))]);
     }
 
     #[test]
@@ -328,6 +357,6 @@ mod tests {
         assert_eq!(expired.iter().map(|(_, b)| b.id).collect::<Vec<_>>(), [0]);
         assert_eq!(queues.oldest_born(), Some(now + LINGER));
         queues.take_expired(now + LINGER);
-        assert!(queues.lanes.is_empty());
+        assert!(queues.topics.is_empty());
     }
 }

@@ -16,16 +16,18 @@ use logd_proto::{ErrorCode, message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::delivery::PendingDeliveries;
 use super::lane::{Flight, IN_FLIGHT_MAX, Identity, Lane, Verdict};
 use super::queues::LaneKey;
 use super::wire::{Answer, Answered, Item, Outcome, Terms, serve};
-use super::{DeliveryResult, Options, RecordMetadata, Shared};
+use super::{Options, RecordMetadata, Shared};
 use crate::cluster::{Cluster, cap};
 use crate::error::{DeliveryError, RequestError};
 use crate::telemetry;
 
-/// A request grows no further; well below any broker's limit, and enough to be efficient.
-const REQUEST_BYTES_MAX: usize = 8 << 20;
+/// A request of this size takes no further batch, like Kafka's default `max.request.size`. A backlog then waits in the
+/// queues, where its batches keep growing, and large batches are cheaper for brokers.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) enum Command {
@@ -179,9 +181,9 @@ impl Sender {
 
     fn next_deadline(&self, now: Instant) -> Option<Instant> {
         let give_up_after = self.options.retry.give_up_after;
-        let queues = self.shared.queues();
+        let mut queues = self.shared.queues();
         let queued = queues.oldest_born().map(|born| born + give_up_after);
-        let due = queues.next_due(now);
+        let due = queues.set_timer(now);
         drop(queues);
         let lanes = self.lanes.values().flat_map(|lane| {
             let expires = lane.waiting_since().map(|born| born + give_up_after);
@@ -195,14 +197,20 @@ impl Sender {
         let unled = std::mem::take(&mut self.shared.queues().unled);
         unled.iter().for_each(|topic| self.refresh(topic));
         loop {
-            let mut keys: BTreeSet<LaneKey> = self.shared.queues().due(now).into_iter().collect();
-            let repeats = self
+            let mut due = self.shared.queues().due(now);
+            due.sort_unstable_by_key(|(batch, _)| *batch);
+            let retries = self
                 .lanes
                 .iter()
                 .filter(|(_, lane)| lane.waiting_since().is_some());
-            keys.extend(repeats.map(|(key, _)| key.clone()));
+            let retries: BTreeSet<LaneKey> = retries.map(|(key, _)| key.clone()).collect();
+            // A request has one batch per partition, and takes the oldest first so that no partition starves.
+            due.retain(|(_, key)| !retries.contains(key));
             let mut jobs: BTreeMap<i32, (usize, Vec<Item>)> = BTreeMap::new();
-            for key in keys {
+            for key in retries
+                .into_iter()
+                .chain(due.into_iter().map(|(_, key)| key))
+            {
                 let Some(leader) = self.leader(&key) else {
                     continue;
                 };
@@ -225,7 +233,8 @@ impl Sender {
             if jobs.is_empty() {
                 return;
             }
-            for (leader, (_, items)) in jobs {
+            for (leader, (_, mut items)) in jobs {
+                items.sort_unstable_by(|a, b| a.lane.cmp(&b.lane));
                 self.submit(leader, items);
             }
         }
@@ -546,24 +555,15 @@ impl Sender {
         // A duplicate that the broker no longer remembers in full has no offset.
         let base = (answer.base_offset >= 0 && answer.code == ErrorCode::None)
             .then_some(answer.base_offset);
-        for (delivery, place) in flight.deliveries.into_iter().zip(0i64..) {
-            let metadata = RecordMetadata {
-                topic: Arc::clone(&key.topic),
-                partition: key.partition,
-                offset: base.map(|base| base + place),
-                append_timestamp: (answer.append_timestamp >= 0).then_some(answer.append_timestamp),
-            };
-            // Nobody has to wait for a delivery.
-            delivery.send(Ok(metadata)).ok();
-        }
+        flight.deliveries.complete(Ok(RecordMetadata {
+            topic: Arc::clone(&key.topic),
+            partition: key.partition,
+            offset: base,
+            append_timestamp: (answer.append_timestamp >= 0).then_some(answer.append_timestamp),
+        }));
     }
 
-    fn fail(
-        &self,
-        deliveries: Vec<oneshot::Sender<DeliveryResult>>,
-        permits: usize,
-        error: &DeliveryError,
-    ) {
+    fn fail(&self, deliveries: PendingDeliveries, permits: usize, error: &DeliveryError) {
         if let Some(scope) = &self.shared.scope {
             scope.fail(error);
         }
@@ -571,9 +571,7 @@ impl Sender {
         let lost = deliveries.len() as u64;
         self.shared.undelivered.fetch_add(lost, Ordering::AcqRel);
         telemetry::not_delivered(&self.cluster.settings.client_id, lost);
-        for delivery in deliveries {
-            delivery.send(Err(error.clone())).ok();
-        }
+        deliveries.complete(Err(error.clone()));
     }
 }
 

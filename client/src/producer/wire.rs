@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use logd_proto::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use logd_proto::ErrorCode;
 use logd_proto::messages::{ProduceRequest, ProduceResponse};
-use logd_proto::{ErrorCode, message};
+use logd_proto::produce::{self, ProducePartition, ProduceTopic};
 use tokio::sync::mpsc;
 
 use super::Acks;
@@ -119,35 +119,32 @@ async fn start(
     timeout: Duration,
 ) -> Result<Reply<ProduceRequest>, RequestError> {
     let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    let request = message!(ProduceRequest {
+    let request = produce::ProduceRequest {
         transactional_id: terms.transactional_id.as_deref().map(Into::into),
         acks: terms.acks.code(),
-        timeout_ms: timeout_ms,
-        topic_data: by_topic(items),
-    });
-    connection.start(&request, cap::PRODUCE, timeout).await
+        timeout_ms,
+        topics: by_topic(items),
+    };
+    connection
+        .start_produce(&request, cap::PRODUCE, timeout)
+        .await
 }
 
-fn by_topic(items: &[Item]) -> Vec<TopicProduceData> {
-    let mut topics: Vec<TopicProduceData> = Vec::new();
-    for item in items {
-        let data = message!(PartitionProduceData {
-            index: item.lane.partition,
-            records: Some(item.bytes.clone()),
-        });
-        // Items come ordered by topic.
-        match topics
-            .last_mut()
-            .filter(|last| *last.name == *item.lane.topic)
-        {
-            Some(last) => last.partition_data.push(data),
-            None => topics.push(message!(TopicProduceData {
-                name: (&*item.lane.topic).into(),
-                partition_data: vec![data],
-            })),
-        }
-    }
-    topics
+/// `items` are ordered by topic.
+fn by_topic(items: &[Item]) -> Vec<ProduceTopic> {
+    let partition = |item: &Item| ProducePartition {
+        index: item.lane.partition,
+        records: Some(item.bytes.clone()),
+    };
+    let topics = items.chunk_by(|a, b| a.lane.topic == b.lane.topic);
+    let topics = topics.filter_map(|items| {
+        Some(ProduceTopic {
+            name: (&*items.first()?.lane.topic).into(),
+            partitions: items.iter().map(partition).collect(),
+            ..ProduceTopic::default()
+        })
+    });
+    topics.collect()
 }
 
 fn take_apart(items: Vec<Item>, response: Result<ProduceResponse, RequestError>) -> Vec<Outcome> {
@@ -214,7 +211,7 @@ mod tests {
         let topics = by_topic(&[item("a", 0), item("a", 1), item("b", 0)]);
         let shape: Vec<_> = topics
             .iter()
-            .map(|t| (t.name.as_str(), t.partition_data.len()))
+            .map(|t| (t.name.as_str(), t.partitions.len()))
             .collect();
         assert_eq!(shape, [("a", 2), ("b", 1)]);
     }
