@@ -21,7 +21,8 @@ use logd_proto::messages::fetch_request::{FetchPartition, FetchTopic};
 use logd_proto::messages::fetch_response::AbortedTransaction;
 use logd_proto::messages::{FetchRequest, FetchResponse};
 use logd_proto::record_batch::{
-    BatchHeader, CompressionError, Portions, Records, RecordsError, batches, verify_checksum,
+    BatchHeader, Compression, CompressionError, Portions, Records, RecordsError, batches,
+    verify_checksum,
 };
 use logd_proto::{ErrorCode, Uuid, message};
 use tokio::task::JoinError;
@@ -33,6 +34,10 @@ use crate::record::ConsumedRecord;
 
 /// What the records of one answer take in memory when they are decompressed. A record that is larger alone is refused.
 const HELD_BYTES_MAX: usize = 256 << 20;
+
+/// An uncompressed response within both limits is unpacked in about 200 µs.
+const INLINE_BYTES_MAX: usize = 2 << 20;
+const INLINE_RECORDS_MAX: i64 = 2_000;
 
 /// What to read of one partition.
 #[derive(Clone, Debug)]
@@ -141,11 +146,34 @@ async fn ask(
     }
 }
 
-/// Decompressing may take long, so not on a runtime's thread.
+/// Whether unpacking is too short to hold up other tasks, and to be worth two thread switches.
+fn is_quick_to_unpack(response: &FetchResponse) -> bool {
+    let partitions = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions);
+    let (mut bytes, mut records) = (0_usize, 0_i64);
+    partitions.filter_map(|p| p.records.clone()).all(|data| {
+        bytes += data.len();
+        bytes <= INLINE_BYTES_MAX
+            && batches(data).all(|batch| {
+                batch.is_ok_and(|(header, _)| {
+                    records += i64::from(header.record_count.max(1));
+                    let is_plain = header.attributes.compression() == Some(Compression::None);
+                    is_plain && records <= INLINE_RECORDS_MAX
+                })
+            })
+    })
+}
+
+/// Large and compressed responses are unpacked on a blocking thread.
 async fn unpacked(
     response: FetchResponse,
     wants: Vec<Want>,
 ) -> (Result<Vec<Got>, RequestError>, Vec<Want>) {
+    if is_quick_to_unpack(&response) {
+        return (Ok(unpack(response, &wants, HELD_BYTES_MAX)), wants);
+    }
     let unpacking = tokio::task::spawn_blocking(move || {
         let got = unpack(response, &wants, HELD_BYTES_MAX);
         (Ok(got), wants)
@@ -341,7 +369,7 @@ fn take_records(
 mod tests {
     use super::*;
     use logd_proto::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-    use logd_proto::record_batch::{BatchBuilder, Compression};
+    use logd_proto::record_batch::BatchBuilder;
 
     fn batch(base: i64, values: &[&str], control: bool) -> Vec<u8> {
         let mut builder = BatchBuilder::new()
@@ -421,6 +449,30 @@ mod tests {
         let read = read.unwrap();
         let offsets: Vec<i64> = read.records.iter().map(|record| record.offset).collect();
         assert_eq!((offsets, read.next_offset), (vec![-1, 1, 4], 6));
+    }
+
+    #[test]
+    fn only_small_uncompressed_responses_are_unpacked_on_the_runtime() {
+        // Two partitions with such a batch each.
+        let is_quick = |codec, records: i64, value_bytes: usize| {
+            let mut builder = BatchBuilder::new().compression(codec);
+            let value = vec![0; value_bytes];
+            (0..records).for_each(|_| builder.push(0, None, Some(&value), &[]).unwrap());
+            let partition = message!(PartitionData {
+                records: builder.build().ok()
+            });
+            let topic = message!(FetchableTopicResponse {
+                partitions: vec![partition; 2]
+            });
+            is_quick_to_unpack(&message!(FetchResponse {
+                responses: vec![topic]
+            }))
+        };
+        assert!(is_quick(Compression::None, 0, 0));
+        assert!(is_quick(Compression::None, INLINE_RECORDS_MAX / 2, 100));
+        assert!(!is_quick(Compression::None, INLINE_RECORDS_MAX / 2 + 1, 0));
+        assert!(!is_quick(Compression::None, 1, INLINE_BYTES_MAX / 2));
+        assert!(!is_quick(Compression::Lz4, 1, 1));
     }
 
     #[test]
