@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{Stream, stream};
+use futures_util::Stream;
 use logd_proto::{ErrorCode, Uuid};
 use tokio::time::Instant;
 
@@ -15,6 +15,7 @@ use super::fetch::{Got, Trouble, Want, fetch};
 use super::options::{FetchOptions, PartitionKey, Position, Positions, StartAt};
 use super::partition::{Backoff, FetchPosition, PartitionState};
 use super::seek::{Found, Sought, look_up};
+use super::stream::one_by_one;
 use crate::cluster::{Cluster, DedicatedConnections, TopicInfo};
 use crate::error::{ConsumeError, MetadataError};
 use crate::offsets::OffsetAt;
@@ -256,10 +257,7 @@ impl Consumer {
     pub fn stream(
         &mut self,
     ) -> impl Stream<Item = Result<ConsumedRecord, ConsumeError>> + Send + Unpin {
-        Box::pin(stream::unfold(self, |consumer| async {
-            let record = consumer.next_batch_of(1).await.map(|mut one| one.pop());
-            Some((record.transpose()?, consumer))
-        }))
+        one_by_one(self, |this| async { (this.next_batch_of(1).await, this) })
     }
 
     pub(super) fn assigned(&self) -> impl Iterator<Item = &PartitionKey> {

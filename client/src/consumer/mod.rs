@@ -11,6 +11,7 @@ mod fetcher;
 mod options;
 mod partition;
 mod seek;
+mod stream;
 
 #[cfg(test)]
 mod tests;

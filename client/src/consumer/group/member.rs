@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::{Stream, stream};
+use futures_util::Stream;
 use logd_proto::ErrorCode;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
@@ -21,6 +21,7 @@ use super::session;
 use super::start::{StartPolicy, refresh_topics};
 use crate::consumer::fetcher::Consumer;
 use crate::consumer::options::{PartitionKey, Position, Positions, StartAt};
+use crate::consumer::stream::one_by_one;
 use crate::error::ConsumeError;
 use crate::offsets::OffsetAt;
 use crate::record::ConsumedRecord;
@@ -182,10 +183,7 @@ impl GroupConsumer {
     pub fn stream(
         &mut self,
     ) -> impl Stream<Item = Result<ConsumedRecord, ConsumeError>> + Send + Unpin {
-        Box::pin(stream::unfold(self, |consumer| async {
-            let record = consumer.next_batch_of(1).await.map(|mut one| one.pop());
-            Some((record.transpose()?, consumer))
-        }))
+        one_by_one(self, |this| async { (this.next_batch_of(1).await, this) })
     }
 
     /// Joins the group unless already a member. [`next_batch`](GroupConsumer::next_batch) does this automatically;
