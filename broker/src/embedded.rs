@@ -1,16 +1,18 @@
 //! A real broker inside the calling process, for applications' tests.
 
 use std::net::SocketAddr;
-use std::sync::mpsc;
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use tokio::sync::oneshot;
 
 use crate::config::start::{Config, load};
 use crate::node::Node;
 
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A single broker on free loopback ports, with a temporary data directory. Dropping it stops the broker and deletes
@@ -29,7 +31,7 @@ pub struct Broker {
     addr: SocketAddr,
     zookeeper_addr: Option<SocketAddr>,
     running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
-    _data: tempfile::TempDir,
+    _data: Arc<tempfile::TempDir>,
 }
 
 /// The broker did not start.
@@ -42,7 +44,7 @@ impl Broker {
     /// settings have their defaults, whatever the environment says.
     ///
     /// # Errors
-    /// If no temporary directory or loopback port is available.
+    /// If no temporary directory or loopback port is available, or the broker is not ready within two minutes.
     pub fn start() -> Result<Broker, StartError> {
         Broker::with_settings(&[])
     }
@@ -52,7 +54,7 @@ impl Broker {
     /// # Errors
     /// Also if a setting is unknown or invalid.
     pub fn with_settings(settings: &[(&'static str, &str)]) -> Result<Broker, StartError> {
-        start(settings).map_err(StartError)
+        start(settings, START_TIMEOUT).map_err(StartError)
     }
 
     /// The address of the Kafka listener, for `bootstrap.servers`.
@@ -66,8 +68,8 @@ impl Broker {
     }
 }
 
-fn start(settings: &[(&'static str, &str)]) -> anyhow::Result<Broker> {
-    let data = tempfile::Builder::new().prefix("logd-").tempdir()?;
+fn start(settings: &[(&'static str, &str)], timeout: Duration) -> anyhow::Result<Broker> {
+    let data = Arc::new(tempfile::Builder::new().prefix("logd-").tempdir()?);
     let defaults = [
         (
             "node.data_dir",
@@ -87,14 +89,27 @@ fn start(settings: &[(&'static str, &str)]) -> anyhow::Result<Broker> {
     let config = Config::try_from(load(None, std::iter::empty(), overrides.collect())?.raw)?;
 
     let ((report, started), (stop, stopped)) = (mpsc::sync_channel(1), oneshot::channel::<()>());
+    // After a timeout the thread is not joined, because it may be stuck; it deletes the directory when it ends.
+    let in_use = Arc::clone(&data);
     let thread = std::thread::Builder::new()
         .name("logd-embedded".into())
         .spawn(move || {
             if let Err(error) = serve(config, &report, stopped) {
                 drop(report.send(Err(error)));
             }
+            drop(in_use);
         })?;
-    let (addr, zookeeper_addr) = started.recv().context("its thread panicked")??;
+    let (addr, zookeeper_addr) = match started.recv_timeout(timeout) {
+        Ok(Ok(addresses)) => addresses,
+        Ok(Err(error)) => {
+            drop(thread.join());
+            return Err(error);
+        }
+        Err(RecvTimeoutError::Timeout) => bail!(
+            "it is not ready after {timeout:?}; install a `tracing` subscriber to see what it waits for"
+        ),
+        Err(RecvTimeoutError::Disconnected) => bail!("its thread panicked"),
+    };
     Ok(Broker {
         addr,
         zookeeper_addr,
@@ -106,14 +121,17 @@ fn start(settings: &[(&'static str, &str)]) -> anyhow::Result<Broker> {
 fn serve(
     config: Config,
     report: &mpsc::SyncSender<anyhow::Result<(SocketAddr, Option<SocketAddr>)>>,
-    stopped: oneshot::Receiver<()>,
+    mut stopped: oneshot::Receiver<()>,
 ) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()?;
     runtime.block_on(async {
-        let node = Node::start(config).await?;
+        let node = tokio::select! {
+            node = Node::start(config) => node?,
+            _ = &mut stopped => return Ok(()),
+        };
         let listener = node
             .bound()
             .kafka
@@ -151,6 +169,17 @@ mod tests {
             .unwrap();
         drop(broker);
         assert!(!data.exists());
+    }
+
+    #[test]
+    fn a_start_that_hangs_times_out() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let seed = silent.local_addr().unwrap().to_string();
+        let error = start(&[("node.seeds", &seed)], Duration::from_millis(200)).unwrap_err();
+        assert!(
+            error.to_string().contains("not ready after 200ms"),
+            "{error}"
+        );
     }
 
     #[test]
