@@ -7,6 +7,7 @@
 //! Several copiers can share a group if each has its own transactional id. Read the copy with `read_committed`.
 
 use std::error::Error;
+use std::process::ExitCode;
 
 use logd_client::{BatchOutcome, Client, GroupProtocol, OffsetAt, Record};
 use tokio::signal::unix::{SignalKind, signal};
@@ -14,7 +15,17 @@ use tokio::signal::unix::{SignalKind, signal};
 const RECORDS_PER_TRANSACTION: usize = 1_000;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> ExitCode {
+    match run().await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [brokers, group, transactional_id, from, to] = arguments.as_slice() else {
         return Err("usage: copier BROKERS GROUP TRANSACTIONAL-ID FROM TO".into());

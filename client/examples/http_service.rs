@@ -8,6 +8,7 @@
 //! All handlers share one producer, so concurrent requests share batches.
 
 use std::error::Error;
+use std::process::ExitCode;
 use std::sync::Arc;
 
 use axum::Router;
@@ -20,7 +21,17 @@ use logd_client::{Client, Producer, Record};
 use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> ExitCode {
+    match run().await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [brokers, topic, address] = arguments.as_slice() else {
         return Err("usage: http_service BROKERS TOPIC LISTEN-ADDRESS".into());
@@ -45,7 +56,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let routes = Router::new().route("/records/{key}", post(append));
     let routes = routes.with_state((producer.clone(), Arc::from(topic.as_str())));
 
-    let listener = tokio::net::TcpListener::bind(address).await?;
+    let listener = tokio::net::TcpListener::bind(address).await;
+    let listener = listener.map_err(|error| format!("cannot listen on {address}: {error}"))?;
     println!("listening on {}", listener.local_addr()?);
     axum::serve(listener, routes)
         .with_graceful_shutdown(shutdown)

@@ -9,6 +9,7 @@
 
 use std::error::Error;
 use std::io::Write;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -18,7 +19,17 @@ use tokio::signal::unix::{SignalKind, signal};
 const CONCURRENCY: usize = 32;
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> ExitCode {
+    match run().await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let usage = "usage: worker BROKERS GROUP TOPIC [consumer|cooperative-sticky|eager]";
     let [brokers, group, topic, rest @ ..] = arguments.as_slice() else {
