@@ -8,14 +8,19 @@
 
 mod acknowledgement;
 mod fetching;
+mod followers;
 mod membership;
 mod processor;
+mod producing;
+mod secured;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use logd::embedded::Broker;
-use logd_client::{Client, GroupConsumerBuilder, GroupProtocol, NewTopic, OffsetAt, Record};
+use logd_client::{
+    Client, ClientBuilder, GroupConsumerBuilder, GroupProtocol, NewTopic, OffsetAt, Record,
+};
 
 /// Only keeps a broken test from hanging.
 const DEADLINE: Duration = Duration::from_secs(180);
@@ -34,15 +39,23 @@ struct Fixture {
 impl Fixture {
     /// A broker with the topic `t`.
     async fn new(partitions: i32) -> Fixture {
-        let broker = Broker::with_settings(&[
+        let broker = Fixture::broker(&[]);
+        let client = Client::builder([broker.addr().to_string()]);
+        Fixture::on(broker, client, partitions).await
+    }
+
+    fn broker(settings: &[(&'static str, &str)]) -> Broker {
+        let quick_groups = [
             ("group.consumer_min_heartbeat_interval_ms", "100"),
             ("group.consumer_heartbeat_interval_ms", "100"),
             ("group.consumer_assignment_interval_ms", "0"),
             ("topics.offsets_partitions", "2"),
-        ]);
-        let broker = broker.unwrap();
-        let client = Client::builder([broker.addr().to_string()])
-            .metadata_max_age(Duration::from_millis(200));
+        ];
+        Broker::with_settings(&[&quick_groups, settings].concat()).unwrap()
+    }
+
+    async fn on(broker: Broker, client: ClientBuilder, partitions: i32) -> Fixture {
+        let client = client.metadata_max_age(Duration::from_millis(200));
         let fixture = Fixture {
             client: client.connect().await.unwrap(),
             _broker: broker,
