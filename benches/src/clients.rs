@@ -5,7 +5,7 @@
 //! the same batches.
 
 use crate::Brokers;
-use crate::broker::{Target, turns};
+use crate::broker::{Target, cpu_of, turns};
 use crate::compare::topics::{self, Topics};
 use crate::compare::usage::settle;
 use crate::compare::wait::TIMEOUT;
@@ -91,25 +91,37 @@ impl Workload {
     }
 }
 
-/// Seconds of wall-clock time and of this process's CPU time.
+/// Seconds of wall-clock time and of CPU time.
 #[derive(Clone, Copy)]
 struct Cost {
     elapsed: f64,
     cpu: f64,
+    broker_cpu: f64,
 }
 
 impl Cost {
     /// Returns a function that stops the clock.
-    fn start() -> impl FnOnce() -> Cost {
+    fn start(target: &Target) -> Result<impl FnOnce() -> Result<Cost>> {
         let cpu = || {
             let time = clock_gettime(ClockId::ProcessCPUTime);
             time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
         };
-        let (started, cpu_before) = (Instant::now(), cpu());
-        move || Cost {
-            elapsed: started.elapsed().as_secs_f64(),
-            cpu: cpu() - cpu_before,
-        }
+        let broker_cpu = || {
+            target
+                .pids
+                .iter()
+                .copied()
+                .map(cpu_of)
+                .sum::<Result<Duration>>()
+        };
+        let (broker_before, started, cpu_before) = (broker_cpu()?, Instant::now(), cpu());
+        Ok(move || {
+            Ok(Cost {
+                elapsed: started.elapsed().as_secs_f64(),
+                cpu: cpu() - cpu_before,
+                broker_cpu: broker_cpu()?.saturating_sub(broker_before).as_secs_f64(),
+            })
+        })
     }
 }
 
@@ -130,6 +142,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
         "ratio",
         "client CPU µs/record",
         "ratio",
+        "broker CPU µs/record",
     ]);
     let targets = &options.brokers.targets;
     let replicas = options.brokers.replicas.try_into()?;
@@ -162,6 +175,9 @@ fn print(action: &str, workload: &Workload, target: &Target, costs: &[Vec<Cost>;
     };
     let cpu = |client| -> Rounds { measured(client).map(|c| c.cpu * 1e6 / records).collect() };
     for (client, name) in CLIENTS.into_iter().enumerate() {
+        let broker_cpu: Rounds = measured(client)
+            .map(|c| c.broker_cpu * 1e6 / records)
+            .collect();
         row(&[
             format!("{action} {size} B, partitions: {}", workload.partitions),
             target.name.clone(),
@@ -171,6 +187,7 @@ fn print(action: &str, workload: &Workload, target: &Target, costs: &[Vec<Cost>;
             ratio(rate(client, 1.0).median(), rate(RDKAFKA, 1.0).median()),
             cpu(client).shown(2),
             ratio(cpu(client).median(), cpu(RDKAFKA).median()),
+            broker_cpu.shown(2),
         ]);
     }
 }
@@ -186,12 +203,12 @@ async fn one(
     for producer in turns(round, CLIENTS.len()) {
         let topics = Topics::new(&target.address, 1, workload.partitions);
         topics.create(replicas).await?;
-        let (address, topic) = (target.address.as_str(), topics.names[0].as_str());
+        let topic = topics.names[0].as_str();
         let trial = async {
             settle(&target.pids).await?;
             costs.produce[producer].push(match producer {
-                RDKAFKA => block_in_place(|| produce_rdkafka(workload, address, topic))?,
-                _ => produce_logd(workload, address, topic).await?,
+                RDKAFKA => block_in_place(|| produce_rdkafka(workload, target, topic))?,
+                _ => produce_logd(workload, target, topic).await?,
             });
             let stored: i64 = topics.end_offsets().await?.iter().sum();
             let sent = workload.records as i64 + 1;
@@ -200,8 +217,8 @@ async fn one(
                 for consumer in turns(round, CLIENTS.len()) {
                     settle(&target.pids).await?;
                     costs.consume[consumer].push(match consumer {
-                        RDKAFKA => block_in_place(|| consume_rdkafka(workload, address, topic))?,
-                        _ => consume_logd(workload, address, topic).await?,
+                        RDKAFKA => block_in_place(|| consume_rdkafka(workload, target, topic))?,
+                        _ => consume_logd(workload, target, topic).await?,
                     });
                 }
             }
@@ -213,8 +230,8 @@ async fn one(
     Ok(())
 }
 
-async fn produce_logd(workload: &Workload, address: &str, topic: &str) -> Result<Cost> {
-    let producer = topics::client(address)
+async fn produce_logd(workload: &Workload, target: &Target, topic: &str) -> Result<Cost> {
+    let producer = topics::client(&target.address)
         .producer()
         .acks(Acks::All)
         .idempotence(true)
@@ -228,7 +245,7 @@ async fn produce_logd(workload: &Workload, address: &str, topic: &str) -> Result
     };
     producer.send(topic, record(0)).await?.await?;
 
-    let stop = Cost::start();
+    let stop = Cost::start(target)?;
     // The producer's buffer fills long before this channel.
     let (chunks, mut pending) = tokio::sync::mpsc::channel::<Vec<Delivery>>(BUFFER_BYTES / CHUNK);
     let checker = tokio::spawn(async move {
@@ -250,7 +267,7 @@ async fn produce_logd(workload: &Workload, address: &str, topic: &str) -> Result
     }
     drop(chunks);
     checker.await?.context("logd-client did not deliver")?;
-    Ok(stop())
+    stop()
 }
 
 #[derive(Default)]
@@ -273,9 +290,9 @@ impl ProducerContext for Deliveries {
 }
 
 /// Uses `BaseProducer`, which allocates nothing for a delivery report, unlike `FutureProducer`.
-fn produce_rdkafka(workload: &Workload, address: &str, topic: &str) -> Result<Cost> {
+fn produce_rdkafka(workload: &Workload, target: &Target, topic: &str) -> Result<Cost> {
     let producer: BaseProducer<Deliveries> = ClientConfig::new()
-        .set("bootstrap.servers", address)
+        .set("bootstrap.servers", &target.address)
         .set("acks", "all")
         .set("enable.idempotence", "true")
         .set("linger.ms", LINGER.as_millis().to_string())
@@ -328,9 +345,9 @@ fn produce_rdkafka(workload: &Workload, address: &str, topic: &str) -> Result<Co
     // Otherwise librdkafka may look the topic up only after a second.
     producer.client().fetch_metadata(Some(topic), TIMEOUT)?;
     deliver(1)?;
-    let stop = Cost::start();
+    let stop = Cost::start(target)?;
     deliver(workload.records)?;
-    Ok(stop())
+    stop()
 }
 
 /// Checks that each partition's records arrive once, in order and with their full length.
@@ -362,8 +379,8 @@ impl Progress {
 }
 
 /// logd-client always verifies checksums.
-async fn consume_logd(workload: &Workload, address: &str, topic: &str) -> Result<Cost> {
-    let mut consumer = topics::client(address)
+async fn consume_logd(workload: &Workload, target: &Target, topic: &str) -> Result<Cost> {
+    let mut consumer = topics::client(&target.address)
         .consumer()
         .max_wait(FETCH_WAIT)
         .max_bytes(FETCH_BYTES)
@@ -373,7 +390,7 @@ async fn consume_logd(workload: &Workload, address: &str, topic: &str) -> Result
     let idle = tokio::time::timeout(CONNECT_TIME, consumer.next_batch()).await;
     idle.ok().transpose()?;
 
-    let (mut progress, stop) = (Progress::new(workload), Cost::start());
+    let (mut progress, stop) = (Progress::new(workload), Cost::start(target)?);
     consumer.assign_topic(topic, StartAt::Offset(0)).await?;
     while progress.remaining > 0 {
         let batch = tokio::time::timeout(TIMEOUT, consumer.next_batch()).await;
@@ -381,13 +398,13 @@ async fn consume_logd(workload: &Workload, address: &str, topic: &str) -> Result
             progress.check(record.partition, record.offset, record.value.as_deref())?;
         }
     }
-    Ok(stop())
+    stop()
 }
 
 /// Uses `BaseConsumer`, whose messages borrow from the fetch response.
-fn consume_rdkafka(workload: &Workload, address: &str, topic: &str) -> Result<Cost> {
+fn consume_rdkafka(workload: &Workload, target: &Target, topic: &str) -> Result<Cost> {
     let consumer: BaseConsumer = ClientConfig::new()
-        .set("bootstrap.servers", address)
+        .set("bootstrap.servers", &target.address)
         .set("group.id", topic)
         .set("enable.auto.commit", "false")
         .set("enable.auto.offset.store", "false")
@@ -414,14 +431,14 @@ fn consume_rdkafka(workload: &Workload, address: &str, topic: &str) -> Result<Co
     assign(Offset::End)?;
     consumer.poll(CONNECT_TIME).transpose()?;
 
-    let (mut progress, stop) = (Progress::new(workload), Cost::start());
+    let (mut progress, stop) = (Progress::new(workload), Cost::start(target)?);
     assign(Offset::Offset(0))?;
     while progress.remaining > 0 {
         let message = consumer.poll(TIMEOUT);
         let message = message.context("rdkafka receives no records")??;
         progress.check(message.partition(), message.offset(), message.payload())?;
     }
-    Ok(stop())
+    stop()
 }
 
 #[cfg(test)]
