@@ -2,6 +2,7 @@
 
 mod bad_clients;
 pub mod client;
+mod failures;
 mod logins;
 mod one_broker;
 mod permissions;
