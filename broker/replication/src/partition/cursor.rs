@@ -3,7 +3,6 @@
 //! A reader that has applied a record must also see its tombstone, so compaction stays below every
 //! cursor. A snapshot or a new log start offset removes records regardless, and clears the cursors.
 
-use super::{Partition, ReadError, RecordBatches};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 
@@ -97,30 +96,6 @@ impl ReplayCursors {
             Some(position) if log_end() - position <= STANDBY_LAG_MAX => StandbyState::Ready,
             _ => StandbyState::Loading,
         }
-    }
-}
-
-impl Partition {
-    pub fn cursors(&self) -> &ReplayCursors {
-        &self.progress.cursors
-    }
-
-    pub fn standby_state(&self) -> StandbyState {
-        self.cursors().standby_state(|| self.offsets().log_end)
-    }
-
-    /// Whole batches of a committed range, at least one, whatever this replica's role. A committed
-    /// record never changes, so no lease is needed; only the range may be out of date.
-    ///
-    /// # Errors
-    /// If the range begins outside the log, or a file is damaged or unreadable.
-    pub async fn read_local(
-        &self,
-        committed: std::ops::Range<i64>,
-        max_bytes: usize,
-    ) -> Result<RecordBatches, ReadError> {
-        let read = self.slices(committed.start, committed.end, max_bytes, true);
-        Ok(RecordBatches::from_slices(read.await?.0))
     }
 }
 

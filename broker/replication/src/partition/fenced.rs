@@ -1,10 +1,10 @@
-//! Appends and lease checks that are bound to one leader epoch, for coordinators.
+//! What coordinators need: appends and lease checks that are bound to one leader epoch, and local reads.
 //!
 //! A coordinator validates a write against the state that it loaded in one epoch. In any later
 //! epoch another leader may have written in between, so the write must not land there.
 
-use super::Partition;
 use super::append::{AppendError, ValidBatch, not_leader};
+use super::{Partition, ReadError, RecordBatches, ReplayCursors, StandbyState};
 use crate::raft::Proposal;
 
 /// The admission rules that apply to a coordinator's write.
@@ -60,5 +60,27 @@ impl Partition {
     pub async fn holds_lease(&self, epoch: i32) -> bool {
         let in_epoch = || self.leadership().epoch == epoch;
         in_epoch() && self.lead().await.is_ok() && self.is_current().await && in_epoch()
+    }
+
+    pub fn cursors(&self) -> &ReplayCursors {
+        &self.progress.cursors
+    }
+
+    pub fn standby_state(&self) -> StandbyState {
+        self.cursors().standby_state(|| self.offsets().log_end)
+    }
+
+    /// Whole batches of a committed range, at least one, whatever this replica's role. A committed
+    /// record never changes, so no lease is needed; only the range may be out of date.
+    ///
+    /// # Errors
+    /// If the range begins outside the log, or a file is damaged or unreadable.
+    pub async fn read_local(
+        &self,
+        committed: std::ops::Range<i64>,
+        max_bytes: usize,
+    ) -> Result<RecordBatches, ReadError> {
+        let read = self.slices(committed.start, committed.end, max_bytes, true);
+        Ok(RecordBatches::from_slices(read.await?.0))
     }
 }
