@@ -53,7 +53,7 @@ async fn compaction_succeeds_after_delete_records() {
 #[tokio::test]
 async fn compaction_stays_below_a_replay_cursor_and_delete_records_clears_it() {
     let (_dir, partition) = dirty_partition().await;
-    let compacted = [("cleanup.policy".to_owned(), "compact".to_owned())].into();
+    let compacted = [("cleanup.policy".to_owned(), "compact,delete".to_owned())].into();
     let compacted = TopicConfig::parse(&compacted).unwrap();
     partition.reconfigure(&compacted, &TopicDefaults::default());
     let planned = || partition.dirt(WaitFor::Nobody, 0).map(|dirt| dirt.to);
