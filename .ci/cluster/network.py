@@ -18,7 +18,7 @@ from harness.broker import free_port
 PREFIX = "logdck"
 CLONE_NEWNET = 0x40000000
 SUBNET, DRIVER = "10.77.0", "10.77.0.254"
-KAFKA, ADMIN, RPC = 9092, 9644, 9645
+KAFKA, ADMIN, RPC, ZOOKEEPER = 9092, 9644, 9645, 2181
 
 
 def run(*command, given=None):
@@ -31,7 +31,7 @@ class Loopback:
     """Every broker on 127.0.0.1; ports below those that the kernel gives away by itself."""
 
     def __init__(self, count):
-        self.ports = [{name: free_port() for name in ("kafka", "admin", "rpc")} for _ in range(count)]
+        self.ports = [{name: free_port() for name in ("kafka", "admin", "rpc", "zookeeper")} for _ in range(count)]
 
     def address(self, index, door):
         return "127.0.0.1", self.ports[index][door]
@@ -86,7 +86,7 @@ class Namespaces:
             run("ip", "-n", name, "link", "set", device, "up")
 
     def address(self, index, door):
-        return f"{SUBNET}.{index + 1}", {"kafka": KAFKA, "admin": ADMIN, "rpc": RPC}[door]
+        return f"{SUBNET}.{index + 1}", {"kafka": KAFKA, "admin": ADMIN, "rpc": RPC, "zookeeper": ZOOKEEPER}[door]
 
     def inside(self, index):
         return ["ip", "netns", "exec", self.names[index]]

@@ -53,7 +53,7 @@ class Broker:
     def start(self):
         """From the main thread only: the broker ends when the thread that started it does."""
         assert not self.alive(), f"{self.name} runs already"
-        environment = {k: v for k, v in os.environ.items() if not k.startswith("LOGD_")} | SETTINGS | self.cluster.settings | self.environment
+        environment = {k: v for k, v in os.environ.items() if not k.startswith("LOGD_")} | self.cluster.settings | self.environment
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(self.command(), stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.home, env=environment)
         self.expected_end = False
@@ -119,11 +119,13 @@ class Broker:
 
 
 class Cluster:
+    broker_class = Broker
+
     def __init__(self, binary, home, network, count, replicas, settings=None):
         self.binary, self.home, self.network = str(binary), pathlib.Path(home), network
-        self.settings = {"LOGD_TOPICS__DEFAULT_REPLICATION_FACTOR": str(replicas), **(settings or {})}
+        self.settings = {**SETTINGS, "LOGD_TOPICS__DEFAULT_REPLICATION_FACTOR": str(replicas), **(settings or {})}
         self.brokers = []
-        self.brokers += [Broker(self, index) for index in range(count)]
+        self.brokers += [self.broker_class(self, index) for index in range(count)]
 
     @property
     def bootstrap(self):

@@ -1,0 +1,8 @@
+module logd.ci/tree
+
+go 1.26.0
+
+require (
+	github.com/anishathalye/porcupine v1.3.1
+	github.com/go-zookeeper/zk v1.0.4
+)
