@@ -89,7 +89,8 @@ class Namespaces:
         return f"{SUBNET}.{index + 1}", {"kafka": KAFKA, "admin": ADMIN, "rpc": RPC, "zookeeper": ZOOKEEPER}[door]
 
     def inside(self, index):
-        return ["ip", "netns", "exec", self.names[index]]
+        # `ip netns exec` would also copy the mount table, and so keep another broker's disk mounted after its power cut.
+        return ["nsenter", f"--net=/run/netns/{self.names[index]}"]
 
     def cut(self, pairs):
         """From now on `to` does not hear `from`, for each (from, to); a broker is its number, clients are "clients"."""
