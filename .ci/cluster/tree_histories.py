@@ -65,7 +65,7 @@ def record(options: argparse.Namespace, home: pathlib.Path, seed: int) -> None:
     chance, network = random.Random(seed), Namespaces(3)
     ensemble: Any = ZooKeeper(options.jars, home, network) if options.zookeeper else Logd(options.logd, home, network)
     if options.mutant:
-        ensemble.settings["LOGD_MUTANT"] = options.mutant
+        ensemble.settings["TREE_MUTANT"] = options.mutant
     flags = ["-write-before-reads"] if options.zookeeper == "linearizable" else []
     with contextlib.ExitStack() as stack:
         for server in ensemble.brokers:
