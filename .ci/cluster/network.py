@@ -16,7 +16,7 @@ import subprocess
 from harness.broker import free_port
 
 PREFIX = "logdck"
-CLONE_NEWNET = 0x40000000
+CLONE_NEWNET, CLONE_NEWNS = 0x40000000, 0x20000
 SUBNET, DRIVER = "10.77.0", "10.77.0.254"
 KAFKA, ADMIN, RPC, ZOOKEEPER = 9092, 9644, 9645, 2181
 
@@ -48,6 +48,13 @@ def enter_private_network():
     libc = ctypes.CDLL(None, use_errno=True)
     assert libc.unshare(CLONE_NEWNET) == 0, f"a network of our own: {os.strerror(ctypes.get_errno())} (needs root)"
     run("ip", "link", "set", "lo", "up")
+
+
+def enter_private_mounts():
+    """Hides this process's mounts. Otherwise any new mount namespace on the machine keeps a disk mounted through its power cut."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    assert libc.unshare(CLONE_NEWNS) == 0, f"a private mount namespace: {os.strerror(ctypes.get_errno())} (needs root)"
+    run("mount", "--make-rprivate", "/")
 
 
 def sweep():
@@ -115,7 +122,9 @@ class Namespaces:
         run("nft", "-f", "-", given=f"table bridge {PREFIX} {{}}\ndelete table bridge {PREFIX}\ntable bridge {PREFIX} {{\n{body}}}\n")
 
     def close(self):
-        for name in self.names:
+        for index, name in enumerate(self.names):
+            # A deleted namespace keeps its devices until its last socket has timed out, and the next cluster needs their names.
+            subprocess.run(["ip", "link", "delete", f"port{index}"], capture_output=True)
             subprocess.run(["ip", "netns", "delete", name], capture_output=True)
         self.names = []
         subprocess.run(["ip", "link", "delete", "switch"], capture_output=True)

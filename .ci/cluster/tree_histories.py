@@ -21,7 +21,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 import faults
 from ensembles import GoProgram, Logd, ZooKeeper, go
 from harness.report import DEADLINE, Report, until
-from network import Namespaces, enter_private_network
+from network import Namespaces, enter_private_mounts, enter_private_network
 from tree_faults import FAULTS, Target
 
 PAUSE_HOLDER = "pause-holder"
@@ -50,9 +50,8 @@ def run_fault(name: str, target: Target, clients: GoProgram) -> dict[str, float]
     with FAULTS[name].inject(target):
         if FAULTS[name].keeps_majority:
             clients.ask("mark")
-            during = wait_for(clients, PROGRESS, "during the fault")
-            # These reads begin after the majority's writes, so a deposed leader must not answer them.
             clients.ask("probe")
+            during = wait_for(clients, {"probed": 2, **PROGRESS}, "during the fault")
         else:
             during = wait_for(clients, {"interrupted": 1}, "without a majority")
     target.ensemble.leader()
@@ -134,6 +133,7 @@ def main() -> None:
     go(options.tools, "test", "./histories")
     go(options.tools, "build", "-o", options.program, "./histories")
     enter_private_network()
+    enter_private_mounts()
     report = Report()
     for seed in range(options.seed, options.seed + options.rounds):
         with report.test(f"histories with seed {seed}"):

@@ -35,7 +35,7 @@ func check(path string) (porcupine.CheckResult, error) {
 			return porcupine.Unknown, fmt.Errorf("%s: no model for the object %q", path, object)
 		}
 		result := porcupine.CheckOperationsTimeout(model, forPorcupine(history), checkTimeout)
-		fmt.Printf("%-7s %-11s %d operations, %d with unknown outcome\n", result, object, len(history), countUnknown(history))
+		fmt.Printf("%-7s %-16s %d operations, %d with unknown outcome\n", result, object, len(history), countUnknown(history))
 		if result != porcupine.Ok && verdict != porcupine.Illegal {
 			verdict = result
 		}

@@ -9,7 +9,7 @@
 //	status        does nothing else
 //	mark          resets the counts
 //	pause-holder  the next lock holder falls silent until the lock has passed on, and then tries to write
-//	probe         an otherwise idle client of each server makes a read
+//	probe         for each server, an otherwise idle register is written through the next server and then read from this one
 //
 // check exits with 0 if the history is linearizable, with 3 if it is not, and with 1 if it cannot tell.
 package main
@@ -91,18 +91,15 @@ func record(arguments []string) error {
 			go newWorker(known, writerTimeout).runSequence()
 			go newWorker(known, writerTimeout).runLock(control)
 		}
-		reader, prober, probe := newWorker(single, readerTimeout), newWorker(single, readerTimeout), make(chan struct{}, 1)
-		probes = append(probes, probe)
+		reader := newWorker(single, readerTimeout)
 		go func() {
 			for ; ; reader.think() {
 				reader.readAny()
 			}
 		}()
-		go func() {
-			for range probe {
-				prober.readAny()
-			}
-		}()
+		next, probe := client.StartingAt(servers, index+1)[:1], make(chan struct{}, 1)
+		probes = append(probes, probe)
+		go runProbe(probeObject(index), newWorker(next, readerTimeout), newWorker(single, readerTimeout), probe)
 	}
 
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
@@ -137,6 +134,9 @@ func createNodes(servers []string) error {
 		for node := range groupSize {
 			paths = append(paths, nodePath(object, node))
 		}
+	}
+	for index := range servers {
+		paths = append(paths, nodePath(probeObject(index), 0))
 	}
 	for _, path := range paths {
 		_, err := session.Create(path, nil, 0, client.OpenACL)

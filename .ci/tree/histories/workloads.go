@@ -35,7 +35,7 @@ func (w *worker) readNode(object string, node int) (int32, bool) {
 	return output.Numbers[0], true
 }
 
-// readAny is all that a reader does. Unlike a writer it never waits for a quorum, so it would see an isolated leader's stale state.
+// readAny is all that a reader does, so its reads never wait behind writes of its own.
 func (w *worker) readAny() {
 	switch w.random.IntN(3) {
 	case 0:
@@ -59,13 +59,32 @@ func (w *worker) runRegisters() {
 			step.Version = version
 			w.think()
 		}
-		w.write(object, Input{Kind: "write", Steps: []Step{step}}, func() (Output, error) {
-			stat, err := w.session.Set(nodePath(object, 0), []byte(step.Value), step.Version)
-			if err != nil {
-				return Output{}, err
-			}
-			return Output{Numbers: []int32{stat.Version}}, nil
-		})
+		w.setRegister(object, step)
+	}
+}
+
+func (w *worker) setRegister(object string, step Step) Output {
+	return w.write(object, Input{Kind: "write", Steps: []Step{step}}, func() (Output, error) {
+		stat, err := w.session.Set(nodePath(object, 0), []byte(step.Value), step.Version)
+		if err != nil {
+			return Output{}, err
+		}
+		return Output{Numbers: []int32{stat.Version}}, nil
+	})
+}
+
+func probeObject(server int) string { return fmt.Sprintf("register-probe-%d", server) }
+
+// runProbe writes a register through one server on each request, and then reads it through another. No other client writes it:
+// logd makes a read wait for uncommitted writes to its node, so a busy node is never stale at a deposed leader.
+func runProbe(object string, writer, reader *worker, requests <-chan struct{}) {
+	for range requests {
+		begun := writer.recorder.now()
+		for writer.setRegister(object, Step{Version: -1, Value: writer.uniqueValue()}).Unknown {
+			writer.think()
+		}
+		writer.recorder.count("probed", begun)
+		reader.readNode(object, 0)
 	}
 }
 
