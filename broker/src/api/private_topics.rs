@@ -53,14 +53,22 @@ impl Services {
                 .authorize_super_user(context.requester(), Operation::Read, resource)
     }
 
-    /// Deleting a private topic erases its service's state. ACLs cannot grant that.
+    /// Deleting a private topic erases its service's state, even while another broker runs the service. So it needs a
+    /// super user, also without ACLs.
     pub(super) fn may_delete_private(&self, context: &Context, topic: &Topic) -> bool {
         let resource = Resource::topic(&topic.name);
+        self.authorizer
+            .authorize_super_user(context.requester(), Operation::Delete, resource)
+    }
+
+    /// Some settings of a private topic can stop its service, and a grant on all topics must not allow that.
+    pub(super) fn may_configure(&self, context: &Context, topic: &str) -> bool {
         self.are_open()
+            || !self.names_private_topic(topic)
             || self.authorizer.authorize_super_user(
                 context.requester(),
-                Operation::Delete,
-                resource,
+                Operation::AlterConfigs,
+                Resource::topic(topic),
             )
     }
 

@@ -247,13 +247,13 @@ fn find_deletable(
     let unknown = (ErrorCode::UnknownTopicOrPartition, "there is no such topic");
     let topic = found.ok_or(unknown)?;
     if services.is_private(topic) {
-        if !services.may_delete_private(context, topic) {
-            let why = "the topic holds the state of a service: only super users (`auth.super_users`) can delete it";
-            return Err((ErrorCode::TopicAuthorizationFailed, why));
-        }
         if services.is_reserved(&topic.name) {
             let why = "the topic holds the state of a running service: turn the service off on all brokers first";
             return Err((ErrorCode::InvalidTopic, why));
+        }
+        if !services.may_delete_private(context, topic) {
+            let why = "the topic holds the state of a service: only super users (`auth.super_users`) can delete it";
+            return Err((ErrorCode::TopicAuthorizationFailed, why));
         }
     }
     Ok(topic.clone())

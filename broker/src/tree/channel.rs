@@ -2,7 +2,7 @@
 
 use super::client::Identity;
 use super::message::{ConnectionId, Input, Message, PARTITION, REQUEST_OVERHEAD};
-use super::outbox::{Outbox, OutboxReader};
+use super::outbox::OutboxReader;
 use crate::coordinators::{Lease, Service};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -18,17 +18,6 @@ const LOGIN_BYTES: usize = 1024;
 #[error("the tree has closed the connection")]
 pub struct ConnectionClosed;
 
-pub(super) fn open(service: Arc<Service<Message>>, id: ConnectionId) -> (Outbox, RequestSender) {
-    let outbox = Outbox::default();
-    let sender = RequestSender {
-        service,
-        id,
-        outbox: outbox.reader(),
-        window: Arc::new(Semaphore::new(WINDOW_BYTES as usize)),
-    };
-    (outbox, sender)
-}
-
 /// Passes a client's requests to the tree, in the order of the calls. Dropping it disconnects the
 /// client; its session lives on until it is resumed or expires.
 #[derive(Debug)]
@@ -40,6 +29,20 @@ pub struct RequestSender {
 }
 
 impl RequestSender {
+    pub(super) fn new(
+        service: Arc<Service<Message>>,
+        id: ConnectionId,
+        outbox: OutboxReader,
+    ) -> Self {
+        let window = Arc::new(Semaphore::new(WINDOW_BYTES as usize));
+        Self {
+            service,
+            id,
+            outbox,
+            window,
+        }
+    }
+
     /// Queues request frames, without their lengths. Waits while the client is too far ahead of its
     /// responses, so those must be received concurrently. The wait ends with the session at the latest.
     ///
@@ -138,13 +141,13 @@ impl std::fmt::Debug for ResponseReceiver {
 }
 
 impl ResponseReceiver {
-    /// Whole frames with their lengths, to be written to the client as they are. After `None` the
+    /// Bytes to be written to the client as they are; they may end within a frame. After `None` the
     /// client must be disconnected. Cancel safe.
     pub async fn recv(&mut self) -> Option<Bytes> {
         while self.taken.is_empty() {
             let taken = self.outbox.take();
             self.must_resume |= taken.wants_resume;
-            self.taken = taken.frames;
+            self.taken = taken.bytes;
             if self.taken.is_empty() {
                 if taken.is_closed {
                     return None;

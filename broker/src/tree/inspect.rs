@@ -45,6 +45,7 @@ impl TreeShard {
     pub(super) fn report(&self, kind: ReportKind) -> Report {
         let (mut report, mut budget) = (Report::default(), Budget { used: 0 });
         match kind {
+            ReportKind::Empty => {}
             ReportKind::Connections => report.connections = self.list_connections(&mut budget),
             ReportKind::Watches => report.watches = self.list_watches(&mut budget),
             ReportKind::Sessions => report.sessions = self.list_sessions(&mut budget),

@@ -15,6 +15,7 @@ mod inspect;
 mod message;
 mod node;
 mod outbox;
+mod overload;
 mod pipeline;
 mod reads;
 mod records;

@@ -54,7 +54,8 @@ impl TreeShard {
     pub(super) fn run_inputs(&mut self, id: ConnectionId) {
         let mut output_max = OUTPUT_BYTES_MAX;
         let mut is_renewed = false;
-        while let Some(connection) = self.leader.connections.get_mut(&id)
+        while let is_overloaded = self.is_overloaded()
+            && let Some(connection) = self.leader.connections.get_mut(&id)
             && !connection.is_closing
             && connection.queued_cost < output_max
             && let Some(input) = connection.inputs.front_mut()
@@ -66,6 +67,11 @@ impl TreeShard {
                 }
                 continue;
             };
+            let header = frames.front().and_then(|frame| Request::peek_header(frame));
+            let opcode = header.map(|(_, opcode)| opcode);
+            if is_overloaded && opcode != Some(opcode::PING) {
+                return self.throttle(id);
+            }
             let frame = frames.pop_front();
             if frames.is_empty() {
                 connection.inputs.pop_front();
@@ -76,9 +82,7 @@ impl TreeShard {
                 self.renew_session(id);
             }
             // These can visit many nodes for a small reply, so other connections get their turn.
-            if let Some((_, opcode::GET_ALL_CHILDREN_NUMBER | opcode::GET_EPHEMERALS)) =
-                Request::peek_header(&frame)
-            {
+            if let Some(opcode::GET_ALL_CHILDREN_NUMBER | opcode::GET_EPHEMERALS) = opcode {
                 output_max = 1;
             }
             self.execute(id, frame, true);
@@ -344,11 +348,9 @@ impl TreeShard {
         connection.sent += 1;
         self.unpublished.notifications_total += 1;
         if connection.outbox.notify(frame) > NOTIFICATION_BYTES_MAX {
-            tracing::warn!(client = %connection.address, "disconnected a ZooKeeper client that does not read its notifications");
-            connection.outbox.abort();
-            self.unpublished.slow_clients_total += 1;
-            self.disconnect(id);
+            self.abort_slow_client(id);
         }
+        self.enforce_output_limit();
     }
 
     fn deliver(&mut self, delivery: Delivery) {

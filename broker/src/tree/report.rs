@@ -25,7 +25,7 @@ pub struct TreeStats {
     pub refused_writes_total: u64,
     pub notifications_total: u64,
     pub expired_sessions_total: u64,
-    /// Clients disconnected because they did not read their notifications.
+    /// Clients disconnected because they did not read their responses.
     pub slow_clients_total: u64,
 }
 
@@ -46,6 +46,8 @@ impl TreeStats {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportKind {
+    /// No list: only proves that the leader serves.
+    Empty,
     Connections,
     Watches,
     Sessions,

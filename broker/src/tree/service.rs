@@ -1,8 +1,9 @@
 //! The tree's registration with the coordinator runtime, and the handle that the rest of the broker uses.
 
-use super::channel::{self, RequestSender, ResponseReceiver};
+use super::channel::{RequestSender, ResponseReceiver};
 use super::client::Client;
 use super::message::{ConnectionId, Message, PARTITION};
+use super::outbox::{Outbox, UnreadBytes};
 use super::report::{Report, ReportKind, TreeStats};
 use super::settings::TreeSettings;
 use super::shard::TreeFactory;
@@ -51,6 +52,7 @@ pub enum Leader {
 pub struct TreeService {
     service: Arc<Service<Message>>,
     stats: Arc<Mutex<TreeStats>>,
+    unread: UnreadBytes,
     next_connection: AtomicU64,
 }
 
@@ -64,14 +66,17 @@ impl TreeService {
         settings: TreeSettings,
     ) -> Result<Arc<Self>, RegistrationError> {
         let stats = Arc::<Mutex<TreeStats>>::default();
-        let shared = stats.clone();
+        let unread = UnreadBytes::default();
+        let shared = (stats.clone(), unread.clone());
         let factory = move |_| TreeFactory {
             settings: settings.clone(),
-            stats: shared.clone(),
+            stats: shared.0.clone(),
+            unread: shared.1.clone(),
         };
         Ok(Arc::new(Self {
             service: runtime.register(SPEC, factory)?,
             stats,
+            unread,
             next_connection: AtomicU64::new(0),
         }))
     }
@@ -108,7 +113,8 @@ impl TreeService {
         client: Client,
     ) -> Result<(RequestSender, ResponseReceiver), CoordinatorError> {
         let id = ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed));
-        let (outbox, sender) = channel::open(self.service.clone(), id);
+        let outbox = Outbox::new(self.unread.clone());
+        let sender = RequestSender::new(self.service.clone(), id, outbox.reader());
         let message = |accepted| Message::Connect {
             id,
             request,

@@ -21,10 +21,6 @@ const LOGIN_TIMEOUT_MS: Millis = 10_000;
 /// Added to an overdue session once. If the broker stalled, its client's pings are about to be read.
 pub(super) const EXPIRY_GRACE_MS: Millis = 100;
 
-/// No connection is accepted while this much waits for a commit. Each brings its own flow control
-/// window, so reconnecting clients could fill the memory during a slow append.
-const QUEUE_BYTES_MAX: usize = 256 << 20;
-
 fn hash(password: &[u8]) -> Vec<u8> {
     digest(&SHA256, password).as_ref().to_vec()
 }
@@ -81,9 +77,6 @@ impl TreeShard {
             );
             return;
         }
-        if self.queue.cost() > QUEUE_BYTES_MAX {
-            return;
-        }
         let (identity, may_log_in) = match client.login {
             Login::Required => (None, true),
             Login::Optional(identity) => (Some(identity), true),
@@ -127,6 +120,7 @@ impl TreeShard {
             state: ConnectionState::AwaitingLogin { new_session },
             credentials: Credentials::new(Identity::unauthenticated(), client.address.ip()),
             is_closing: false,
+            is_throttled: false,
             inputs: Default::default(),
             outbox,
             queued_steps: 0,

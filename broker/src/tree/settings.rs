@@ -12,6 +12,8 @@ pub struct Limits {
     pub max_tree_bytes: u64,
     /// The estimated memory of all watches.
     pub max_watch_bytes: u64,
+    /// The output of all connections that waits for a commit or for its client.
+    pub max_unread_bytes: usize,
     /// How often empty containers and expired TTL nodes are deleted.
     pub container_check_interval_ms: Millis,
 }
@@ -23,6 +25,7 @@ impl Default for Limits {
             max_session_timeout_ms: 40_000,
             max_tree_bytes: 1 << 30,
             max_watch_bytes: 256 << 20,
+            max_unread_bytes: 256 << 20,
             container_check_interval_ms: 60_000,
         }
     }

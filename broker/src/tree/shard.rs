@@ -2,6 +2,7 @@
 
 use super::commit_queue::{BatchToken, Command};
 use super::message::Message;
+use super::outbox::UnreadBytes;
 use super::records::{self, Record};
 use super::report::TreeStats;
 use super::settings::TreeSettings;
@@ -37,7 +38,11 @@ impl TreeShard {
     pub(super) fn step_down(&mut self) -> LeaderState {
         self.queue.roll_back(&mut self.store);
         let mut ended = std::mem::take(&mut self.leader);
-        ended.connections.clear();
+        // Without the lease their output is never sent.
+        ended
+            .connections
+            .drain()
+            .for_each(|(_, connection)| connection.outbox.abort());
         self.publish_stats();
         ended
     }
@@ -77,6 +82,7 @@ impl TreeShard {
             Timer::Login(connection) => self.on_login_timeout(connection),
             Timer::ExpireNodes => self.expire_nodes(),
             Timer::FreeWatches => self.free_watches(),
+            Timer::Overload => self.on_overload_timer(),
             Timer::EndRecovery => self.end_recovery(),
             Timer::Retry => {
                 for command in std::mem::take(&mut self.leader.retries) {
@@ -170,13 +176,18 @@ impl Shard for TreeShard {
 pub(super) struct TreeFactory {
     pub settings: TreeSettings,
     pub stats: Arc<Mutex<TreeStats>>,
+    pub unread: UnreadBytes,
 }
 
 impl ShardFactory for TreeFactory {
     type Shard = TreeShard;
 
     fn create(&self) -> TreeShard {
-        TreeShard::new(self.settings.clone(), self.stats.clone())
+        TreeShard::new(
+            self.settings.clone(),
+            self.stats.clone(),
+            self.unread.clone(),
+        )
     }
 
     fn activate(&mut self, shard: &mut TreeShard, epoch: i32) {

@@ -4,7 +4,7 @@ use super::acl::Credentials;
 use super::commit_queue::{Command, CommitQueue};
 use super::message::{ConnectionId, Input};
 use super::node::{Session, SessionId};
-use super::outbox::Outbox;
+use super::outbox::{Outbox, UnreadBytes};
 use super::report::TreeStats;
 use super::settings::{Limits, TreeSettings};
 use super::store::Store;
@@ -25,6 +25,7 @@ pub(super) struct TreeShard {
     /// The partition's generation at the last load.
     pub generation: u64,
     pub leader: LeaderState,
+    pub unread: UnreadBytes,
 
     pub settings: TreeSettings,
     /// The limits and both clocks, read once for each message.
@@ -53,6 +54,9 @@ pub(super) struct LeaderState {
     pub retries: Vec<Command>,
     /// The connections whose paused requests may be able to run.
     pub runnable: Vec<ConnectionId>,
+    /// The connections that wait for an overload to end, and since when it has lasted.
+    pub throttled: VecDeque<ConnectionId>,
+    pub overloaded_since: Option<Millis>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,6 +65,7 @@ pub(super) enum Timer {
     Login(ConnectionId),
     ExpireNodes,
     FreeWatches,
+    Overload,
     Retry,
     EndRecovery,
 }
@@ -90,6 +95,7 @@ pub(super) struct Connection {
     pub credentials: Credentials,
     /// A step that closes the connection is queued, so no further request runs.
     pub is_closing: bool,
+    pub is_throttled: bool,
     pub inputs: VecDeque<Input>,
     pub outbox: Outbox,
     /// The connection's steps in the commit queue, and the sum of their costs.
@@ -110,12 +116,17 @@ impl Connection {
 }
 
 impl TreeShard {
-    pub(super) fn new(settings: TreeSettings, published: Arc<Mutex<TreeStats>>) -> Self {
+    pub(super) fn new(
+        settings: TreeSettings,
+        published: Arc<Mutex<TreeStats>>,
+        unread: UnreadBytes,
+    ) -> Self {
         Self {
             store: Store::new(),
             queue: CommitQueue::default(),
             generation: 0,
             leader: LeaderState::default(),
+            unread,
             settings,
             limits: Limits::default(),
             now: 0,
@@ -130,6 +141,10 @@ impl TreeShard {
         let Some(connection) = self.leader.connections.remove(&id) else {
             return;
         };
+        // The backlog of a closed connection can no longer be shed.
+        if self.unread.get() > self.limits.max_unread_bytes / 2 {
+            connection.outbox.abort();
+        }
         self.leader.watches.remove_connection(id);
         self.free_watches();
         if let Some(lease) = self.leader.sessions.get_mut(&connection.session) {

@@ -63,9 +63,9 @@ impl Command {
 impl TreeCommand {
     pub fn report_kind(self) -> ReportKind {
         match self {
-            Self::Isro | Self::Srvr | Self::Stat | Self::Mntr | Self::Cons => {
-                ReportKind::Connections
-            }
+            // These need no permission, so they must be cheap.
+            Self::Isro | Self::Srvr => ReportKind::Empty,
+            Self::Stat | Self::Mntr | Self::Cons => ReportKind::Connections,
             Self::Wchs | Self::Wchc | Self::Wchp => ReportKind::Watches,
             Self::Dump => ReportKind::Sessions,
         }
@@ -204,10 +204,6 @@ impl Response<'_> {
             .filter(|c| c.broker == self.query.broker)
     }
 
-    fn outstanding(&self) -> u64 {
-        self.connections().map(|c| c.queued).sum()
-    }
-
     fn clients(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for c in self.connections() {
             write!(
@@ -244,7 +240,7 @@ impl Response<'_> {
         writeln!(f, "Received: {}", q.received)?;
         writeln!(f, "Sent: {}", q.sent)?;
         writeln!(f, "Connections: {}", q.connections)?;
-        writeln!(f, "Outstanding: {}", self.outstanding())?;
+        writeln!(f, "Outstanding: {}", self.stats.outstanding_requests)?;
         writeln!(f, "Zxid: {:#x}", self.stats.zxid)?;
         writeln!(f, "Mode: {}", q.mode)?;
         writeln!(f, "Node count: {}", self.stats.nodes)
@@ -261,7 +257,7 @@ impl Response<'_> {
             ("packets_received", q.received),
             ("packets_sent", q.sent),
             ("num_alive_connections", q.connections),
-            ("outstanding_requests", self.outstanding()),
+            ("outstanding_requests", self.stats.outstanding_requests),
             ("znode_count", stats.nodes),
             ("watch_count", self.connections().map(|c| c.watches).sum()),
             ("ephemerals_count", stats.ephemerals),

@@ -41,6 +41,10 @@ const HEADER_BYTES: usize = 8;
 /// When a connection ends, how long its last responses may take, and then how long the client may take to close.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// How long a large request keeps its share of `limits.in_flight_bytes` while it waits for the tree. That wait depends on the
+/// client's reading, and Kafka's producers need the same budget.
+const BUDGET_HOLD_MAX: Duration = Duration::from_millis(100);
+
 /// Why a connection ends.
 #[derive(Debug, thiserror::Error)]
 enum CloseReason {
@@ -355,13 +359,25 @@ impl Reader<'_> {
             accounting
                 .traffic
                 .received(frames.len() + usize::from(login_frame.is_some()), bytes);
-            if !frames.is_empty() {
-                send(&mut requests, ClientInput::Requests(frames)).await;
+            let forwarded = async {
+                if !frames.is_empty() {
+                    send(&mut requests, ClientInput::Requests(frames)).await;
+                }
+                match login_frame {
+                    Some(frame) => self.authenticate(frame, &mut requests, accounting).await,
+                    None => Ok(()),
+                }
+            };
+            let released = async {
+                sleep(BUDGET_HOLD_MAX).await;
+                drop(held);
+                pending().await
+            };
+            tokio::select! {
+                biased;
+                result = forwarded => result?,
+                never = released => return never,
             }
-            if let Some(frame) = login_frame {
-                self.authenticate(frame, &mut requests, accounting).await?;
-            }
-            drop(held);
             accounting.throttle(PRODUCED, bytes).await;
             self.deadlines.excuse(arrival.elapsed());
         }

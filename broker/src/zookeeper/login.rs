@@ -13,8 +13,9 @@ use crate::server::{Entrance, Turned, Visit, Visitors, turned_away};
 use crate::tls::{Stream, subject};
 use crate::tree::digest_id;
 use parking_lot::Mutex;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -45,6 +46,8 @@ pub struct Authenticator {
     failures: Arc<Mutex<Failures>>,
     /// Hashing a password takes milliseconds. At most half of the processors do it at once.
     password_checks: Arc<Semaphore>,
+    /// Each address has one place in the queue for `password_checks`, so a flood from one cannot delay the others.
+    places: Arc<Mutex<HashMap<IpAddr, Weak<Semaphore>>>>,
 }
 
 /// What the connection does with an auth packet.
@@ -82,6 +85,7 @@ impl Authenticator {
             metadata,
             visitors,
             failures: Arc::default(),
+            places: Arc::default(),
             password_checks: Arc::new(Semaphore::new(processors.div_ceil(2))),
         }
     }
@@ -136,6 +140,23 @@ impl Authenticator {
                 .enter(peer.ip(), LISTENER.into(), entered.encrypted),
         };
         Some((entered.stream, login))
+    }
+
+    async fn wait_for_turn(&self, address: IpAddr) -> Option<OwnedSemaphorePermit> {
+        let place = {
+            let mut places = self.places.lock();
+            places
+                .get(&address)
+                .and_then(Weak::upgrade)
+                .unwrap_or_else(|| {
+                    places.retain(|_, place| place.strong_count() > 0);
+                    let place = Arc::new(Semaphore::new(1));
+                    places.insert(address, Arc::downgrade(&place));
+                    place
+                })
+        };
+        let _queued = place.acquire().await.ok()?;
+        self.password_checks.clone().acquire_owned().await.ok()
     }
 
     /// Checks `user:password` against the SCRAM users, on a blocking thread.
@@ -214,8 +235,8 @@ impl ClientLogin {
             _ => return AuthOutcome::Forward,
         };
         let admission = self.admission.borrow().clone();
-        let turn = self.authenticator.password_checks.clone().acquire_owned();
-        let Ok(Ok(turn)) = tokio::time::timeout(PASSWORD_QUEUE_TIMEOUT, turn).await else {
+        let turn = self.authenticator.wait_for_turn(self.credentials.peer.ip());
+        let Ok(Some(turn)) = tokio::time::timeout(PASSWORD_QUEUE_TIMEOUT, turn).await else {
             self.refuse("too many passwords are waiting to be checked");
             return AuthOutcome::Overloaded;
         };

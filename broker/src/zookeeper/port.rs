@@ -45,6 +45,7 @@ pub fn tree_limits(config: &Config) -> tree::Limits {
         max_session_timeout_ms: z.max_session_timeout_ms,
         max_tree_bytes: z.max_tree_bytes as u64,
         max_watch_bytes: z.max_watch_bytes as u64,
+        max_unread_bytes: config.limits.unread_bytes,
         container_check_interval_ms: z.container_check_interval_ms,
     }
 }

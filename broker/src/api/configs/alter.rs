@@ -201,7 +201,9 @@ fn check_permission(
     wanted: &Wanted,
 ) -> Result<(), AlterConfigsError> {
     let needed = guarded(wanted.kind, &wanted.name);
-    if !services.may(context, Operation::AlterConfigs, needed) {
+    if !services.may(context, Operation::AlterConfigs, needed)
+        || wanted.kind == TOPIC && !services.may_configure(context, &wanted.name)
+    {
         return Err(AlterConfigsError::Denied(needed.kind));
     }
     if wanted.kind != BROKER || services.is_super_user(context) {

@@ -54,7 +54,7 @@ impl Harness {
             clock: time.clone(),
             wall_clock: time,
         };
-        let mut shard = TreeShard::new(settings, Arc::default());
+        let mut shard = TreeShard::new(settings, Arc::default(), Default::default());
         shard.lead(1);
         Self {
             shard,
@@ -69,7 +69,11 @@ impl Harness {
 
     /// A shard that has replayed `records`.
     pub fn replay<'a>(&self, records: impl IntoIterator<Item = &'a Encoded>) -> TreeShard {
-        let mut shard = TreeShard::new(self.shard.settings.clone(), Arc::default());
+        let mut shard = TreeShard::new(
+            self.shard.settings.clone(),
+            Arc::default(),
+            self.shard.unread.clone(),
+        );
         for (key, value) in records.into_iter().cloned() {
             shard
                 .replay(LogRecord {
@@ -157,7 +161,10 @@ impl Harness {
 
     pub fn open(&mut self, request: ConnectRequest, login: Login) -> TestClient {
         self.connections += 1;
-        let (id, outbox) = (ConnectionId(self.connections), Outbox::default());
+        let (id, outbox) = (
+            ConnectionId(self.connections),
+            Outbox::new(self.shard.unread.clone()),
+        );
         let client = TestClient {
             id,
             handshake: None,
@@ -236,12 +243,19 @@ impl Harness {
 
     /// Takes what the client's socket would get now.
     pub fn receive(&mut self, client: &mut TestClient) -> Vec<Frame> {
-        let taken = client.outbox.take();
-        client.is_closed = taken.is_closed;
-        if taken.wants_resume {
+        let (mut bytes, mut frames, mut wants_resume) = (BytesMut::new(), Vec::new(), false);
+        loop {
+            let taken = client.outbox.take();
+            client.is_closed = taken.is_closed;
+            wants_resume |= taken.wants_resume;
+            if taken.bytes.is_empty() {
+                break;
+            }
+            bytes.extend_from_slice(&taken.bytes);
+        }
+        if wants_resume {
             self.shard.handle(Message::Resume(client.id));
         }
-        let (mut bytes, mut frames) = (BytesMut::from(taken.frames), Vec::new());
         while let Some(frame) = split_frame(&mut bytes, usize::MAX).unwrap() {
             if client.handshake.is_none() {
                 client.handshake = Some(ConnectResponse::decode(frame).unwrap());

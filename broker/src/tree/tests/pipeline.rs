@@ -2,6 +2,7 @@
 
 use super::harness::*;
 use crate::coordinators::WriteClass;
+use crate::tree::overload::OVERLOAD_MS_MAX;
 use crate::tree::transaction::TRANSACTION_BYTES_MAX;
 use logd_proto::zookeeper::*;
 
@@ -181,4 +182,44 @@ fn bad_frames_get_an_error_or_a_disconnect() {
     assert!(!client.is_closed && !tree.has("/a"));
     tree.send_frame(client, 0, b"short"[..].into());
     assert!(tree.receive(client).is_empty() && client.is_closed);
+}
+
+/// Ten clients each ask for a node of 100 KB, and three replies exceed the limit.
+fn overload() -> (Harness, Vec<TestClient>) {
+    let mut tree = Harness::new();
+    let mut clients: Vec<_> = (0..10).map(|_| tree.connect()).collect();
+    tree.call(&mut clients[0], set("/", vec![0; 100_000]))
+        .unwrap();
+    tree.limits.lock().max_unread_bytes = 250_000;
+    clients
+        .iter_mut()
+        .for_each(|client| tree.send(client, get("/", false)));
+    assert_eq!(tree.shard.unread.get() / 100_000, 3);
+    (tree, clients)
+}
+
+#[test]
+fn clients_that_read_a_large_node_at_once_take_turns() {
+    let (mut tree, clients) = overload();
+    let pinging = &mut tree.connect();
+    tree.call(pinging, Request::Ping).unwrap();
+    for mut client in clients {
+        assert_eq!(tree.errors(&mut client), [ErrorCode::OK]);
+        tree.pass(OVERLOAD_MS_MAX / 2);
+    }
+    assert_eq!(tree.shard.unread.get(), 0);
+}
+
+#[test]
+fn clients_that_hold_all_output_memory_for_a_second_are_shed() {
+    let (mut tree, mut clients) = overload();
+    tree.pass(10);
+    tree.pass(OVERLOAD_MS_MAX - 10);
+    assert_eq!(tree.shard.leader.connections.len(), 10);
+    tree.pass(10);
+    assert_eq!(tree.shard.published.lock().slow_clients_total, 2);
+    assert_eq!(tree.errors(&mut clients[3]), [ErrorCode::OK]);
+    drop(clients);
+    tree.fail_over(0);
+    assert_eq!(tree.shard.unread.get(), 0);
 }

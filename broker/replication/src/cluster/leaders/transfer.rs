@@ -86,7 +86,13 @@ impl Cluster {
             avoided.clear();
         }
         let is_preferred = |disk| is_eligible(disk) && !avoided.contains(&disk);
-        partition.hand_over(is_preferred).await
+        match partition.hand_over(is_preferred).await {
+            // A slow start is better than a failover.
+            Err(ProposeError::ChangeRefused(_)) if !avoided.is_empty() => {
+                partition.hand_over(is_eligible).await
+            }
+            outcome => outcome,
+        }
     }
 
     /// Whether a transfer to `peer` would interrupt a service that this broker can provide.
