@@ -14,7 +14,7 @@ use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{self as rpc};
 use parking_lot::RwLock;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,9 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A message that a peer did not accept is sent again after this.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
+
+/// How long the claims of a topic wait for its metadata.
+const UNKNOWN_TOPIC_RETENTION: Duration = Duration::from_secs(3_600);
 
 type Key = (Uuid, i32);
 
@@ -78,6 +81,9 @@ const NO_CHANGE: u64 = 1;
 #[derive(Debug)]
 struct Table {
     claims: HashMap<Key, Claim>,
+    /// The topics of the last metadata, and since when other topics have had claims.
+    topics: HashSet<Uuid>,
+    unknown_since: HashMap<Uuid, Instant>,
     /// Own claims that have changed, with the number of the change.
     changes: BTreeMap<u64, Key>,
     last_change: u64,
@@ -87,6 +93,8 @@ impl Default for Table {
     fn default() -> Self {
         Self {
             claims: HashMap::new(),
+            topics: HashSet::new(),
+            unknown_since: HashMap::new(),
             changes: BTreeMap::new(),
             last_change: NO_CHANGE,
         }
@@ -120,7 +128,11 @@ impl Leaders {
     /// Disks that are being written to somewhere and do not vote there yet.
     pub fn learners(&self) -> BTreeSet<DiskId> {
         let table = self.table.read();
-        let learners = table.claims.values().flat_map(|claim| &claim.learners);
+        let current = table
+            .claims
+            .iter()
+            .filter(|((topic, _), _)| table.topics.contains(topic));
+        let learners = current.flat_map(|(_, claim)| &claim.learners);
         learners.copied().collect()
     }
 
@@ -174,12 +186,24 @@ impl Leaders {
         self.heard.send_replace(());
     }
 
-    /// Forgets partitions of topics that are gone.
-    pub fn retain(&self, exists: impl Fn(&Uuid) -> bool) {
-        self.table
-            .write()
-            .claims
-            .retain(|(topic, _), _| exists(topic));
+    /// Forgets the claims of deleted topics. `topics` are those of this broker's metadata.
+    ///
+    /// A claim can arrive before the metadata of its topic, and is not sent again. So the claims of
+    /// a topic that the metadata has never had are kept for a while.
+    pub fn retain_topics<T>(&self, topics: &BTreeMap<Uuid, T>, now: Instant) {
+        let table = &mut *self.table.write();
+        let previous = std::mem::replace(&mut table.topics, topics.keys().copied().collect());
+        let mut unknown_since = HashMap::new();
+        table.claims.retain(|(topic, _), _| {
+            if topics.contains_key(topic) || previous.contains(topic) {
+                return topics.contains_key(topic);
+            }
+            let since = table.unknown_since.get(topic).copied().unwrap_or(now);
+            let is_recent = now.duration_since(since) < UNKNOWN_TOPIC_RETENTION;
+            unknown_since.extend(is_recent.then_some((*topic, since)));
+            is_recent
+        });
+        table.unknown_since = unknown_since;
     }
 
     /// Own claims that changed after `since`, and the number to go on from.
@@ -464,6 +488,26 @@ mod tests {
             () = spread(&leaders, 1, standings, tell) => panic!("it ends with the peers"),
             () = told => {}
         }
+    }
+
+    #[test]
+    fn a_claim_waits_for_its_topics_metadata_and_goes_with_the_topic() {
+        let (leaders, start) = (Leaders::default(), Instant::now());
+        let (without, with) = (BTreeMap::new(), BTreeMap::from([(topic(), ())]));
+        let is_kept = |topics, now| {
+            leaders.retain_topics(topics, now);
+            leaders.get(&topic(), 0).is_some()
+        };
+        leaders.note(said(5, 2));
+        assert!(is_kept(&without, start) && is_kept(&without, start) && is_kept(&with, start));
+        assert!(!is_kept(&without, start), "the topic is deleted");
+
+        leaders.note(said(6, 2));
+        assert!(
+            is_kept(&without, start),
+            "a late claim looks like an early one"
+        );
+        assert!(!is_kept(&without, start + UNKNOWN_TOPIC_RETENTION));
     }
 
     #[test]

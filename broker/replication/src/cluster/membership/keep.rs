@@ -33,9 +33,8 @@ pub async fn follow_brokers(cluster: Arc<Cluster>, data_dir: PathBuf) {
         view.borrow_and_update();
         let wanted = cluster.peer_addresses();
         cluster.peers.set(&wanted);
-        cluster
-            .leaders()
-            .retain(|topic| cluster.view().topics.contains_key(topic));
+        let now = tokio::time::Instant::now();
+        cluster.leaders().retain_topics(&cluster.view().topics, now);
         let peers = wanted
             .into_iter()
             .map(|(disk, a)| (disk, (a.node_id, a.rpc)));
