@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 
 use crate::error::DeliveryError;
 
@@ -47,6 +47,8 @@ impl Future for Delivery {
     type Output = DeliveryResult;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<DeliveryResult> {
+        // Awaiting many completed deliveries must not keep the runtime from other tasks.
+        let budget = ready!(tokio::task::coop::poll_proceed(context));
         let mut reports = lock(&self.batch);
         let mut results = reports.results.iter();
         let Some((records, result)) = results.find(|(records, _)| records.contains(&self.index))
@@ -56,6 +58,7 @@ impl Future for Delivery {
             drop((reports, replaced));
             return Poll::Pending;
         };
+        budget.made_progress();
         let delta = (self.index - records.start) as i64;
         Poll::Ready(result.clone().map(|first| RecordMetadata {
             offset: first.offset.map(|offset| offset.saturating_add(delta)),
