@@ -33,6 +33,8 @@ struct State {
     frames: BytesMut,
     /// At most this part of `frames` is notifications.
     notification_bytes: usize,
+    /// The bytes that were taken from the front of `frames` and still occupy its allocation.
+    consumed: usize,
     is_closed: bool,
     /// The shard has paused the connection's requests until `frames` is shorter than this.
     resume_below: usize,
@@ -146,6 +148,10 @@ impl OutboxReader {
                 _ => std::mem::take(&mut state.frames).freeze(),
             };
             let left = state.frames.len();
+            state.consumed += bytes.len();
+            if state.consumed > left {
+                (state.frames, state.consumed) = (BytesMut::from(&state.frames[..]), 0);
+            }
             state.notification_bytes = state.notification_bytes.min(left);
             let wants_resume = left < state.resume_below;
             if wants_resume {

@@ -39,6 +39,17 @@ impl TreeShard {
         {
             self.shed_slow_clients();
         }
+        self.run_throttled();
+        if self.leader.throttled.is_empty() {
+            self.leader.overloaded_since = None;
+        } else {
+            self.leader
+                .timers
+                .wake(&Timer::Overload, self.now + CHECK_INTERVAL_MS);
+        }
+    }
+
+    pub(super) fn run_throttled(&mut self) {
         while !self.is_overloaded()
             && let Some(id) = self.leader.throttled.pop_front()
         {
@@ -46,13 +57,6 @@ impl TreeShard {
                 connection.is_throttled = false;
                 self.run_inputs(id);
             }
-        }
-        if self.leader.throttled.is_empty() {
-            self.leader.overloaded_since = None;
-        } else {
-            self.leader
-                .timers
-                .wake(&Timer::Overload, self.now + CHECK_INTERVAL_MS);
         }
     }
 

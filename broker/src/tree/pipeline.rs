@@ -53,7 +53,6 @@ impl TreeShard {
     /// Executes a connection's inputs until its output is full.
     pub(super) fn run_inputs(&mut self, id: ConnectionId) {
         let mut output_max = OUTPUT_BYTES_MAX;
-        let mut is_renewed = false;
         while let is_overloaded = self.is_overloaded()
             && let Some(connection) = self.leader.connections.get_mut(&id)
             && !connection.is_closing
@@ -78,9 +77,6 @@ impl TreeShard {
             }
             let Some(frame) = frame else { continue };
             connection.received += 1;
-            if !std::mem::replace(&mut is_renewed, true) {
-                self.renew_session(id);
-            }
             // These can visit many nodes for a small reply, so other connections get their turn.
             if let Some(opcode::GET_ALL_CHILDREN_NUMBER | opcode::GET_EPHEMERALS) = opcode {
                 output_max = 1;
@@ -111,12 +107,6 @@ impl TreeShard {
         let session = connection.session;
         let credentials = &connection.credentials;
         match (&connection.state, opcode) {
-            // The reply would suggest that the session lives.
-            (ConnectionState::AwaitingLogin { new_session: None }, _)
-                if !self.leader.sessions.contains_key(&session) =>
-            {
-                return self.disconnect(id);
-            }
             (_, opcode::PING) => return self.respond(reply(Ok(Reply::Empty))),
             (_, opcode::SASL) => {
                 // Clients read a token, here a null one, even beside an error.
@@ -262,6 +252,8 @@ impl TreeShard {
     }
 
     fn run_paused(&mut self) {
+        // First, or the connections that just made room would fill it again.
+        self.run_throttled();
         for id in std::mem::take(&mut self.leader.runnable) {
             self.run_inputs(id);
         }

@@ -150,7 +150,7 @@ impl TreeShard {
             (Some(timeout_ms), None) => {
                 let deadline = self.now + LOGIN_TIMEOUT_MS.min(timeout_ms.into());
                 self.leader.timers.wake(&Timer::Login(id), deadline);
-                self.renew_session(id);
+                self.on_activity(id);
                 self.respond(handshake(response));
             }
         }
@@ -263,6 +263,7 @@ impl TreeShard {
             SessionLease {
                 deadline,
                 is_overdue: false,
+                login_deadline: deadline + LOGIN_TIMEOUT_MS,
                 connection,
             },
         );
@@ -275,14 +276,37 @@ impl TreeShard {
         (self.leader.sessions.get(&session)?.connection == Some(id)).then_some(session)
     }
 
-    /// Also for a connection that waits for its login: its client has shown the session's password,
-    /// and takes any answer for a renewal.
-    pub(super) fn renew_session(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.leader.connections.get(&id)
-            && let Some(lease) = self.leader.sessions.get_mut(&connection.session)
-        {
-            lease.deadline = self.now + Millis::from(connection.timeout_ms);
-            lease.is_overdue = false;
+    /// Returns false if the session has ended, or this connection cannot renew it.
+    ///
+    /// A client that has yet to log in takes any answer for a renewal, so it renews too. But only for a
+    /// while: one whose user is gone must not keep its locks by reconnecting.
+    fn renew_session(&mut self, id: ConnectionId) -> bool {
+        let Some(connection) = self.leader.connections.get(&id) else {
+            return false;
+        };
+        let Some(lease) = self.leader.sessions.get_mut(&connection.session) else {
+            return false;
+        };
+        let deadline = self.now + Millis::from(connection.timeout_ms);
+        if lease.connection == Some(id) {
+            lease.login_deadline = deadline + LOGIN_TIMEOUT_MS;
+        } else if self.now > lease.login_deadline {
+            return false;
+        }
+        (lease.deadline, lease.is_overdue) = (deadline, false);
+        true
+    }
+
+    /// Renews a session for its client's activity. Closes a connection that resumes it in vain, since
+    /// any answer would suggest that the session lives.
+    pub(super) fn on_activity(&mut self, id: ConnectionId) {
+        let state = self.leader.connections.get(&id).map(|c| &c.state);
+        let is_resuming = matches!(
+            state,
+            Some(ConnectionState::AwaitingLogin { new_session: None })
+        );
+        if !self.renew_session(id) && is_resuming {
+            self.disconnect(id);
         }
     }
 

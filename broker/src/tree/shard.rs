@@ -127,12 +127,17 @@ impl Shard for TreeShard {
                 }
             }
             Message::Input(id, input) => {
+                // On arrival, since the connection may be paused through no fault of its client.
+                shard.on_activity(id);
                 if let Some(connection) = shard.leader.connections.get_mut(&id) {
                     connection.inputs.push_back(input);
                     shard.run_inputs(id);
                 }
             }
-            Message::Resume(id) => shard.run_inputs(id),
+            Message::Resume(id) => {
+                shard.on_activity(id);
+                shard.run_inputs(id);
+            }
             Message::EndSession(id) => match shard.session_of(id) {
                 Some(session) => shard.expire_session(session),
                 None => shard.disconnect(id),

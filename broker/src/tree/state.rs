@@ -18,6 +18,9 @@ use std::sync::Arc;
 /// How many watches of closed connections are removed between two messages.
 const WATCH_BURST: usize = 5_000;
 
+/// A closed connection always gets a backlog up to this size, which may tell why it was closed.
+const LAST_REPLIES_BYTES_MAX: usize = 4096;
+
 pub(super) struct TreeShard {
     /// Includes the transactions in `queue`.
     pub store: Store,
@@ -75,6 +78,8 @@ pub(super) struct SessionLease {
     pub deadline: Millis,
     /// The deadline has passed once, and been extended for requests that may be waiting.
     pub is_overdue: bool,
+    /// Until then, connections that have not logged in yet may renew the session.
+    pub login_deadline: Millis,
     pub connection: Option<ConnectionId>,
 }
 
@@ -142,7 +147,9 @@ impl TreeShard {
             return;
         };
         // The backlog of a closed connection can no longer be shed.
-        if self.unread.get() > self.limits.max_unread_bytes / 2 {
+        if self.unread.get() > self.limits.max_unread_bytes / 2
+            && connection.outbox.unread() > LAST_REPLIES_BYTES_MAX
+        {
             connection.outbox.abort();
         }
         self.leader.watches.remove_connection(id);

@@ -98,7 +98,7 @@ fn on_a_full_disk_reads_deletes_and_sessions_continue() {
 }
 
 #[test]
-fn a_client_that_reads_nothing_holds_little_memory_and_expires() {
+fn a_client_that_reads_nothing_holds_little_memory() {
     let mut tree = Harness::new();
     let client = &mut tree.connect();
     tree.call(client, set("/", vec![0; 600_000])).unwrap();
@@ -113,6 +113,12 @@ fn a_client_that_reads_nothing_holds_little_memory_and_expires() {
     tree.pass(TIMEOUT_MS - 1);
     tree.send(client, Request::Ping);
     tree.expire_after(1);
+    assert_eq!(
+        tree.shard.leader.sessions.len(),
+        1,
+        "a ping counts while it waits"
+    );
+    tree.expire_after(TIMEOUT_MS);
     tree.commit();
     assert!(tree.resume(client).is_expired());
 }
@@ -203,6 +209,8 @@ fn clients_that_read_a_large_node_at_once_take_turns() {
     let (mut tree, clients) = overload();
     let pinging = &mut tree.connect();
     tree.call(pinging, Request::Ping).unwrap();
+    let stranger = &tree.connect_as(Some(pinging), crate::tree::Login::Done(user("other")));
+    assert!(stranger.is_expired(), "a last reply is not discarded");
     for mut client in clients {
         assert_eq!(tree.errors(&mut client), [ErrorCode::OK]);
         tree.pass(OVERLOAD_MS_MAX / 2);

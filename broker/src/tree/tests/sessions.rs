@@ -201,3 +201,20 @@ fn digests_before_a_login_count_and_auth_replies_have_the_xid_and_no_zxid() {
         previous = Some(client);
     }
 }
+
+#[test]
+fn a_client_that_cannot_log_in_again_loses_its_session() {
+    let mut tree = Harness::new();
+    let holder = &mut tree.connect_as(None, Login::Done(user("deleted")));
+    tree.call(holder, ephemeral("/lock")).unwrap();
+    let answered = [(); 4].map(|()| {
+        tree.expire_after(TIMEOUT_MS / 2);
+        tree.connect_as(Some(holder), Login::Required)
+            .handshake
+            .is_some()
+    });
+    assert_eq!(answered, [true, true, true, false]);
+    assert!(tree.has("/lock"), "the last answer's promise holds");
+    tree.expire_after(TIMEOUT_MS / 2);
+    assert!(!tree.has("/lock"));
+}
