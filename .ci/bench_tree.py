@@ -31,6 +31,8 @@ ROUNDS = 3
 SMALL_TREE = ["-root", "/small", "-nodes", 10_000]
 LOCK_TTL_SECONDS = 4
 HAND_OVERS = 15
+# On a busy machine, ZooKeeper needs minutes to load the large tree.
+STEP_DEADLINE = 600
 
 
 def cpu_seconds(pid: int) -> float:
@@ -63,7 +65,7 @@ class Bench:
         """Adds the CPU time of all servers and of the load generator, in microseconds per operation."""
         before = self.server_cpu_seconds()
         with self.start_load(command, *flags) as program:
-            result: dict[str, float] = program.receive(3 * DEADLINE)
+            result: dict[str, float] = program.receive(STEP_DEADLINE)
             generator = cpu_seconds(program.process.pid)
         per_operation = 1e6 / result["operations"]
         return result | {"server_cpu": (self.server_cpu_seconds() - before) * per_operation, "generator_cpu": generator * per_operation}
@@ -199,10 +201,10 @@ def watches(bench: Bench) -> None:
                 time.sleep(bench.options.seconds)
             stack.enter_context(producer.timing(bench, "while watches are set and fire"))
         program = stack.enter_context(bench.start_load("watch", *tree))
-        bench.add("Setting a watch on each node, s", program.receive()["seconds"])
+        bench.add("Setting a watch on each node, s", program.receive(STEP_DEADLINE)["seconds"])
         bench.settle()
         bench.add("Largest replica with the watches: anonymous memory, MB", bench.largest("RssAnon"))
-        program.ask("fire", 2 * DEADLINE)
+        program.ask("fire", STEP_DEADLINE)
 
 
 def outage(bench: Bench, name: str, inject: Callable[[Any], object]) -> Any:
@@ -214,7 +216,7 @@ def outage(bench: Bench, name: str, inject: Callable[[Any], object]) -> Any:
     with bench.start_load("failover") as program:
         program.receive()
         inject(leader)
-        result = program.ask("injected", 2 * DEADLINE)
+        result = program.ask("injected", STEP_DEADLINE)
     bench.add(f"{name}: gap in service, s", result["gap"])
     bench.add(f"{name}: longest gap of a client, s", result["client_gap"])
     bench.add(f"{name}: sessions lost of 30", result["lost"])

@@ -23,7 +23,7 @@ const (
 	xidPing         = -2
 
 	sessionTimeout = 40 * time.Second
-	ioTimeout      = 2 * time.Minute
+	ioTimeout      = 10 * time.Minute
 	bufferBytes    = 256 << 10
 )
 
