@@ -16,6 +16,8 @@ from harness.wire import Reader
 Request = tuple[Any, ...]
 OPEN_ACL = ((31, "world", "anyone"),)
 NOTIFICATION_XID = -1
+# A session sends no pings, so it must outlast a test's pauses.
+SESSION_TIMEOUT_MS = 600_000
 FIXED_XIDS = {"auth": -4, "setWatches": -8, "setWatches2": -8}
 ERRORS = {
     0: "ok", -2: "RuntimeInconsistency", -5: "MarshallingError", -6: "Unimplemented", -8: "BadArguments", -101: "NoNode", -102: "NoAuth",
@@ -142,7 +144,7 @@ class Session:
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self.tls:
             self.socket = self.tls.wrap_socket(self.socket, server_hostname=HOST)
-        self.socket.sendall(buffer(struct.pack(">iqiq", 0, self.last_zxid, 40_000, self.id) + buffer(self.password) + b"\0"))
+        self.socket.sendall(buffer(struct.pack(">iqiq", 0, self.last_zxid, SESSION_TIMEOUT_MS, self.id) + buffer(self.password) + b"\0"))
         reader = self.read_frame()
         _, timeout, self.id = struct.unpack(">iiq", reader.take(16))
         assert timeout > 0, "the session has expired"

@@ -14,7 +14,7 @@ from harness import broker as brokers
 from harness.broker import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
-from zookeeper.protocol import Session
+from zookeeper.protocol import SESSION_TIMEOUT_MS, Session
 
 HERE = pathlib.Path(__file__).resolve().parent
 # These JVMs are short-lived or mostly idle, so the optimizing compiler costs more than it saves.
@@ -90,7 +90,7 @@ class ZooKeeper(brokers.Broker):
     def command(self) -> list[str]:
         config = self.home / "zoo.cfg"
         config.write_text(f"tickTime=2000\ndataDir={self.data}\nclientPortAddress={HOST}\nclientPort={self.port}\nmaxClientCnxns=0\n"
-                          "admin.enableServer=false\n4lw.commands.whitelist=*\nextendedTypesEnabled=true\nforceSync=no\n")
+                          f"maxSessionTimeout={SESSION_TIMEOUT_MS}\nadmin.enableServer=false\n4lw.commands.whitelist=*\nextendedTypesEnabled=true\nforceSync=no\n")
         return [*JAVA, *self.properties, "-cp", f"{install('zookeeper')}/*", "org.apache.zookeeper.server.ZooKeeperServerMain", str(config)]
 
     def answers(self) -> bool:
@@ -105,7 +105,7 @@ class Ensemble(brokers.Cluster):
         self.tls = tls
         self.ports = [free_port() for _ in self.brokers]
         for broker, port in zip(self.brokers, self.ports, strict=True):
-            broker.settings = {"LOGD_ZOOKEEPER__LISTEN": f"{HOST}:{port}", **(settings or {})}
+            broker.settings = {"LOGD_ZOOKEEPER__LISTEN": f"{HOST}:{port}", "LOGD_ZOOKEEPER__MAX_SESSION_TIMEOUT_MS": str(SESSION_TIMEOUT_MS), **(settings or {})}
 
     def __enter__(self) -> "Ensemble":
         try:
