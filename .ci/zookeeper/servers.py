@@ -105,7 +105,8 @@ class Ensemble(brokers.Cluster):
         self.tls = tls
         self.ports = [free_port() for _ in self.brokers]
         for broker, port in zip(self.brokers, self.ports, strict=True):
-            broker.settings = {"LOGD_ZOOKEEPER__LISTEN": f"{HOST}:{port}", "LOGD_ZOOKEEPER__MAX_SESSION_TIMEOUT_MS": str(SESSION_TIMEOUT_MS), **(settings or {})}
+            broker.settings = {"LOGD_ZOOKEEPER__LISTEN": f"{HOST}:{port}", "LOGD_ZOOKEEPER__MAX_SESSION_TIMEOUT_MS": str(SESSION_TIMEOUT_MS)}
+            broker.settings |= settings or {}
 
     def __enter__(self) -> "Ensemble":
         try:
