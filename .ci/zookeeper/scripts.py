@@ -59,23 +59,24 @@ class Generator:
         return tuple((self.pick([31, self.random.randrange(32)], [0, 63, -1]), *self.pick(IDENTITIES, ODD_IDENTITIES))
                      for _ in range(self.random.randint(1, 3)))
 
-    def create(self) -> Request:
+    def create(self, in_multi: bool) -> Request:
         name = self.random.choice(["create", "create", "create2", "create2", "createContainer", "createTTL"])
         modes = {"createContainer": [4], "createTTL": [5, 6]}.get(name, [0, 0, 0, 0, 1, 2, 3])
-        mode = self.pick(modes, list(range(-1, 8)))
+        # In a multi, ZooKeeper ignores a TTL that the mode does not take, and logd rejects it. Client libraries do not send this.
+        mode = self.pick(modes, modes if in_multi and name == "createTTL" else list(range(-1, 8)))
         path = self.random.choice(["~/", "~/a/"]) if mode in (2, 3, 6) and self.random.random() < 0.3 else self.path()
         # No negative TTL: with a mode that takes none, it stops ZooKeeper 3.9.6.
         ttl = [self.pick([3_600_000], [0, 2**40 - 1, 2**40])] if name == "createTTL" else []
         return (name, path, self.data(), self.acl(), mode, *ttl)
 
-    def write(self) -> Request:
+    def write(self, in_multi: bool = False) -> Request:
         match self.random.randrange(4):
             case 0:
                 return ("delete", self.path(), self.version())
             case 1:
                 return ("setData", self.path(), self.data(), self.version())
             case _:
-                return self.create()
+                return self.create(in_multi)
 
     def request(self) -> Request:
         match self.random.choices(["write", "read", "multi", "setACL", "watch", "other"], [8, 6, 3, 1, 3, 2])[0]:
@@ -84,7 +85,7 @@ class Generator:
             case "read":
                 return (self.random.choice(["exists", "getData", "getChildren", "getChildren2"]), self.path(), self.random.random() < 0.6)
             case "multi":
-                return ("multi", [self.write() if self.random.random() < 0.8 else ("check", self.path(), self.version())
+                return ("multi", [self.write(in_multi=True) if self.random.random() < 0.8 else ("check", self.path(), self.version())
                                   for _ in range(self.random.randrange(4))])
             case "setACL":
                 return ("setACL", self.path(), self.acl(), self.version())

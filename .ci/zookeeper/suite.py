@@ -89,12 +89,12 @@ def run_isolated(command: Sequence[str], directory: pathlib.Path, variables: dic
         subprocess.run(isolated, cwd=directory, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log, timeout=CLASS_TIME_LIMIT)
 
 
-def run(options: argparse.Namespace, tests: Sequence[str], expectations: Expectations, run_class: RunClass) -> None:
+def run(options: argparse.Namespace, tests: Sequence[str], expectations: Expectations, run_class: RunClass, omit: Sequence[str] = ()) -> None:
     """Runs the selected tests, prints the counts and everything unexpected, and exits with the verdict."""
     problems = expectations.mismatches(tests)
     if options.zookeeper:
         expectations.outcomes.clear()
-    selected = [test for test in tests if any(fnmatch.fnmatchcase(test, pattern) for pattern in options.only)]
+    selected = [test for test in tests if test not in omit and any(fnmatch.fnmatchcase(test, pattern) for pattern in options.only)]
     results = {test: Result(EXCLUDED) for test in selected if expectations.outcome(test) == EXCLUDED}
     classes = collections.defaultdict(list)
     for test in selected:
