@@ -16,6 +16,7 @@ use logd_proto::rpc::admin::{
 };
 use parking_lot::{Condvar, Mutex};
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::sync::oneshot;
@@ -251,10 +252,21 @@ impl Broker {
         let logs = std::fs::read_dir(self.config.node.data_dir.join("logs")).expect("the logs");
         let files = logs.flatten().flat_map(|log| std::fs::read_dir(log.path()));
         let segments = files.flatten().flatten().map(|file| file.path());
-        let mut segments = segments.filter(|path| path.extension().is_some_and(|e| e == "log"));
-        segments.any(|path| {
-            let bytes = std::fs::read(path).ok();
-            bytes.is_none_or(|bytes| String::from_utf8_lossy(&bytes).contains(text))
+        let segments = segments.filter(|path| path.extension().is_some_and(|e| e == "log"));
+        // All are opened first: compaction replaces some file during any long scan.
+        let opened: Vec<_> = segments.map(std::fs::File::open).collect();
+        opened.into_iter().any(|file| {
+            let mut bytes = Vec::new();
+            if file
+                .and_then(|mut file| file.read_to_end(&mut bytes))
+                .is_err()
+            {
+                return true;
+            }
+            // Searching megabytes of filler is slow without optimisation.
+            let is_filler = |page: &[u8]| page[1..] == page[..page.len() - 1];
+            let pages: Vec<_> = bytes.chunks(4096).filter(|page| !is_filler(page)).collect();
+            String::from_utf8_lossy(&pages.concat()).contains(text)
         })
     }
 
