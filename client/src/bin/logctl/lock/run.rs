@@ -1,4 +1,4 @@
-//! `logctl lock run`: holds the session and the lock, and keeps the [supervisor](super::supervisor) informed.
+//! `logctl lock run`: holds the session and the lock, and keeps the supervisor informed.
 
 use std::ffi::OsString;
 use std::future::pending;
