@@ -10,6 +10,7 @@
 //! | 6 | transactions |
 //! | 7 | groups of the consumer protocol (KIP-848); the peer messages `ServiceRequest` and `ListRecordTimestamps` |
 //! | 8 | the ZooKeeper tree: its internal topic, and the relay of its clients between brokers |
+//! | 9 | failover with two replicas; witnesses; gossip of load; the object store and its access keys |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -22,7 +23,7 @@ use std::fmt;
 pub struct FeatureLevel(u32);
 
 /// What this build understands: the last line of the table above.
-pub const BUILD: FeatureLevel = FeatureLevel(8);
+pub const BUILD: FeatureLevel = FeatureLevel(9);
 
 impl FeatureLevel {
     /// Builds below it cannot open data directories of format 2.
@@ -39,6 +40,15 @@ impl FeatureLevel {
 
     /// Builds below it neither serve nor protect the topic of the ZooKeeper tree.
     pub const TREE: Self = Self(8);
+
+    /// Builds below it know neither witnesses nor the failover of a partition with two replicas.
+    pub const TWO_REPLICAS: Self = Self(9);
+
+    /// Builds below it do not know the peer messages that carry gossip and partition load.
+    pub const GOSSIP: Self = Self(9);
+
+    /// Builds below it neither serve nor protect the topics of the object store, and know no access keys.
+    pub const OBJECTS: Self = Self(9);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);
