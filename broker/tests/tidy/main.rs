@@ -170,11 +170,13 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
         "cluster::handle",
         &[
             "cluster::leaders",
+            "cluster::load",
             "cluster::membership",
             "cluster::metadata",
             "cluster::replicas",
         ],
     ),
+    ("cluster::load", &["cluster::metadata"]),
     ("cluster::metadata", &[]),
     ("config::live", &["config::start", "config::topic"]),
     ("config::start", &["config::group", "config::topic"]),

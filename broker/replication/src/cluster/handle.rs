@@ -4,6 +4,8 @@
 //! command is applied, and for a new topic when its partitions serve.
 
 use super::leaders::table::Leaders;
+use super::load::report::LoadView;
+use super::load::table::LoadTable;
 use super::membership::identity::Identity;
 use super::membership::lineage::{Lineage, Surpassed};
 use super::membership::seen::Seen;
@@ -59,6 +61,7 @@ pub struct Cluster {
     view: View,
     pub(super) peers: Peers,
     leaders: Arc<Leaders>,
+    load: Arc<LoadTable>,
     pub(super) vetting: Arc<Vetting>,
     identity: Arc<Identity>,
     pub(super) registry: Arc<Registry>,
@@ -117,6 +120,7 @@ impl Cluster {
             view,
             peers: around.peers.clone(),
             leaders: around.leaders.clone(),
+            load: Arc::default(),
             vetting: around.vetting.clone(),
             identity: around.identity.clone(),
             registry: around.registry.clone(),
@@ -171,6 +175,16 @@ impl Cluster {
 
     pub fn leaders(&self) -> &Arc<Leaders> {
         &self.leaders
+    }
+
+    /// The last known load of every registered broker. It needs no metadata quorum.
+    pub fn loads(&self) -> LoadView {
+        self.load.view(&self.view())
+    }
+
+    /// Where load is recorded.
+    pub fn load_table(&self) -> &Arc<LoadTable> {
+        &self.load
     }
 
     /// Which brokers were heard a moment ago, and which of them have heard this one.
