@@ -102,6 +102,9 @@ pub struct Flags {
     pub seed: Vec<String>,
     #[arg(long, global = true, help = meaning("node.insecure"))]
     pub insecure: bool,
+    /// Run as a witness, which votes on the cluster metadata and holds no partitions (node.role)
+    #[arg(long, global = true)]
+    pub witness: bool,
 }
 
 /// What the settings' own page says of a key, so that a flag is never explained in other words.
@@ -114,6 +117,7 @@ fn meaning(key: &str) -> String {
 impl Flags {
     fn overrides(&self) -> Overrides {
         let insecure = self.insecure.then(|| "true".to_owned());
+        let role = self.witness.then(|| "witness".to_owned());
         let seeds = (!self.seed.is_empty()).then(|| self.seed.join(","));
         let given = [
             ("node.data_dir", "--data-dir", &self.data_dir),
@@ -130,6 +134,7 @@ impl Flags {
             ),
             ("node.seeds", "--seed", &seeds),
             ("node.insecure", "--insecure", &insecure),
+            ("node.role", "--witness", &role),
         ];
         given
             .into_iter()

@@ -1,6 +1,6 @@
 //! DescribeCluster: the brokers, with the addresses advertised for the listener that was asked.
 
-use super::metadata::brokers;
+use super::metadata::{brokers, listed_controller};
 use super::{Context, Services, errors, operations};
 use logd_proto::messages::describe_cluster_response::DescribeClusterBroker;
 use logd_proto::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -37,6 +37,8 @@ pub fn describe(
     }
     let cluster = &services.cluster;
     let brokers = brokers(&cluster.view(), &context.listener);
+    let controller = cluster.controller().unwrap_or(cluster.node_id());
+    let controller_id = listed_controller(services, controller, &brokers);
     let known = brokers.into_iter().map(|b| {
         message!(DescribeClusterBroker {
             broker_id: b.node_id,
@@ -50,7 +52,7 @@ pub fn describe(
         error_message: None,
         endpoint_type: BROKERS,
         cluster_id: cluster.cluster_id().into(),
-        controller_id: cluster.controller().unwrap_or(cluster.node_id()),
+        controller_id,
         brokers: known
             .filter(|b| request.include_fenced_brokers || !b.is_fenced)
             .collect(),

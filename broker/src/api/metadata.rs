@@ -68,11 +68,13 @@ pub async fn answer(
             operations::told(&services, &context, asked, Resource::topic(&name));
     }
     let state = services.cluster.view();
+    let brokers = told_of(brokers(&state, &context.listener), &away, &topics);
+    // Any broker forwards admin requests, so the one that was asked is as good a controller as any.
+    let controller_id = listed_controller(&services, services.cluster.node_id(), &brokers);
     message!(MetadataResponse {
-        brokers: told_of(brokers(&state, &context.listener), &away, &topics),
+        brokers,
         cluster_id: Some(services.cluster.cluster_id().into()),
-        // Any broker forwards admin requests, so the one that was asked is as good a controller as any.
-        controller_id: services.cluster.node_id(),
+        controller_id,
         topics,
         cluster_authorized_operations: operations::told_of_cluster(
             &services,
@@ -82,10 +84,27 @@ pub async fn answer(
     })
 }
 
+/// The controller that clients are told of. They must find it among `brokers`, so a live broker
+/// stands in for a witness.
+pub fn listed_controller(
+    services: &Services,
+    controller: i32,
+    brokers: &[MetadataResponseBroker],
+) -> i32 {
+    let cluster = &services.cluster;
+    if !cluster.view().is_witness(controller) {
+        return controller;
+    }
+    let listed = brokers.iter().map(|b| b.node_id);
+    let stand_in = listed.min_by_key(|node| !cluster.is_alive(*node));
+    stand_in.unwrap_or(-1)
+}
+
 /// Brokers with their addresses on this listener. A broker without it is left out, as in Kafka.
+/// So are witnesses, like Kafka's controller-only nodes: tools would assign replicas to them.
 pub fn brokers(state: &ClusterState, listener: &str) -> Vec<MetadataResponseBroker> {
     let reach = |b: &crate::cluster::BrokerInfo| b.listeners.get(listener).cloned();
-    let brokers = state.brokers.values().filter_map(|b| Some((b, reach(b)?)));
+    let brokers = state.data_brokers().filter_map(|b| Some((b, reach(b)?)));
     brokers
         .map(|(b, (host, port))| {
             message!(MetadataResponseBroker {

@@ -19,6 +19,7 @@ pub(super) fn broker_spec(config: &Config, disk: &Disk, bound: &Bound) -> Broker
     BrokerSpec {
         start: disk.identity().start,
         rack: config.node.rack.clone(),
+        witness: config.node.witness,
         rpc_addr: advertised_rpc(config, bound),
         seeds: config.node.seeds.clone(),
         listeners: bound

@@ -162,6 +162,7 @@ impl Ready {
             feature_version: broker.features.number(),
             vitals: said.and_then(|s| s.vitals),
             clock_ahead_ms: clock_ahead_ms.flatten(),
+            witness: view.is_witness(broker.id),
         }
     }
 

@@ -235,6 +235,23 @@ impl Admin for Control {
         Ok(Response::new(api::Done {}))
     }
 
+    async fn alter_replication_factor(
+        &self,
+        request: Request<api::AlterReplicationFactorRequest>,
+    ) -> Answer<api::AlterReplicationFactorResponse> {
+        let cluster = &self.ready_for(&request, Needed::Alter)?.cluster;
+        let (wanted, view) = (request.into_inner(), cluster.view());
+        let unknown = || Status::not_found(format!("there is no topic {:?}", wanted.topic));
+        let topic = view.topic(&wanted.topic).ok_or_else(unknown)?;
+        let results = cluster
+            .alter_replication_factor(&view, topic, wanted.replication_factor, wanted.dry_run)
+            .await
+            .map_err(|e| status::replication_factor(&e))?;
+        let moves = results.iter().map(|(m, r)| (m, status::refusal(r)));
+        let moves = planned(&view, moves).moves;
+        Ok(Response::new(api::AlterReplicationFactorResponse { moves }))
+    }
+
     async fn move_partition(
         &self,
         request: Request<api::MovePartitionRequest>,

@@ -1,7 +1,8 @@
 //! The one table from the cluster's errors to gRPC statuses.
 
 use crate::cluster::{
-    DutyError, ElectError, MoveError, MoveRefusal, RecoverError, RecoveryRefusal, TrustError,
+    DutyError, ElectError, MoveError, MoveRefusal, RecoverError, RecoveryRefusal,
+    ReplicationFactorError, TrustError,
 };
 use tonic::{Code, Status};
 
@@ -42,6 +43,16 @@ pub fn moved(error: &MoveError) -> Status {
             Code::InvalidArgument
         }
         MoveError::Leaderless | MoveError::Unavailable(_) => Code::Unavailable,
+    };
+    Status::new(code, error.to_string())
+}
+
+pub fn replication_factor(error: &ReplicationFactorError) -> Status {
+    let code = match error {
+        ReplicationFactorError::OutOfRange => Code::InvalidArgument,
+        ReplicationFactorError::TooFewBrokers { .. }
+        | ReplicationFactorError::BelowMinInsyncReplicas { .. } => Code::FailedPrecondition,
+        ReplicationFactorError::Unavailable(_) => Code::Unavailable,
     };
     Status::new(code, error.to_string())
 }

@@ -131,7 +131,9 @@ impl Router {
         loop {
             self.topic_wanted.notified().await;
             let mut view = self.cluster.watch();
-            let joined = view.wait_for(|state| state.brokers.len() >= seeds.min(SEEDS_AWAITED_MAX));
+            let joined = view.wait_for(|state| {
+                state.brokers.len() >= seeds || state.data_brokers().count() >= SEEDS_AWAITED_MAX
+            });
             drop(timeout_at(seeds_deadline, joined).await);
             match self.local.tree.ensure_topic().await {
                 Ok(_) if last_error.take().is_some() => {

@@ -179,6 +179,7 @@ async fn come(
     let spec = BrokerSpec {
         start,
         rack: None,
+        witness: false,
         rpc_addr: home.rpc.to_string(),
         seeds,
         listeners: BTreeMap::new(),

@@ -65,4 +65,5 @@ mod trap_table;
 mod unread;
 mod vanishing_members;
 mod warm_standby;
+mod witness;
 mod zookeeper;

@@ -26,6 +26,13 @@ pub const TABLE: &[Row] = &[
         "The broker's rack (failure domain); empty for none.",
     ),
     row(
+        "node.role",
+        "logd.node.role",
+        Kind::String,
+        Applies::AtRestart,
+        "broker, or witness: a node that votes on the cluster metadata and holds no partitions.",
+    ),
+    row(
         "node.seeds",
         "logd.node.seeds",
         Kind::List,
@@ -125,8 +132,8 @@ pub const TABLE: &[Row] = &[
         "default.replication.factor",
         Kind::Int,
         Applies::AtOnce,
-        "Default replication factor for new topics; 0: 3 with at least three brokers, otherwise \
-         1.",
+        "Default replication factor for new topics; 0: 3 with at least three brokers, 2 with two \
+         and a witness, otherwise 1.",
     ),
     row(
         "topics.offsets_partitions",

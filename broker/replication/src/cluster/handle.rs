@@ -347,7 +347,8 @@ impl Cluster {
             Ok(command) => command,
             Err(e) => return failed(format!("the command does not decode: {e}"), false),
         };
-        if let (Command::RegisterBroker(info), Some(names)) = (&command, by)
+        if let (Command::RegisterBroker(info) | Command::RegisterWitness(info), Some(names)) =
+            (&command, by)
             && let Err(why) = self.view().vouch(names, info.replica, Some(&info.rpc))
         {
             return failed(why.to_string(), false);

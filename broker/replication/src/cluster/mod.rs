@@ -18,6 +18,7 @@ pub use changes::access::{ACLS_MAX, AlterAccessError, QUOTAS_MAX, USERS_MAX};
 pub use changes::add_partitions::{CreatePartitionsError, NewPartitions};
 pub use changes::group_settings::{AlterGroupError, GROUPS_MAX};
 pub use changes::operate::{ElectError, MemberState, MoveError, QuorumState};
+pub use changes::replication_factor::ReplicationFactorError;
 pub use changes::settings::AlterBrokerError;
 pub use changes::topic_configs::AlterTopicError;
 pub use changes::topics::{CreateTopicError, CreatedTopic, DeleteTopicError, NewTopic};

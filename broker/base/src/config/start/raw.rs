@@ -32,6 +32,8 @@ pub struct Node {
     pub data_dir: String,
     /// The failure domain this broker stands in; empty for none.
     pub rack: String,
+    /// `broker`, or `witness`: the node votes on the metadata and holds no partitions.
+    pub role: String,
     /// Broker-to-broker addresses of the cluster's first brokers, each of one broker; this one's
     /// may be among them. They form a new cluster when all their lists lead to the same brokers.
     /// Empty: this broker is a cluster of its own.
@@ -50,6 +52,7 @@ impl Default for Node {
         Self {
             data_dir: "./logd-data".into(),
             rack: String::new(),
+            role: "broker".into(),
             seeds: Vec::new(),
             insecure: false,
             shutdown_timeout_ms: 30_000,

@@ -60,6 +60,7 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     pub seeds: Vec<String>,
     pub rack: Option<String>,
+    pub witness: bool,
     pub shutdown_timeout: Duration,
     /// 0: it rises by itself.
     pub feature_level_max: u32,
@@ -209,6 +210,7 @@ impl TryFrom<Raw> for Config {
             node: NodeConfig {
                 data_dir: PathBuf::from(n.data_dir),
                 seeds: n.seeds,
+                witness: is_witness(&n.role)?,
                 rack: Some(n.rack).filter(|r| !r.is_empty()),
                 shutdown_timeout: Duration::from_millis(n.shutdown_timeout_ms),
                 feature_level_max: n.feature_level_max,
@@ -343,6 +345,18 @@ impl Config {
             log_level: level(&raw.log.level)?,
             ..self.clone()
         })
+    }
+}
+
+fn is_witness(role: &str) -> Result<bool, ConfigError> {
+    match role {
+        "broker" => Ok(false),
+        "witness" => Ok(true),
+        other => Err(ConfigError::Range {
+            key: "node.role",
+            value: format!("`{other}`"),
+            allowed: "broker or witness".into(),
+        }),
     }
 }
 

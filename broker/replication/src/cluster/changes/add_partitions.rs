@@ -123,6 +123,11 @@ fn assigned(
                 "Broker {node} is not registered, or is being decommissioned."
             ));
         }
+        if let Some(node) = state.witness_among(replicas) {
+            return wrong(format!(
+                "Broker {node} is a witness, which holds no partitions."
+            ));
+        }
         if replicas.iter().collect::<BTreeSet<_>>().len() != width {
             return wrong(format!("{replicas:?} names a broker twice."));
         }
@@ -147,6 +152,7 @@ impl Topic {
 impl ClusterState {
     pub(in crate::cluster) fn add_partitions(&mut self, added: Addition) -> Answer {
         let nodes = added.partitions.iter().flatten();
+        let witness = self.witness_among(nodes.clone());
         let gone = nodes.copied().find(|node| !takes(self, *node));
         let Some(topic) = self.topics.get_mut(&added.topic.0) else {
             return Answer::Refused(Refusal::UnknownTopic);
@@ -161,6 +167,9 @@ impl ClusterState {
         }
         if let Some(node) = gone {
             return Answer::Refused(Refusal::UnknownBroker(node));
+        }
+        if let Some(node) = witness {
+            return Answer::Refused(Refusal::Witness(node));
         }
         let topic = Arc::make_mut(topic);
         topic.grown.insert(added.first, added.disks);
@@ -233,7 +242,7 @@ impl Cluster {
                 Ok(Some(added))
             }
             Ok(Answer::Refused(Refusal::UnknownTopic)) => Err(CreatePartitionsError::UnknownTopic),
-            Ok(Answer::Refused(why @ Refusal::UnknownBroker(_))) => {
+            Ok(Answer::Refused(why @ (Refusal::UnknownBroker(_) | Refusal::Witness(_)))) => {
                 Err(CreatePartitionsError::InvalidAssignment(why.to_string()))
             }
             Ok(Answer::Refused(why)) => {

@@ -8,6 +8,7 @@ pub(super) mod access;
 pub(super) mod add_partitions;
 pub(super) mod group_settings;
 pub(super) mod operate;
+pub(super) mod replication_factor;
 pub(super) mod settings;
 pub(super) mod topic_configs;
 pub(super) mod topics;

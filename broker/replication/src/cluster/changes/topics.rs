@@ -145,7 +145,7 @@ pub(super) fn plan(
 
 /// How many replicas the client wants for good. `None` while there are fewer than
 /// [`USUAL_REPLICATION`] brokers, as the client has no choice then: such a topic gets more replicas
-/// when the cluster grows.
+/// when the cluster grows. Witnesses count here: with one, two replicas are a choice.
 fn wish(state: &ClusterState, topic: &NewTopic) -> Option<i16> {
     let widths = topic.assignments.first().map(|(_, r)| r.len());
     let width = widths.and_then(|w| i16::try_from(w).ok());
@@ -154,10 +154,11 @@ fn wish(state: &ClusterState, topic: &NewTopic) -> Option<i16> {
 }
 
 fn default_replication(state: &ClusterState, configured: i16) -> i16 {
-    match configured {
-        0 if state.brokers.len() >= USUAL_REPLICATION => USUAL_REPLICATION as i16,
-        0 => 1,
-        configured => configured,
+    match (configured, state.data_brokers().count()) {
+        (0, USUAL_REPLICATION..) => USUAL_REPLICATION as i16,
+        (0, 2) if !state.witnesses.is_empty() => 2,
+        (0, _) => 1,
+        (configured, _) => configured,
     }
 }
 
@@ -238,8 +239,12 @@ fn placed(
     }
     place(state, partitions as usize, replication as usize, alive).map_err(
         |PlacementError::TooFewBrokers { wanted, brokers }| {
+            let note = match state.witnesses.is_empty() {
+                true => "",
+                false => " Witnesses hold no partitions.",
+            };
             CreateTopicError::InvalidReplication(format!(
-                "Replication factor {wanted} is larger than the number of brokers, {brokers}."
+                "Replication factor {wanted} is larger than the number of brokers, {brokers}.{note}"
             ))
         },
     )
@@ -275,6 +280,11 @@ fn assigned(
         if let Some(unknown) = replicas.iter().find(|id| !state.brokers.contains_key(id)) {
             return wrong(format!(
                 "Partition {index} names broker {unknown}, which is not registered."
+            ));
+        }
+        if let Some(witness) = state.witness_among(replicas) {
+            return wrong(format!(
+                "Partition {index} names broker {witness}, which is a witness and holds no partitions."
             ));
         }
         if replicas.iter().collect::<HashSet<_>>().len() != width {
@@ -341,6 +351,9 @@ impl Cluster {
         match self.propose(Command::CreateTopic(record)).await {
             Ok(Answer::Refused(Refusal::TopicExists)) => Err(CreateTopicError::Exists(name)),
             Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
+            Ok(Answer::Refused(why @ Refusal::Witness(_))) => {
+                Err(CreateTopicError::InvalidAssignment(why.to_string()))
+            }
             Ok(Answer::Refused(other)) => Err(CreateTopicError::InvalidConfig(other.to_string())),
             Ok(_) => {
                 info!(topic = name, topic_id = %TopicId(created.id), partitions = created.partitions, "topic created");

@@ -4,8 +4,8 @@
 //! which disks answer at the seeds, not how the seeds are written. A broker includes itself. So the
 //! lists may differ as long as they lead to the same brokers. A cluster is founded only when every
 //! seed has answered, none belongs to a cluster, and each says that it found the same brokers. Then
-//! the broker with the lowest address founds it. If a seed belongs to a cluster, that one is
-//! joined.
+//! the broker with the lowest address founds it, but never a witness. If a seed belongs to a
+//! cluster, that one is joined.
 //! Invariant: a broker that has decided to found or to join says so before it does, so that no
 //! other counts on it any more.
 //!
@@ -61,6 +61,7 @@ pub(super) struct Party {
     /// Its own disk and those that answer at its seeds; none while one of them is silent.
     pub disks: BTreeSet<DiskId>,
     pub address: String,
+    pub witness: bool,
 }
 
 /// This broker.
@@ -71,6 +72,7 @@ pub(super) struct Own<'a> {
     pub address: &'a str,
     /// Its seeds as others are told of them, in the order of the answers.
     pub seeds: &'a [String],
+    pub witness: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,6 +99,7 @@ pub(super) fn party(own: &Own<'_>, answers: &Answers) -> Party {
     Party {
         disks: disks.filter(|_| whole).collect(),
         address: own.address.to_owned(),
+        witness: own.witness,
     }
 }
 
@@ -152,6 +155,9 @@ pub(super) fn decide(
     let told: BTreeSet<&String> = own.seeds.iter().collect();
     let objection = |h: &Heard, search: Option<&Result<Search, String>>| {
         match search {
+        _ if own.witness && h.build < FeatureLevel::TWO_REPLICAS => {
+            Some("it runs an older version without witnesses; upgrade it".to_owned())
+        }
         None => Some("not contacted yet".to_owned()),
         Some(Err(why)) => Some(why.clone()),
         Some(Ok(Search::Over)) => Some("it has not reported its cluster id yet".to_owned()),
@@ -187,14 +193,17 @@ pub(super) fn decide(
         all.map(|(text, (_, h))| (text.as_str(), h.disk)).min()
     } else {
         let others = others.filter_map(|(_, h, search)| match search {
-            Some(Ok(Search::UnderWay(theirs))) => Some((theirs.address.as_str(), h.disk)),
+            Some(Ok(Search::UnderWay(theirs))) if !theirs.witness => {
+                Some((theirs.address.as_str(), h.disk))
+            }
             _ => None,
         });
-        others.chain([(own.address, own.disk)]).min()
+        let own = (!own.witness).then_some((own.address, own.disk));
+        others.chain(own).min()
     };
     match first {
         Some((_, disk)) if disk == own.disk => Verdict::Found,
         Some((address, _)) => Verdict::Wait(format!("{address} to bootstrap the cluster")),
-        None => Verdict::Wait("a seed".into()),
+        None => Verdict::Wait("a seed that is not a witness".into()),
     }
 }

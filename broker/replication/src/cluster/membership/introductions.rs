@@ -66,6 +66,11 @@ pub enum StartError {
          recover-metadata --accept-data-loss` again, with the same settings"
     )]
     Unfinished,
+    #[error(
+        "a witness cannot bootstrap a cluster: set node.seeds (--seed) to the inter-broker addresses of the \
+         cluster's brokers"
+    )]
+    WitnessWithoutSeeds,
     #[error("unexpected response from the controller: {0:?}")]
     Answer(Answer),
 }
@@ -149,6 +154,20 @@ pub(super) async fn join(
 ) -> Result<(Card, u64), Unjoined> {
     let not_now = |e: crate::peers::RpcError| Unjoined::NotNow(e.to_string());
     let by = around.peers.connector();
+    if spec.witness {
+        // An older build would ignore the role in the request, and assign partitions to this broker.
+        let heard = introduce(address, by, Some(around.identity.said())).await;
+        let (level, needed) = (
+            heard.map_err(Unjoined::NotNow)?.features,
+            FeatureLevel::TWO_REPLICAS,
+        );
+        if level < needed {
+            return Err(Unjoined::NotNow(format!(
+                "feature level {needed}, which a witness needs; {address} is at level {level}. The level rises \
+                 when all brokers are upgraded, unless node.feature_level_max holds it"
+            )));
+        }
+    }
     let client = Client::connect(address, by).await.map_err(not_now)?;
     let listeners = spec
         .listeners
@@ -164,6 +183,7 @@ pub(super) async fn join(
         rpc_address: spec.rpc_addr.clone(),
         rack: spec.rack.clone().unwrap_or_default(),
         listeners: listeners.collect(),
+        witness: spec.witness,
     };
     let answer = client.join(request, JOIN_PATIENCE).await.map_err(not_now)?;
     if !answer.refused.is_empty() {

@@ -168,7 +168,9 @@ async fn step(cluster: &Cluster) {
         .iter()
         .filter(|v| staying.contains(v) && alive(**v));
     let heir = heir.min_by_key(|v| now.lag(**v)).copied();
-    let voters = metadata_voters(&now, &staying, me, alive);
+    let witnesses = view.brokers.values().filter(|b| view.is_witness(b.id));
+    let witnesses = witnesses.map(|b| b.replica).collect();
+    let voters = metadata_voters(&now, &staying, &witnesses, me, alive);
     let learners = brokers.difference(&voters).copied().collect();
     let step = match heir {
         Some(heir) if leaving.contains(&me) => Some(Step::HandOver(heir)),

@@ -109,9 +109,10 @@ async fn take_in(
             cluster.cluster_id()
         ));
     }
+    let witness = request.witness;
     let info = broker_of(request, &caller, disk_id(u128::from_be_bytes(disk)));
     match cluster
-        .propose_indexed(&Command::RegisterBroker(info))
+        .propose_indexed(&Command::registration(info, witness))
         .await
     {
         Ok((Answer::Registered { node }, index)) => JoinResponse {

@@ -138,6 +138,7 @@ pub async fn start(
     info!(
         cluster_id = cluster.cluster_id(),
         node_id,
+        witness = spec.witness,
         brokers = state.brokers.len(),
         topics = state.topics.len(),
         partitions = state.partitions(),
@@ -179,6 +180,7 @@ async fn first(
     let empty = log.bounds().last.is_none() && log.vote().is_none();
     match (empty, spec.seeds.is_empty()) {
         (false, _) => Ok(Way::FoundedBefore),
+        (true, true) if spec.witness => Err(StartError::WitnessWithoutSeeds),
         (true, true) => Ok(Way::Found {
             older: BTreeSet::new(),
         }),
@@ -231,6 +233,7 @@ async fn form(
         disk: around.identity.disk(),
         address: &spec.rpc_addr,
         seeds: &told,
+        witness: spec.witness,
     };
     let mut said = None;
     loop {
@@ -275,6 +278,7 @@ fn said_of(party: Party) -> admin::Search {
         under_way: true,
         disks: party.disks.into_iter().collect(),
         rpc_address: party.address,
+        witness: party.witness,
     }
 }
 
@@ -305,6 +309,7 @@ async fn search_of(address: &str, by: &Connector) -> Result<Search, String> {
         Ok(answer) if answer.under_way => Ok(Search::UnderWay(Party {
             disks: answer.disks.into_iter().collect(),
             address: answer.rpc_address,
+            witness: answer.witness,
         })),
         Ok(_) => Ok(Search::Over),
         Err(status) if status.code() == Code::Unimplemented => {
@@ -344,10 +349,17 @@ async fn register(
         around.identity.registering();
         loop {
             match cluster
-                .propose_indexed(&Command::RegisterBroker(info.clone()))
+                .propose_indexed(&Command::registration(info.clone(), spec.witness))
                 .await
             {
                 Ok((Answer::Registered { .. }, index)) => break index,
+                // Not final: the refusal may come from local metadata that is still being replayed.
+                Ok((Answer::Refused(Refusal::AboveLevel(why)), _)) => say(
+                    &mut said,
+                    &format!(
+                        "the feature level of witnesses, or a start without --witness ({why})"
+                    ),
+                ),
                 Ok((Answer::Refused(why), _)) => return Err(StartError::Refused(why)),
                 Ok((other, _)) => return Err(StartError::Answer(other)),
                 Err(ProposeError::Stopped(why)) => return Err(ProposeError::Stopped(why).into()),

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 pub struct BrokerSpec {
     pub start: u64,
     pub rack: Option<String>,
+    pub witness: bool,
     /// Where other brokers reach this one.
     pub rpc_addr: String,
     /// Broker-to-broker addresses of the cluster's first members.

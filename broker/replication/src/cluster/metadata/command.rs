@@ -20,6 +20,8 @@ pub enum Command {
         cluster: String,
     },
     RegisterBroker(BrokerInfo),
+    /// Registers a broker that votes on the metadata and holds no partitions.
+    RegisterWitness(BrokerInfo),
     CreateTopic(TopicRecord),
     DeleteTopic {
         id: TopicId,
@@ -68,6 +70,11 @@ pub enum Command {
     /// Partitions are to have other replicas, or to stay where they were.
     SetTargets {
         moves: Vec<Move>,
+    },
+    /// Records how many replicas a topic should have, for later rebalancing.
+    SetReplicationFactor {
+        topic: TopicId,
+        replication_factor: i16,
     },
     /// These moves are over: the members of the groups are the target replicas.
     MovesOver {
@@ -139,6 +146,14 @@ pub enum Refusal {
         "this disk's broker was decommissioned; move its data directory away and let the broker join as a new one"
     )]
     Removed,
+    #[error("broker {0} is a witness, which holds no partitions")]
+    Witness(i32),
+    #[error(
+        "broker {node} is assigned {partitions} partitions, so it cannot become a witness. Start it without \
+         --witness (node.role), then move its partitions away, or decommission it and start the witness with an \
+         empty data directory"
+    )]
+    WitnessHoldsPartitions { node: i32, partitions: usize },
     #[error("too many groups have settings")]
     TooManyGroups,
     #[error("there are too many ACLs")]

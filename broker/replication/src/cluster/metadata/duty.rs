@@ -15,7 +15,9 @@ impl ClusterState {
 
     /// Whether new replicas and leaderships may go to a broker.
     pub fn takes_more(&self, node: i32) -> bool {
-        self.brokers.contains_key(&node) && self.duty(node) == Duty::Active
+        self.brokers.contains_key(&node)
+            && self.duty(node) == Duty::Active
+            && !self.is_witness(node)
     }
 
     /// How many partitions should be on a broker, or were on it before a move that is not over.
@@ -48,6 +50,7 @@ impl ClusterState {
             self.removed.insert(broker.replica);
         }
         self.duties.remove(&node);
+        self.witnesses.remove(&node);
         self.certificates.remove(&node);
         if self.settings.each.contains_key(&node) {
             Arc::make_mut(&mut self.settings).each.remove(&node);

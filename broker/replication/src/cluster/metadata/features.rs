@@ -66,6 +66,9 @@ impl Command {
             | Command::AlterUsers { .. }
             | Command::AlterQuotas { .. }
             | Command::TrustBroker { .. } => FeatureLevel::ACCESS,
+            Command::RegisterWitness(_) | Command::SetReplicationFactor { .. } => {
+                FeatureLevel::TWO_REPLICAS
+            }
             Command::CreateTopic(topic) => taken_since(topic.overrides.iter()),
             Command::AlterConfig { alteration, .. } => alteration.since(),
             Command::AlterBrokers(wanted) => {

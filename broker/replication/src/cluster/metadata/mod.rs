@@ -13,3 +13,4 @@ pub(super) mod placement;
 pub(super) mod register;
 pub(super) mod state;
 pub(super) mod targets;
+pub(super) mod witness;

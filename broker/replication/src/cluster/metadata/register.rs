@@ -1,7 +1,8 @@
 //! Registers a broker, and gives its disk a node id. Pure, part of the state.
 //!
-//! Promise: a disk keeps its node id. Three are refused: an older copy of a disk, the disk of a
-//! decommissioned broker, and a build that does not understand the cluster's feature level.
+//! Promise: a disk keeps its node id. Refused are an older copy of a disk, the disk of a
+//! decommissioned broker, a build that does not understand the cluster's feature level, and a
+//! witness in the place of a broker with partitions.
 //! Not here: who sends the registration (`start`), and who passes it on (`peer_requests`).
 
 use super::command::{Answer, BrokerInfo, Refusal, UNASSIGNED};
@@ -10,7 +11,7 @@ use super::state::ClusterState;
 impl ClusterState {
     /// A disk keeps the node id it was given. A new disk at the address of a known broker replaces that
     /// broker's, and takes its id; any other gets the next one.
-    pub(super) fn register(&mut self, info: BrokerInfo) -> Answer {
+    pub(super) fn register(&mut self, info: BrokerInfo, witness: bool) -> Answer {
         if self.removed.contains(&info.replica) {
             return Answer::Refused(Refusal::Removed);
         }
@@ -45,6 +46,9 @@ impl ClusterState {
             None if info.id != UNASSIGNED => info.id,
             None => self.last_node_id + 1,
         };
+        if let Err(refusal) = self.set_role(node, witness) {
+            return Answer::Refused(refusal);
+        }
         self.last_node_id = self.last_node_id.max(node);
         self.brokers.insert(node, BrokerInfo { id: node, ..info });
         Answer::Registered { node }

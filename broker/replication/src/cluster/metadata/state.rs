@@ -57,6 +57,8 @@ pub struct ClusterState {
     pub brokers: BTreeMap<i32, BrokerInfo>,
     /// The duties of brokers that are not active.
     pub duties: BTreeMap<i32, Duty>,
+    /// The brokers that vote on the metadata and hold no partitions.
+    pub witnesses: BTreeSet<i32>,
     /// The names in brokers' certificates by which they are known.
     pub certificates: BTreeMap<i32, String>,
     /// Disks of brokers that were decommissioned.
@@ -102,6 +104,8 @@ struct Saved {
     epochs_used: i32,
     #[serde(default)]
     duties: BTreeMap<i32, Duty>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    witnesses: BTreeSet<i32>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     certificates: BTreeMap<i32, String>,
     #[serde(default)]
@@ -169,7 +173,8 @@ impl ClusterState {
     pub fn apply(&mut self, command: Command) -> Answer {
         match command {
             Command::Found { cluster } => self.found(cluster),
-            Command::RegisterBroker(info) => self.register(info),
+            Command::RegisterBroker(info) => self.register(info, false),
+            Command::RegisterWitness(info) => self.register(info, true),
             Command::CreateTopic(record) => self.create(record),
             Command::DeleteTopic { id, epoch } => self.delete(id.0, epoch),
             Command::AlterConfig { topic, alteration } => self.alter_config(topic.0, &alteration),
@@ -191,6 +196,10 @@ impl ClusterState {
                 Answer::ProducerIds { first }
             }
             Command::SetTargets { moves } => self.set_targets(moves),
+            Command::SetReplicationFactor {
+                topic,
+                replication_factor,
+            } => self.set_replication_factor(topic, replication_factor),
             Command::MovesOver { over } => self.moves_over(over),
             Command::Recover(forced) => self.recover(forced),
             Command::MetadataRecovered { generation } => self.metadata_recovered(generation),
@@ -235,6 +244,10 @@ impl ClusterState {
         if self.names.contains_key(&record.name) {
             return Answer::Refused(Refusal::TopicExists);
         }
+        // A broker may have become a witness since the replicas were placed.
+        if let Some(node) = self.witness_among(record.partitions.iter().flatten()) {
+            return Answer::Refused(Refusal::Witness(node));
+        }
         let epochs_after = self.epochs_used;
         match to_topic(TopicRecord {
             epochs_after,
@@ -274,6 +287,7 @@ impl ClusterState {
             last_node_id: self.last_node_id,
             epochs_used: self.epochs_used,
             duties: self.duties.clone(),
+            witnesses: self.witnesses.clone(),
             certificates: self.certificates.clone(),
             removed: self.removed.clone(),
             settings: (*self.settings).clone(),
@@ -308,6 +322,7 @@ impl ClusterState {
             brokers,
             epochs_used: saved.epochs_used,
             duties: saved.duties,
+            witnesses: saved.witnesses,
             certificates: saved.certificates,
             removed: saved.removed,
             settings: Arc::new(saved.settings),

@@ -4,7 +4,7 @@
 //! can be cancelled and shown; a partition whose replicas were ever changed is never founded again.
 //! Not here: who is a member of a group (its own log says so), and how it gets there (moves).
 
-use super::command::{Answer, Duty, Move, MoveRefusal};
+use super::command::{Answer, Duty, Move, MoveRefusal, Refusal, TopicId};
 use super::state::{ClusterState, Topic};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -116,11 +116,22 @@ impl ClusterState {
         if let Some(unknown) = unknown {
             return invalid(format!("broker {unknown} is not registered"));
         }
+        if let Some(node) = self.witness_among(target) {
+            return invalid(Refusal::Witness(node).to_string());
+        }
         let new = target.iter().filter(|n| !now.contains(n));
         if let Some(leaving) = new.copied().find(|n| self.duty(*n) == Duty::Leaving) {
             return invalid(format!("broker {leaving} is being decommissioned"));
         }
         Ok(())
+    }
+
+    pub(super) fn set_replication_factor(&mut self, topic: TopicId, factor: i16) -> Answer {
+        let Some(topic) = self.topics.get_mut(&topic.0) else {
+            return Answer::Refused(Refusal::UnknownTopic);
+        };
+        Arc::make_mut(topic).replication = Some(factor);
+        Answer::Done
     }
 
     pub(super) fn moves_over(&mut self, over: Vec<Move>) -> Answer {

@@ -91,7 +91,7 @@ impl Cluster {
         if !view.brokers.contains_key(&node) {
             return Err(DutyError::Unknown(node));
         }
-        if duty == Duty::Leaving {
+        if duty == Duty::Leaving && !view.is_witness(node) {
             room(&view, node)?;
         }
         match self.propose(Command::SetDuty { node, duty }).await {

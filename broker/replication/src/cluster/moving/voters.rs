@@ -111,10 +111,12 @@ pub fn missing_metadata_voters(now: &Members, brokers: &BTreeSet<DiskId>) -> usi
 
 /// Which of the brokers' disks should vote on metadata: an odd number, those that do already first.
 /// As long as that number is not ready everything stays: two voters are worse than one, as either's
-/// death stops both.
+/// death stops both. Witnesses exist to vote, so they displace other voters, up to a minority of
+/// the seats.
 pub fn metadata_voters(
     now: &Members,
     brokers: &BTreeSet<DiskId>,
+    witnesses: &BTreeSet<DiskId>,
     me: DiskId,
     alive: impl Fn(DiskId) -> bool,
 ) -> BTreeSet<DiskId> {
@@ -127,6 +129,9 @@ pub fn metadata_voters(
         .filter(|r| votes(r) || ready(r))
         .collect();
     candidates.sort_by_key(|r| (*r != me, !(votes(r) && alive(*r)), !votes(r), *r));
+    let seated = candidates.iter().filter(|r| witnesses.contains(r));
+    let seated: BTreeSet<DiskId> = seated.copied().take(room / 2).collect();
+    candidates.sort_by_key(|r| (*r != me, !seated.contains(r)));
     candidates.truncate(room);
     if candidates.len() == room {
         candidates.into_iter().collect()
@@ -280,12 +285,18 @@ mod tests {
         let brokers = set(&[1, 2, 3]);
         let one_ready = members(&[1], &[2, 3], &[(2, 1_000)]);
         assert_eq!(
-            metadata_voters(&one_ready, &brokers, 1, |_| true),
+            metadata_voters(&one_ready, &brokers, &set(&[]), 1, |_| true),
             set(&[1])
         );
         let both = members(&[1], &[2, 3], &[(2, 1_000), (3, 1_000)]);
-        assert_eq!(metadata_voters(&both, &brokers, 1, |_| true), brokers);
-        assert_eq!(metadata_voters(&both, &brokers, 1, |r| r != 3), set(&[1]));
+        assert_eq!(
+            metadata_voters(&both, &brokers, &set(&[]), 1, |_| true),
+            brokers
+        );
+        assert_eq!(
+            metadata_voters(&both, &brokers, &set(&[]), 1, |r| r != 3),
+            set(&[1])
+        );
     }
 
     #[test]
@@ -310,7 +321,7 @@ mod tests {
     fn a_lost_metadata_voter_stays_until_its_replacement_is_ready() {
         let now = members(&[1, 2, 3], &[4], &[(4, 0)]);
         assert_eq!(
-            metadata_voters(&now, &set(&[1, 2, 4]), 1, |_| true),
+            metadata_voters(&now, &set(&[1, 2, 4]), &set(&[]), 1, |_| true),
             set(&[1, 2, 3])
         );
     }
@@ -318,14 +329,17 @@ mod tests {
     #[test]
     fn with_two_brokers_left_one_votes() {
         let now = members(&[1, 2, 3], &[], &[]);
-        assert_eq!(metadata_voters(&now, &set(&[1, 2]), 2, |_| true), set(&[2]));
+        assert_eq!(
+            metadata_voters(&now, &set(&[1, 2]), &set(&[]), 2, |_| true),
+            set(&[2])
+        );
     }
 
     #[test]
     fn a_replaced_metadata_voter_makes_room() {
         let now = members(&[1, 2, 3], &[4], &[(4, 1_000)]);
         assert_eq!(
-            metadata_voters(&now, &set(&[1, 2, 4]), 1, |_| true),
+            metadata_voters(&now, &set(&[1, 2, 4]), &set(&[]), 1, |_| true),
             set(&[1, 2, 4])
         );
     }
@@ -336,8 +350,21 @@ mod tests {
         let caught_up: Vec<(u64, u64)> = all.iter().map(|r| (*r, 1_000)).collect();
         let now = members(&[1, 2, 3], &[4, 5, 6], &caught_up);
         assert_eq!(
-            metadata_voters(&now, &all, 1, |_| true),
+            metadata_voters(&now, &all, &set(&[]), 1, |_| true),
             set(&[1, 2, 3, 4, 5])
         );
+    }
+
+    #[test]
+    fn witnesses_take_a_minority_of_the_metadata_seats() {
+        let (all, witnesses) = (set(&[1, 2, 3, 4, 5]), set(&[4, 5]));
+        let now = members(&[1, 2, 3], &[4, 5], &[(4, 1_000), (5, 1_000)]);
+        let voters =
+            |brokers: &[u64]| metadata_voters(&now, &set(brokers), &witnesses, 3, |_| true);
+        assert_eq!(voters(&[1, 2, 3, 4]), set(&[1, 3, 4]));
+        assert_eq!(voters(&[2, 3, 4, 5]), set(&[2, 3, 4]));
+        assert_eq!(voters(&[1, 2, 3, 4, 5]), all);
+        let down = metadata_voters(&now, &set(&[1, 2, 3, 4]), &witnesses, 3, |r| r != 4);
+        assert_eq!(down, set(&[1, 2, 3]));
     }
 }

@@ -40,6 +40,7 @@ fn searching() -> State {
         Party {
             disks: BTreeSet::new(),
             address: String::new(),
+            witness: false,
         },
         None,
     )
@@ -139,6 +140,7 @@ impl World {
             disk: broker.disk,
             address: &address,
             seeds: &told,
+            witness: false,
         };
         let next = match broker.state {
             State::Member(_) => return,
@@ -368,6 +370,7 @@ fn decided(answers: &Answers, search: Search) -> Verdict {
         disk: 1,
         address: "a:1",
         seeds: &seeds,
+        witness: false,
     };
     let searches = answers.iter().map(|(a, _)| (a.clone(), Ok(search.clone())));
     decide(&own, answers, &searches.collect())
@@ -377,6 +380,7 @@ fn found(disks: &[u64], address: &str) -> Search {
     Search::UnderWay(Party {
         disks: disks.iter().copied().collect(),
         address: address.into(),
+        witness: false,
     })
 }
 

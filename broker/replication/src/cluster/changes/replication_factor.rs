@@ -1,0 +1,254 @@
+//! Changes the replication factor of a topic. The plan is pure.
+//!
+//! Replicas are only added or only removed, so no data is copied needlessly, and no leader changes.
+
+use super::operate::MoveError;
+use crate::cluster::handle::Cluster;
+use crate::cluster::leaders::table::Claim;
+use crate::cluster::metadata::command::{Command, Move, TopicId};
+use crate::cluster::metadata::level::FeatureLevel;
+use crate::cluster::metadata::state::{ClusterState, Topic};
+use std::collections::BTreeMap;
+use tracing::info;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReplicationFactorError {
+    #[error("the replication factor must be from 1 to {}", i16::MAX)]
+    OutOfRange,
+    #[error(
+        "replication factor {wanted} needs more brokers: partition {partition} can have at most {possible} \
+         replicas. Witnesses, and brokers that are down or draining, accept no new ones"
+    )]
+    TooFewBrokers {
+        wanted: usize,
+        partition: i32,
+        possible: usize,
+    },
+    #[error(
+        "replication factor {wanted} is below the topic's min.insync.replicas, {min_insync_replicas}; lower that \
+         setting first"
+    )]
+    BelowMinInsyncReplicas {
+        wanted: usize,
+        min_insync_replicas: i64,
+    },
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+struct Planner<'a> {
+    state: &'a ClusterState,
+    alive: &'a dyn Fn(i32) -> bool,
+    /// Replicas on each broker, including the changes planned so far.
+    replicas: BTreeMap<i32, usize>,
+}
+
+impl Planner<'_> {
+    /// Whether another broker of `target` is in the rack of `node`.
+    fn shares_rack(&self, node: i32, target: &[i32]) -> bool {
+        let rack = |n: i32| self.state.brokers.get(&n).and_then(|b| b.rack.as_deref());
+        rack(node).is_some() && target.iter().any(|n| *n != node && rack(*n) == rack(node))
+    }
+
+    fn count(&self, node: i32) -> usize {
+        self.replicas.get(&node).copied().unwrap_or(0)
+    }
+
+    /// Adds a replica in an unused rack if there is one, on the broker with the fewest replicas.
+    fn add(&mut self, target: &mut Vec<i32>) -> Option<()> {
+        let brokers = self.state.brokers.keys().copied();
+        let node = brokers
+            .filter(|n| self.state.takes_more(*n) && (self.alive)(*n) && !target.contains(n))
+            .min_by_key(|n| (self.shares_rack(*n, target), self.count(*n)))?;
+        target.push(node);
+        *self.replicas.entry(node).or_default() += 1;
+        Some(())
+    }
+
+    /// Removes the replica that is missed least, but never the leader's.
+    fn remove(&mut self, target: &mut Vec<i32>, claim: Option<&Claim>) -> Option<()> {
+        let leader = claim.map(|claim| claim.node);
+        let in_sync = |n: i32| claim.is_none_or(|claim| claim.is_kept_by(self.state, &[n]));
+        let followers = target.iter().copied().filter(|n| Some(*n) != leader);
+        let node = followers.max_by_key(|n| {
+            (
+                !(self.alive)(*n),
+                !in_sync(*n),
+                self.shares_rack(*n, target),
+                !self.state.takes_more(*n),
+                target.first() != Some(n),
+                self.count(*n),
+            )
+        })?;
+        target.retain(|n| *n != node);
+        self.replicas.entry(node).and_modify(|count| *count -= 1);
+        Some(())
+    }
+}
+
+/// The reassignments after which each partition of `topic` has `wanted` replicas.
+fn plan(
+    state: &ClusterState,
+    topic: &Topic,
+    wanted: usize,
+    alive: &dyn Fn(i32) -> bool,
+    claim_of: &dyn Fn(i32) -> Option<Claim>,
+) -> Result<Vec<Move>, ReplicationFactorError> {
+    let mut replicas = BTreeMap::new();
+    for node in state.topics.values().flat_map(|t| &t.partitions).flatten() {
+        *replicas.entry(*node).or_default() += 1;
+    }
+    let mut planner = Planner {
+        state,
+        alive,
+        replicas,
+    };
+    let mut moves = Vec::new();
+    for (current, partition) in topic.partitions.iter().zip(0..) {
+        let (mut target, claim) = (current.clone(), claim_of(partition));
+        while target.len() != wanted {
+            let changed = match target.len() < wanted {
+                true => planner.add(&mut target),
+                false => planner.remove(&mut target, claim.as_ref()),
+            };
+            changed.ok_or(ReplicationFactorError::TooFewBrokers {
+                wanted,
+                partition,
+                possible: target.len(),
+            })?;
+        }
+        if target != *current {
+            moves.push(Move {
+                topic: TopicId(topic.id),
+                partition,
+                target: Some(target),
+            });
+        }
+    }
+    Ok(moves)
+}
+
+impl Cluster {
+    /// Starts the reassignments that give a topic another replication factor, and returns for each
+    /// whether it was accepted. `topic` must be from `state`.
+    ///
+    /// # Errors
+    /// If the topic cannot have that factor, or the metadata quorum does not respond.
+    pub async fn alter_replication_factor(
+        &self,
+        state: &ClusterState,
+        topic: &Topic,
+        factor: u32,
+        dry_run: bool,
+    ) -> Result<Vec<(Move, Result<(), MoveError>)>, ReplicationFactorError> {
+        let replication_factor = i16::try_from(factor).ok().filter(|factor| *factor > 0);
+        let replication_factor = replication_factor.ok_or(ReplicationFactorError::OutOfRange)?;
+        let wanted = factor as usize;
+        let min_insync_replicas = self.over_defaults(&topic.config).min_insync_replicas();
+        let shrinks = topic.partitions.iter().any(|r| r.len() > wanted);
+        if shrinks && i64::from(factor) < min_insync_replicas {
+            return Err(ReplicationFactorError::BelowMinInsyncReplicas {
+                wanted,
+                min_insync_replicas,
+            });
+        }
+        let claim_of = |partition| self.leaders().get(&topic.id, partition);
+        let moves = plan(state, topic, wanted, &|n| self.is_alive(n), &claim_of)?;
+        if dry_run {
+            return Ok(moves.into_iter().map(|m| (m, Ok(()))).collect());
+        }
+        // A reassignment records the factor too, unless it undoes another or there is none to make.
+        // First, so that a rebalance does not restore removed replicas.
+        if state.features >= FeatureLevel::TWO_REPLICAS
+            && topic.replication != Some(replication_factor)
+        {
+            let command = Command::SetReplicationFactor {
+                topic: TopicId(topic.id),
+                replication_factor,
+            };
+            let recorded = self.propose(command).await;
+            recorded.map_err(|error| ReplicationFactorError::Unavailable(error.to_string()))?;
+        }
+        info!(
+            topic = topic.name,
+            replication_factor,
+            partitions = moves.len(),
+            "changing the replication factor"
+        );
+        Ok(self.ask_for(moves).await)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::metadata::targets::tests::cluster;
+    use std::sync::Arc;
+
+    /// Brokers 1 to 4 in these racks, and one topic.
+    fn state(racks: [&str; 4], partitions: &[&[i32]]) -> ClusterState {
+        let mut state = cluster(&[1]);
+        for (broker, rack) in state.brokers.values_mut().zip(racks) {
+            broker.rack = Some(rack.to_owned()).filter(|rack| !rack.is_empty());
+        }
+        for topic in state.topics.values_mut() {
+            Arc::make_mut(topic).partitions = partitions.iter().map(|p| p.to_vec()).collect();
+        }
+        state
+    }
+
+    fn targets(
+        state: &ClusterState,
+        wanted: usize,
+        leader: i32,
+        dead: &[i32],
+    ) -> Result<Vec<Vec<i32>>, ReplicationFactorError> {
+        let disks: Vec<u64> = state.brokers.values().map(|b| b.replica).collect();
+        let claim = Claim {
+            generation: 0,
+            term: 1,
+            node: leader,
+            voters: disks.clone(),
+            in_sync: disks,
+            learners: Vec::new(),
+            settled_at: 1,
+        };
+        let (topic, alive) = (state.topic("t").unwrap(), |n| !dead.contains(&n));
+        let moves = plan(state, topic, wanted, &alive, &|_| Some(claim.clone()))?;
+        Ok(moves.into_iter().filter_map(|m| m.target).collect())
+    }
+
+    #[test]
+    fn new_replicas_go_to_other_racks_and_are_spread_evenly() {
+        let state = state(["a", "a", "b", "b"], &[&[1], &[1], &[1, 3]]);
+        assert_eq!(targets(&state, 2, 1, &[]).unwrap(), [[1, 4], [1, 3]]);
+    }
+
+    #[test]
+    fn witnesses_and_dead_brokers_get_no_replica() {
+        let mut state = state([""; 4], &[&[1]]);
+        state.witnesses.insert(2);
+        assert_eq!(targets(&state, 2, 1, &[3]).unwrap(), [[1, 4]]);
+        let too_few = ReplicationFactorError::TooFewBrokers {
+            wanted: 3,
+            partition: 0,
+            possible: 2,
+        };
+        assert_eq!(targets(&state, 3, 1, &[3]), Err(too_few));
+    }
+
+    #[test]
+    fn the_leader_and_the_racks_stay_and_a_dead_replica_goes_first() {
+        let racks = state(["a", "b", "b", "c"], &[&[1, 2, 3, 4]]);
+        assert_eq!(targets(&racks, 3, 3, &[]).unwrap(), [[1, 3, 4]]);
+        assert_eq!(targets(&racks, 3, 3, &[4]).unwrap(), [[1, 2, 3]]);
+        assert_eq!(targets(&racks, 2, 3, &[]).unwrap(), [[1, 3]]);
+        assert_eq!(targets(&racks, 1, 3, &[]).unwrap(), [[3]]);
+    }
+
+    #[test]
+    fn removals_are_spread_evenly() {
+        let state = state([""; 4], &[&[1, 2, 3], &[1, 2, 3]]);
+        assert_eq!(targets(&state, 2, 1, &[]).unwrap(), [[1, 2], [1, 3]]);
+    }
+}

@@ -1,0 +1,181 @@
+//! Witnesses: they vote on the metadata, hold no partitions, and are hidden from Kafka clients.
+
+use crate::common::LOG;
+use crate::common::members::{Member, consume_all, place, produce_all, until, until_seen};
+use crate::common::requests::ask;
+use logd_proto::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use logd_proto::messages::{CreateTopicsRequest, MetadataRequest};
+use logd_proto::rpc::admin::{Broker, DescribeClusterRequest, NodeRequest};
+use logd_proto::{ErrorCode, message};
+use std::path::Path;
+
+const ROLE: &str = "LOGD_NODE__ROLE";
+
+async fn nodes(at: &Member) -> Vec<Broker> {
+    let mut operator = at.operator().await;
+    let described = operator.describe_cluster(DescribeClusterRequest {}).await;
+    described.expect("an answer").into_inner().brokers
+}
+
+async fn until_voters(at: &Member, count: usize) -> Vec<Broker> {
+    let votes = |b: &&Broker| matches!(b.metadata_role.as_str(), "leader" | "voter");
+    let all_vote =
+        |all: &Vec<Broker>| all.len() == count && all.iter().filter(votes).count() == count;
+    until_seen("all vote on the metadata", || nodes(at), all_vote).await
+}
+
+/// The error code, error message and replication factor of a new topic with one partition.
+async fn create(at: &Member, name: &str, factor: i16, replicas: &[i32]) -> (i16, String, i16) {
+    let assignment = message!(CreatableReplicaAssignment {
+        broker_ids: replicas.to_vec()
+    });
+    let topic = message!(CreatableTopic {
+        name: name.into(),
+        num_partitions: -1,
+        replication_factor: factor,
+        assignments: Vec::from_iter((!replicas.is_empty()).then_some(assignment))
+    });
+    let request = message!(CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 30_000
+    });
+    let created = ask(&mut at.connect().await, &request, 5)
+        .await
+        .topics
+        .remove(0);
+    let why = created.error_message.unwrap_or_default().to_string();
+    (created.error_code, why, created.replication_factor)
+}
+
+fn until_logged(log: &Path, text: &str) {
+    until(text, || {
+        std::fs::read_to_string(log).is_ok_and(|logged| logged.contains(text))
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_brokers_and_a_witness_bootstrap_a_cluster() {
+    // The lowest address would bootstrap the cluster if it were not the witness's.
+    let mut places = [place(), place(), place()];
+    places.sort_by_key(|place| place[2].to_string());
+    let seeds = places.map(|place| place[2].to_string()).join(",");
+    let mut witness = Member::begin_set(places[0], &seeds, "", &[(ROLE, "witness")]);
+    let mut first = Member::begin_with(places[1], &seeds, "");
+    let second = Member::begin_with(places[2], &seeds, "");
+    [&witness, &first, &second]
+        .into_iter()
+        .for_each(Member::wait);
+    let all = until_voters(&witness, 3).await;
+    let (witnesses, brokers): (Vec<_>, Vec<_>) = all.iter().partition(|b| b.witness);
+    let [witness_id] = witnesses.iter().map(|b| b.node_id).collect::<Vec<_>>()[..] else {
+        panic!("one witness: {all:?}");
+    };
+    let brokers: Vec<i32> = brokers.iter().map(|b| b.node_id).collect();
+
+    let request = message!(MetadataRequest { topics: None });
+    let metadata = ask(&mut witness.connect().await, &request, 12).await;
+    assert!(metadata.brokers.iter().map(|b| &b.node_id).eq(&brokers));
+    assert!(brokers.contains(&metadata.controller_id), "{metadata:?}");
+    assert_eq!(witness.brokers().await, brokers);
+
+    assert_eq!(create(&witness, "default", -1, &[]).await.2, 2);
+    let (code, why, _) = create(&witness, "three", 3, &[]).await;
+    assert_eq!(code, ErrorCode::InvalidReplicationFactor as i16, "{why}");
+    let (code, why, _) = create(&witness, "manual", -1, &[1, witness_id]).await;
+    assert_eq!(code, ErrorCode::InvalidReplicaAssignment as i16);
+    assert!(why.contains("is a witness"), "{why}");
+    assert_eq!(create(&witness, "two", 2, &[]).await.0, 0);
+    produce_all(&[witness.kafka], "two", 0..10);
+    assert_eq!(consume_all(&[witness.kafka], "two").len(), 10);
+    let moved = witness.reassign("two", 0, Some(&[1, witness_id])).await;
+    assert_eq!(moved, ErrorCode::InvalidReplicaAssignment as i16);
+
+    // The witness keeps its role across a restart, and its vote replaces the first broker's.
+    witness.kill();
+    witness.restart();
+    first.kill();
+    let survivor = *brokers.last().expect("two brokers");
+    until_seen(
+        "the metadata has a new leader",
+        || nodes(&second),
+        |all| all.iter().any(|b| b.metadata_role == "leader" && b.alive),
+    )
+    .await;
+    second.create("later", &[&[survivor]]).await;
+    let all = nodes(&second).await;
+    assert!(all.iter().any(|b| b.witness && b.replicas == 0), "{all:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_joins_two_brokers_and_is_decommissioned() {
+    let members = Member::found(2).await;
+    let seeds = members[1].rpc.to_string();
+    let mut witness = Member::begin_set(place(), &seeds, "", &[(ROLE, "witness")]);
+    until_voters(&members[0], 3).await;
+    let mut operator = members[0].operator().await;
+    let leaving = operator.decommission(NodeRequest { node_id: 3 }).await;
+    leaving.expect("it holds nothing");
+    until("the witness exits", || !witness.is_running());
+    until_seen("it is gone", || nodes(&members[0]), |all| all.len() == 2).await;
+    members[1].create("after", &[&[1, 2]]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_waits_for_feature_level_9() {
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", "8")];
+    let mut broker = Member::begin_set(place(), "", "", &held);
+    broker.wait();
+    let settings = [
+        (ROLE, "witness"),
+        (LOG, log.path().to_str().expect("UTF-8")),
+    ];
+    let witness = Member::begin_set(place(), &broker.rpc.to_string(), "", &settings);
+    until_logged(log.path(), "is at level 8");
+    assert_eq!(nodes(&broker).await.len(), 1);
+    broker.kill();
+    broker.set(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
+    broker.restart();
+    witness.wait();
+    assert!(nodes(&broker).await[1].witness);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_broker_without_partitions_can_restart_as_a_witness() {
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let mut members = Member::found(3).await;
+    until_voters(&members[0], 3).await;
+    for (role, is_witness) in [("witness", true), ("broker", false)] {
+        members[2].kill();
+        members[2].set(&[(ROLE, role)]);
+        members[2].restart();
+        assert_eq!(nodes(&members[2]).await[2].witness, is_witness);
+    }
+
+    members[0].create("orders", &[&[2]]).await;
+    produce_all(&[members[0].kafka], "orders", 0..3);
+
+    members[1].kill();
+    members[1].set(&[
+        (ROLE, "witness"),
+        (LOG, log.path().to_str().expect("UTF-8")),
+    ]);
+    members[1].begin_again();
+    until("the start is refused", || !members[1].is_running());
+    until_logged(log.path(), "Start it without --witness");
+    members[1].set(&[(ROLE, "broker")]);
+    members[1].restart();
+    assert_eq!(consume_all(&[members[0].kafka], "orders"), [0, 1, 2]);
+}
+
+#[test]
+fn a_witness_does_not_bootstrap_a_cluster_alone() {
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let settings = [
+        (ROLE, "witness"),
+        (LOG, log.path().to_str().expect("UTF-8")),
+    ];
+    let mut witness = Member::begin_set(place(), "", "", &settings);
+    until("the start is refused", || !witness.is_running());
+    until_logged(log.path(), "a witness cannot bootstrap a cluster");
+}
