@@ -31,6 +31,7 @@ mod locks;
 mod operate;
 mod records;
 mod records_read;
+mod replication_factor;
 mod secure;
 mod time_lag;
 mod topics;

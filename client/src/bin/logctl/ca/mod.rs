@@ -119,6 +119,13 @@ pub fn for_cluster(
     issue(&Holder::User(user.to_owned()), &[])
 }
 
+/// One more broker's certificate from the authority that [`for_cluster`] made.
+pub fn for_broker(folder: &Path, broker: &str, hosts: &[String]) -> Result<(), Failure> {
+    let (authority, holder) = (Authority::open(folder)?, Holder::Broker(broker.to_owned()));
+    let at = folder.join(holder.name());
+    issue::issue(&authority, &holder, &at, hosts, issue::DAYS, true)
+}
+
 fn create(folder: &Path) -> Result<(), Failure> {
     let created = fs::create_dir_all(folder);
     created.map_err(|error| Failure::io(&folder.display().to_string(), &error))

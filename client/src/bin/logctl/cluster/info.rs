@@ -17,6 +17,8 @@ struct Info {
     controller: Option<i32>,
     brokers: usize,
     brokers_alive: usize,
+    /// How many of the brokers are witnesses.
+    witnesses: usize,
     topics: u32,
     partitions: u32,
     moving: u32,
@@ -50,6 +52,7 @@ impl From<api::DescribeClusterResponse> for Info {
             controller: told.controller,
             brokers: told.brokers.len(),
             brokers_alive: told.brokers.iter().filter(|broker| broker.alive).count(),
+            witnesses: told.brokers.iter().filter(|broker| broker.witness).count(),
             topics: told.topics,
             partitions: told.partitions,
             moving: told.moving,
@@ -104,6 +107,10 @@ impl Shown for Info {
             versions.join(","),
             self.features(),
         ];
+        if self.witnesses > 0 {
+            headers.push(">WITNESSES");
+            row.push(self.witnesses.to_string());
+        }
         if self.metadata_generation > 0 {
             headers.push(">RECOVERED");
             row.push(self.metadata_generation.to_string());

@@ -142,6 +142,9 @@ fn arguments(home: &Path, cluster: &Cluster, node: &Node, bootstrap: bool) -> Ve
         "--rpc-addr".to_owned(),
         local(node.ports.rpc),
     ];
+    if node.witness {
+        arguments.push("--witness".to_owned());
+    }
     if cluster.nodes.len() > 1 {
         let seeds = match bootstrap {
             true => local(node.ports.rpc),

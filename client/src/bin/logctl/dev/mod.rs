@@ -14,6 +14,7 @@ mod probe;
 mod secure;
 mod status;
 
+mod add;
 mod control;
 mod down;
 mod logs;
@@ -36,6 +37,8 @@ pub enum Action {
     Status(At),
     /// Print the brokers' logs
     Logs(logs::Options),
+    /// Add a broker or a witness to a running cluster
+    Add(add::Options),
     /// Start one stopped broker
     Start(control::StartOptions),
     /// Kill or pause one broker to test failover
@@ -66,6 +69,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
         Action::Up(options) => up::run(context, options).await,
         Action::Status(at) => status::run(context, &at.home()).await,
         Action::Logs(options) => logs::run(context, options).await,
+        Action::Add(options) => add::run(context, options).await,
         Action::Start(options) => control::start(context, options).await,
         Action::Kill(options) => control::kill(context, options).await,
         Action::Down(options) => down::run(context, options).await,

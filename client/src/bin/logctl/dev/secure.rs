@@ -20,12 +20,20 @@ fn broker(node: u16) -> String {
     format!("node-{node}")
 }
 
+fn hosts() -> [String; 2] {
+    [LOOPBACK, "localhost"].map(str::to_owned)
+}
+
+/// Issues the certificate of a broker that joins later.
+pub fn add_broker(home: &Home, node: u16) -> Result<(), Failure> {
+    ca::for_broker(&home.pki(), &broker(node), &hosts())
+}
+
 /// Certificates for all brokers and for the administrator, and how Java's clients use them.
 pub fn make(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
     let pki = home.pki();
     let brokers: Vec<String> = cluster.nodes.iter().map(|n| broker(n.node)).collect();
-    let hosts = [LOOPBACK, "localhost"].map(str::to_owned);
-    ca::for_cluster(&pki, &brokers, &hosts, ADMIN)?;
+    ca::for_cluster(&pki, &brokers, &hosts(), ADMIN)?;
     let admin = home.admin();
     let key = ca::read(&admin.join(ca::KEY))?;
     let both = key + &ca::read(&admin.join(ca::CERTIFICATE))?;

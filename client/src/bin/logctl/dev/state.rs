@@ -33,6 +33,8 @@ pub struct Node {
     pub node: u16,
     #[serde(flatten)]
     pub ports: Ports,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub witness: bool,
     /// Its process when it was last started; that may have ended since.
     pub process: Option<Process>,
 }
@@ -49,6 +51,7 @@ impl Cluster {
         let nodes = (1..=nodes.min(NODES_MAX)).map(|node| Node {
             node,
             ports: Ports::of(base_port, node),
+            witness: false,
             process: None,
         });
         Cluster {
@@ -57,6 +60,23 @@ impl Cluster {
             secure: false,
             nodes: nodes.collect(),
         }
+    }
+
+    /// Appends a stopped node; `None` if the cluster has [`NODES_MAX`] already.
+    pub fn add(&mut self, witness: bool) -> Option<Node> {
+        let number = u16::try_from(self.nodes.len() + 1).ok();
+        let number = number.filter(|number| *number <= NODES_MAX)?;
+        let node = Node {
+            node: number,
+            ports: match self.zookeeper() {
+                Some(_) => Ports::with_zookeeper(self.base_port, number),
+                None => Ports::of(self.base_port, number),
+            },
+            witness,
+            process: None,
+        };
+        self.nodes.push(node.clone());
+        Some(node)
     }
 
     /// What clients are given.

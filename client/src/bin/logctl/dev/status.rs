@@ -60,6 +60,7 @@ impl State {
 pub struct Row {
     node: u16,
     state: State,
+    witness: bool,
     /// What the cluster calls it, which `topic describe` shows; absent if nobody can be asked.
     broker_id: Option<i32>,
     pid: Option<i32>,
@@ -108,7 +109,10 @@ impl Shown for Status {
         for row in &self.nodes {
             let mut cells = vec![
                 row.node.to_string(),
-                row.state.name().to_owned(),
+                match row.witness {
+                    true => format!("{} (witness)", row.state.name()),
+                    false => row.state.name().to_owned(),
+                },
                 or_dash(row.broker_id),
                 or_dash(row.pid),
                 row.kafka.clone(),
@@ -188,6 +192,7 @@ async fn row(home: &Home, node: &Node) -> Row {
     Row {
         node: node.node,
         state: State::of(life, &readiness),
+        witness: node.witness,
         broker_id: None,
         pid: process.map(|process| process.pid),
         kafka: local(node.ports.kafka),

@@ -77,7 +77,7 @@ fn next(home: &Home, cluster: &Cluster, admin: Option<&str>) -> Vec<String> {
     if let Some(admin) = admin {
         bootstrap += &format!(" LOGCTL_TLS={admin}");
     }
-    let mut commands = match cluster.nodes.len() {
+    let mut commands = match cluster.nodes.iter().filter(|node| !node.witness).count() {
         1 => vec![
             bootstrap,
             "logctl topic create greetings".to_owned(),

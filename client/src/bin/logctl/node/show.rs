@@ -31,6 +31,7 @@ struct Node {
     duty: String,
     /// The broker is up, draining, and leads no partition.
     drained: bool,
+    witness: bool,
     alive: bool,
     version: Option<String>,
     metadata_role: Option<String>,
@@ -55,6 +56,7 @@ impl From<api::Broker> for Node {
             rack: known(told.rack),
             drained: told.alive && told.duty == "draining" && told.leaders == 0,
             duty: told.duty,
+            witness: told.witness,
             alive: told.alive,
             version: known(told.version),
             metadata_role: known(told.metadata_role),
@@ -70,7 +72,12 @@ impl From<api::Broker> for Node {
 
 impl Node {
     fn state(&self) -> String {
-        if self.drained { "drained" } else { &self.duty }.to_owned()
+        let duty = if self.drained { "drained" } else { &self.duty };
+        match (self.witness, duty) {
+            (false, _) => duty.to_owned(),
+            (true, "active") => "witness".to_owned(),
+            (true, _) => format!("witness, {duty}"),
+        }
     }
 
     fn alive(&self) -> String {

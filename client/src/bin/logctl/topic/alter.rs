@@ -10,12 +10,13 @@ use logd_client::{Admin, TopicSetting};
 use serde::Serialize;
 
 use super::create::Problem;
-use super::readable;
+use super::{readable, replication};
 use crate::args;
 use crate::context::Context;
 use crate::failure::{Exit, Failure, Tally};
 use crate::interrupt::{Interruptible, ends_all};
 use crate::lookup;
+use crate::operator::{Operator, Rpc};
 use crate::output::{Shown, Table, count, or_dash};
 
 #[derive(Debug, Args)]
@@ -25,7 +26,7 @@ pub struct Options {
     names: Vec<String>,
     /// Topic config to set, by its Kafka name, such as retention.ms=7d or retention.bytes=10GiB; may be repeated
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = args::topic_setting)]
-    #[arg(required_unless_present = "default")]
+    #[arg(required_unless_present_any = ["default", "replication_factor"])]
     config: Vec<(String, String)>,
     /// Delete this topic config so that the broker default applies; may be repeated
     #[arg(short, long, value_name = "NAME")]
@@ -33,6 +34,15 @@ pub struct Options {
     /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
+    /// Add or remove replicas until each partition has N
+    #[arg(short, long, value_name = "N", conflicts_with_all = ["config", "default"])]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(i16::MAX)))]
+    replication_factor: Option<u16>,
+    /// With --replication-factor, report progress until finished, up to --timeout [default: 1h]
+    #[arg(long, conflicts_with_all = ["config", "default", "dry_run"])]
+    watch: bool,
+    #[command(flatten)]
+    rpc: Rpc,
 }
 
 /// New values by name; none for the default.
@@ -83,6 +93,15 @@ impl Shown for AllAltered {
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    if let Some(factor) = options.replication_factor {
+        let request = replication::Request {
+            topics: options.names,
+            factor,
+            dry_run: options.dry_run,
+            watch: options.watch,
+        };
+        return replication::run(context, Operator::new(context, options.rpc), request).await;
+    }
     let changes = changes(&options)?;
     let mut interruptible = Interruptible::new();
     let connected = interruptible.run(

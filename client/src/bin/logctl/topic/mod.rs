@@ -5,6 +5,7 @@ mod create;
 mod delete;
 mod grow;
 mod offsets;
+mod replication;
 mod show;
 mod trim;
 
@@ -29,7 +30,7 @@ pub enum Action {
     /// Show partitions, disk usage and configs
     #[command(visible_alias = "desc")]
     Describe(show::DescribeOptions),
-    /// Change topic configs
+    /// Change topic configs or the replication factor
     Alter(alter::Options),
     /// Add partitions
     AddPartitions(grow::Options),
