@@ -50,7 +50,10 @@ impl Hearing {
         let times = peers.entry(disk).or_default();
         times.heard = Some(Instant::now());
         times.slow = slow;
-        times.hears = hears.iter().copied().take(HEARD_MAX).collect();
+        let hears = hears.iter().take(HEARD_MAX);
+        if !times.hears.iter().eq(hears.clone()) {
+            times.hears = hears.copied().collect();
+        }
     }
 
     /// A peer that we hear says that this disk answers it.

@@ -12,6 +12,7 @@ use super::connector::Connector;
 use super::endpoint::RpcError;
 use super::fit::{Misfit, fit};
 use super::hearing::{Hearing, SILENCE};
+use super::reachable::ReachableEncoder;
 use super::server::{caller_headers, disk_of};
 use super::{Address, Household, MESSAGE_BYTES_MAX, Standings};
 use crate::raft::{CallError, DiskId};
@@ -481,6 +482,7 @@ impl Dialler {
         let (mut heard, mut ticked) = (Instant::now(), Instant::now());
         // The ping that is on its way: its number, and when it was sent.
         let mut pinged: Option<(u64, Instant)> = None;
+        let mut reachable = ReachableEncoder::new(features);
         loop {
             let answer = tokio::select! {
                 answer = urgent.message() => answer,
@@ -500,17 +502,16 @@ impl Dialler {
                         self.stands(Standing::Dead { why: why.clone() }, false);
                         return why;
                     }
-                    if pinged.is_none() {
+                    // A lane that is full is tried again at the next tick.
+                    if pinged.is_none() && let Ok(slot) = pings.try_reserve() {
                         let id = self.caller.next.fetch_add(1, Ordering::Relaxed);
                         let body = Some(Body::Ping(Ping {
                             start: ours,
                             disk_is_slow: self.hearing.own_disk_is_slow(),
-                            hears: self.who_answers(),
+                            hears: reachable.encode(self.who_answers()),
                         }));
-                        let at = Instant::now();
-                        // A lane that is full is tried again at the next tick.
-                        let sent = pings.try_send(Envelope { id, body }).is_ok();
-                        pinged = sent.then_some((id, at));
+                        pinged = Some((id, Instant::now()));
+                        slot.send(Envelope { id, body });
                     }
                     continue;
                 }

@@ -15,6 +15,7 @@ mod hearing;
 mod incoming;
 mod link;
 mod listener;
+mod reachable;
 mod server;
 mod tunnel;
 mod tunnel_service;

@@ -7,6 +7,7 @@ use super::address_book::{ADDRESS_HEADER, Announcement, REFERRALS_HEADER};
 use super::body::{Messages, Passed};
 use super::fit::{Misfit, fit, past};
 use super::incoming::Caller;
+use super::reachable::ReachableDecoder;
 use super::{Household, MESSAGE_BYTES_MAX, Served, disk_id};
 use crate::raft::DiskId;
 use futures_util::future::BoxFuture;
@@ -282,6 +283,7 @@ async fn read(
     mut requests: Messages,
     responses: mpsc::Sender<(u64, PendingResponse)>,
 ) {
+    let mut reachable = ReachableDecoder::default();
     loop {
         let Envelope { id, body } = match requests.next().await {
             Ok(Some(envelope)) => envelope,
@@ -292,7 +294,7 @@ async fn read(
             }
         };
         if responses
-            .send((id, start(disk, &served, body)))
+            .send((id, start(disk, &served, &mut reachable, body)))
             .await
             .is_err()
         {
@@ -301,7 +303,12 @@ async fn read(
     }
 }
 
-fn start(disk: DiskId, served: &Served, request: Option<Body>) -> PendingResponse {
+fn start(
+    disk: DiskId,
+    served: &Served,
+    reachable: &mut ReachableDecoder,
+    request: Option<Body>,
+) -> PendingResponse {
     const DONE: Body = Body::Done(Done {});
     let response = match request {
         Some(Body::Group(message)) => return deliver(served, message),
@@ -314,7 +321,8 @@ fn start(disk: DiskId, served: &Served, request: Option<Body>) -> PendingRespons
             return spawned(served.household.acknowledged(disk, said).map(|()| DONE));
         }
         Some(Body::Ping(ping)) => {
-            served.hearing.heard(disk, ping.disk_is_slow, &ping.hears);
+            let hears = reachable.decode(ping.hears);
+            served.hearing.heard(disk, ping.disk_is_slow, hears);
             if !ping.disk_is_slow {
                 served.exchange.keeps_up(disk);
             }
