@@ -14,6 +14,7 @@ mod failure_marker;
 mod gauges;
 mod high_watermarks;
 mod kafka_ports;
+mod load_sampler;
 mod log_lines;
 mod log_targets;
 pub mod logging;

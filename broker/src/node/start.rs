@@ -9,8 +9,8 @@ use super::member::Member;
 use super::stored_config::initial_rpc_tls;
 use super::vitals::vitals;
 use super::{
-    Bound, Node, StartError, coordinators, doorkeeper, duties, gauges, kafka_ports, seeds, wiring,
-    zookeeper,
+    Bound, Node, StartError, coordinators, doorkeeper, duties, gauges, kafka_ports, load_sampler,
+    seeds, wiring, zookeeper,
 };
 use crate::admin::{AdminListener, Guard, Health, Phase, read_token};
 use crate::authorizer::Authorizer;
@@ -99,6 +99,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let rpc = (rpc, Connector::new(security), &rpc_mode);
     let (member, owned) = join_cluster(config, &bound, rpc, storage, &stop, &mut tasks).await?;
     open_partitions(&member, owned.rounds, &mut tasks).await;
+    load_sampler::start(&member, &mut tasks);
     let coordinators = coordinators::register(&member)?;
     let local_tree = zookeeper::register(&member, &coordinators, &owned.tunnels)?;
     duties::of_groups(&member, &coordinators.groups, &mut tasks);

@@ -5,6 +5,7 @@
 //! Not here: deciding anything (`cluster`), HTTP (`admin`).
 
 mod describe;
+mod load;
 mod partitions;
 mod permit;
 mod recover;
@@ -203,6 +204,14 @@ impl Admin for Control {
         Ok(Response::new(
             self.ready_for(&request, Needed::Describe)?.health().await,
         ))
+    }
+
+    async fn describe_load(
+        &self,
+        request: Request<api::DescribeLoadRequest>,
+    ) -> Answer<api::DescribeLoadResponse> {
+        let ready = self.ready_for(&request, Needed::Describe)?;
+        Ok(Response::new(ready.describe_load()))
     }
 
     async fn drain(&self, request: Request<api::NodeRequest>) -> Answer<api::Done> {

@@ -7,7 +7,7 @@ use crate::common::PATIENCE;
 use crate::common::members::{place, until};
 use futures_util::future::BoxFuture;
 use logd::cluster::{
-    self, Answer, BUILD, BrokerSpec, Cluster, Command, FeatureLevel, Identity, Leaders,
+    self, Answer, BUILD, BrokerLoad, BrokerSpec, Cluster, Command, FeatureLevel, Identity, Leaders,
     PeerRequests, Refusal, StartError, Surroundings, Vetting,
 };
 use logd::config::live::Keeper;
@@ -310,6 +310,59 @@ fn brokers_from_before_there_were_levels_are_upgraded_one_by_one() {
 #[test]
 fn this_build_is_the_older_one_once() {
     an_upgrade(BUILD, FeatureLevel::new(BUILD.number() + 1));
+}
+
+#[test]
+fn heartbeats_and_gossip_work_across_an_upgrade() {
+    let homes = [Home::new(), Home::new(), Home::new()];
+    let seeds: Vec<SocketAddr> = homes.iter().map(|h| h.rpc).collect();
+    let mut brokers = found_by(&[BUILD, BUILD, FeatureLevel::TREE], &homes, &seeds);
+    let load = watch::Sender::new(BrokerLoad {
+        disk_total_bytes: 1_000,
+        ..BrokerLoad::default()
+    });
+    let spread = |broker: &Broker| {
+        let spreading = cluster::spread_load(broker.cluster.clone(), load.subscribe());
+        broker.runtime.spawn(spreading);
+    };
+    // Publishes a sample, and counts the loads that all brokers together know.
+    let known = |brokers: &[Broker]| {
+        load.send_modify(|_| {});
+        let views = brokers.iter().map(|b| b.cluster.loads());
+        let counts = views.map(|view| (1..=3).filter_map(|node| view.current(node)).count());
+        counts.sum::<usize>()
+    };
+    brokers.iter().for_each(spread);
+    until("each hears of the others from a third broker", || {
+        let heard_of = |at: &Broker| {
+            let disks = brokers.iter().map(|b| b.cluster.disk());
+            disks
+                .filter(|disk| at.cluster.hearing().is_heard_elsewhere(*disk))
+                .count()
+        };
+        brokers.iter().all(|at| heard_of(at) == 3)
+    });
+    until("each knows only its own load", || known(&brokers) == 3);
+
+    let old = brokers.pop().expect("three");
+    let disk = old.cluster.disk();
+    old.stop();
+    until("the change of the list arrives", || {
+        brokers
+            .iter()
+            .all(|b| !b.cluster.hearing().is_heard_elsewhere(disk))
+    });
+    brokers.push(Broker::start(&homes[2], BUILD, &seeds).expect("a start"));
+    spread(&brokers[2]);
+    until("all know every load", || known(&brokers) == 9);
+    load.send_modify(|load| load.disk_free_bytes = 1_001);
+    until("an implausible load is unknown", || {
+        let views = brokers.iter().map(|b| b.cluster.loads());
+        views
+            .into_iter()
+            .all(|view| view == cluster::LoadView::default())
+    });
+    brokers.into_iter().for_each(Broker::stop);
 }
 
 /// A broker of this cluster and build, as far as it says.

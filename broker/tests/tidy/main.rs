@@ -176,7 +176,7 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
             "cluster::replicas",
         ],
     ),
-    ("cluster::load", &["cluster::metadata"]),
+    ("cluster::load", &["cluster::handle", "cluster::metadata"]),
     ("cluster::metadata", &[]),
     ("config::live", &["config::start", "config::topic"]),
     ("config::start", &["config::group", "config::topic"]),

@@ -36,7 +36,7 @@ use logd_proto::api::served::ApiKey;
 use metrics::{Counter, Gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 use parking_lot::Mutex;
-pub use process::{max_fds, open_fds};
+pub use process::{cpu_seconds, max_fds, open_fds};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
@@ -315,6 +315,11 @@ pub fn batch_repacked(waited: Duration, worked: Duration) {
 /// The traffic of a topic: keep the handle with the partition.
 pub fn topic_traffic(topic: &str) -> Arc<TopicTraffic> {
     CORE.topics.traffic(topic)
+}
+
+/// The record bytes produced to and fetched from all topics. The sums fall when a topic goes away.
+pub fn topic_bytes() -> (u64, u64) {
+    CORE.topics.bytes()
 }
 
 /// An entry was proposed and applied.

@@ -92,6 +92,16 @@ impl Topics {
         }
     }
 
+    /// Bytes in and out, summed over the existing topics.
+    pub fn bytes(&self) -> (u64, u64) {
+        let mut sum = Counts::default();
+        let state = self.state.lock();
+        for traffic in state.known.iter().filter_map(|k| k.traffic.upgrade()) {
+            sum.add(traffic.counts());
+        }
+        (sum.bytes_in, sum.bytes_out)
+    }
+
     /// The counters of a topic, shared by all its partitions.
     pub fn traffic(&self, name: &str) -> Arc<TopicTraffic> {
         let mut state = self.state.lock();

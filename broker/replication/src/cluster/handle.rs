@@ -6,6 +6,7 @@
 use super::leaders::table::Leaders;
 use super::load::report::LoadView;
 use super::load::table::LoadTable;
+use super::load::transport::GossipInbox;
 use super::membership::identity::Identity;
 use super::membership::lineage::{Lineage, Surpassed};
 use super::membership::seen::Seen;
@@ -62,6 +63,7 @@ pub struct Cluster {
     pub(super) peers: Peers,
     leaders: Arc<Leaders>,
     load: Arc<LoadTable>,
+    pub(super) gossip_inbox: Arc<GossipInbox>,
     pub(super) vetting: Arc<Vetting>,
     identity: Arc<Identity>,
     pub(super) registry: Arc<Registry>,
@@ -121,6 +123,7 @@ impl Cluster {
             peers: around.peers.clone(),
             leaders: around.leaders.clone(),
             load: Arc::default(),
+            gossip_inbox: Arc::default(),
             vetting: around.vetting.clone(),
             identity: around.identity.clone(),
             registry: around.registry.clone(),

@@ -30,7 +30,10 @@ pub use leaders::claims::Claims;
 pub use leaders::slow_disk::{Syncs, avoid_slow_disk};
 pub use leaders::table::{Claim, Leaders, publish as publish_leaders};
 pub use leaders::takeover::{Neighbours, Takeover, outlooks};
-pub use load::report::{BrokerLoad, ImplausibleLoad, LOAD_STALE_AFTER, LoadReport, LoadView};
+pub use load::report::{
+    BrokerLoad, ImplausibleLoad, LOAD_SAMPLE_INTERVAL, LOAD_STALE_AFTER, LoadReport, LoadView,
+};
+pub use load::spread::spread_load;
 pub use load::table::LoadTable;
 pub use membership::card::{Card, CardError, Unfinished};
 pub use membership::certificates::TrustError;

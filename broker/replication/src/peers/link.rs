@@ -221,7 +221,8 @@ impl Drop for Forget {
 
 fn is_bulk(body: &Body) -> bool {
     let Body::Group(message) = body else {
-        return false;
+        // Gossip must not delay pings.
+        return matches!(body, Body::Gossip(_));
     };
     match &message.kind {
         Some(Kind::Append(append)) => message.in_order || !append.entries.is_empty(),

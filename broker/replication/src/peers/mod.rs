@@ -33,6 +33,7 @@ pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelS
 pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
 
 use crate::raft::{self, CallError, DiskId, Exchange, Transport};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use link::Link;
 use logd_proto::rpc::peer::envelope::Body;
@@ -74,6 +75,9 @@ pub trait Household: Send + Sync + 'static {
     fn address_book(&self) -> Option<Arc<AddressBook>> {
         None
     }
+
+    /// Receives a gossip message from the authenticated disk `from`. It must not block.
+    fn gossip(&self, _from: DiskId, _message: Bytes) {}
 
     /// A peer says that it knows this start of our own disk.
     fn known_of_us(&self, start: u64);

@@ -328,6 +328,10 @@ fn start(
             }
             DONE
         }
+        Some(Body::Gossip(gossip)) => {
+            served.household.gossip(disk, gossip.message);
+            DONE
+        }
         Some(other) => match served.household.asked(other) {
             Some(handler) => return spawned(handler),
             None => DONE,

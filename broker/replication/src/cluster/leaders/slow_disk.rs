@@ -33,7 +33,7 @@ const AT_ONCE: usize = 64;
 
 /// The last syncs of this broker's disk.
 #[derive(Debug, Default)]
-pub struct Syncs(Mutex<VecDeque<(Instant, bool)>>);
+pub struct Syncs(Mutex<VecDeque<(Instant, Duration)>>);
 
 impl Syncs {
     /// A sync has ended. Called on the committer's thread: quick.
@@ -42,13 +42,21 @@ impl Syncs {
         if last.len() == OF {
             last.pop_front();
         }
-        last.push_back((Instant::now(), time >= SLOW));
+        last.push_back((Instant::now(), time));
     }
 
-    fn are_slow(&self) -> bool {
+    /// The mean duration of the recent syncs, if there were any.
+    pub fn mean(&self) -> Option<Duration> {
         let last = self.0.lock();
         let recent = last.iter().filter(|(at, _)| at.elapsed() < REMEMBERED);
-        recent.filter(|(_, slow)| *slow).count() >= MANY
+        let (sum, count) = recent.fold((Duration::ZERO, 0), |(sum, n), (_, t)| (sum + *t, n + 1));
+        sum.checked_div(count)
+    }
+
+    pub fn are_slow(&self) -> bool {
+        let last = self.0.lock();
+        let recent = last.iter().filter(|(at, _)| at.elapsed() < REMEMBERED);
+        recent.filter(|(_, time)| *time >= SLOW).count() >= MANY
     }
 }
 
@@ -103,7 +111,9 @@ mod tests {
             syncs.took(SLOW);
             assert_eq!(syncs.are_slow(), n >= MANY);
         }
+        assert_eq!(syncs.mean(), Some(Duration::from_micros(125_375)));
         tokio::time::advance(REMEMBERED).await;
+        assert_eq!(syncs.mean(), None);
         assert!(!syncs.are_slow());
     }
 

@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// How often a broker samples and publishes its load.
+pub const LOAD_SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// An older report counts as unknown.
 pub const LOAD_STALE_AFTER: Duration = Duration::from_secs(15);
 
@@ -26,7 +29,7 @@ pub struct BrokerLoad {
     pub disk_free_bytes: u64,
     /// The size of this broker's partition replicas. Other files may share the file system.
     pub disk_used_bytes: u64,
-    /// Traffic of Kafka clients, without replication.
+    /// Record bytes that clients produce and fetch, without replication.
     pub bytes_in_per_second: u64,
     pub bytes_out_per_second: u64,
     /// CPU time of the process; 1,000 is one busy core.
@@ -84,7 +87,7 @@ impl BrokerLoad {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoadReport {
     pub load: BrokerLoad,
-    /// The time since this broker last had evidence that `load` is current.
+    /// The time since `load` reached this broker.
     pub age: Duration,
 }
 

@@ -4,7 +4,7 @@ use super::report::{BrokerLoad, LoadReport, LoadView};
 use crate::cluster::metadata::state::ClusterState;
 use crate::raft::DiskId;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -19,6 +19,12 @@ impl LoadTable {
     /// Records that `load` is the disk's load now.
     pub fn record(&self, disk: DiskId, load: BrokerLoad) {
         self.reported.lock().insert(disk, (load, Instant::now()));
+    }
+
+    /// Forgets the disks that are not registered in `state`.
+    pub(super) fn retain_registered(&self, state: &ClusterState) {
+        let disks: BTreeSet<DiskId> = state.brokers.values().map(|b| b.replica).collect();
+        self.reported.lock().retain(|disk, _| disks.contains(disk));
     }
 
     /// For simulations and tests: this broker takes `load` for the node's current load, whatever the

@@ -11,6 +11,7 @@ use crate::cluster::metadata::level::FeatureLevel;
 use crate::cluster::replicas::vetting::Vetting;
 use crate::peers::{AddressBook, Household, disk_id, fit};
 use crate::raft::DiskId;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{
@@ -161,6 +162,12 @@ impl Household for PeerRequests {
 
     fn address_book(&self) -> Option<Arc<AddressBook>> {
         Some(self.cluster()?.peers.address_book().clone())
+    }
+
+    fn gossip(&self, from: DiskId, message: Bytes) {
+        if let Some(cluster) = self.cluster() {
+            cluster.gossip_inbox.deliver(&cluster.view(), from, message);
+        }
     }
 
     fn known_of_us(&self, start: u64) {
