@@ -64,8 +64,17 @@ fn describe_and_alter_on_the_cluster_are_enough_for_an_operator() {
     let denied = broker.run(CERTIFICATE, "cluster health");
     denied.code(5).says("was denied").says("--on-cluster");
     broker.run(CERTIFICATE, "doctor").code(0).says("skipped");
+    broker
+        .run(CERTIFICATE, "top --once")
+        .code(5)
+        .says("was denied");
     broker.admin("acl allow User:CN=ann --operation describe,alter --on-cluster");
-    for line in ["cluster info", "node resume 1", "partition list"] {
+    for line in [
+        "cluster info",
+        "node resume 1",
+        "partition list",
+        "top --once",
+    ] {
         broker.run(CERTIFICATE, line).code(0);
     }
     let configs = broker.run(CERTIFICATE, "cluster config describe --node 1");

@@ -1,8 +1,10 @@
 //! `logctl dev up --secure`: a closed cluster of real brokers, its administrator, and a user who may do little.
 
 use std::fs;
+use std::time::Instant;
 
 use crate::cluster::Cluster;
+use crate::ended::PATIENCE;
 
 #[test]
 fn a_closed_cluster_lets_in_whom_it_knows_for_what_they_may() {
@@ -57,6 +59,16 @@ fn a_closed_cluster_lets_in_whom_it_knows_for_what_they_may() {
     );
 
     assert_eq!(cluster.states(), ["up", "up", "up"]);
+    let begun = Instant::now();
+    while admin(&["top", "--once", "-o", "json"])
+        .code(0)
+        .out
+        .matches("age_ms")
+        .count()
+        < 3
+    {
+        assert!(begun.elapsed() < PATIENCE, "no gossip over TLS");
+    }
     cluster.dev(&["kill", "1"]).code(0);
     assert_eq!(cluster.states(), ["down", "up", "up"]);
     cluster.dev(&["start", "1"]).code(0);

@@ -34,6 +34,7 @@ mod records_read;
 mod replication_factor;
 mod secure;
 mod time_lag;
+mod top;
 mod topics;
 mod transactions;
 mod tree;

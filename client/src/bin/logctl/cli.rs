@@ -11,7 +11,7 @@ use crate::context::Global;
 use crate::operator::Rpc;
 use crate::{
     acl, bench, ca, cluster, consume, debug, dev, group, lock, node, partition, produce, quota,
-    security, topic, tree, txn, user, zookeeper,
+    security, top, topic, tree, txn, user, zookeeper,
 };
 use crate::{completion, usage};
 
@@ -88,6 +88,8 @@ pub enum Command {
         #[command(subcommand)]
         action: node::Action,
     },
+    /// Show the disk use, traffic and CPU use of all brokers, refreshed every second
+    Top(top::Options),
     /// Show partition leaders and ISR, reassign replicas and transfer leadership
     Partition {
         #[command(flatten)]

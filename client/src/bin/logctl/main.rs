@@ -47,9 +47,11 @@ mod cluster;
 mod connect_error;
 mod discovery;
 mod doctor;
+mod load;
 mod node;
 mod operator;
 mod partition;
+mod top;
 mod watch;
 
 mod bench;
@@ -119,6 +121,7 @@ async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Security { rpc, action } => Box::pin(security::run(context, rpc, action)).await,
         Command::Cluster { rpc, action } => Box::pin(cluster::run(context, rpc, action)).await,
         Command::Node { rpc, action } => Box::pin(node::run(context, rpc, action)).await,
+        Command::Top(options) => Box::pin(top::run(context, options)).await,
         Command::Partition { rpc, action } => Box::pin(partition::run(context, rpc, action)).await,
         Command::Doctor { rpc } => Box::pin(doctor::run(context, rpc)).await,
         Command::Bench { action } => Box::pin(bench::run(context, action)).await,

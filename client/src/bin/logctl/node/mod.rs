@@ -16,7 +16,7 @@ use crate::operator::{Operator, Rpc};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
-    /// List brokers
+    /// List brokers and their load
     #[command(visible_alias = "ls")]
     List,
     /// Describe one broker

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::load::{self, Load};
 use crate::operator::Operator;
 use crate::output::{Shown, Table, or_dash};
 
@@ -87,7 +88,14 @@ impl Node {
 
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-struct List(Vec<Node>);
+struct List(Vec<NodeWithLoad>);
+
+#[derive(Debug, Serialize)]
+struct NodeWithLoad {
+    #[serde(flatten)]
+    node: Node,
+    load: Option<Load>,
+}
 
 impl Shown for List {
     fn table(&self) -> String {
@@ -103,9 +111,9 @@ impl Shown for List {
             "VERSION",
             "RPC",
         ];
-        let mut table = Table::new(&headers);
-        for node in &self.0 {
-            table.row([
+        let mut table = Table::new(&[&headers[..], &load::HEADERS].concat());
+        for NodeWithLoad { node, load } in &self.0 {
+            let cells = [
                 node.node_id.to_string(),
                 node.alive(),
                 node.state(),
@@ -116,7 +124,8 @@ impl Shown for List {
                 or_dash(node.rack.as_ref()),
                 or_dash(node.version.as_ref()),
                 node.rpc_address.clone(),
-            ]);
+            ];
+            table.row(cells.into_iter().chain(Load::cells(load.as_ref())));
         }
         table.render()
     }
@@ -150,8 +159,24 @@ impl Shown for Node {
 
 pub(super) async fn list(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
     let brokers = operator.cluster().await?.brokers;
-    let nodes = brokers.into_iter().map(Node::from);
+    let response = load::fetch(operator).await?;
+    let notice = response
+        .as_ref()
+        .map_or(Some(load::TOO_OLD.to_owned()), load::level_notice);
+    let loads = response
+        .map(|response| response.brokers)
+        .unwrap_or_default();
+    let nodes = brokers.into_iter().map(|broker| {
+        let entry = loads.iter().find(|entry| entry.node_id == broker.node_id);
+        NodeWithLoad {
+            load: entry.and_then(|entry| entry.load.clone()).map(Load::from),
+            node: Node::from(broker),
+        }
+    });
     context.out.show(&List(nodes.collect()))?;
+    if let Some(notice) = notice {
+        context.out.note(&notice);
+    }
     Ok(Exit::Done)
 }
 
@@ -202,10 +227,10 @@ mod tests {
             assert!(table.contains(line), "{table}");
         }
         let table = "\
-NODE  ALIVE  DUTY      REPLICAS  LEADERS  METADATA  LAG  RACK  VERSION  RPC
-   2  no     draining         3        0  -           -  -     -        a:1
+NODE  ALIVE  DUTY      REPLICAS  LEADERS  METADATA  LAG  RACK  VERSION  RPC  DATA  DISK  IN/S  OUT/S  CPU  FSYNC  AGE  ALARMS
+   2  no     draining         3        0  -           -  -     -        a:1     -     -     -      -    -      -    -  -
 ";
-        assert_eq!(List(vec![node]).table(), table);
+        assert_eq!(List(vec![NodeWithLoad { node, load: None }]).table(), table);
         let cluster = api::DescribeClusterResponse {
             brokers: vec![told],
             ..api::DescribeClusterResponse::default()

@@ -1,0 +1,114 @@
+//! `logctl top` and the load columns of `logctl node list`, with real brokers.
+
+use std::io::{BufRead, BufReader};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::broker::Broker;
+use crate::cluster::Cluster;
+use crate::ended::{Ended, PATIENCE};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs a command against the broker with this `dev` number only.
+fn ask(cluster: &Cluster, number: u16, line: &[&str]) -> Ended {
+    let rpc = format!("127.0.0.1:{}", cluster.base_port + 543 + 10 * number);
+    cluster.run(&[line, &["--rpc", &rpc]].concat())
+}
+
+/// The broker's view of all brokers, once `wanted` holds for their rows.
+fn top_until(cluster: &Cluster, number: u16, wanted: impl Fn(&[Value]) -> bool) -> Value {
+    let begun = Instant::now();
+    loop {
+        let ended = ask(cluster, number, &["top", "--once", "-o", "json"]);
+        if ended.code == Some(0) && wanted(ended.json()["brokers"].as_array().expect("rows")) {
+            return ended.json();
+        }
+        assert!(begun.elapsed() < PATIENCE, "timed out: {ended:#?}");
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn count(rows: &[Value], holds: impl Fn(&Value) -> bool) -> usize {
+    rows.iter().filter(|row| holds(row)).count()
+}
+
+fn all_current(rows: &[Value]) -> bool {
+    count(rows, |row| row["load"]["stale"] == false) == 3
+}
+
+#[test]
+fn any_broker_shows_the_load_of_all_through_failures() {
+    let cluster = Cluster::new();
+    cluster.up(&["-n", "3"]).code(0);
+    let topic = ["topic", "create", "orders", "-p", "1", "-r", "3"];
+    cluster.run(&topic).code(0);
+    let record = cluster.folder.path().join("record");
+    std::fs::write(&record, "x".repeat(100_000)).expect("a file");
+    let record = record.to_str().expect("UTF-8");
+    let produce = ["produce", "orders", "--file", record];
+    top_until(&cluster, 1, |rows| {
+        cluster.run(&produce).code(0);
+        count(rows, |r| {
+            r["load"]["bytes_in_per_second"].as_u64() > Some(0)
+        }) > 0
+    });
+    for number in 1..=3 {
+        top_until(&cluster, number, |rows| {
+            count(rows, |r| r["load"]["disk_used_bytes"].as_u64() > Some(0)) == 3
+        });
+    }
+
+    cluster.dev(&["kill", "3"]).code(0);
+    cluster.dev(&["start", "3"]).code(0);
+    top_until(&cluster, 3, all_current);
+    top_until(&cluster, 1, all_current);
+
+    // Without a metadata quorum, the survivor keeps the last load of the others and shows its age.
+    cluster.dev(&["kill", "2"]).code(0);
+    cluster.dev(&["kill", "3"]).code(0);
+    let is_stale = |row: &Value| row["alive"] == false && row["load"]["stale"] == true;
+    top_until(&cluster, 1, |rows| {
+        count(rows, is_stale) == 2 && count(rows, |row| row["load"]["stale"] == false) == 1
+    });
+    let nodes = ask(&cluster, 1, &["node", "list", "-o", "json"]);
+    let nodes = nodes.code(0).json();
+    let is_old = |node: &Value| node["load"]["age_ms"].as_u64() >= Some(15_000);
+    assert_eq!(count(nodes.as_array().expect("nodes"), is_old), 2);
+    let table = ask(&cluster, 1, &["node", "list"]);
+    assert_eq!(table.code(0).out.matches("  stale").count(), 2, "{table:?}");
+
+    cluster.dev(&["start", "2"]).code(0);
+    cluster.dev(&["start", "3"]).code(0);
+    top_until(&cluster, 1, all_current);
+}
+
+#[test]
+fn load_is_shared_from_feature_level_9() {
+    let mut cluster = Cluster::new();
+    cluster.settings.push(("LOGD_NODE__FEATURE_LEVEL_MAX", "8"));
+    cluster.up(&["-n", "3"]).code(0);
+    let top = top_until(&cluster, 1, |rows| {
+        rows.len() == 3 && count(rows, |row| row["load"].is_object()) == 1
+    });
+    assert_eq!(top["gossip_enabled"], false);
+    for line in [&["top", "--once"][..], &["node", "list"]] {
+        ask(&cluster, 1, line).code(0).says("feature level 9");
+    }
+    let raise = ["cluster", "config", "set", "node.feature_level_max=9"];
+    cluster.run(&raise).code(0);
+    top_until(&cluster, 1, all_current);
+}
+
+#[test]
+fn in_a_pipe_top_prints_plain_tables_until_the_reader_leaves() {
+    let broker = Broker::start();
+    let mut top = broker.spawn(&["top"]);
+    let lines = BufReader::new(top.stdout.take().expect("its stdout")).lines();
+    let lines: Vec<String> = lines.take(5).map(|line| line.expect("a line")).collect();
+    assert_eq!(lines.len(), 5, "{lines:?}");
+    assert!(lines[0].starts_with("NODE") && lines[3].starts_with("NODE"));
+    assert!(lines[4].starts_with("   1  yes"), "{lines:?}");
+    Ended::of(top, &["top"]).code(0).err("");
+}
