@@ -71,7 +71,7 @@ async fn one(options: &Options, partitions: i32, target: &mut Target) -> Result<
     let mut cells = vec![
         format!("{:.2}", made.as_secs_f64()),
         format!("{:.2}", led.as_secs_f64()),
-        format!("{idle:.1}"),
+        format!("{idle:.2}"),
         format!("{memory:.0}"),
     ];
     drop(asker);
