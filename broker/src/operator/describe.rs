@@ -2,7 +2,7 @@
 //! wrong.
 
 use super::Ready;
-use crate::cluster::{BrokerInfo, ClusterState, MemberState, QuorumState};
+use crate::cluster::{BrokerInfo, ClusterState, Duty, MemberState, QuorumState};
 use futures_util::future::join_all;
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::admin::{self as api};
@@ -23,6 +23,14 @@ fn role(quorum: &QuorumState, member: Option<&MemberState>, node: i32) -> &'stat
         Some(m) if m.votes => "voter",
         Some(_) => "learner",
         None => "none",
+    }
+}
+
+fn duty(view: &ClusterState, node: i32) -> String {
+    match (view.is_witness(node), view.duty(node)) {
+        (false, duty) => duty.name().to_owned(),
+        (true, Duty::Active) => "witness".to_owned(),
+        (true, duty) => format!("witness, {}", duty.name()),
     }
 }
 
@@ -151,7 +159,7 @@ impl Ready {
             rack: broker.rack.clone().unwrap_or_default(),
             rpc_address: broker.rpc.clone(),
             listeners: listeners.collect(),
-            duty: view.duty(broker.id).name().to_owned(),
+            duty: duty(view, broker.id),
             alive: self.cluster.is_alive(broker.id),
             version: said.as_ref().map_or(String::new(), |s| s.version.clone()),
             metadata_role: quorum.map_or("", |q| role(q, member, broker.id)).to_owned(),
@@ -162,7 +170,6 @@ impl Ready {
             feature_version: broker.features.number(),
             vitals: said.and_then(|s| s.vitals),
             clock_ahead_ms: clock_ahead_ms.flatten(),
-            witness: view.is_witness(broker.id),
         }
     }
 

@@ -385,7 +385,7 @@ impl Household for Caller {
 
     fn surpassed_by(&self, _: u32) {}
 
-    fn join(&self, _: rpc::JoinRequest) -> BoxFuture<'static, rpc::JoinResponse> {
+    fn join(&self, _: rpc::JoinRequest, _: bool) -> BoxFuture<'static, rpc::JoinResponse> {
         Box::pin(std::future::ready(rpc::JoinResponse::default()))
     }
 

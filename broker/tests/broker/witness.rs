@@ -17,6 +17,10 @@ async fn nodes(at: &Member) -> Vec<Broker> {
     described.expect("an answer").into_inner().brokers
 }
 
+fn is_witness(broker: &Broker) -> bool {
+    broker.duty == "witness"
+}
+
 async fn until_voters(at: &Member, count: usize) -> Vec<Broker> {
     let votes = |b: &&Broker| matches!(b.metadata_role.as_str(), "leader" | "voter");
     let all_vote =
@@ -66,7 +70,7 @@ async fn two_brokers_and_a_witness_bootstrap_a_cluster() {
         .into_iter()
         .for_each(Member::wait);
     let all = until_voters(&witness, 3).await;
-    let (witnesses, brokers): (Vec<_>, Vec<_>) = all.iter().partition(|b| b.witness);
+    let (witnesses, brokers): (Vec<_>, Vec<_>) = all.iter().partition(|b| is_witness(b));
     let [witness_id] = witnesses.iter().map(|b| b.node_id).collect::<Vec<_>>()[..] else {
         panic!("one witness: {all:?}");
     };
@@ -103,7 +107,10 @@ async fn two_brokers_and_a_witness_bootstrap_a_cluster() {
     .await;
     second.create("later", &[&[survivor]]).await;
     let all = nodes(&second).await;
-    assert!(all.iter().any(|b| b.witness && b.replicas == 0), "{all:?}");
+    assert!(
+        all.iter().any(|b| is_witness(b) && b.replicas == 0),
+        "{all:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,7 +144,7 @@ async fn a_witness_waits_for_feature_level_9() {
     broker.set(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "0")]);
     broker.restart();
     witness.wait();
-    assert!(nodes(&broker).await[1].witness);
+    assert!(is_witness(&nodes(&broker).await[1]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,11 +152,11 @@ async fn only_a_broker_without_partitions_can_restart_as_a_witness() {
     let log = tempfile::NamedTempFile::new().expect("a file");
     let mut members = Member::found(3).await;
     until_voters(&members[0], 3).await;
-    for (role, is_witness) in [("witness", true), ("broker", false)] {
+    for (role, duty) in [("witness", "witness"), ("broker", "active")] {
         members[2].kill();
         members[2].set(&[(ROLE, role)]);
         members[2].restart();
-        assert_eq!(nodes(&members[2]).await[2].witness, is_witness);
+        assert_eq!(nodes(&members[2]).await[2].duty, duty);
     }
 
     members[0].create("orders", &[&[2]]).await;

@@ -151,7 +151,12 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
     ),
     (
         "cluster::changes",
-        &["cluster::handle", "cluster::metadata", "cluster::moving"],
+        &[
+            "cluster::handle",
+            "cluster::leaders",
+            "cluster::metadata",
+            "cluster::moving",
+        ],
     ),
     (
         "cluster::moving",

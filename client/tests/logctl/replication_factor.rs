@@ -42,7 +42,7 @@ fn a_topic_gains_and_loses_replicas_on_added_brokers() {
     assert_eq!(column(&added["nodes"], "witness"), [false, false, true]);
     run("cluster health --wait healthy").code(0);
     let nodes = run("node list").code(0).json();
-    assert_eq!(column(&nodes, "witness"), [false, false, true]);
+    assert_eq!(column(&nodes, "duty"), ["active", "active", "witness"]);
     run("topic alter orders -r 3")
         .code(1)
         .says("at most 2 replicas");

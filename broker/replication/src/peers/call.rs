@@ -13,6 +13,9 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+/// Marks the Join request of a witness.
+pub(super) const WITNESS_HEADER: &str = "logd-witness";
+
 /// A connection for single calls.
 #[derive(Debug, Clone)]
 pub struct Client {
@@ -87,8 +90,14 @@ impl Client {
     pub async fn join(
         &self,
         request: JoinRequest,
+        witness: bool,
         patience: Duration,
     ) -> Result<JoinResponse, RpcError> {
+        let mut request = tonic::Request::new(request);
+        if witness {
+            let value = tonic::metadata::MetadataValue::from_static("true");
+            request.metadata_mut().insert(WITNESS_HEADER, value);
+        }
         self.answer(patience, self.broker.clone().join(request))
             .await
     }

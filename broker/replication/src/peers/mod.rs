@@ -85,7 +85,7 @@ pub trait Household: Send + Sync + 'static {
     /// A peer's metadata is of a later generation than ours.
     fn surpassed_by(&self, generation: u32);
 
-    fn join(&self, request: JoinRequest) -> BoxFuture<'static, JoinResponse>;
+    fn join(&self, request: JoinRequest, witness: bool) -> BoxFuture<'static, JoinResponse>;
     /// `by`: the names in the caller's certificate, if it has to speak for itself.
     fn propose(
         &self,

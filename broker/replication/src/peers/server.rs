@@ -237,7 +237,8 @@ impl Broker for Service {
             let address = request.get_ref().rpc_address.clone();
             self.vouch(&request, disk, Some(&address))?;
         }
-        let answer = self.0.household.join(request.into_inner()).await;
+        let witness = request.metadata().contains_key(super::call::WITNESS_HEADER);
+        let answer = self.0.household.join(request.into_inner(), witness).await;
         Ok(Response::new(answer))
     }
 

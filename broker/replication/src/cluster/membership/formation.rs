@@ -60,8 +60,8 @@ pub(super) enum Search {
 pub(super) struct Party {
     /// Its own disk and those that answer at its seeds; none while one of them is silent.
     pub disks: BTreeSet<DiskId>,
+    /// Empty for a witness, which is no candidate for founding.
     pub address: String,
-    pub witness: bool,
 }
 
 /// This broker.
@@ -98,8 +98,7 @@ pub(super) fn party(own: &Own<'_>, answers: &Answers) -> Party {
     let disks = heard(answers).map(|(_, h)| h.disk).chain([own.disk]);
     Party {
         disks: disks.filter(|_| whole).collect(),
-        address: own.address.to_owned(),
-        witness: own.witness,
+        address: if own.witness { "" } else { own.address }.to_owned(),
     }
 }
 
@@ -193,7 +192,7 @@ pub(super) fn decide(
         all.map(|(text, (_, h))| (text.as_str(), h.disk)).min()
     } else {
         let others = others.filter_map(|(_, h, search)| match search {
-            Some(Ok(Search::UnderWay(theirs))) if !theirs.witness => {
+            Some(Ok(Search::UnderWay(theirs))) if !theirs.address.is_empty() => {
                 Some((theirs.address.as_str(), h.disk))
             }
             _ => None,

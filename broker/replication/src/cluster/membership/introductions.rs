@@ -183,9 +183,11 @@ pub(super) async fn join(
         rpc_address: spec.rpc_addr.clone(),
         rack: spec.rack.clone().unwrap_or_default(),
         listeners: listeners.collect(),
-        witness: spec.witness,
     };
-    let answer = client.join(request, JOIN_PATIENCE).await.map_err(not_now)?;
+    let answer = client
+        .join(request, spec.witness, JOIN_PATIENCE)
+        .await
+        .map_err(not_now)?;
     if !answer.refused.is_empty() {
         return Err(Unjoined::Refused(answer.refused));
     }

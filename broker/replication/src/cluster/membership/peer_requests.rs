@@ -93,6 +93,7 @@ async fn take_in(
     us: rpc::Identity,
     cluster: Arc<Cluster>,
     mut request: JoinRequest,
+    witness: bool,
 ) -> JoinResponse {
     let Some(caller) = request.caller.take() else {
         return not_in("the request has no broker identity");
@@ -110,7 +111,6 @@ async fn take_in(
             cluster.cluster_id()
         ));
     }
-    let witness = request.witness;
     let info = broker_of(request, &caller, disk_id(u128::from_be_bytes(disk)));
     match cluster
         .propose_indexed(&Command::registration(info, witness))
@@ -178,9 +178,14 @@ impl Household for PeerRequests {
         self.identity.surpassed_by(generation);
     }
 
-    fn join(&self, request: JoinRequest) -> BoxFuture<'static, JoinResponse> {
+    fn join(&self, request: JoinRequest, witness: bool) -> BoxFuture<'static, JoinResponse> {
         match self.cluster() {
-            Some(cluster) => Box::pin(take_in(Household::identity(self), cluster, request)),
+            Some(cluster) => Box::pin(take_in(
+                Household::identity(self),
+                cluster,
+                request,
+                witness,
+            )),
             None => Box::pin(std::future::ready(not_in(
                 "this broker belongs to no cluster yet",
             ))),

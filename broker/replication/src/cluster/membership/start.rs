@@ -278,7 +278,6 @@ fn said_of(party: Party) -> admin::Search {
         under_way: true,
         disks: party.disks.into_iter().collect(),
         rpc_address: party.address,
-        witness: party.witness,
     }
 }
 
@@ -309,7 +308,6 @@ async fn search_of(address: &str, by: &Connector) -> Result<Search, String> {
         Ok(answer) if answer.under_way => Ok(Search::UnderWay(Party {
             disks: answer.disks.into_iter().collect(),
             address: answer.rpc_address,
-            witness: answer.witness,
         })),
         Ok(_) => Ok(Search::Over),
         Err(status) if status.code() == Code::Unimplemented => {

@@ -52,7 +52,11 @@ impl From<api::DescribeClusterResponse> for Info {
             controller: told.controller,
             brokers: told.brokers.len(),
             brokers_alive: told.brokers.iter().filter(|broker| broker.alive).count(),
-            witnesses: told.brokers.iter().filter(|broker| broker.witness).count(),
+            witnesses: told
+                .brokers
+                .iter()
+                .filter(|b| b.duty.starts_with("witness"))
+                .count(),
             topics: told.topics,
             partitions: told.partitions,
             moving: told.moving,

@@ -28,11 +28,10 @@ struct Listener {
 struct Node {
     node_id: i32,
     rack: Option<String>,
-    /// `active`, `draining` or `decommissioning`.
+    /// `active`, `draining` or `decommissioning`; a witness's starts with `witness`.
     duty: String,
     /// The broker is up, draining, and leads no partition.
     drained: bool,
-    witness: bool,
     alive: bool,
     version: Option<String>,
     metadata_role: Option<String>,
@@ -57,7 +56,6 @@ impl From<api::Broker> for Node {
             rack: known(told.rack),
             drained: told.alive && told.duty == "draining" && told.leaders == 0,
             duty: told.duty,
-            witness: told.witness,
             alive: told.alive,
             version: known(told.version),
             metadata_role: known(told.metadata_role),
@@ -73,12 +71,7 @@ impl From<api::Broker> for Node {
 
 impl Node {
     fn state(&self) -> String {
-        let duty = if self.drained { "drained" } else { &self.duty };
-        match (self.witness, duty) {
-            (false, _) => duty.to_owned(),
-            (true, "active") => "witness".to_owned(),
-            (true, _) => format!("witness, {duty}"),
-        }
+        if self.drained { "drained" } else { &self.duty }.to_owned()
     }
 
     fn alive(&self) -> String {

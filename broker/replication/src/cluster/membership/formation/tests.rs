@@ -40,7 +40,6 @@ fn searching() -> State {
         Party {
             disks: BTreeSet::new(),
             address: String::new(),
-            witness: false,
         },
         None,
     )
@@ -380,7 +379,6 @@ fn found(disks: &[u64], address: &str) -> Search {
     Search::UnderWay(Party {
         disks: disks.iter().copied().collect(),
         address: address.into(),
-        witness: false,
     })
 }
 
