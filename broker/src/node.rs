@@ -244,6 +244,7 @@ impl Node {
             .await;
         self.stop.send_replace(true);
         self.tasks.shutdown().await;
+        self.cluster.disconnect();
         for partition in self.registry.all() {
             partition.close().await;
         }

@@ -103,6 +103,7 @@ pub fn append(error: &AppendError) -> ErrorCode {
         // On this code clients send a batch again, and it says that the batch is not in the log.
         AppendError::Behind { .. }
         | AppendError::TooFewReplicas { .. }
+        | AppendError::SingleCopyForbidden
         | AppendError::NotPart(NotPart::Away) => ErrorCode::NotEnoughReplicas,
         AppendError::WrittenByTooFew { .. } => ErrorCode::NotEnoughReplicasAfterAppend,
         // Retriable, and what Kafka's own log layer answers when a disk refuses a write.

@@ -264,14 +264,17 @@ impl Services {
         }
     }
 
-    /// False if most voters of the partition's group are away: then nobody leads it, whatever was
-    /// last heard.
+    /// False if most voters of the partition's group are away, or a failover has ended the last known
+    /// leadership: then nobody leads it, whatever was last heard.
     fn may_be_led(&self, topic: &Uuid, index: i32, away: &BTreeSet<i32>) -> bool {
-        if away.is_empty() {
+        let view = self.cluster.view();
+        if away.is_empty() && !view.failovers.is_open(topic, index) {
             return true;
         }
         let claim = self.cluster.leaders().get(topic, index);
-        claim.is_none_or(|c| c.may_be_led(&self.cluster.view(), |node| !away.contains(&node)))
+        claim.is_none_or(|c| {
+            !c.is_superseded(&view, topic, index) && c.may_be_led(&view, |n| !away.contains(&n))
+        })
     }
 
     /// The replicas that keep up with `leader`, by the rule that the broker's health uses. If this

@@ -36,6 +36,9 @@ pub(super) fn of_a_member(member: &Member, claims: &Arc<Claims>, tasks: &mut Joi
         cluster.clone(),
         registry.clone(),
     ));
+    // A partition with two replicas continues on one, if its topic permits that.
+    tasks.spawn(cluster::FailoverTask::new(cluster.clone(), registry.clone()).run());
+    tasks.spawn(cluster::replace_dead_controller(cluster.clone()));
     // A slow disk leads nothing while others can.
     let (syncs, disk) = (member.syncs.clone(), member.disk.clone());
     tasks.spawn(cluster::avoid_slow_disk(cluster.clone(), syncs, disk));

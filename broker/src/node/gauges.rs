@@ -3,7 +3,7 @@
 use crate::api::Services;
 use crate::cluster::{Cluster, ClusterState};
 use crate::metrics;
-use crate::partition::{Partition, Registry};
+use crate::partition::{Pairing, Partition, Registry};
 use crate::server::Limits;
 use logd_storage::Disk;
 use std::collections::BTreeSet;
@@ -19,6 +19,12 @@ fn lacks_replicas(cluster: &Cluster, view: &ClusterState, partition: &Partition)
     wanted
         .zip(claim)
         .is_some_and(|(wanted, claim)| !claim.is_kept_by(view, wanted))
+}
+
+fn is_unpaired(view: &ClusterState, partition: &Partition) -> bool {
+    let topic = view.topic_by_id(&partition.topic_id());
+    topic.is_some_and(|topic| view.permits_failover(topic, partition.index()))
+        && partition.pairing() != Pairing::Paired
 }
 
 /// Whether another broker leads the partition with a live majority. The replica's Raft state cannot
@@ -70,6 +76,8 @@ pub(super) fn sample(services: &Arc<Services>, limits: &Limits, disk: &Disk) -> 
             if leading && lacks_replicas(cluster, &view, &partition) {
                 now.under_replicated += 1;
             }
+            now.single_copy += usize::from(cluster.is_single_copy(&view, &partition));
+            now.unpaired += usize::from(is_unpaired(&view, &partition));
             now.failed += usize::from(failed);
             now.producers += partition.producers();
             now.log_bytes += partition.size_bytes();

@@ -5,6 +5,7 @@
 //! Not here: deciding anything (`cluster`), HTTP (`admin`).
 
 mod describe;
+mod failover;
 mod load;
 mod partitions;
 mod permit;
@@ -198,6 +199,16 @@ impl Admin for Control {
         let ready = self.ready_for(&request, Needed::Describe)?;
         let listed = ready.list_record_timestamps(request.into_inner()).await?;
         Ok(Response::new(listed))
+    }
+
+    async fn list_failovers(
+        &self,
+        request: Request<api::ListFailoversRequest>,
+    ) -> Answer<api::ListFailoversResponse> {
+        let ready = self.ready_for(&request, Needed::Describe)?;
+        Ok(Response::new(
+            ready.list_failovers(request.into_inner()).await,
+        ))
     }
 
     async fn health(&self, request: Request<api::HealthRequest>) -> Answer<api::HealthResponse> {

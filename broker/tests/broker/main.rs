@@ -62,6 +62,7 @@ mod topic_deletion;
 mod transactions;
 mod transactions_on_bad_days;
 mod trap_table;
+mod two_replicas;
 mod unread;
 mod vanishing_members;
 mod warm_standby;

@@ -140,8 +140,13 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "cluster::failover",
+        &["cluster::handle", "cluster::metadata"],
+    ),
+    (
         "cluster::membership",
         &[
+            "cluster::failover",
             "cluster::handle",
             "cluster::leaders",
             "cluster::metadata",

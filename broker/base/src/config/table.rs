@@ -136,6 +136,13 @@ pub const TABLE: &[Row] = &[
          and a witness, otherwise 1.",
     ),
     row(
+        "topics.single_copy",
+        "logd.topics.single_copy",
+        Kind::Boolean,
+        Applies::AtOnce,
+        "Create topics with two replicas, internal ones too, with logd.single.copy.enable=true.",
+    ),
+    row(
         "topics.offsets_partitions",
         "offsets.topic.num.partitions",
         Kind::Int,

@@ -444,6 +444,8 @@ pub struct Partitions {
     pub leading: usize,
     pub leaderless: usize,
     pub under_replicated: usize,
+    pub single_copy: usize,
+    pub unpaired: usize,
     pub failed: usize,
     pub producers: usize,
     pub log_bytes: u64,
@@ -460,6 +462,8 @@ pub fn set_partitions(now: Partitions) {
         &[],
         now.under_replicated as f64,
     );
+    set(&PARTITIONS_SINGLE_COPY, &[], now.single_copy as f64);
+    set(&PARTITIONS_UNPAIRED, &[], now.unpaired as f64);
     set(&PARTITIONS_FAILED, &[], now.failed as f64);
     set(&PRODUCERS, &[], now.producers as f64);
     set(&STORAGE_LOG_BYTES, &[], now.log_bytes as f64);

@@ -206,6 +206,16 @@ pub const PARTITIONS_UNDER_REPLICATED: Metric = gauge(
     &[],
     "partitions led by this broker with an assigned replica outside the ISR; excludes offline partitions",
 );
+pub const PARTITIONS_SINGLE_COPY: Metric = gauge(
+    "logd_partitions_single_copy",
+    &[],
+    "partitions with two replicas that this broker leads alone after a failover; their new records are on one disk",
+);
+pub const PARTITIONS_UNPAIRED: Metric = gauge(
+    "logd_partitions_unpaired",
+    &[],
+    "replicas on this broker that may continue alone, but could not yet: they have not been in sync since they were opened",
+);
 pub const PARTITIONS_FAILED: Metric = gauge(
     "logd_partitions_failed",
     &[],
@@ -540,6 +550,8 @@ pub const TABLE: &[Metric] = &[
     PARTITIONS_LEADING,
     PARTITIONS_LEADERLESS,
     PARTITIONS_UNDER_REPLICATED,
+    PARTITIONS_SINGLE_COPY,
+    PARTITIONS_UNPAIRED,
     PARTITIONS_FAILED,
     PARTITION_FORCED_RECOVERIES,
     PARTITION_SEQUENCES_REFUSED,

@@ -3,6 +3,7 @@
 //! Every change is a command in the metadata group's log. An answer to a client is given when the
 //! command is applied, and for a new topic when its partitions serve.
 
+use super::leaders::flapping::FlapHistory;
 use super::leaders::table::Leaders;
 use super::load::report::LoadView;
 use super::load::table::LoadTable;
@@ -78,6 +79,7 @@ pub struct Cluster {
     pub(super) dismissed: watch::Sender<bool>,
     /// Wakes the scan for leaderless partitions.
     pub(super) leaderless_reported: Notify,
+    pub(super) flapping: Mutex<FlapHistory>,
     /// Certificates of other brokers.
     pub(super) seen: Seen,
     /// Counts the reconciler's rounds.
@@ -134,6 +136,7 @@ impl Cluster {
             refill: Arc::default(),
             dismissed: watch::channel(false).0,
             leaderless_reported: Notify::new(),
+            flapping: Mutex::default(),
             seen: Seen::default(),
             reconciled: around.reconciled.clone(),
         }
@@ -483,6 +486,11 @@ impl Cluster {
     /// Why the metadata group stopped for good, if it did.
     pub fn failure(&self) -> Option<String> {
         self.group.failure()
+    }
+
+    /// Stops sending heartbeats, so that peers need not wait for this process to end before they fail over.
+    pub fn disconnect(&self) {
+        self.peers.set(&BTreeMap::new());
     }
 
     pub async fn close(&self) {

@@ -5,6 +5,7 @@
 //! Not here: bytes of the protocol, and how a partition works.
 
 mod changes;
+mod failover;
 mod forced_recovery;
 mod handle;
 mod leaders;
@@ -22,6 +23,9 @@ pub use changes::replication_factor::ReplicationFactorError;
 pub use changes::settings::AlterBrokerError;
 pub use changes::topic_configs::AlterTopicError;
 pub use changes::topics::{CreateTopicError, CreatedTopic, DeleteTopicError, NewTopic};
+pub use failover::{
+    FailoverHost, FailoverStatus, FailoverTask, replace_dead_controller, replica_statuses,
+};
 pub use forced_recovery::metadata::{Rescue, RescueError, RescueRefusal};
 pub use forced_recovery::partition::RecoverError;
 pub use forced_recovery::rules::{Choice, Held, RecoveryRefusal, decide as decide_recovery};
@@ -49,6 +53,7 @@ pub use metadata::command::{
     Forced, GroupAlteration, Move, MoveRefusal, PRODUCER_ID_BLOCK, Recovery, Refusal, TopicId,
     TopicRecord,
 };
+pub use metadata::failovers::Failover;
 pub use metadata::features::Told;
 pub use metadata::level::{AboveLevel, BUILD, FeatureLevel};
 pub use metadata::machine::{METADATA_TOPIC, Metadata, Outgrown, View};

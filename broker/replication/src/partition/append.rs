@@ -20,6 +20,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -247,6 +248,14 @@ impl Partition {
         queued.inspect_err(|error| self.note_refusal(sender, error))
     }
 
+    /// Refuses every write to a partition that is alone after a failover, once its topic has withdrawn the permission.
+    pub(super) fn check_copies(&self) -> Result<(), AppendError> {
+        match self.single_copy_forbidden.load(Ordering::Acquire) && self.is_alone() {
+            true => Err(AppendError::SingleCopyForbidden),
+            false => Ok(()),
+        }
+    }
+
     /// Refuses user data on a full disk, and holds it back while the disk is saturated.
     pub(super) async fn check_capacity(&self) -> Result<(), AppendError> {
         if !self.disk.space().accepting || self.group.lacks_room() {
@@ -298,6 +307,7 @@ impl Partition {
             Err(_) => self.queue.clone().lock_owned().await,
         };
         let leadership = self.lead().await?;
+        self.check_copies()?;
         if offered.for_all {
             self.check_in_sync()?;
         }

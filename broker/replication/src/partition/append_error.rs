@@ -36,6 +36,10 @@ pub enum AppendError {
         "the batch is written, but min.insync.replicas is {wanted} and the ISR has {there} replica(s)"
     )]
     WrittenByTooFew { wanted: i64, there: usize },
+    #[error(
+        "the partition has one voting replica, and the topic no longer accepts a single copy; start the other broker"
+    )]
+    SingleCopyForbidden,
     #[error("the disk is full: free space or shorten retention")]
     DiskFull,
     #[error("the disk does not keep up; try again")]
@@ -53,6 +57,7 @@ impl AppendError {
             AppendError::NotLeader { .. }
             | AppendError::Behind { .. }
             | AppendError::TooFewReplicas { .. }
+            | AppendError::SingleCopyForbidden
             | AppendError::DiskFull
             | AppendError::Overloaded
             | AppendError::Unknown

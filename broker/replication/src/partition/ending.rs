@@ -168,6 +168,7 @@ impl Partition {
                     false => Err(not_leader(leadership)),
                 };
             };
+            self.check_copies()?;
             self.keep_lease(&mut queue, leadership).await?;
             let batch = marker.batch((id, ending.epoch), ending.timestamp);
             let batch = batch.map_err(|e| AppendError::Stopped(e.to_string()))?;

@@ -39,6 +39,7 @@ impl Partition {
         if leadership.epoch != epoch {
             return Err(not_leader(leadership));
         }
+        self.check_copies()?;
         if is_user_data {
             self.check_in_sync()?;
         }

@@ -22,6 +22,7 @@ mod joining_tests;
 mod line;
 mod lookup;
 mod marker_index;
+mod pairing;
 mod producers;
 mod read;
 mod registry;
@@ -30,6 +31,7 @@ mod retention;
 mod rounds;
 mod scrub;
 mod sent_back;
+mod single_copy;
 #[cfg(test)]
 mod tests;
 mod timestamps;
@@ -49,6 +51,7 @@ pub use ending::{Decision, Ending, decide as decide_ending};
 pub use fenced::WriteClass;
 pub use joining::{Ask, InTransaction, NotPart};
 pub use lookup::{TimeOffset, TimeQuery};
+pub use pairing::Pairing;
 pub use producers::ActiveProducer;
 pub use read::{ReadError, ReadFrom, ReadOutcome, ReadRequest, ServedBy};
 pub use registry::Registry;
@@ -77,7 +80,7 @@ use replica::{Progress, Replica};
 use sent_back::SentBack;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::{Mutex, watch};
 use unnumbered::Unnumbered;
 
@@ -160,7 +163,7 @@ pub struct Spec {
     pub floor: u64,
     /// How often the partition was recovered by force.
     pub generation: u32,
-    /// The term in which the last forced recovery began; 0 if there was none.
+    /// The term of the last forced recovery or failover; 0 if there was none.
     pub begins: u64,
     /// The leader epochs of this topic are above this one.
     pub epochs_after: i32,
@@ -206,6 +209,8 @@ pub struct Partition {
     queue: Arc<Mutex<Queue>>,
     lines: Arc<Lines>,
     sent_back: SentBack,
+    pairing: parking_lot::Mutex<Pairing>,
+    single_copy_forbidden: AtomicBool,
     unnumbered: Unnumbered,
     marker_index: parking_lot::Mutex<MarkerIndex>,
     rounds: parking_lot::Mutex<Rounds>,
@@ -282,6 +287,8 @@ impl Partition {
             queue: Arc::default(),
             lines,
             sent_back: SentBack::default(),
+            pairing: parking_lot::Mutex::default(),
+            single_copy_forbidden: AtomicBool::new(false),
             unnumbered: Unnumbered::default(),
             marker_index: parking_lot::Mutex::default(),
             rounds: parking_lot::Mutex::default(),

@@ -11,6 +11,8 @@ use super::role::RoleCell;
 use logd_storage::Log;
 use std::sync::Arc;
 
+pub(super) const FENCED: &str = "this replica is fenced until the controller decides its failover";
+
 /// Whether this broker's disk may vote at all.
 pub type Vetted = Arc<dyn Fn() -> bool + Send + Sync>;
 
@@ -26,11 +28,13 @@ impl Candidacy {
     pub fn obstacle(&self) -> Option<&'static str> {
         if !(self.vetted)() {
             Some("this broker has just started, and waits for what others know of its disk")
+        } else if self.role.is_fenced() {
+            Some(FENCED)
         } else if self.is_whole() {
             None
         } else {
             Some(
-                "this replica is not refilled yet: it was damaged, or its group recovered by force",
+                "this replica is not refilled yet: it was damaged, or its group went on without it",
             )
         }
     }

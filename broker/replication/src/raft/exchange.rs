@@ -9,7 +9,7 @@
 //! hear each other would depose each other for ever.
 //! Not here: bytes and sockets, and who may connect at all (`peers`).
 
-use super::candidacy::{Candidacy, Vetted};
+use super::candidacy::{Candidacy, FENCED, Vetted};
 use super::files::{Inbox, Travelling};
 use super::parcels::Parcels;
 use super::role::RoleCell;
@@ -205,6 +205,21 @@ impl<A: Apply> GroupEndpoint<A> {
         (!free && heard).then(|| format!("this broker hears the group's leader, disk {leader}"))
     }
 
+    /// Why a message from a leader is refused before Raft sees it. An older copy of this disk has forgotten the
+    /// terms that would make Raft refuse it.
+    fn leader_refusal(&self, kind: &Kind) -> Option<&'static str> {
+        let vote = match kind {
+            Kind::Append(request) => request.vote?,
+            Kind::Snapshot(request) => request.vote?,
+            _ => return None,
+        };
+        if self.role.is_fenced() {
+            return Some(FENCED);
+        }
+        let is_superseded = vote.term < self.role.min_term();
+        is_superseded.then_some("a failover or forced recovery has ended this leader's term")
+    }
+
     fn has_room(&self) -> bool {
         self.room.as_ref().is_none_or(|room| room())
     }
@@ -262,6 +277,9 @@ impl<A: Apply> Member for GroupEndpoint<A> {
     }
 
     fn receive(&self, mut kind: Kind) -> BoxFuture<'static, Kind> {
+        if let Some(why) = self.leader_refusal(&kind) {
+            return Box::pin(std::future::ready(Kind::Refused(why.into())));
+        }
         let mut cut = None;
         match &mut kind {
             Kind::Append(request) if request.entries.iter().any(needs_room) => {

@@ -44,8 +44,8 @@ pub struct GroupSpec {
     pub floor: u64,
     /// How often the group was recovered by force: replicas of another generation are ignored.
     pub generation: u32,
-    /// The term in which that generation began; 0 for the first. A replica votes only once it holds
-    /// an entry of that term: earlier ones name voters that have lost what they knew.
+    /// The term of the last forced recovery or failover; 0 for none. A replica votes only once it holds
+    /// an entry of that term: earlier ones name voters that no longer count.
     pub begins: u64,
     /// Its entries are clients' records: a full disk takes none.
     pub client_data: bool,

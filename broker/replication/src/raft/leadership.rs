@@ -82,7 +82,7 @@ impl<A: Apply> Group<A> {
         let last = self.last_entry();
         let votes = !matches!(metrics.state, ServerState::Learner | ServerState::Shutdown);
         Outlook {
-            votes: votes && self.role.may_vote(last),
+            votes: votes && self.role.may_vote(last) && !self.role.is_fenced(),
             // Our own old vote does not make us leader again: leadership is not restored.
             leader: role.leader.filter(|l| *l != metrics.id || leads),
             leads,

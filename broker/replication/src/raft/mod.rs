@@ -26,6 +26,7 @@ mod replay;
 mod role;
 mod room;
 mod runtime;
+mod single_copy;
 mod state_machine;
 mod throttle;
 mod types;
@@ -53,6 +54,7 @@ pub use replay::replay_local;
 pub use role::{OnRole, Role};
 pub(crate) use runtime::ReadThreads;
 pub use runtime::{blocking_threads_max, off_the_loop, off_the_loop_in_steps, seed_randomness};
+pub use single_copy::Fence;
 pub use state_machine::{Apply, Committed};
 pub use throttle::Throttle;
 pub use types::{

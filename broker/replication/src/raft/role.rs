@@ -3,11 +3,11 @@
 //! The role follows from the durable vote and from the applied blank entry of its term, so a leader serves only
 //! once the entries of earlier terms are known to be committed.
 
-use super::types::{DiskId, RaftVote};
+use super::types::{CONTROLLER, DiskId, RaftVote};
 use crate::metrics;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Is told whenever a group's role may have changed. Called with a lock held: be quick.
@@ -50,8 +50,9 @@ pub(super) struct RoleCell {
     /// The term in which the leader hands over, and the replica that it hands over to.
     heir: Mutex<Option<(u64, DiskId)>>,
     floor: AtomicU64,
-    /// The term in which the group's generation began.
-    begins: u64,
+    /// The term of the group's last forced recovery or failover. Earlier logs and leaders do not count.
+    min_term: AtomicU64,
+    fenced: AtomicBool,
     changed: tokio::sync::watch::Sender<()>,
     on_role: OnRole,
 }
@@ -66,7 +67,8 @@ impl RoleCell {
             abandoned: AtomicU64::new(0),
             heir: Mutex::new(None),
             floor: AtomicU64::new(floor),
-            begins,
+            min_term: AtomicU64::new(begins),
+            fenced: AtomicBool::new(false),
             changed: tokio::sync::watch::channel(()).0,
             on_role,
         }
@@ -121,7 +123,31 @@ impl RoleCell {
 
     /// Whether a replica whose last entry is of this term and index may vote.
     pub fn may_vote(&self, (term, index): (u64, u64)) -> bool {
-        term >= self.begins && index >= self.floor.load(Ordering::Acquire)
+        term >= self.min_term() && index >= self.floor.load(Ordering::Acquire)
+    }
+
+    pub fn min_term(&self) -> u64 {
+        self.min_term.load(Ordering::SeqCst)
+    }
+
+    pub fn raise_min_term(&self, term: u64) {
+        self.min_term.fetch_max(term, Ordering::SeqCst);
+    }
+
+    pub fn is_fenced(&self) -> bool {
+        self.fenced.load(Ordering::SeqCst)
+    }
+
+    pub fn set_fenced(&self, fenced: bool) {
+        self.fenced.store(fenced, Ordering::SeqCst);
+    }
+
+    /// The durable term, unless a replica is known to have been elected in it.
+    pub fn promised_term(&self) -> u64 {
+        match *self.vote.lock() {
+            (term, None | Some(CONTROLLER)) => term,
+            (_, Some(_)) => 0,
+        }
     }
 
     /// Who leads by the last vote, whether or not it still does.

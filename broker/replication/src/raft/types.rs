@@ -10,6 +10,9 @@ use std::time::Duration;
 /// A disk's incarnation, which is what votes. A wiped disk is another voter.
 pub type DiskId = u64;
 
+/// The leader ID in whose name a failover removes a voter (`single_copy`). No disk has it.
+pub(super) const CONTROLLER: DiskId = 0;
+
 /// Why a call has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {

@@ -27,7 +27,7 @@ pub struct Member {
     pub rpc: SocketAddr,
     pub rack: String,
     seeds: String,
-    data: tempfile::TempDir,
+    pub data: tempfile::TempDir,
     environment: Vec<(String, String)>,
 }
 

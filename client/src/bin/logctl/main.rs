@@ -14,6 +14,7 @@ mod args;
 mod completion;
 mod confirm;
 mod context;
+mod failover;
 mod failure;
 mod interrupt;
 mod lookup;

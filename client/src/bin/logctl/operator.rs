@@ -39,7 +39,7 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const WATCHED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Whom to ask.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct Rpc {
     /// Inter-broker addresses, where the admin API is served. Normally discovered through the bootstrap servers; for
     /// older brokers logctl falls back to [default: 127.0.0.1:9645]

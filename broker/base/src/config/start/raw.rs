@@ -201,6 +201,8 @@ pub struct Topics {
     pub default_partitions: i32,
     /// 0: three where there are three brokers or more, else one.
     pub default_replication_factor: i16,
+    /// New topics with two replicas get `logd.single.copy.enable=true`.
+    pub single_copy: bool,
     /// Partitions of `__consumer_offsets`, when it is created.
     pub offsets_partitions: i32,
     /// Partitions of `__transaction_state`, when it is created.
@@ -220,6 +222,7 @@ impl Default for Topics {
             delete_enable: true,
             default_partitions: 1,
             default_replication_factor: 0,
+            single_copy: false,
             offsets_partitions: 50,
             transactions_partitions: 50,
             max_message_bytes: 1_048_588,

@@ -15,7 +15,7 @@ mod table;
 pub use describe::{Described, Layer, Source, of_broker};
 pub use overlay::{Overlay, check_default, default_without_effect, list_of, names_of_broker};
 pub use since::{batch_since, in_sync_since, since};
-pub use table::Kind;
+pub use table::{Kind, SINGLE_COPY};
 
 use logd_proto::record_batch::{Codec, Compression, RecordRules};
 use logd_storage::retention::Policy;
@@ -121,6 +121,7 @@ pub struct TopicConfig {
     deletes: bool,
     compacts: bool,
     min_insync_replicas: i64,
+    single_copy: bool,
     log_append_time: bool,
     /// `None`: as the producer sent it.
     stored_as: Option<Codec>,
@@ -181,6 +182,7 @@ impl TopicConfig {
             deletes: policy.split(',').any(|p| p == "delete"),
             compacts: policy.split(',').any(|p| p == "compact"),
             min_insync_replicas: number("min.insync.replicas"),
+            single_copy: text(SINGLE_COPY).eq_ignore_ascii_case("true"),
             stored_as: stored_as(&text("compression.type"), |codec| {
                 i32::try_from(number(&format!("compression.{codec}.level"))).ok()
             }),
@@ -301,6 +303,11 @@ impl TopicConfig {
 
     pub fn min_insync_replicas(&self) -> i64 {
         self.min_insync_replicas
+    }
+
+    /// Whether a partition with two replicas may continue on one.
+    pub fn single_copy(&self) -> bool {
+        self.single_copy
     }
 }
 

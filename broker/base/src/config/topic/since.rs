@@ -12,6 +12,9 @@ const FIRST: u32 = 1;
 /// From here on all that the table takes is understood, and `min.insync.replicas` above a majority is kept.
 const ALL_TAKEN: u32 = 3;
 
+/// From here on a partition with two replicas can continue on one.
+const TWO_REPLICAS: u32 = 9;
+
 /// Builds below that level keep no larger batch.
 const BATCH_BYTES_MAX_BELOW: usize = 48 << 20;
 
@@ -22,6 +25,9 @@ const THROTTLED: &str = ".replication.throttled.rate";
 /// brokers' default for it. When words are added to a list, `value` is only those words. A value
 /// that no build accepts needs no level: the client is told why it is refused.
 pub fn since(name: &str, value: &str) -> u32 {
+    if [table::SINGLE_COPY, "logd.topics.single_copy"].contains(&name) {
+        return TWO_REPLICAS;
+    }
     let is_it = |row: &&Row| row.name == name || row.broker_name == name;
     let row = table::TABLE.iter().find(is_it);
     let is_new = match row.filter(|row| row.check(value).is_ok()) {

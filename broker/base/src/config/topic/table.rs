@@ -82,6 +82,9 @@ impl Row {
     }
 }
 
+/// The setting that lets a partition with two replicas continue on one.
+pub const SINGLE_COPY: &str = "logd.single.copy.enable";
+
 const FLAG: Rule = Rule::Word(&["true", "false"]);
 const NO_TIERS: &str = "there is no remote storage";
 const THROTTLED: &str = "the replication throttle applies to all new replicas";
@@ -216,6 +219,15 @@ pub const TABLE: &[Row] = &[
     )
     .unused()
     .at_first(Rule::Word(&["-2"])),
+    row(
+        SINGLE_COPY,
+        "",
+        Kind::Boolean,
+        "false",
+        FLAG,
+        "with two replicas and min.insync.replicas=1, a partition continues on one when the other \
+         fails; records acknowledged meanwhile are on one disk",
+    ),
     row(
         "max.compaction.lag.ms",
         "log.cleaner.max.compaction.lag.ms",

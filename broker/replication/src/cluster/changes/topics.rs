@@ -11,7 +11,7 @@ use crate::cluster::metadata::command::{Answer, Command, Refusal, TopicId, Topic
 use crate::cluster::metadata::level::{AboveLevel, FeatureLevel};
 use crate::cluster::metadata::placement::{PlacementError, USUAL_REPLICATION, place};
 use crate::cluster::metadata::state::ClusterState;
-use crate::config::topic::TopicConfig;
+use crate::config::topic::{SINGLE_COPY, TopicConfig};
 use crate::partition::epoch_of;
 use logd_proto::Uuid;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -141,6 +141,24 @@ pub(super) fn plan(
         },
         created,
     ))
+}
+
+/// Copies the broker's `topics.single_copy` into a new topic with two replicas that does not set it. A default that
+/// topics merely inherited would weaken existing ones when it is turned on.
+fn permit_single_copy(
+    state: &ClusterState,
+    record: &mut TopicRecord,
+    created: &mut CreatedTopic,
+) -> Result<(), CreateTopicError> {
+    if created.replication != 2 || state.features < FeatureLevel::TWO_REPLICAS {
+        return Ok(());
+    }
+    let setting = record.overrides.entry(SINGLE_COPY.to_owned());
+    setting.or_insert_with(|| "true".to_owned());
+    let config = TopicConfig::parse(&record.overrides);
+    created.config = Arc::new(config.map_err(|e| CreateTopicError::InvalidConfig(e.to_string()))?);
+    created.overrides.clone_from(&record.overrides);
+    Ok(())
 }
 
 /// How many replicas the client wants for good. `None` while there are fewer than
@@ -336,7 +354,11 @@ impl Cluster {
         room: &mut i32,
     ) -> Result<CreatedTopic, CreateTopicError> {
         let state = self.view();
-        let (record, created) = plan(&state, topic, self.defaults(), &|node| self.is_fit(node))?;
+        let (mut record, mut created) =
+            plan(&state, topic, self.defaults(), &|node| self.is_fit(node))?;
+        if self.settings.now().config.topics.single_copy {
+            permit_single_copy(&state, &mut record, &mut created)?;
+        }
         self.over_defaults(&created.config)
             .check_together()
             .map_err(|e| CreateTopicError::InvalidConfig(e.to_string()))?;

@@ -88,6 +88,7 @@ impl ClusterState {
         *slot = forced.target;
         topic.moved.insert(index);
         topic.recoveries.insert(index, recovery);
+        Arc::make_mut(&mut self.failovers).remove_partition(forced.topic, index);
         Answer::Done
     }
 }

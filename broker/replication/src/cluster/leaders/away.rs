@@ -60,6 +60,7 @@ impl Cluster {
         let view = self.view();
         let there = |node| self.is_alive(node);
         let claim = self.leaders().get(topic, index);
+        let claim = claim.filter(|claim| !claim.is_superseded(&view, topic, index));
         claim.filter(|claim| there(claim.node) && claim.may_be_led(&view, there))
     }
 }

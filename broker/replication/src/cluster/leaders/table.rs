@@ -66,6 +66,11 @@ impl Claim {
         self.voters.iter().filter(voting).count() * 2 > self.voters.len()
     }
 
+    /// Whether a two-replica failover has ended this leadership.
+    pub fn is_superseded(&self, view: &ClusterState, topic: &Uuid, index: i32) -> bool {
+        view.failovers.supersedes(topic, index, self.standing())
+    }
+
     /// True if each of the brokers that should hold the partition keeps up with its leader.
     pub fn is_kept_by(&self, view: &ClusterState, nodes: &[i32]) -> bool {
         nodes.iter().all(|node| {

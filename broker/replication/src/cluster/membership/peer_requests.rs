@@ -4,6 +4,7 @@
 
 use super::identity::Identity;
 use super::lineage::Lineage;
+use crate::cluster::failover::replica_statuses;
 use crate::cluster::handle::Cluster;
 use crate::cluster::leaders::table::Leaders;
 use crate::cluster::metadata::command::{Answer, BrokerInfo, Command, UNASSIGNED};
@@ -262,6 +263,11 @@ impl Household for PeerRequests {
             Body::StandbyRequest(request) => {
                 let response = cluster.map(|cluster| cluster.describe_standby(&request));
                 let response = Body::StandbyResponse(response.unwrap_or_default());
+                Some(Box::pin(std::future::ready(response)))
+            }
+            Body::ReplicaStatusRequest(request) => {
+                let response = cluster.map(|c| replica_statuses(&*c, &c.registry, &request));
+                let response = Body::ReplicaStatusResponse(response.unwrap_or_default());
                 Some(Box::pin(std::future::ready(response)))
             }
             Body::AskQuorum(asked) => {

@@ -82,6 +82,12 @@ pub enum Command {
     },
     /// Recovers a partition by force from one replica, after it has lost its majority.
     Recover(Forced),
+    /// A broker asks to continue alone with partitions that have two replicas.
+    FailOver(FailoverRequest),
+    /// All assigned replicas of these partitions vote again.
+    EndFailovers {
+        ends: Vec<FailoverEnd>,
+    },
     SetDuty {
         node: i32,
         duty: Duty,
@@ -387,4 +393,37 @@ pub struct Forced {
     pub recovery: Recovery,
     /// The survivor's broker, and those that are to have the partition too.
     pub target: Vec<i32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct FailoverRequest {
+    pub disk: DiskId,
+    /// The sender's start counter. A restart voids the request, because it lifts the fences.
+    pub start: u64,
+    /// The number of forced metadata recoveries when the replicas were paired.
+    pub lineage: u32,
+    /// Counts the requests of this start.
+    pub number: u64,
+    pub partitions: Vec<PartitionFence>,
+}
+
+/// The state in which a replica stopped acknowledging.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PartitionFence {
+    pub topic: TopicId,
+    pub partition: i32,
+    pub generation: u32,
+    pub term: u64,
+    /// Term and index of its last entry.
+    pub last: (u64, u64),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverEnd {
+    pub topic: TopicId,
+    pub partition: i32,
+    /// The term of the failover that ends.
+    pub term: u64,
+    /// The index of the committed membership entry.
+    pub index: u64,
 }

@@ -48,6 +48,7 @@ impl ClusterState {
         }
         if let Some(broker) = self.brokers.remove(&node) {
             self.removed.insert(broker.replica);
+            Arc::make_mut(&mut self.failovers).remove_disk(broker.replica);
         }
         self.duties.remove(&node);
         self.witnesses.remove(&node);

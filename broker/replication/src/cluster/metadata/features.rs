@@ -69,12 +69,13 @@ impl Command {
             Command::RegisterWitness(_) | Command::SetReplicationFactor { .. } => {
                 FeatureLevel::TWO_REPLICAS
             }
+            Command::FailOver(_) | Command::EndFailovers { .. } => FeatureLevel::TWO_REPLICAS,
             Command::CreateTopic(topic) => taken_since(topic.overrides.iter()),
             Command::AlterConfig { alteration, .. } => alteration.since(),
             Command::AlterBrokers(wanted) => {
                 let mut names = wanted.alteration.changes.keys();
                 match names.any(|name| name.starts_with("group.consumer.")) {
-                    true => FeatureLevel::CONSUMER_PROTOCOL,
+                    true => FeatureLevel::CONSUMER_PROTOCOL.max(wanted.alteration.since()),
                     false => wanted.alteration.since(),
                 }
             }

@@ -6,11 +6,13 @@
 pub(super) mod certificates;
 pub(super) mod command;
 pub(super) mod duty;
+pub(super) mod failovers;
 pub(super) mod features;
 pub(super) mod level;
 pub(super) mod machine;
 pub(super) mod placement;
 pub(super) mod register;
+mod single_copy;
 pub(super) mod state;
 pub(super) mod targets;
 pub(super) mod witness;

@@ -9,6 +9,7 @@ use super::command::{
     Answer, BrokerInfo, Command, Duty, PRODUCER_ID_BLOCK, Recovery, Refusal, TopicId, TopicRecord,
     UNASSIGNED, is_zero,
 };
+use super::failovers::Failovers;
 use super::level::FeatureLevel;
 use crate::access::{Acl, Quotas, Rules, Users};
 use crate::config::live::Said;
@@ -72,6 +73,7 @@ pub struct ClusterState {
     /// Who can log in with a password.
     pub users: Arc<Users>,
     pub quotas: Arc<Quotas>,
+    pub failovers: Arc<Failovers>,
     /// The feature level that every broker understands. It never falls.
     pub features: FeatureLevel,
     names: HashMap<String, Uuid>,
@@ -120,6 +122,8 @@ struct Saved {
     users: Users,
     #[serde(default, skip_serializing_if = "Quotas::is_empty")]
     quotas: Quotas,
+    #[serde(default, skip_serializing_if = "Failovers::is_empty")]
+    failovers: Failovers,
     #[serde(default)]
     features: FeatureLevel,
     #[serde(default)]
@@ -202,6 +206,8 @@ impl ClusterState {
             } => self.set_replication_factor(topic, replication_factor),
             Command::MovesOver { over } => self.moves_over(over),
             Command::Recover(forced) => self.recover(forced),
+            Command::FailOver(request) => self.fail_over(&request),
+            Command::EndFailovers { ends } => self.end_failovers(&ends),
             Command::MetadataRecovered { generation } => self.metadata_recovered(generation),
             Command::SetDuty { node, duty } => self.set_duty(node, duty),
             Command::RemoveBroker { node } => self.remove_broker(node),
@@ -268,6 +274,7 @@ impl ClusterState {
         };
         self.epochs_used = self.epochs_used.max(epoch);
         self.names.remove(&topic.name);
+        Arc::make_mut(&mut self.failovers).remove_topic(TopicId(id));
         // Any broker may have held a replica before it was moved.
         self.tombstones
             .insert(id, self.brokers.keys().copied().collect());
@@ -295,6 +302,7 @@ impl ClusterState {
             acls: self.acls.iter().cloned().collect(),
             users: (*self.users).clone(),
             quotas: (*self.quotas).clone(),
+            failovers: (*self.failovers).clone(),
             features: self.features,
             generation: self.generation,
         })
@@ -330,6 +338,7 @@ impl ClusterState {
             acls: Arc::new(saved.acls.into_iter().collect()),
             users: Arc::new(saved.users),
             quotas: Arc::new(saved.quotas),
+            failovers: Arc::new(saved.failovers),
             features: saved.features,
             generation: saved.generation,
             ..Self::default()

@@ -20,6 +20,7 @@ use logd_proto::Uuid;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 /// Partitions of one broker that are copied elsewhere at once: clients come first.
@@ -94,7 +95,7 @@ impl Moves {
         let alive = |r: DiskId| r == me || standings.get(&r).is_some_and(Standing::is_alive);
         let mut steps = Vec::new();
         let (mut begun, mut over) = (Vec::new(), Vec::new());
-        let mut copying = 0;
+        let (mut copying, mut returning) = (0, false);
         for partition in self.registry.all() {
             let leadership = partition.leadership();
             let key = (partition.topic_id(), partition.index());
@@ -130,8 +131,20 @@ impl Moves {
                 ));
                 continue;
             }
-            copying += usize::from(!now.learners.is_empty());
-            match partition_step(&now, &wanted, me, alive) {
+            // The replica that a failover left behind only catches up, and takes no turn from reassignments.
+            let failed_over = state.failovers.is_open(&key.0, key.1);
+            match failed_over {
+                true => returning |= now.learners.iter().any(|disk| alive(*disk)),
+                false => copying += usize::from(!now.learners.is_empty()),
+            }
+            let is_stable = |disk| {
+                self.cluster
+                    .flapping
+                    .lock()
+                    .may_promote(disk, Instant::now())
+            };
+            let is_ready = |disk| alive(disk) && (!failed_over || is_stable(disk));
+            match partition_step(&now, &wanted, me, is_ready) {
                 Some(step @ Step::AddLearner(_)) if now.learners.is_empty() => {
                     begun.push(Due { partition, step });
                 }
@@ -143,7 +156,7 @@ impl Moves {
         begun.truncate(MOVING_AT_ONCE.saturating_sub(copying));
         steps.extend(begun);
         steps.truncate(STEPS_AT_ONCE);
-        let busy = copying > 0 || !steps.is_empty() || !over.is_empty();
+        let busy = copying > 0 || returning || !steps.is_empty() || !over.is_empty();
         self.take(steps, failed).await;
         self.say_over(over).await;
         busy

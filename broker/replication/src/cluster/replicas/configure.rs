@@ -40,6 +40,8 @@ impl<'a> Configurer<'a> {
         let Some(target) = topic.target(index) else {
             return;
         };
+        let is_alone = target.len() > 1 && self.state.failovers.is_open(&topic.id, index);
+        partition.forbid_single_copy(is_alone && !self.state.accepts_single_copy(topic));
         let original = topic.moves.get(&index).map(Vec::len);
         let recovered = topic.recoveries.contains_key(&index);
         let replication_factor = replication_factor(target.len(), original, recovered);

@@ -17,6 +17,7 @@ use crate::cluster::leaders::claims::Claims;
 use crate::cluster::leaders::table::Claim;
 use crate::cluster::leaders::takeover;
 use crate::cluster::metadata::command::{Command, TopicId};
+use crate::cluster::metadata::failovers::Failover;
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use crate::config::live::Live;
 use crate::partition::{Partition, Registry, Spec};
@@ -307,7 +308,8 @@ impl Reconciler {
                     }
                     let replica = self.replica(state, &topic, index);
                     let (spec, disk) = ((self.spec)(&topic, index), self.disk.clone());
-                    opening.spawn(open(spec, disk, self.data_dir.clone(), replica));
+                    let failover = state.failovers.get(&topic.id, index);
+                    opening.spawn(open(spec, disk, self.data_dir.clone(), replica, failover));
                 }
             }
         }
@@ -468,17 +470,26 @@ struct Unopened {
     why: String,
 }
 
-async fn open(spec: Spec, disk: Disk, data_dir: PathBuf, replica: generations::Replica) -> Opened {
+async fn open(
+    spec: Spec,
+    disk: Disk,
+    data_dir: PathBuf,
+    replica: generations::Replica,
+    failover: Option<Failover>,
+) -> Opened {
     let (topic, index) = ((spec.topic.clone(), spec.topic_id), spec.index);
     let options = spec.config.log_options();
     let opened = match generations::bring(data_dir, disk.clone(), options, replica).await {
         Ok(Some(Ready { log, floor, era })) => {
-            let spec = Spec {
+            let mut spec = Spec {
                 floor,
                 generation: era.generation,
                 begins: era.begins,
                 ..spec
             };
+            if let Some(failover) = failover {
+                failover.restrict(&mut spec, &log);
+            }
             let opened = Partition::open(spec, disk, log).await;
             opened.map(Some).map_err(|e| e.to_string())
         }

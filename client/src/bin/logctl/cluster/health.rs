@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use crate::args::PartitionName;
 use crate::context::Context;
+use crate::failover::{self, FailoverReplica};
 use crate::failure::{Exit, Failure};
 use crate::operator::Operator;
 use crate::output::{Shown, Table, count, joined};
@@ -62,6 +63,8 @@ struct Health {
     leaderless: Vec<Named>,
     under_replicated: Vec<Named>,
     failed: Vec<Failed>,
+    /// Partitions that run on a single copy, or cannot fail over.
+    failovers: Vec<FailoverReplica>,
     moving: u32,
 }
 
@@ -89,6 +92,7 @@ impl From<api::HealthResponse> for Health {
             leaderless: named(told.leaderless),
             under_replicated: named(told.under_replicated),
             failed: failed.collect(),
+            failovers: Vec::new(),
             moving: told.moving,
         }
     }
@@ -210,12 +214,27 @@ impl Shown for Health {
             moving => format!("{} under way", count(moving.into(), "move")),
         };
         row("moves", false, moves);
+        for (check, offline) in [("copies", false), ("failover", true)] {
+            let all = self.failovers.iter();
+            let mut replicas = all.filter(|r| r.offline_reason.is_some() == offline);
+            if let Some(first) = replicas.next() {
+                let more = match replicas.count() {
+                    0 => String::new(),
+                    more => format!(" ({more} more: -o json)"),
+                };
+                row(check, true, format!("{}{more}", first.summary()));
+            }
+        }
         table.render()
     }
 }
 
 async fn look(operator: &mut Operator) -> Result<Health, Failure> {
-    Ok(operator.health().await?.into())
+    let mut health = Health::from(operator.health().await?);
+    if !health.healthy {
+        health.failovers = failover::list(operator, None).await;
+    }
+    Ok(health)
 }
 
 pub(super) async fn run(
@@ -295,6 +314,7 @@ mod tests {
             leaderless: vec![],
             under_replicated: vec![],
             failed: vec![],
+            failovers: vec![],
             moving: 1,
         }
     }

@@ -44,7 +44,7 @@ pub enum Action {
 }
 
 /// Said to whoever asks for two replicas: most expect the opposite.
-pub const TWO_REPLICAS: &str = "with replication factor 2 a partition is offline when either replica fails; 3 tolerates one failure";
+pub const TWO_REPLICAS: &str = "with replication factor 2 a partition is offline when either replica fails, unless logd.single.copy.enable is true; 3 tolerates one failure";
 
 pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
     match action {

@@ -15,12 +15,17 @@ use super::offsets::{led, of_partitions};
 use super::settings::{self, Setting};
 use super::sizes::{Size, Sizes};
 use crate::context::Context;
+use crate::failover::{self, FailoverReplica};
 use crate::failure::{Exit, Failure, Tally};
 use crate::lookup;
+use crate::operator::{Operator, Rpc};
 use crate::output::{Shown, Table, joined, or_dash};
 
 /// So long brokers may take for the sizes that `describe` shows beside other things.
 const SIZES_WAIT: Duration = Duration::from_secs(2);
+
+/// Longer than a broker waits for its peers.
+const FAILOVERS_WAIT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub struct ListOptions {
@@ -123,6 +128,8 @@ struct Described {
     size: Size,
     /// Those that somebody has set and `retention.ms`, or all; absent if the broker did not say.
     settings: Option<Vec<Setting>>,
+    /// Partitions that run on a single copy, or cannot fail over.
+    failovers: Vec<FailoverReplica>,
 }
 
 #[derive(Debug, Serialize)]
@@ -145,7 +152,12 @@ struct AllDescribed(Vec<Described>);
 impl Shown for AllDescribed {
     /// Scripts read the first table: what came later stands behind it.
     fn table(&self) -> String {
-        let tables = [self.partitions(), self.sizes(), self.settings()];
+        let tables = [
+            self.partitions(),
+            self.sizes(),
+            self.settings(),
+            self.failovers(),
+        ];
         let tables: Vec<String> = tables.into_iter().flatten().collect();
         tables.join("\n")
     }
@@ -175,6 +187,22 @@ impl AllDescribed {
             for setting in topic.settings.iter().flatten() {
                 table.row(setting.cells(&topic.topic));
             }
+        }
+        (!table.is_empty()).then(|| table.render())
+    }
+
+    fn failovers(&self) -> Option<String> {
+        let mut table = Table::new(&["TOPIC", ">PARTITION", ">NODE", "FAILOVER"]);
+        for replica in self.0.iter().flat_map(|topic| &topic.failovers) {
+            table.row([
+                replica.topic.clone(),
+                replica.partition.to_string(),
+                replica.node.to_string(),
+                match &replica.offline_reason {
+                    None => "single copy: new records are on one disk".to_owned(),
+                    Some(reason) => format!("offline: {reason}"),
+                },
+            ]);
         }
         (!table.is_empty()).then(|| table.render())
     }
@@ -269,6 +297,7 @@ async fn describe_one(
     });
     let partitions: Vec<Partition> = partitions.collect();
     let described = Described {
+        failovers: failovers(context, &info).await,
         size: partitions.iter().map(|partition| partition.size).sum(),
         partitions,
         settings: settings
@@ -279,6 +308,18 @@ async fn describe_one(
         topic: info.name,
     };
     (described, starts.and(ends).map(drop))
+}
+
+/// Asks the admin API, which a client may be unable to reach, only if a partition with two replicas lacks one.
+async fn failovers(context: &Context, info: &TopicInfo) -> Vec<FailoverReplica> {
+    let lacks_one = |p: &PartitionInfo| (2..=3).contains(&p.replicas.len()) && p.in_sync.len() < 2;
+    if !info.partitions.iter().any(lacks_one) {
+        return Vec::new();
+    }
+    let mut operator = Operator::new(context, Rpc::default());
+    let listed = failover::list(&mut operator, Some(&info.name));
+    let listed = tokio::time::timeout(FAILOVERS_WAIT, listed).await;
+    listed.unwrap_or_default()
 }
 
 fn placed(place: &PartitionInfo) -> Partition {
@@ -337,6 +378,7 @@ mod tests {
             size: Size::default(),
         };
         let all = AllDescribed(vec![Described {
+            failovers: Vec::new(),
             topic: "orders".into(),
             id: uuid(&[0xab; 16]),
             internal: false,

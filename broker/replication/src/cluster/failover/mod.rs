@@ -1,0 +1,16 @@
+//! Failover of partitions with two replicas, by Vertical Paxos (`docs/internals/two-replicas.md`).
+//!
+//! Both replicas acknowledge every record, so either can continue alone. The controller makes sure that only one does.
+
+mod controller;
+mod host;
+#[cfg(test)]
+mod model;
+mod rules;
+mod status;
+mod task;
+
+pub use controller::replace_dead_controller;
+pub use host::FailoverHost;
+pub use status::{FailoverStatus, replica_statuses};
+pub use task::FailoverTask;

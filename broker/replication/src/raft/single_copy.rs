@@ -1,0 +1,137 @@
+//! Lets one of two voters remove the other, on the controller's authority.
+//!
+//! The controller acts as a Raft leader that has no replica. The survivor votes for it ([`Group::fence`]), and
+//! later appends one membership entry in its name ([`Group::continue_alone`]). The group stays open, and the
+//! removed voter returns as any learner does.
+//! Not here: when this is safe (`cluster::failover`).
+
+use super::group::Group;
+use super::proposal::ProposeError;
+use super::state_machine::Apply;
+use super::types::{
+    CONTROLLER, DiskId, LeaderId, Membership, Payload, RaftEntry, RaftVote, log_id,
+};
+use openraft::entry::RaftEntry as _;
+use openraft::impls::BasicNode;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::vote::RaftLeaderId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The state of a fenced replica. It cannot change until [`Group::unfence`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Fence {
+    /// The term of the durable vote for the controller.
+    pub term: u64,
+    /// Term and index of the last entry, which is durable.
+    pub last: (u64, u64),
+    /// The voters of the last membership entry; two sets during joint consensus.
+    pub voter_sets: Vec<BTreeSet<DiskId>>,
+    /// Voters and learners.
+    pub members: BTreeSet<DiskId>,
+}
+
+fn stopped(error: impl ToString) -> ProposeError {
+    ProposeError::Stopped(error.to_string())
+}
+
+fn controller_vote(term: u64, committed: bool) -> RaftVote {
+    let leader_id = LeaderId::new(term, CONTROLLER);
+    RaftVote {
+        leader_id,
+        committed,
+    }
+}
+
+impl<A: Apply> Group<A> {
+    /// Stops acknowledging entries and voting, until [`Group::unfence`]. This is Paxos's promise.
+    ///
+    /// The flag refuses new messages. The vote, in a new term, refuses the appends that had already passed the flag,
+    /// ends this replica's own leadership, and survives a restart.
+    ///
+    /// # Errors
+    /// If the group's core has ended.
+    pub async fn fence(&self) -> Result<Fence, ProposeError> {
+        self.role.set_fenced(true);
+        let term = loop {
+            let term = self.current_term().await? + 1;
+            let any_log = Some(log_id(u64::MAX, u64::MAX));
+            let mut request = VoteRequest::new(controller_vote(term, false), any_log);
+            request.leadership_transfer = true;
+            // Refused only if a vote that had passed the flag took this term.
+            if self.raft.vote(request).await.map_err(stopped)?.vote_granted {
+                break term;
+            }
+        };
+        // Asked of the core, because its metrics may lag behind the last append.
+        let membership = self
+            .raft
+            .with_raft_state(|state| state.membership_state.effective().membership().clone());
+        let membership = membership.await.map_err(stopped)?;
+        Ok(Fence {
+            term,
+            last: self.last_entry(),
+            voter_sets: membership.get_joint_config().clone(),
+            members: membership.nodes().map(|(disk, _)| *disk).collect(),
+        })
+    }
+
+    pub fn unfence(&self) {
+        self.role.set_fenced(false);
+    }
+
+    /// Makes this fenced replica the only voter and all other members learners, and starts its election.
+    ///
+    /// # Errors
+    /// If the group's core has ended, or refuses the entry.
+    pub async fn continue_alone(&self, fence: &Fence) -> Result<(), ProposeError> {
+        let node = |disk: &DiskId| (*disk, BasicNode::default());
+        let nodes: BTreeMap<_, _> = fence.members.iter().map(node).collect();
+        let alone = Membership::new(vec![BTreeSet::from([self.replica])], nodes);
+        let alone = alone.map_err(|error| ProposeError::ChangeRefused(error.to_string()))?;
+        let term = self.current_term().await? + 1;
+        let (last_term, last_index) = fence.last;
+        let entry = RaftEntry::new(log_id(term, last_index + 1), Payload::Membership(alone));
+        let request = AppendEntriesRequest {
+            vote: controller_vote(term, true),
+            prev_log_id: Some(log_id(last_term, last_index)),
+            leader_commit: None,
+            entries: vec![entry],
+        };
+        match self.raft.append_entries(request).await.map_err(stopped)? {
+            AppendEntriesResponse::Success => {}
+            refusal => return Err(ProposeError::ChangeRefused(refusal.to_string())),
+        }
+        self.raft.trigger().elect(false).await.map_err(stopped)
+    }
+
+    /// The term of the durable vote, or 0 if a replica was elected in it. A value of at least a fence's term shows
+    /// that the disk is no older than that fence, and has followed no leader since.
+    pub fn promised_term(&self) -> u64 {
+        self.role.promised_term()
+    }
+
+    /// From now on this replica follows no leader of an earlier term, and votes only once it has an entry of
+    /// `term` or a later one.
+    pub fn require_term(&self, term: u64) {
+        self.role.raise_min_term(term);
+    }
+
+    /// Whether the entry with this term and index is durable here, or lies below the snapshot.
+    pub fn holds(&self, (term, index): (u64, u64)) -> bool {
+        let log = self.machine.log();
+        let is_durable = self.machine.synced().is_some_and(|id| id.index >= index);
+        let is_purged = || log.bounds().purged.is_some_and(|id| id.index >= index);
+        let matches = || {
+            log.entry_row(index)
+                .is_some_and(|row| row.id().term == term)
+        };
+        is_durable && (matches() || is_purged())
+    }
+
+    async fn current_term(&self) -> Result<u64, ProposeError> {
+        let term = self
+            .raft
+            .with_raft_state(|state| state.vote_ref().leader_id.term);
+        term.await.map_err(stopped)
+    }
+}
