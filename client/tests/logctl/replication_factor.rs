@@ -1,5 +1,7 @@
 //! `logctl dev add` and `logctl topic alter --replication-factor`: a secured cluster grows from one broker.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
@@ -28,6 +30,11 @@ fn a_topic_gains_and_loses_replicas_on_added_brokers() {
             .json();
         column(&listed["partitions"], field)
     };
+    let voters = |topic: &str| -> Vec<BTreeSet<i64>> {
+        let all = Value::from(partitions(topic, "voters"));
+        serde_json::from_value(all).expect("lists of broker ids")
+    };
+    let (first, both) = (BTreeSet::from([1]), BTreeSet::from([1, 2]));
     run("topic create orders -p 2").code(0);
     let lines = cluster.folder.path().join("lines");
     std::fs::write(&lines, "1\n2\n3\n").expect("a file");
@@ -56,13 +63,11 @@ fn a_topic_gains_and_loses_replicas_on_added_brokers() {
     );
     assert_eq!(partitions("orders", "target"), [json!([1]), json!([1])]);
     run("topic alter orders __consumer_offsets -r 2 --watch").code(0);
-    assert_eq!(
-        partitions("orders", "voters"),
-        [json!([1, 2]), json!([1, 2])]
-    );
+    assert_eq!(voters("orders"), vec![both.clone(); 2]);
     assert_eq!(partitions("orders", "leader"), [1, 1]);
-    assert_eq!(partitions("__consumer_offsets", "voters")[0], json!([1, 2]));
+    assert_eq!(voters("__consumer_offsets")[0], both);
     run("topic alter orders -r 2").code(0).says("already");
+    run("topic create strict -r 2 -c min.insync.replicas=2").code(0);
 
     // With three brokers, a rebalance gives a third replica to topics whose factor nobody chose.
     cluster.dev(&["add"]).code(0);
@@ -71,13 +76,11 @@ fn a_topic_gains_and_loses_replicas_on_added_brokers() {
     let widths = column(&plan["moves"], "to");
     assert!(widths.iter().all(|to| to.get(2).is_none()), "{plan}");
 
-    run("topic alter orders -c min.insync.replicas=2").code(0);
-    run("topic alter orders -r 1")
+    run("topic alter strict -r 1")
         .code(1)
         .says("min.insync.replicas");
-    run("topic alter orders -d min.insync.replicas").code(0);
     run("topic alter orders -r 1 --watch").code(0);
-    assert_eq!(partitions("orders", "voters"), [json!([1]), json!([1])]);
+    assert_eq!(voters("orders"), vec![first; 2]);
     let read = run("consume orders -e");
     assert_eq!(read.code(0).out.lines().count(), 3, "{read:?}");
 
