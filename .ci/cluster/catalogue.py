@@ -20,3 +20,9 @@ def with_bank(*names):
     """The same days again, while money moves in transactions."""
     for name in names:
         CATALOGUE[f"bank-{name}"] = CATALOGUE[name]._replace(name=f"bank-{name}", bank=True)
+
+
+def also_with_two_replicas(*names):
+    """These scenarios also run on two brokers and a witness."""
+    for name in names:
+        CATALOGUE[name] = CATALOGUE[name]._replace(brokers=tuple(sorted({2, *CATALOGUE[name].brokers})))

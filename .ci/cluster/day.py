@@ -28,6 +28,7 @@ from processes import Broker, Cluster
 from workload import OFFSETS_TOPIC, QUIET, TOPIC, Workload
 
 CATCH_UP_WITHIN = 40
+SINGLE_COPY = {"LOGD_TOPICS__SINGLE_COPY": "true"}
 
 
 class Day:
@@ -59,6 +60,11 @@ class Day:
     def brokers(self):
         return self.cluster.brokers
 
+    @property
+    def nodes(self):
+        """The brokers, and the witness of a cluster with two replicas."""
+        return self.cluster.nodes
+
     def leader(self):
         return self.cluster.busiest(TOPIC)
 
@@ -76,7 +82,7 @@ class Day:
 
     def logctl(self, *arguments, refused=False):
         """What it says as JSON, asked of a broker that runs; `refused`: none if it does not do it."""
-        asked = next(broker for broker in self.brokers if broker.alive())
+        asked = next(broker for broker in self.cluster.witnesses + self.brokers if broker.alive())
         line = [self.options.logctl, *arguments, "--rpc", asked.address("rpc"), "-o", "json"]
         done = subprocess.run(line, capture_output=True, text=True, timeout=60)
         if refused and done.returncode:
@@ -107,14 +113,19 @@ class Day:
     def live(self):
         network = Namespaces if self.scenario.network or self.options.place == "netns" else Loopback
         count, replicas = self.options.brokers + self.scenario.beside, self.options.brokers
-        self.network = network(count)
-        settings = {**(self.scenario.settings or {}), **(bank.SETTINGS if self.scenario.bank else {})}
-        self.cluster = Cluster(self.options.logd, self.folder, self.network, count, replicas, settings)
+        witnesses = 1 if replicas == 2 else 0
+        self.network = network(count + witnesses)
+        settings = {**(self.scenario.settings or {}), **(bank.SETTINGS if self.scenario.bank else {}), **(SINGLE_COPY if witnesses else {})}
+        self.cluster = Cluster(self.options.logd, self.folder, self.network, count, replicas, settings, witnesses)
         self.recorder = history.Recorder(self.folder / "history.jsonl")
         self.scenario.prepare(self)
         self.cluster.start()
+        if witnesses:
+            self.logctl("cluster", "health", "--wait", "healthy")
         self.note("every broker is ready")
-        self.workload = Workload(self.cluster.bootstrap, self.recorder, self.seed, self.folder / "clients.log", self.options.partitions, self.options.brokers, self.scenario.patient)
+        # Two replicas may be offline by design until a broker returns.
+        patient = self.scenario.patient or replicas == 2
+        self.workload = Workload(self.cluster.bootstrap, self.recorder, self.seed, self.folder / "clients.log", self.options.partitions, self.options.brokers, patient)
         self.workload.create_topic()
         self.workload.start()
         if self.scenario.bank:
@@ -136,7 +147,7 @@ class Day:
     def heal(self):
         if isinstance(self.network, Namespaces):
             self.network.heal()
-        for broker in self.brokers:
+        for broker in self.nodes:
             if broker.alive():
                 broker.go_on()
             else:
@@ -149,7 +160,7 @@ class Day:
         topic = self.topic_id()
         high = {f"{topic}-{partition}": end for (_, partition), end in ends.items()}
         compacted = {self.topic_id(name) for name in [OFFSETS_TOPIC, *([bank.STATE_TOPIC] if self.bank else [])]}
-        directories = {broker.name: broker.data for broker in self.brokers}
+        directories = {broker.name: broker.data for broker in self.nodes}
         holders = {f"{topic}-{partition}": {b.name for b in brokers} for partition, brokers in self.cluster.holders(TOPIC).items()}
 
         def caught_up():
@@ -170,7 +181,11 @@ class Day:
             if status != 0:
                 self.anomalies.append(("unclean-stop", f"{name} ended with status {status} after SIGTERM"))
         self.anomalies += replicas.compare(directories, high, compacted, holders)
-        for broker in self.brokers:
+        for witness in self.cluster.witnesses:
+            # Its only log is the metadata.
+            if len(logs := list(replicas.logs(witness.data))) != 1:
+                self.anomalies.append(("replica-on-witness", f"{witness.name} has the logs {logs}"))
+        for broker in self.nodes:
             done = subprocess.run([self.options.logctl, "debug", "verify", str(broker.data)], capture_output=True, text=True)
             (broker.home / "verify").write_text(done.stdout + done.stderr)
             if done.returncode != 0:
@@ -189,7 +204,7 @@ class Day:
             self.anomalies += [("broker-ended", end) for end in self.cluster.unexpected_ends()]
             self.anomalies += [("broker-panicked", line) for line in self.cluster.panics()]
             self.cluster.close()
-            for broker in self.brokers:
+            for broker in self.nodes:
                 faults.discard_disk(broker)
         elif self.network:
             self.network.close()
@@ -213,7 +228,7 @@ class Day:
             print("     timeline:\n       " + "\n       ".join(self.notes))
             print(f"     kept, with seed {self.seed}: {self.folder}", flush=True)
         elif not self.options.keep:
-            for broker in self.brokers:
+            for broker in self.nodes:
                 shutil.rmtree(broker.data, ignore_errors=True)
                 shutil.rmtree(broker.home / "yesterday", ignore_errors=True)
         return good

@@ -45,8 +45,10 @@ class Broker:
         command = [self.cluster.binary, "--data-dir", str(self.data), "--insecure"]
         for door in ("kafka", "admin", "rpc"):
             command += [f"--{door}-addr", self.address(door)]
-        if len(self.cluster.brokers) > 1:
-            command += ["--seed", ",".join(broker.address("rpc") for broker in self.cluster.brokers)]
+        if len(self.cluster.nodes) > 1:
+            command += ["--seed", ",".join(node.address("rpc") for node in self.cluster.nodes)]
+        if self in self.cluster.witnesses:
+            command.append("--witness")
         # By way of setpriv, as a broker that outlives a killed driver would hold its namespace and its mount.
         return ["setpriv", "--pdeathsig", "KILL", *self.cluster.network.inside(self.index), *command]
 
@@ -121,24 +123,30 @@ class Broker:
 class Cluster:
     broker_class = Broker
 
-    def __init__(self, binary, home, network, count, replicas, settings=None):
+    def __init__(self, binary, home, network, count, replicas, settings=None, witnesses=0):
         self.binary, self.home, self.network = str(binary), pathlib.Path(home), network
         self.settings = {**SETTINGS, "LOGD_TOPICS__DEFAULT_REPLICATION_FACTOR": str(replicas), **(settings or {})}
         self.brokers = []
         self.brokers += [self.broker_class(self, index) for index in range(count)]
+        self.witnesses = [self.broker_class(self, count + index) for index in range(witnesses)]
+
+    @property
+    def nodes(self):
+        """Every process: the brokers that hold partitions, then the witnesses."""
+        return self.brokers + self.witnesses
 
     @property
     def bootstrap(self):
         return ",".join(broker.address("kafka") for broker in self.brokers)
 
     def start(self):
-        for broker in self.brokers:
+        for broker in self.nodes:
             broker.start()
         self.wait_ready()
 
     def wait_ready(self, within=READY_WITHIN):
         def all_ready():
-            waiting = [broker.name for broker in self.brokers if not broker.ready()]
+            waiting = [broker.name for broker in self.nodes if not broker.ready()]
             self.waited_for = waiting
             return not waiting and all(len(self.metadata(b)["brokers"]) == len(self.brokers) for b in self.brokers)
         until(within, lambda: f"every broker is ready and knows the others; not ready: {self.waited_for or 'none, but Metadata lists fewer'}", all_ready, pause=0.2)
@@ -182,22 +190,22 @@ class Cluster:
         return until(DEADLINE, f"somebody leads {topic}", found, pause=0.2)
 
     def unexpected_ends(self):
-        return [f"{b.name} ended by itself with status {b.process.returncode}:\n{b.log_tail(15)}" for b in self.brokers
+        return [f"{b.name} ended by itself with status {b.process.returncode}:\n{b.log_tail(15)}" for b in self.nodes
                 if b.process is not None and not b.alive() and not b.expected_end]
 
     def panics(self):
-        return [f"{b.name} panicked: {line}" for b in self.brokers if b.log_path.exists()
+        return [f"{b.name} panicked: {line}" for b in self.nodes if b.log_path.exists()
                 for line in b.log_path.read_text(errors="replace").splitlines() if "panicked at" in line]
 
     def stop(self):
         """All in order; {broker's name: exit status}."""
-        running = [broker for broker in self.brokers if broker.alive()]
+        running = [broker for broker in self.nodes if broker.alive()]
         for broker in running:
             broker.terminate()
         return {broker.name: broker.ends() for broker in running}
 
     def close(self):
-        for broker in self.brokers:
+        for broker in self.nodes:
             with contextlib.suppress(OSError):
                 broker.kill()
         self.network.close()

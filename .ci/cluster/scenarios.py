@@ -1,6 +1,6 @@
 """Bad days for a cluster, one function each, and the command line that runs them.
 
-Usage: scenarios.py --logd BINARY [--brokers 1|3] (--list | --only NAME | --all)
+Usage: scenarios.py --logd BINARY [--brokers 1|2|3] (--list | --only NAME | --all)
 
 A scenario gets a `Day` whose workload is warm; it does its fault, heals what `Day.heal` cannot know of, and returns.
 Each prints one line: the longest gaps between acknowledgements, how sends ended, the anomalies.
@@ -22,7 +22,8 @@ import faults  # noqa: E402
 import lost_for_good  # noqa: E402, F401: its days are in the catalogue
 import moves  # noqa: E402, F401: these too
 import tellers  # noqa: E402, F401: and these
-from catalogue import CATALOGUE, scenario, with_bank  # noqa: E402
+import two_replicas  # noqa: E402, F401: and these
+from catalogue import CATALOGUE, also_with_two_replicas, scenario, with_bank  # noqa: E402
 from day import Day  # noqa: E402
 from harness.report import DEADLINE, until  # noqa: E402
 from network import both_ways, enter_private_network  # noqa: E402
@@ -73,10 +74,10 @@ def kill_any(day):
 def kill_all(day):
     """Every broker at once."""
     day.note("kill -9 of all")
-    for broker in day.brokers:
+    for broker in day.nodes:
         broker.kill()
     day.wait(2)
-    for broker in day.brokers:
+    for broker in day.nodes:
         day.restart(broker)
     day.wait(5)
 
@@ -136,7 +137,7 @@ def cut_for(day, what, pairs, seconds=12):
 def isolate_leader(day):
     """The leader hears neither brokers nor clients."""
     leader = day.leader()
-    cut_for(day, f"{leader.name} from everybody", both_ways(leader.index, [b.index for b in day.brokers if b is not leader] + ["clients"]))
+    cut_for(day, f"{leader.name} from everybody", both_ways(leader.index, [b.index for b in day.nodes if b is not leader] + ["clients"]))
 
 
 @scenario(brokers=(3,), network=True)
@@ -210,7 +211,7 @@ def clock(day):
 
 def small_disks(megabytes):
     def prepare(day):
-        for broker in day.brokers:
+        for broker in day.nodes:
             faults.with_small_disk(broker, day.folder, megabytes)
     return prepare
 
@@ -245,9 +246,9 @@ def power_cut(day):
     """Every broker's power at once, twice."""
     for _ in range(2):
         day.note("power cut for all")
-        faults.cut_power(day.brokers)
-        faults.restore_power(day.brokers)
-        for broker in day.brokers:
+        faults.cut_power(day.nodes)
+        faults.restore_power(day.nodes)
+        for broker in day.nodes:
             day.restart(broker)
         day.cluster.wait_ready()
         day.wait(5)
@@ -373,11 +374,11 @@ def yesterdays_files(day):
 
 def many_first_starts(day):
     for turn in range(5):
-        for broker in day.brokers:
+        for broker in day.nodes:
             broker.start()
         day.cluster.wait_ready()
         day.note(f"first start {turn + 1} of 5 made one cluster")
-        for broker in day.brokers:
+        for broker in day.nodes:
             broker.kill()
             faults.wipe(broker)
 
@@ -388,6 +389,9 @@ def first_starts(day):
     day.wait(3)
 
 
+also_with_two_replicas("quiet", "kill-restart", "kill-any", "kill-all", "pause", "pause-and-kill", "isolate-leader", "clients-away", "loss-and-delay", "clock",
+                       "power-cut", "slow-syncs-leader", "sync-fails", "bit-flip-sealed", "wiped-disk", "yesterdays-files", "first-starts")
+with_bank("replica-killed", "replica-hangs", "replica-cut-off", "stale-replica-returns-first", "replica-flaps", "restart-with-failover")
 with_bank("quiet", "kill-any", "kill-all", "rolling-restart", "pause", "isolate-leader", "loss-and-delay", "clock", "full-disk", "power-cut", "wiped-disk")
 
 
@@ -401,7 +405,7 @@ def arguments():
     what.add_argument("--only", action="append", metavar="NAME", help="this scenario; may be repeated")
     what.add_argument("--all", action="store_true")
     parser.add_argument("--logd", help="the broker's binary; logctl is beside it")
-    parser.add_argument("--brokers", type=int, default=3, choices=(1, 3))
+    parser.add_argument("--brokers", type=int, default=3, choices=(1, 2, 3), help="2 adds a witness, and lets partitions continue on one replica")
     parser.add_argument("--place", default="loopback", choices=("loopback", "netns"), help="where brokers live unless a scenario needs namespaces")
     parser.add_argument("--partitions", type=int, default=6)
     parser.add_argument("--warm", type=float, default=10, metavar="SECONDS", help="load before the fault")
@@ -422,7 +426,7 @@ def main():
     options = arguments()
     fitting = [name for name, s in CATALOGUE.items() if options.brokers in s.brokers]
     if options.list:
-        print("\n".join(f"{name:28} {s.fault.__doc__}" + ("" if 1 in s.brokers else " [3 brokers]") for name, s in CATALOGUE.items()))
+        print("\n".join(f"{name:34} {s.fault.__doc__} [brokers: {', '.join(map(str, s.brokers))}]" for name, s in CATALOGUE.items()))
         return
     chosen = fitting if options.all else options.only
     wrong = [name for name in chosen if name not in fitting]
