@@ -1,17 +1,22 @@
 """Power is cut a hundred times under load, on ext4 and on XFS: what was acknowledged by then is there, once and in its place.
 
 The load runs once, on a disk that records its writes; the cuts are made afterwards, each at another write.
+With --witness, two brokers and a witness share that disk, and each broker is killed once under load, so that cuts also fall into failovers.
 """
 
+import contextlib
+import os
 import pathlib
 import random
 import subprocess
+import threading
 import time
 
 from harness import broker as brokers
 from harness.load import Load, Writer, check_partition
 from harness.recorded_disk import MAKE, RecordedDisk, recorded_disk
-from harness.report import Report
+from harness.report import Report, until
+from harness.two_brokers import Leader, TwoBrokers
 
 CUTS = 100
 SECONDS_OF_LOAD = 12
@@ -28,12 +33,17 @@ class Placed(Writer):
     def __init__(self, *arguments, **options) -> None:
         super().__init__(*arguments, **options)
         self.positions: dict[int, int] = {}
+        self.running = threading.Event()
+        self.running.set()
 
     def send_one(self, c) -> None:
+        self.running.wait()
         before = len(self.acked)
         super().send_one(c)
         if len(self.acked) > before:
             self.positions[next(reversed(self.acked))] = self.disk.position()
+        elif isinstance(self.broker, Leader):
+            raise ConnectionError("reconnect: the leader may have changed")
 
     def acked_before(self, position: int) -> dict[int, bytes]:
         return {offset: value for offset, value in self.acked.items() if self.positions[offset] <= position}
@@ -66,39 +76,100 @@ def recorded(options, disk: RecordedDisk) -> tuple[Load, int]:
         broker.discard()
 
 
-def check(options, image: pathlib.Path, load: Load, position: int) -> int:
-    """The broker starts on what a cut left, and has what was acknowledged before. Returns how many records that is."""
+def recorded_with_failovers(cluster: TwoBrokers, disk: RecordedDisk) -> tuple[Load, int]:
+    """As `recorded`."""
+    try:
+        cluster.start(disk.mountpoint)
+        load = Recorded(cluster, disk)
+        for writer in load.writers:
+            writer.broker = Leader(cluster, writer.topic, writer.partition)
+
+        def all_write() -> None:
+            goals = [(writer, len(writer.acked) + 5) for writer in load.writers]
+            until(60, "every partition accepts records", lambda: all(len(writer.acked) >= goal for writer, goal in goals))
+        begun = disk.position()
+        with load:
+            all_write()
+            for broker in cluster.brokers:
+                broker.kill()
+                all_write()
+                broker.start()
+                # Without load, so that the replica catches up however slow the disk is.
+                with paused(load):
+                    cluster.wait_healthy()
+                all_write()
+        return load, begun
+    finally:
+        cluster.kill()
+
+
+@contextlib.contextmanager
+def paused(load: Load):
+    for writer in load.writers:
+        writer.running.clear()
+    try:
+        yield
+    finally:
+        for writer in load.writers:
+            writer.running.set()
+
+
+@contextlib.contextmanager
+def mounted(image: pathlib.Path):
     mountpoint = image.with_name("after")
     mountpoint.mkdir(exist_ok=True)
     subprocess.run(["mount", "-o", "loop", str(image), str(mountpoint)], check=True)
+    try:
+        yield mountpoint
+    finally:
+        subprocess.run(["umount", str(mountpoint)], check=True)
+
+
+def check(options, mountpoint: pathlib.Path, load: Load, position: int) -> None:
+    """The broker starts on what a cut left, and has what was acknowledged before."""
     broker = brokers.make(options, data=mountpoint / "data", settings=SETTINGS)
     try:
         broker.start()
         for writer in load.writers:
             check_partition(broker, writer.topic, writer.partition, writer.acked_before(position), writer.sent)
         assert broker.stop() == 0
-        return sum(len(writer.acked_before(position)) for writer in load.writers)
     finally:
         broker.discard()
-        subprocess.run(["umount", str(mountpoint)], check=True)
+
+
+def check_cluster(cluster: TwoBrokers, mountpoint: pathlib.Path, load: Load, position: int) -> None:
+    """As `check`; the cluster must also become healthy."""
+    try:
+        cluster.start(mountpoint)
+        for writer in load.writers:
+            check_partition(writer.broker, writer.topic, writer.partition, writer.acked_before(position), writer.sent)
+    finally:
+        cluster.kill()
 
 
 def cut(options, file_system: str, report: Report) -> None:
     rng = random.Random(file_system)
+    cluster = TwoBrokers(options.logd, options.scratch, SETTINGS) if options.witness else None
     with recorded_disk(options.scratch, file_system, DISK_MB) as disk:
         with report.test(f"{file_system}: the load is recorded"):
-            load, begun = recorded(options, disk)
+            load, begun = recorded_with_failovers(cluster, disk) if cluster else recorded(options, disk)
             disk.unmount()
         if disk.mounted:
             return
         positions = [rng.randrange(begun, disk.position()) for _ in range(CUTS)]
         for n, (position, image) in enumerate(disk.after_cuts(positions, rng), 1):
-            with report.test(f"{file_system}: cut {n} of {CUTS}, after {position >> 20} MiB"):
-                print(f"     {check(options, image, load, position)} records had been acknowledged")
+            with report.test(f"{file_system}: cut {n} of {CUTS}, after {position >> 20} MiB"), mounted(image) as mountpoint:
+                if cluster:
+                    check_cluster(cluster, mountpoint, load, position)
+                else:
+                    check(options, mountpoint, load, position)
+                print(f"     {sum(len(writer.acked_before(position)) for writer in load.writers)} records had been acknowledged")
 
 
 def main() -> None:
-    options = brokers.arguments(__doc__)
+    options = brokers.arguments(__doc__, witness="two brokers and a witness instead of one broker")
+    if options.witness:
+        os.environ["REPLICAS"] = "2"
     report = Report()
     for file_system in MAKE:
         if options.only in file_system:
