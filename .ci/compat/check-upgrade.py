@@ -24,6 +24,7 @@ sys.path.append(str(Path(__file__).resolve().parent.parent))
 import access  # noqa: E402
 import consumer_protocol  # noqa: E402
 import kit  # noqa: E402
+import two_replicas  # noqa: E402
 from kit import check, tried  # noqa: E402
 from upgrade_clients import AuthenticatedTransactions  # noqa: E402
 
@@ -304,13 +305,17 @@ class Clients:
 
 
 def upgrade(cluster, old, new):
-    level = cluster.found().level()
+    level, failures = cluster.found().level(), kit.failures
+    two_replicas.create(cluster)
     clients = Clients(cluster)
     try:
         clients.go_on()
         one_by_one(cluster, clients, level, old, new)
     finally:
         clients.finish()
+    if kit.failures == failures:
+        _, wrong = tried(lambda: two_replicas.check_opt_in(cluster))
+        check("an existing topic with two replicas refuses writes while one is down", wrong, "until it opts in")
 
 
 def one_by_one(cluster, clients, level, old, new):
