@@ -9,8 +9,6 @@ import subprocess
 from collections.abc import Callable
 from typing import Any
 
-from confluent_kafka import Consumer, KafkaException, TopicPartition
-
 import faults
 import moves
 import recovery
@@ -19,7 +17,7 @@ from day import Day
 from harness.report import DEADLINE, until
 from network import both_ways
 from processes import Broker
-from workload import CONSUMER, GROUP, TOPIC
+from workload import OFFSETS_TOPIC, TOPIC
 
 # Shorter than the producers' delivery timeout, so that a slow failover is reported as such.
 FAILOVER_WITHIN = 45
@@ -27,36 +25,38 @@ FAILOVER_WITHIN = 45
 OFFLINE_SECONDS = 8
 
 
-def progress(day: Day, group: Consumer) -> dict[str, int]:
+def progress(day: Day) -> dict[str, int]:
     """Counters that rise while producers, the consumer group and transactions work."""
     counters = {f"{topic}/{partition}": len(times) for (topic, partition), times in day.workload.acknowledged.items()}
-    try:
-        committed = group.committed([TopicPartition(*key) for key in day.workload.keys], timeout=4)
-        counters["group"] = sum(max(0, place.offset) for place in committed)
-    except KafkaException:
-        counters["group"] = 0
+    counters["group"] = len(day.workload.commits)
     if day.bank:
         counters["bank"] = (day.folder / "transfers").read_text().count(" committed\n")
     return counters
 
 
 def assert_available(day: Day, within: int = FAILOVER_WITHIN) -> None:
-    group = Consumer(day.workload.settings(CONSUMER, group_id=GROUP))  # never joins
-
     def advance() -> None:
-        before, stalled = progress(day, group), list[str]()
+        before = progress(day)
 
-        def advanced() -> bool:
-            stalled[:] = [name for name, count in progress(day, group).items() if count <= before[name]]
-            return not stalled
-        until(within, lambda: f"progress of {stalled}", advanced, pause=0.2)
-    try:
-        # Twice: the first responses may have been sent before the fault.
-        advance()
-        advance()
-    finally:
-        group.close()
+        def stalled() -> list[str]:
+            return [name for name, count in progress(day).items() if count <= before[name]]
+        until(within, lambda: f"progress of {stalled()}", lambda: not stalled(), pause=0.2)
+    # Twice: the first responses may have been sent before the fault.
+    advance()
+    advance()
     day.note("all clients make progress")
+
+
+def assert_same_leaders(day: Day) -> None:
+    """Every node names the same leaders and coordinators, since a client may keep asking any one of them."""
+    def views() -> list[list[int]]:
+        topics = [day.cluster.metadata(node, [TOPIC, OFFSETS_TOPIC])["topics"] for node in day.nodes]
+        return [[partition["leader"] for topic in view.values() for partition in topic["partitions"]] for view in topics]
+
+    def agree() -> bool:
+        first, *others = views()
+        return min(first, default=-1) >= 0 and all(view == first for view in others)
+    until(FAILOVER_WITHIN, lambda: f"all nodes name the same leaders: {views()}", agree, pause=0.2)
 
 
 def assert_single_copy(day: Day, survivor: Broker) -> None:
@@ -147,11 +147,14 @@ def replica_hangs(day: Day) -> None:
 
 def cut_each(day: Day, links: Callable[[int, list[int]], set[tuple[int, int]]]) -> None:
     """Drops the packets on `links(broker, [its partner, the witness])`, for either broker in turn. Clients reach all nodes."""
+    witness = day.cluster.witnesses[0].index
     for victim, partner in in_turn(day):
-        dropped = links(victim.index, [partner.index, day.cluster.witnesses[0].index])
+        dropped = links(victim.index, [partner.index, witness])
         day.note(f"cut (from, to): {sorted(dropped)}")
         day.network.cut(dropped)
         assert_available(day)
+        if not any(witness in link for link in dropped):
+            assert_same_leaders(day)
         day.wait(3)
         day.network.heal()
         day.note("the network is whole")
@@ -171,9 +174,14 @@ def replicas_cut_apart(day: Day) -> None:
 
 
 @failover_scenario(network=True)
-def replica_one_way(day: Day) -> None:
-    """One direction fails: from a broker to its partner, from it to all nodes, and from all nodes to it."""
+def replicas_one_way(day: Day) -> None:
+    """The link between the brokers fails in one direction."""
     cut_each(day, lambda broker, others: {(broker, others[0])})
+
+
+@failover_scenario(network=True)
+def replica_mute_or_deaf(day: Day) -> None:
+    """Either broker reaches no other node, and then no other node reaches it."""
     cut_each(day, lambda broker, others: {(broker, other) for other in others})
     cut_each(day, lambda broker, others: {(other, broker) for other in others})
 

@@ -59,6 +59,7 @@ class Workload:
         self.values = {key: itertools.count() for key in self.keys}  # next() is atomic
         self.acknowledged = {key: [] for key in self.keys}  # when, in ns
         self.highest = {key: -1 for key in self.keys}  # highest acknowledged offset
+        self.commits = []  # when the group's offset commits were acknowledged, in ns
         self.stopping, self.threads, self.failures = threading.Event(), [], []
         self.loss_began = None  # when, in ns
         self.gave_up = False  # a producer has left records out that it could not send in time
@@ -258,6 +259,8 @@ class Workload:
             at_once = time.monotonic() - asked < CLIENT["retry.backoff.ms"] / 1000
             outcome = "fail" if at_once and problem.args[0].code() in COMMIT_REFUSED else "info"
             self.logger.warning("%s: commit: %s", process, problem)
+        if outcome == "ok":
+            self.commits.append(time.monotonic_ns())
         self.recorder.complete(op, process, outcome, "commit", value)
 
     # --- what is told about the log ------------------------------------------------------------------------------
