@@ -41,6 +41,7 @@ mod transactions_tests;
 #[cfg(test)]
 mod trio_tests;
 mod unnumbered;
+mod write_meter;
 
 pub use append::{AppendError, Appended, Appending, Client, ValidBatch};
 pub use batches::RecordBatches;
@@ -61,6 +62,7 @@ pub use rounds::Rounds;
 pub use scrub::keep as keep_scrubbed;
 pub use timestamps::{LogPosition, record_timestamps};
 pub use transactions::Writer;
+pub use write_meter::{WriteMeter, WriteRate};
 
 use crate::config::topic::{TopicConfig, TopicDefaults};
 use crate::metrics::{self, TopicTraffic};
@@ -573,6 +575,10 @@ impl Partition {
     /// Counts what clients move in and out of the topic.
     pub fn traffic(&self) -> &Arc<TopicTraffic> {
         &self.traffic
+    }
+
+    pub fn write_meter(&self) -> &WriteMeter {
+        &self.progress.write_meter
     }
 
     pub fn size_bytes(&self) -> u64 {

@@ -9,6 +9,7 @@ use super::cursor::ReplayCursors;
 use super::line::Lines;
 use super::producers::{ActiveProducer, Producers, Sequence};
 use super::transactions::{Transactions, Writer};
+use super::write_meter::WriteMeter;
 use crate::raft::{Apply, Committed, ControlKind, EntryKind};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use logd_proto::record_batch::{BatchHeader, Marker};
@@ -58,6 +59,7 @@ pub struct Progress {
     /// Batches that wait for others to be committed.
     lines: Arc<Lines>,
     pub cursors: ReplayCursors,
+    pub write_meter: WriteMeter,
 }
 
 impl Progress {
@@ -70,6 +72,7 @@ impl Progress {
             has_transactions: AtomicBool::new(false),
             cleanable: AtomicI64::new(0),
             cursors: ReplayCursors::default(),
+            write_meter: WriteMeter::default(),
         })
     }
 
@@ -187,6 +190,9 @@ impl Replica {
                 format!("committed entry {} is not a record batch: {e}", entry.index),
             )
         })?;
+        self.progress
+            .write_meter
+            .add(entry.head.len() + entry.body.len());
         if header.attributes.is_control() {
             self.apply_marker(entry, &header);
         } else if header.producer_id >= 0 {
