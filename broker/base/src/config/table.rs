@@ -3,6 +3,7 @@
 //! Promise: each key has a row, and each row says when a change of it applies. The tests fail for a
 //! key without a row. Not here: defaults, ranges and types (`config`).
 
+mod balance;
 mod row;
 
 use crate::config::topic::Kind;
@@ -441,6 +442,11 @@ pub const TABLE: &[Row] = &[
         Applies::AtOnce,
         "How a group with members may change protocol: bidirectional, upgrade, downgrade or disabled.",
     ),
+    balance::ENABLE,
+    balance::TOLERANCE,
+    balance::INTERVAL,
+    balance::MAX_MOVES,
+    balance::COOLDOWN,
     row(
         "transactions.max_timeout_ms",
         "transaction.max.timeout.ms",

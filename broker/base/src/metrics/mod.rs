@@ -7,6 +7,7 @@
 //! Not here: HTTP, and who observes what.
 
 mod access;
+mod balancer;
 mod histograms;
 mod lags;
 mod process;
@@ -18,6 +19,7 @@ mod zookeeper;
 pub use access::{
     audit_lines_lost, denied, logged_in, tls_certificate_left, tls_handshake_failed, tls_reloaded,
 };
+pub use balancer::{BalancerState, set_balancer_state};
 pub use table::{Kind, Metric, TABLE};
 pub use topics::TopicTraffic;
 pub use transactions::{

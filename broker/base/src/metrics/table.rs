@@ -243,6 +243,11 @@ pub const CONTROLLER_AVAILABLE: Metric = gauge(
     &[],
     "1 if this broker reaches the active controller and a majority of the metadata quorum",
 );
+pub const BALANCER_STATE: Metric = gauge(
+    "logd_balancer_state",
+    &["state"],
+    "On the controller, 1 for the state of continuous balancing: disabled, paused, reassigning, waiting or balanced",
+);
 pub const RAFT_PROPOSALS: Metric = counter(
     "logd_raft_proposals_total",
     &[],
@@ -557,6 +562,7 @@ pub const TABLE: &[Metric] = &[
     PARTITION_SEQUENCES_REFUSED,
     PRODUCERS,
     CONTROLLER_AVAILABLE,
+    BALANCER_STATE,
     RAFT_PROPOSALS,
     RAFT_COMMIT_SECONDS,
     RAFT_ELECTIONS,

@@ -18,6 +18,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     }
     batch_repacked(Duration::from_micros(1), Duration::from_millis(2));
     sequence_refused(true);
+    set_balancer_state(None);
     raft_proposed();
     raft_committed(Duration::from_millis(1));
     raft_elected();

@@ -23,7 +23,7 @@ pub use layers::{Loaded, OverlayError, Overrides, load, load_all, overlay, texts
 pub use mistakes::{Mistakes, mistakes};
 pub use origin::{LoadError, Origin};
 pub use ranges::range_of;
-pub use raw::{Raw, Topics};
+pub use raw::{Balance, Raw, Topics};
 pub use resolve::{
     AdminConfig, Config, GroupConfig, KafkaConfig, LimitsConfig, ListenerConfig, LogFormat,
     NodeConfig, ReplicaSelector, StorageConfig, ZooKeeperConfig,

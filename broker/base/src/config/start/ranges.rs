@@ -93,12 +93,23 @@ fn rows(raw: &Raw) -> impl Iterator<Item = Row> {
     let rows = [
         topics(raw),
         broker(raw),
+        balance(raw),
         auth(raw),
         zookeeper(raw),
         storage(raw),
         limits(raw),
     ];
     rows.into_iter().flatten()
+}
+
+fn balance(raw: &Raw) -> Vec<Row> {
+    let b = &raw.balance;
+    vec![
+        from_to("balance.tolerance_percent", b.tolerance_percent, 2, 100),
+        from_to("balance.interval_ms", b.interval_ms, 1_000, YEAR_MS),
+        from_to("balance.max_moves", b.max_moves as i128, 2, 1_000).because(" (a swap takes two)"),
+        from_to("balance.cooldown_ms", b.cooldown_ms, 0, YEAR_MS),
+    ]
 }
 
 fn topics(raw: &Raw) -> Vec<Row> {

@@ -15,6 +15,7 @@ pub struct Raw {
     pub tls: Tls,
     pub auth: Auth,
     pub group: Group,
+    pub balance: Balance,
     pub transactions: Transactions,
     pub zookeeper: ZooKeeper,
     pub storage: Storage,
@@ -320,6 +321,29 @@ impl Default for Group {
             consumer_max_heartbeat_interval_ms: consumer.max_heartbeat_interval_ms,
             consumer_assignment_interval_ms: consumer.assignment_interval_ms,
             consumer_migration_policy: consumer.migration_policy,
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Balance {
+    /// Whether the controller balances continuously.
+    pub enable: bool,
+    pub tolerance_percent: u32,
+    pub interval_ms: u64,
+    pub max_moves: usize,
+    pub cooldown_ms: u64,
+}
+
+impl Default for Balance {
+    fn default() -> Self {
+        Self {
+            enable: false,
+            tolerance_percent: 10,
+            interval_ms: 300_000,
+            max_moves: 8,
+            cooldown_ms: 3_600_000,
         }
     }
 }

@@ -28,6 +28,7 @@ pub struct Config {
     pub tls: Option<TlsFiles>,
     pub auth: AuthConfig,
     pub group: GroupConfig,
+    pub balance: raw::Balance,
     pub transactions: raw::Transactions,
     pub zookeeper: ZooKeeperConfig,
     pub storage: StorageConfig,
@@ -226,6 +227,7 @@ impl TryFrom<Raw> for Config {
             tls,
             auth,
             group: group(&raw.group),
+            balance: raw.balance.clone(),
             transactions: raw.transactions.clone(),
             zookeeper,
             storage: StorageConfig {
@@ -329,6 +331,7 @@ impl Config {
             rpc,
             auth: security::auth(raw, asks)?,
             group: group(&raw.group),
+            balance: raw.balance.clone(),
             transactions: raw.transactions.clone(),
             zookeeper,
             storage: StorageConfig {
