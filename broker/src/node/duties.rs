@@ -54,6 +54,9 @@ pub(super) fn of_a_member(member: &Member, claims: &Arc<Claims>, tasks: &mut Joi
         cluster.clone(),
         registry.clone(),
     ));
+    // Partitions' traffic is measured, and the controller balances by it if that is enabled.
+    tasks.spawn(cluster::sample_write_rates(cluster.clone()));
+    tasks.spawn(cluster::keep_balanced(cluster.clone()));
     // The metadata's log is cut behind its snapshots.
     tasks.spawn(cluster.clone().keep_compact());
 }

@@ -4,6 +4,7 @@
 //! deadline, and says which were silent. If something cannot be done, the status says why.
 //! Not here: deciding anything (`cluster`), HTTP (`admin`).
 
+mod balance;
 mod describe;
 mod failover;
 mod load;
@@ -320,6 +321,31 @@ impl Admin for Control {
         let results = ready.cluster.cancel_moves().await;
         let moves = results.iter().map(|(m, r)| (m, status::refusal(r)));
         Ok(Response::new(planned(&view, moves)))
+    }
+
+    async fn plan_load_rebalance(
+        &self,
+        request: Request<api::LoadRebalanceRequest>,
+    ) -> Answer<api::LoadRebalanceResponse> {
+        let ready = self.ready_for(&request, Needed::Describe)?;
+        Ok(Response::new(ready.plan_load_rebalance().await?))
+    }
+
+    async fn run_load_rebalance(
+        &self,
+        request: Request<api::LoadRebalanceRequest>,
+    ) -> Answer<api::LoadRebalanceResponse> {
+        let ready = self.ready_for(&request, Needed::Alter)?;
+        Ok(Response::new(ready.run_load_rebalance().await?))
+    }
+
+    async fn describe_balancer(
+        &self,
+        request: Request<api::DescribeBalancerRequest>,
+    ) -> Answer<api::DescribeBalancerResponse> {
+        let ready = self.ready_for(&request, Needed::Describe)?;
+        let status = ready.describe_balancer(request.into_inner()).await?;
+        Ok(Response::new(status))
     }
 
     async fn recover_partition(

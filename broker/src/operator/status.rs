@@ -1,7 +1,7 @@
 //! The one table from the cluster's errors to gRPC statuses.
 
 use crate::cluster::{
-    DutyError, ElectError, MoveError, MoveRefusal, RecoverError, RecoveryRefusal,
+    DutyError, ElectError, LoadPlanError, MoveError, MoveRefusal, RecoverError, RecoveryRefusal,
     ReplicationFactorError, TrustError,
 };
 use tonic::{Code, Status};
@@ -53,6 +53,16 @@ pub fn replication_factor(error: &ReplicationFactorError) -> Status {
         ReplicationFactorError::TooFewBrokers { .. }
         | ReplicationFactorError::BelowMinInsyncReplicas { .. } => Code::FailedPrecondition,
         ReplicationFactorError::Unavailable(_) => Code::Unavailable,
+    };
+    Status::new(code, error.to_string())
+}
+
+pub fn load_plan(error: &LoadPlanError) -> Status {
+    let code = match error {
+        LoadPlanError::FeatureLevel(_) | LoadPlanError::Reassigning(_) => Code::FailedPrecondition,
+        LoadPlanError::Unreported { .. } | LoadPlanError::Unmeasured(_) => Code::Unavailable,
+        LoadPlanError::Outdated => Code::Aborted,
+        LoadPlanError::Stopped(_) => Code::Internal,
     };
     Status::new(code, error.to_string())
 }

@@ -17,6 +17,7 @@ mod audit_log;
 mod bad_days;
 mod cluster_admin;
 mod cluster_away;
+mod cluster_balance;
 mod cluster_duty;
 mod cluster_moves;
 mod cluster_recover;

@@ -155,6 +155,15 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "cluster::balance",
+        &[
+            "cluster::changes",
+            "cluster::handle",
+            "cluster::load",
+            "cluster::metadata",
+        ],
+    ),
+    (
         "cluster::changes",
         &[
             "cluster::handle",
@@ -179,6 +188,7 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
     (
         "cluster::handle",
         &[
+            "cluster::balance",
             "cluster::leaders",
             "cluster::load",
             "cluster::membership",

@@ -239,6 +239,11 @@ fn the_cluster_is_levelled(cluster: &Cluster) {
     assert!(plan.code(0).json()["moves"].is_array());
     cluster.run(&["cluster", "rebalance", "run"]).code(0);
     until(cluster, &["cluster", "info"], |info| info["moving"] == 0);
+    let by_load = ["cluster", "rebalance", "plan", "--by", "load"];
+    let plan = until(cluster, &by_load, |plan| plan["brokers"].is_array());
+    assert!(plan["brokers"][0]["after"]["disk_bytes"].is_u64(), "{plan}");
+    let status = ["cluster", "rebalance", "status"];
+    until(cluster, &status, |status| status["state"] == "disabled");
     let cancel = cluster.run(&["cluster", "rebalance", "cancel"]);
     cancel.code(0).says("nothing is moving");
     cluster

@@ -3,6 +3,7 @@
 //! Every change is a command in the metadata group's log. An answer to a client is given when the
 //! command is applied, and for a new topic when its partitions serve.
 
+use super::balance::shared::BalanceState;
 use super::leaders::flapping::FlapHistory;
 use super::leaders::table::Leaders;
 use super::load::report::LoadView;
@@ -79,6 +80,7 @@ pub struct Cluster {
     pub(super) dismissed: watch::Sender<bool>,
     /// Wakes the scan for leaderless partitions.
     pub(super) leaderless_reported: Notify,
+    pub(super) balance: BalanceState,
     pub(super) flapping: Mutex<FlapHistory>,
     /// Certificates of other brokers.
     pub(super) seen: Seen,
@@ -136,6 +138,7 @@ impl Cluster {
             refill: Arc::default(),
             dismissed: watch::channel(false).0,
             leaderless_reported: Notify::new(),
+            balance: BalanceState::default(),
             flapping: Mutex::default(),
             seen: Seen::default(),
             reconciled: around.reconciled.clone(),

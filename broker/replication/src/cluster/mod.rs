@@ -4,6 +4,7 @@
 //! topic serves.
 //! Not here: bytes of the protocol, and how a partition works.
 
+mod balance;
 mod changes;
 mod failover;
 mod forced_recovery;
@@ -15,6 +16,12 @@ mod metadata;
 mod moving;
 mod replicas;
 
+pub use balance::balancer::keep_balanced;
+pub use balance::measure::sample_write_rates;
+pub use balance::model::{BrokerForecast, BrokerUsage, LoadPlan};
+pub use balance::policy::BalancerStatus;
+pub use balance::rebalance::LoadRebalance;
+pub use balance::reports::LoadPlanError;
 pub use changes::access::{ACLS_MAX, AlterAccessError, QUOTAS_MAX, USERS_MAX};
 pub use changes::add_partitions::{CreatePartitionsError, NewPartitions};
 pub use changes::group_settings::{AlterGroupError, GROUPS_MAX};

@@ -8,6 +8,7 @@
 use super::topics::{PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX, disks};
 use crate::cluster::handle::Cluster;
 use crate::cluster::metadata::command::{Addition, Answer, Command, Duty, Refusal, TopicId};
+use crate::cluster::metadata::headroom::Headroom;
 use crate::cluster::metadata::placement::{PlacementError, place};
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use std::collections::BTreeSet;
@@ -49,6 +50,7 @@ fn plan(
     state: &ClusterState,
     wanted: &NewPartitions,
     alive: &dyn Fn(i32) -> bool,
+    headroom: &Headroom,
 ) -> Result<Addition, CreatePartitionsError> {
     let topic = state.topic(&wanted.topic);
     let topic = topic.ok_or(CreatePartitionsError::UnknownTopic)?;
@@ -56,7 +58,7 @@ fn plan(
     let width = topic.partitions.first().map_or(1, Vec::len);
     let partitions = match &wanted.assignments {
         Some(assignments) => assigned(state, assignments, more, width)?,
-        None => place(state, more, width, alive).map_err(
+        None => place(state, more, width, alive, headroom).map_err(
             |PlacementError::TooFewBrokers { wanted, brokers }| {
                 CreatePartitionsError::InvalidReplication(format!(
                     "The topic's replication factor, {wanted}, is larger than the number of brokers that accept \
@@ -221,7 +223,12 @@ impl Cluster {
         room: &mut i32,
     ) -> Result<Option<Addition>, CreatePartitionsError> {
         let state = self.view();
-        let added = plan(&state, wanted, &|node| self.is_fit(node))?;
+        let added = plan(
+            &state,
+            wanted,
+            &|node| self.is_fit(node),
+            &self.headroom(&state),
+        )?;
         let more = added.end() - added.first;
         if more > *room {
             return Err(CreatePartitionsError::TooMuchAtOnce(
@@ -283,7 +290,7 @@ mod tests {
     }
 
     fn planned(s: &ClusterState, wish: &NewPartitions) -> Result<Addition, CreatePartitionsError> {
-        plan(s, wish, &|_| true)
+        plan(s, wish, &|_| true, &Headroom::default())
     }
 
     fn grow(s: &mut ClusterState, wish: &NewPartitions) -> Answer {

@@ -371,7 +371,10 @@ impl Cluster {
         self.ask_for(back.collect()).await
     }
 
-    pub(super) async fn ask_for(&self, moves: Vec<Move>) -> Vec<(Move, Result<(), MoveError>)> {
+    pub(in crate::cluster) async fn ask_for(
+        &self,
+        moves: Vec<Move>,
+    ) -> Vec<(Move, Result<(), MoveError>)> {
         let mut answers = Vec::with_capacity(moves.len());
         for piece in moves.chunks(MOVES_AT_ONCE) {
             let results = self.move_partitions(piece.to_vec(), true).await;

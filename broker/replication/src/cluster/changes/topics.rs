@@ -8,6 +8,7 @@
 use super::topic_configs::tell_unused;
 use crate::cluster::handle::Cluster;
 use crate::cluster::metadata::command::{Answer, Command, Refusal, TopicId, TopicRecord};
+use crate::cluster::metadata::headroom::Headroom;
 use crate::cluster::metadata::level::{AboveLevel, FeatureLevel};
 use crate::cluster::metadata::placement::{PlacementError, USUAL_REPLICATION, place};
 use crate::cluster::metadata::state::ClusterState;
@@ -88,6 +89,7 @@ pub(super) fn plan(
     topic: NewTopic,
     defaults: (i32, i16),
     alive: &dyn Fn(i32) -> bool,
+    headroom: &Headroom,
 ) -> Result<(TopicRecord, CreatedTopic), CreateTopicError> {
     check_name(&topic.name)?;
     if state.topic(&topic.name).is_some() {
@@ -106,6 +108,7 @@ pub(super) fn plan(
                 .replication
                 .unwrap_or_else(|| default_replication(state, defaults.1)),
             alive,
+            headroom,
         )?
     } else {
         assigned(
@@ -248,6 +251,7 @@ fn placed(
     partitions: i32,
     replication: i16,
     alive: &dyn Fn(i32) -> bool,
+    headroom: &Headroom,
 ) -> Result<Vec<Vec<i32>>, CreateTopicError> {
     check_partitions(partitions.into())?;
     if replication < 1 {
@@ -255,17 +259,22 @@ fn placed(
             "Replication factor was {replication}; it must be at least 1."
         )));
     }
-    place(state, partitions as usize, replication as usize, alive).map_err(
-        |PlacementError::TooFewBrokers { wanted, brokers }| {
-            let note = match state.witnesses.is_empty() {
-                true => "",
-                false => " Witnesses hold no partitions.",
-            };
-            CreateTopicError::InvalidReplication(format!(
-                "Replication factor {wanted} is larger than the number of brokers, {brokers}.{note}"
-            ))
-        },
+    place(
+        state,
+        partitions as usize,
+        replication as usize,
+        alive,
+        headroom,
     )
+    .map_err(|PlacementError::TooFewBrokers { wanted, brokers }| {
+        let note = match state.witnesses.is_empty() {
+            true => "",
+            false => " Witnesses hold no partitions.",
+        };
+        CreateTopicError::InvalidReplication(format!(
+            "Replication factor {wanted} is larger than the number of brokers, {brokers}.{note}"
+        ))
+    })
 }
 
 fn assigned(
@@ -354,8 +363,13 @@ impl Cluster {
         room: &mut i32,
     ) -> Result<CreatedTopic, CreateTopicError> {
         let state = self.view();
-        let (mut record, mut created) =
-            plan(&state, topic, self.defaults(), &|node| self.is_fit(node))?;
+        let (mut record, mut created) = plan(
+            &state,
+            topic,
+            self.defaults(),
+            &|node| self.is_fit(node),
+            &self.headroom(&state),
+        )?;
         if self.settings.now().config.topics.single_copy {
             permit_single_copy(&state, &mut record, &mut created)?;
         }
@@ -468,7 +482,7 @@ mod tests {
         topic: NewTopic,
         defaults: (i32, i16),
     ) -> Result<(TopicRecord, CreatedTopic), CreateTopicError> {
-        super::plan(state, topic, defaults, &|_| true)
+        super::plan(state, topic, defaults, &|_| true, &Headroom::default())
     }
 
     fn named(name: &str) -> NewTopic {

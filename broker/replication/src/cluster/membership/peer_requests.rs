@@ -270,6 +270,10 @@ impl Household for PeerRequests {
                 let response = Body::ReplicaStatusResponse(response.unwrap_or_default());
                 Some(Box::pin(std::future::ready(response)))
             }
+            Body::PartitionLoadRequest(_) => {
+                let response = Body::PartitionLoadResponse(cluster?.local_partition_load());
+                Some(Box::pin(std::future::ready(response)))
+            }
             Body::AskQuorum(asked) => {
                 let quorum = cluster.map(|c| rpc::Quorum {
                     dismissed: c.view().removed.contains(&asked.disk),

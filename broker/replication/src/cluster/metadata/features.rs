@@ -74,6 +74,9 @@ impl Command {
             Command::AlterConfig { alteration, .. } => alteration.since(),
             Command::AlterBrokers(wanted) => {
                 let mut names = wanted.alteration.changes.keys();
+                if names.clone().any(|name| name.starts_with("logd.balance.")) {
+                    return FeatureLevel::GOSSIP;
+                }
                 match names.any(|name| name.starts_with("group.consumer.")) {
                     true => FeatureLevel::CONSUMER_PROTOCOL.max(wanted.alteration.since()),
                     false => wanted.alteration.since(),

@@ -8,6 +8,7 @@ pub(super) mod command;
 pub(super) mod duty;
 pub(super) mod failovers;
 pub(super) mod features;
+pub(super) mod headroom;
 pub(super) mod level;
 pub(super) mod machine;
 pub(super) mod placement;

@@ -1,11 +1,13 @@
-//! Where replicas go. Pure: the same state and request give the same placement.
+//! Where replicas go. Pure: the same state, headroom and request give the same placement.
 //!
 //! Prefers brokers that are alive and whose disks keep up, then racks without a replica, then the
 //! least loaded brokers, then low node ids. A broker that is drained or leaves gets nothing.
-//! Leaders (the first of each partition's list) are spread by the same rule.
+//! Leaders (the first of each partition's list) are spread by the same rule. Load is the number of
+//! replicas, unless free space or traffic differ widely (`headroom`).
 
+use super::headroom::{CountsByBroker, Headroom, count_partition, count_replicas};
 use super::state::ClusterState;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Three replicas survive the loss of one; two would stop at it.
 pub(in crate::cluster) const USUAL_REPLICATION: usize = 3;
@@ -14,12 +16,6 @@ pub(in crate::cluster) const USUAL_REPLICATION: usize = 3;
 pub enum PlacementError {
     #[error("replication factor {wanted} is larger than the number of brokers, {brokers}")]
     TooFewBrokers { wanted: usize, brokers: usize },
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Load {
-    leaders: usize,
-    replicas: usize,
 }
 
 /// Places `partitions` times `replication` replicas of a new topic.
@@ -31,8 +27,9 @@ pub fn place(
     partitions: usize,
     replication: usize,
     alive: &dyn Fn(i32) -> bool,
+    headroom: &Headroom,
 ) -> Result<Vec<Vec<i32>>, PlacementError> {
-    let mut load = current_load(state);
+    let mut load = count_replicas(state);
     load.retain(|node, _| state.takes_more(*node));
     if replication > load.len() {
         return Err(PlacementError::TooFewBrokers {
@@ -41,36 +38,16 @@ pub fn place(
         });
     }
     Ok((0..partitions)
-        .map(|_| place_one(state, &mut load, replication, alive))
+        .map(|_| place_one(state, &mut load, replication, alive, headroom))
         .collect())
-}
-
-fn current_load(state: &ClusterState) -> BTreeMap<i32, Load> {
-    let mut load: BTreeMap<i32, Load> = state
-        .brokers
-        .keys()
-        .map(|id| (*id, Load::default()))
-        .collect();
-    for replicas in state.topics.values().flat_map(|t| &t.partitions) {
-        count(&mut load, replicas);
-    }
-    load
-}
-
-fn count(load: &mut BTreeMap<i32, Load>, replicas: &[i32]) {
-    for (n, id) in replicas.iter().enumerate() {
-        if let Some(l) = load.get_mut(id) {
-            l.replicas += 1;
-            l.leaders += usize::from(n == 0);
-        }
-    }
 }
 
 fn place_one(
     state: &ClusterState,
-    load: &mut BTreeMap<i32, Load>,
+    load: &mut CountsByBroker,
     replication: usize,
     alive: &dyn Fn(i32) -> bool,
+    headroom: &Headroom,
 ) -> Vec<i32> {
     let mut chosen: Vec<i32> = Vec::with_capacity(replication);
     let mut racks: BTreeSet<&str> = BTreeSet::new();
@@ -82,14 +59,22 @@ fn place_one(
             .min_by_key(|(id, l)| {
                 let rack_taken = rack_of(id).is_some_and(|r| racks.contains(r));
                 let first = if chosen.is_empty() { l.leaders } else { 0 };
-                (!alive(**id), rack_taken, first, l.replicas, **id)
+                let rank = headroom.replica_rank(**id, l.replicas);
+                (!alive(**id), rack_taken, rank, first, l.replicas, **id)
             })
             .map(|(id, _)| *id);
         let Some(best) = best else { break };
         racks.extend(rack_of(&best));
         chosen.push(best);
     }
-    count(load, &chosen);
+    if headroom.is_uneven() {
+        // The broker with the most free space should not lead everything.
+        chosen.sort_by_key(|id| {
+            let leaders = load.get(id).map_or(0, |l| l.leaders);
+            (!alive(*id), headroom.leader_rank(*id, leaders), leaders)
+        });
+    }
+    count_partition(load, &chosen);
     chosen
 }
 
@@ -97,13 +82,20 @@ fn place_one(
 mod tests {
     use super::*;
     use crate::cluster::metadata::command::{BrokerInfo, Command};
+    use std::collections::BTreeMap;
 
     fn place(
         state: &ClusterState,
         partitions: usize,
         replication: usize,
     ) -> Result<Vec<Vec<i32>>, PlacementError> {
-        super::place(state, partitions, replication, &|_| true)
+        super::place(
+            state,
+            partitions,
+            replication,
+            &|_| true,
+            &Headroom::default(),
+        )
     }
 
     fn brokers(racks: &[Option<&str>]) -> ClusterState {
@@ -152,9 +144,9 @@ mod tests {
     #[test]
     fn one_that_is_away_is_taken_last_and_one_that_is_drained_not_at_all() {
         let mut state = brokers(&[None, None, None, None]);
-        let away = super::place(&state, 4, 3, &|n| n != 2).unwrap();
+        let away = super::place(&state, 4, 3, &|n| n != 2, &Headroom::default()).unwrap();
         assert!(away.iter().all(|p| !p.contains(&2)), "{away:?}");
-        let needed = super::place(&state, 4, 4, &|n| n != 2).unwrap();
+        let needed = super::place(&state, 4, 4, &|n| n != 2, &Headroom::default()).unwrap();
         assert!(needed.iter().all(|p| p[0] != 2), "{needed:?}");
         let (node, duty) = (2, crate::cluster::Duty::Draining);
         state.apply(Command::SetDuty { node, duty });

@@ -8,6 +8,7 @@
 //! Not here: carrying it out (`moves`), one after the other.
 
 use crate::cluster::metadata::command::{Move, TopicId};
+use crate::cluster::metadata::headroom::Headroom;
 use crate::cluster::metadata::placement::USUAL_REPLICATION;
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use logd_proto::Uuid;
@@ -30,6 +31,7 @@ struct Work<'a> {
     parts: Vec<Part>,
     /// Replicas on each usable broker.
     replicas: BTreeMap<i32, usize>,
+    headroom: Headroom,
 }
 
 /// The moves to make. `default_replication` is for topics for which nobody asked for a number; 0
@@ -44,8 +46,9 @@ pub fn plan(state: &ClusterState, alive: Alive, default_replication: i16) -> Vec
 }
 
 /// The moves that empty a broker. Partitions that fit nowhere else stay.
-pub fn evacuate(state: &ClusterState, node: i32, alive: Alive) -> Vec<Move> {
+pub fn evacuate(state: &ClusterState, node: i32, alive: Alive, headroom: Headroom) -> Vec<Move> {
     let mut work = Work::new(state, alive, 0);
+    work.headroom = headroom;
     work.usable.remove(&node);
     for n in 0..work.parts.len() {
         if work.parts[n].now.contains(&node)
@@ -126,6 +129,7 @@ impl<'a> Work<'a> {
             usable,
             parts,
             replicas,
+            headroom: Headroom::default(),
         }
     }
 
@@ -178,7 +182,8 @@ impl<'a> Work<'a> {
         let best = free.max_by_key(|n| {
             let with: Vec<i32> = stay.iter().copied().chain([**n]).collect();
             let load = self.replicas.get(n).copied().unwrap_or(0);
-            (self.racks(&with), std::cmp::Reverse((load, **n)))
+            let rank = self.headroom.replica_rank(**n, load);
+            (self.racks(&with), std::cmp::Reverse((rank, load, **n)))
         });
         best.copied()
     }

@@ -170,7 +170,7 @@ impl Cluster {
     }
 
     async fn retire(&self, state: &ClusterState, node: i32) -> Result<(), ProposeError> {
-        let moves = rebalance::evacuate(state, node, &|n| self.is_alive(n));
+        let moves = rebalance::evacuate(state, node, &|n| self.is_alive(n), self.headroom(state));
         if !moves.is_empty() {
             info!(
                 node,

@@ -5,6 +5,7 @@
 //!
 //! Not here: single brokers ([`crate::node`]) and partitions ([`crate::partition`]).
 
+mod balance;
 mod config;
 mod health;
 mod info;
@@ -30,7 +31,7 @@ pub enum Action {
         #[command(subcommand)]
         action: config::Action,
     },
-    /// Spread replicas and leaders evenly over brokers and racks
+    /// Spread replicas and leaders evenly over brokers and racks, by count or by load
     Rebalance {
         #[command(subcommand)]
         action: rebalance::Action,

@@ -2,10 +2,12 @@
 //!
 //! Promise: `plan` changes nothing. A move that was refused is shown with the reason, and the command fails.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand, ValueEnum};
+use indicatif::HumanBytes;
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
+use super::balance::{BalancerStatus, Forecast};
 use crate::context::Context;
 use crate::failure::{Exit, Failure, Tally};
 use crate::operator::Operator;
@@ -14,10 +16,32 @@ use crate::output::{Shown, Table, joined};
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub enum Action {
     /// Show the proposed partition reassignments
-    Plan,
+    Plan(Options),
     /// Compute a new plan and start its reassignments
-    Run,
+    Run(Options),
     /// Cancel all reassignments in progress
+    Cancel,
+    /// Show what continuous balancing (balance.enable) is doing, or why it is paused
+    Status,
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub struct Options {
+    /// What to even out: the count of replicas and leaders, or the load (disk use and traffic)
+    #[arg(long, value_enum, value_name = "MEASURE", default_value_t = Measure::Count)]
+    by: Measure,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Measure {
+    Count,
+    Load,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operation {
+    Plan,
+    Run,
     Cancel,
 }
 
@@ -35,16 +59,23 @@ struct Move {
 #[derive(Debug, Serialize)]
 struct Moves {
     moves: Vec<Move>,
+    /// Only of a rebalance by load.
+    #[serde(flatten)]
+    forecast: Option<Forecast>,
 }
 
 impl Moves {
-    fn new(action: Action, told: api::RebalanceResponse) -> Moves {
-        let begun = match action {
-            Action::Plan => "planned",
-            Action::Run => "moving",
-            Action::Cancel => "going_back",
+    fn new(
+        operation: Operation,
+        moves: Vec<api::PlannedMove>,
+        forecast: Option<Forecast>,
+    ) -> Moves {
+        let begun = match operation {
+            Operation::Plan => "planned",
+            Operation::Run => "moving",
+            Operation::Cancel => "going_back",
         };
-        let moves = told.moves.into_iter().map(|planned| Move {
+        let moves = moves.into_iter().map(|planned| Move {
             topic: planned.topic,
             partition: planned.partition,
             from: planned.from,
@@ -57,6 +88,7 @@ impl Moves {
         });
         Moves {
             moves: moves.collect(),
+            forecast,
         }
     }
 
@@ -88,7 +120,11 @@ impl Shown for Moves {
                 status,
             ]);
         }
-        table.render()
+        match &self.forecast {
+            Some(forecast) if table.is_empty() => forecast.table(),
+            Some(forecast) => format!("{}\n{}", table.render(), forecast.table()),
+            None => table.render(),
+        }
     }
 }
 
@@ -97,23 +133,73 @@ pub(super) async fn run(
     operator: &mut Operator,
     action: Action,
 ) -> Result<Exit, Failure> {
-    let asked = operator.ask("rebalance", |mut client| async move {
-        let request = api::RebalanceRequest {};
-        match action {
-            Action::Plan => client.plan_rebalance(request).await,
-            Action::Run => client.run_rebalance(request).await,
-            Action::Cancel => client.cancel_rebalance(request).await,
-        }
-    });
-    let moves = Moves::new(action, asked.await?);
+    let (operation, by) = match action {
+        Action::Plan(options) => (Operation::Plan, options.by),
+        Action::Run(options) => (Operation::Run, options.by),
+        Action::Cancel => (Operation::Cancel, Measure::Count),
+        Action::Status => return status(context, operator).await,
+    };
+    let moves = match by {
+        Measure::Count => by_count(operator, operation).await?,
+        Measure::Load => by_load(operator, operation).await?,
+    };
     context.out.show(&moves)?;
-    context.out.note(match (action, moves.moves.is_empty()) {
-        (Action::Cancel, true) => "nothing is moving",
+    let forecast = moves.forecast.as_ref();
+    if let Some(forecast) = forecast.filter(|_| !moves.moves.is_empty()) {
+        let size = HumanBytes(forecast.bytes_to_copy);
+        context.out.note(&format!("{size} to copy"));
+    }
+    let uneven = forecast.is_some_and(|forecast| !forecast.within_tolerance);
+    if uneven {
+        context.out.warn(
+            "some brokers stay beyond balance.tolerance_percent: partitions are too large, or bound by racks or disk space",
+        );
+    }
+    context.out.note(match (operation, moves.moves.is_empty()) {
+        (Operation::Cancel, true) => "nothing is moving",
+        (_, true) if uneven => "no move improves the balance",
         (_, true) => "the cluster is balanced already",
-        (Action::Plan, false) => "start these reassignments with `logctl cluster rebalance run`",
+        (Operation::Plan, false) if forecast.is_some() => {
+            "start these reassignments with `logctl cluster rebalance run --by load`"
+        }
+        (Operation::Plan, false) => "start these reassignments with `logctl cluster rebalance run`",
         (_, false) => "follow the progress with `logctl partition list`",
     });
     Ok(moves.exit())
+}
+
+async fn by_count(operator: &mut Operator, operation: Operation) -> Result<Moves, Failure> {
+    let asked = operator.ask("rebalance", |mut client| async move {
+        let request = api::RebalanceRequest {};
+        match operation {
+            Operation::Plan => client.plan_rebalance(request).await,
+            Operation::Run => client.run_rebalance(request).await,
+            Operation::Cancel => client.cancel_rebalance(request).await,
+        }
+    });
+    Ok(Moves::new(operation, asked.await?.moves, None))
+}
+
+async fn by_load(operator: &mut Operator, operation: Operation) -> Result<Moves, Failure> {
+    let asked = operator.ask("rebalance", |mut client| async move {
+        let request = api::LoadRebalanceRequest {};
+        match operation == Operation::Run {
+            true => client.run_load_rebalance(request).await,
+            false => client.plan_load_rebalance(request).await,
+        }
+    });
+    let response = asked.await?;
+    let forecast = Forecast::new(&response);
+    Ok(Moves::new(operation, response.moves, Some(forecast)))
+}
+
+async fn status(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
+    let asked = operator.ask("the balancer", |mut client| async move {
+        let request = api::DescribeBalancerRequest::default();
+        client.describe_balancer(request).await
+    });
+    context.out.show(&BalancerStatus::from(asked.await?))?;
+    Ok(Exit::Done)
 }
 
 #[cfg(test)]
@@ -130,7 +216,7 @@ mod tests {
             refused: refused.to_owned(),
         };
         let moves = vec![planned(0, ""), planned(1, "busy")];
-        let moves = Moves::new(Action::Cancel, api::RebalanceResponse { moves });
+        let moves = Moves::new(Operation::Cancel, moves, None);
         let table = "\
 TOPIC  PARTITION  FROM  TO   STATUS
 t              0  1     2,3  going back

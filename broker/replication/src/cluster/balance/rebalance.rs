@@ -1,0 +1,92 @@
+//! One rebalance by load: measure, plan, and start the reassignments.
+
+use super::model::{LoadPlan, PlanLimits};
+use super::planner;
+use super::reports::{LoadPlanError, build_model};
+use crate::cluster::changes::operate::MoveError;
+use crate::cluster::handle::Cluster;
+use crate::cluster::metadata::command::Move;
+use crate::cluster::metadata::level::FeatureLevel;
+use crate::cluster::metadata::state::ClusterState;
+use logd_proto::Uuid;
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub struct LoadRebalance {
+    /// The metadata that the plan starts from.
+    pub state: Arc<ClusterState>,
+    pub plan: LoadPlan,
+}
+
+impl Cluster {
+    /// Plans the reassignments that even out disk use and traffic.
+    ///
+    /// # Errors
+    /// If the load cannot be measured now.
+    pub async fn plan_load_rebalance(&self) -> Result<LoadRebalance, LoadPlanError> {
+        self.plan_within(usize::MAX, |_, _| false).await
+    }
+
+    pub(super) async fn plan_within(
+        &self,
+        max_moves: usize,
+        is_pinned: impl Fn(Uuid, i32) -> bool,
+    ) -> Result<LoadRebalance, LoadPlanError> {
+        let planning = self.balance.planning.clone().lock_owned().await;
+        let state = self.view();
+        if state.features < FeatureLevel::GOSSIP {
+            return Err(LoadPlanError::FeatureLevel(state.features));
+        }
+        check_no_reassignments(&state)?;
+        let reports = self.collect_reports(&state).await?;
+        let model = build_model(&state, &reports, |topic, index, replicas| {
+            let is_down = |node: &i32| !reports.contains_key(node) && !self.is_alive(*node);
+            let is_offline = self.leaders().get(&topic, index).is_none();
+            is_offline || replicas.iter().any(is_down) || is_pinned(topic, index)
+        })?;
+        let percent = self.settings.now().config.balance.tolerance_percent;
+        let limits = PlanLimits {
+            tolerance: f64::from(percent) / 100.0,
+            max_moves,
+        };
+        let plan = tokio::task::spawn_blocking(move || {
+            let _planning = planning;
+            planner::plan(&model, limits)
+        });
+        let plan = plan
+            .await
+            .map_err(|e| LoadPlanError::Stopped(e.to_string()))?;
+        Ok(LoadRebalance { state, plan })
+    }
+
+    /// Starts a plan's reassignments, and returns for each whether it was accepted.
+    ///
+    /// # Errors
+    /// If somebody else has reassigned partitions or changed a broker's state since the plan was begun.
+    pub async fn start_load_rebalance(
+        &self,
+        rebalance: &LoadRebalance,
+    ) -> Result<Vec<(Move, Result<(), MoveError>)>, LoadPlanError> {
+        let (then, now) = (&rebalance.state, self.view());
+        check_no_reassignments(&now)?;
+        let moves = &rebalance.plan.moves;
+        let is_unchanged = |planned: &Move| {
+            let [then, now] = [then, &now].map(|state| {
+                let topic = state.topics.get(&planned.topic.0);
+                topic.and_then(|topic| topic.target(planned.partition))
+            });
+            then == now
+        };
+        if then.duties != now.duties || !moves.iter().all(is_unchanged) {
+            return Err(LoadPlanError::Outdated);
+        }
+        Ok(self.ask_for(moves.clone()).await)
+    }
+}
+
+fn check_no_reassignments(state: &ClusterState) -> Result<(), LoadPlanError> {
+    match state.moving().count() {
+        0 => Ok(()),
+        moving => Err(LoadPlanError::Reassigning(moving)),
+    }
+}
