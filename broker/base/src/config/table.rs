@@ -4,6 +4,7 @@
 //! key without a row. Not here: defaults, ranges and types (`config`).
 
 mod balance;
+mod log;
 mod row;
 
 use crate::config::topic::Kind;
@@ -681,27 +682,9 @@ pub const TABLE: &[Row] = &[
         "Minimum average transfer rate of a partially received request, measured over each stall \
          timeout.",
     ),
-    row(
-        "log.format",
-        "logd.log.format",
-        Kind::String,
-        Applies::AtRestart,
-        "Format of the broker's log output: text or json.",
-    ),
-    row(
-        "log.level",
-        "logd.log.level",
-        Kind::String,
-        Applies::AtOnce,
-        "Log level, as a tracing filter.",
-    ),
-    row(
-        "log.audit_file",
-        "logd.log.audit_file",
-        Kind::String,
-        Applies::AtRestart,
-        "File for the audit log of denied access and administrative changes; empty: disabled.",
-    ),
+    log::FORMAT,
+    log::LEVEL,
+    log::AUDIT_FILE,
 ];
 
 #[cfg(test)]
