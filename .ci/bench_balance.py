@@ -71,7 +71,8 @@ class Workload:
         self.errors: list[str] = []
         self.scale = scale
         self.stopping = threading.Event()
-        self.producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "linger.ms": 100, "on_delivery": self.delivered})
+        settings = {"enable.idempotence": True, "linger.ms": 100, "log_level": 2, "on_delivery": self.delivered}
+        self.producer = Producer({"bootstrap.servers": bootstrap, **settings})
 
     def delivered(self, error: object, _: object) -> None:
         if error is not None:
@@ -123,9 +124,20 @@ def wait_until(what: str, condition: Callable[[], bool]) -> None:
         time.sleep(0.5)
 
 
+def create_topics(bootstrap: str, brokers: list[Broker]) -> dict[int, Broker]:
+    """Returns the brokers by node id."""
+    admin = AdminClient({"bootstrap.servers": bootstrap})
+    wait_until("all brokers have joined", lambda: len(admin.list_topics(timeout=TIMEOUT_SECONDS).brokers) == BROKERS)
+    nodes = {found.port: node for node, found in admin.list_topics(timeout=TIMEOUT_SECONDS).brokers.items()}
+    topics = [NewTopic(t.name, t.partitions, replica_assignment=[t.replicas(p) for p in range(t.partitions)]) for t in TOPICS]
+    for created in admin.create_topics(topics).values():
+        created.result(TIMEOUT_SECONDS)
+    return {nodes[broker.port]: broker for broker in sorted(brokers, key=lambda broker: nodes[broker.port])}
+
+
 def benchmark(options: argparse.Namespace, brokers: list[Broker], rpc: int) -> None:
     def logctl(*arguments: str) -> Any:
-        command = [pathlib.Path(options.logd).with_name("logctl"), *arguments, "--rpc", f"{HOST}:{rpc}", "--timeout", f"{TIMEOUT_SECONDS}s", "-o", "json"]
+        command = [str(pathlib.Path(options.logd).with_name("logctl")), *arguments, "--rpc", f"{HOST}:{rpc}", f"--timeout={TIMEOUT_SECONDS}s", "-qo", "json"]
         return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
     def start() -> None:
@@ -137,15 +149,8 @@ def benchmark(options: argparse.Namespace, brokers: list[Broker], rpc: int) -> N
 
     start()
     bootstrap = ",".join(broker.bootstrap for broker in brokers)
-    admin = AdminClient({"bootstrap.servers": bootstrap})
-    wait_until("all brokers have joined", lambda: len(admin.list_topics(timeout=TIMEOUT_SECONDS).brokers) == BROKERS)
-    nodes = {found.port: node for node, found in admin.list_topics(timeout=TIMEOUT_SECONDS).brokers.items()}
-    by_node = {nodes[broker.port]: broker for broker in sorted(brokers, key=lambda broker: nodes[broker.port])}
-    topics = [NewTopic(t.name, t.partitions, replica_assignment=[t.replicas(p) for p in range(t.partitions)]) for t in TOPICS]
-    for created in admin.create_topics(topics).values():
-        created.result(TIMEOUT_SECONDS)
+    by_node = create_topics(bootstrap, brokers)
     Workload(bootstrap, options.scale).preload()
-    del admin
     # Otherwise the preload would count as traffic for minutes.
     for broker in brokers:
         broker.stop()
