@@ -164,7 +164,10 @@ impl<'a, 'm> Search<'a, 'm> {
 
     fn swap(&mut self, broker: usize, partner: usize, threshold: Threshold) -> bool {
         let step = self.best_swap(broker, partner, threshold);
-        step.map(|step| self.take(step)).is_some()
+        if let Some(step) = step {
+            self.take(step);
+        }
+        step.is_some()
     }
 
     /// The single moves between two brokers that pass the threshold, best first.
@@ -241,15 +244,15 @@ impl<'a, 'm> Search<'a, 'm> {
             .counterpart
             .map_or([0.0; 2], |p| self.partition_load[p]);
         let (mut gain, mut uncertainty) = (0.0, 0.0);
-        for d in 0..2 {
-            let shift = out[d] - back[d];
+        for (d, (out, back)) in out.into_iter().zip(back).enumerate() {
+            let shift = out - back;
             let (source, target) = (self.deviation(from, d), self.deviation(to, d));
             let narrowing = shift / self.scale(from, d) + shift / self.scale(to, d);
             gain += shift * (2.0 * (source - target) - narrowing) / self.mean_broker[d];
             // Errors in the brokers' loads weigh with the shift, errors in the partitions' with the remaining gap.
             let level = 2.0 + source.max(0.0) + target.max(0.0);
             let gap = (source - target - narrowing).abs().max(GAP_MIN);
-            uncertainty += (shift.abs() * level + (out[d] + back[d]) * gap) / self.mean_broker[d];
+            uncertainty += (shift.abs() * level + (out + back) * gap) / self.mean_broker[d];
         }
         if gain <= uncertainty * threshold.significance {
             return None;
