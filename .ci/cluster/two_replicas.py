@@ -59,10 +59,16 @@ def assert_same_leaders(day: Day) -> None:
     until(FAILOVER_WITHIN, lambda: f"all nodes name the same leaders: {views()}", agree, pause=0.2)
 
 
+def wait_alone(day: Day, survivor: Broker) -> None:
+    def is_alone() -> bool:
+        return bool(survivor.counted("logd_partitions_single_copy") >= day.workload.partitions)
+    until(FAILOVER_WITHIN, f"{survivor.name} reports its partitions on a single copy", is_alone, pause=0.2)
+    day.note(f"{survivor.name} leads alone")
+
+
 def assert_single_copy(day: Day, survivor: Broker) -> None:
     assert_available(day)
-    alone = survivor.counted("logd_partitions_single_copy")
-    assert alone >= day.workload.partitions, f"{survivor.name} reports only {alone} partitions on a single copy"
+    wait_alone(day, survivor)
 
 
 def assert_offline(day: Day, asked: Broker) -> None:
@@ -152,10 +158,13 @@ def cut_each(day: Day, links: Callable[[int, list[int]], set[tuple[int, int]]]) 
         dropped = links(victim.index, [partner.index, witness])
         day.note(f"cut (from, to): {sorted(dropped)}")
         day.network.cut(dropped)
-        assert_available(day)
-        if not any(witness in link for link in dropped):
+        if any(witness in link for link in dropped):
+            # An isolated broker cannot learn the new leaders, and a client may keep asking it.
+            wait_alone(day, partner)
+        else:
+            assert_available(day)
             assert_same_leaders(day)
-        day.wait(3)
+        day.wait(5)
         day.network.heal()
         day.note("the network is whole")
         wait_replicated(day)
