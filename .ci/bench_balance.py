@@ -160,7 +160,8 @@ def benchmark(options: argparse.Namespace, brokers: list[Broker], rpc: int) -> N
     producing = threading.Thread(target=workload.run)
     producing.start()
     try:
-        time.sleep(options.seconds)
+        # The brokers' average rates include the idle seconds after the restart, which must become a small part.
+        time.sleep(3 * options.seconds)
         measure("before", by_node, options.seconds)
         began = time.monotonic()
         first = logctl("cluster", "rebalance", "run", "--by", "load")
@@ -175,7 +176,8 @@ def benchmark(options: argparse.Namespace, brokers: list[Broker], rpc: int) -> N
         workload.stopping.set()
         producing.join()
     workload.flush()
-    assert deviation <= GOAL and not second["moves"]
+    assert deviation <= GOAL, f"a broker is {deviation:.0%} from the mean"
+    assert not second["moves"], f"the first plan expected {first['brokers']}, and the second is {second}"
 
 
 def main() -> None:
@@ -183,7 +185,7 @@ def main() -> None:
     parser.add_argument("--logd", required=True, type=lambda path: str(pathlib.Path(path).resolve()), help="the binary; logctl must be beside it")
     parser.add_argument("--scratch", help="where data and logs go")
     parser.add_argument("--scale", type=float, default=8, help="1 stores 150 MiB and produces 1 MiB/s")
-    parser.add_argument("--seconds", type=float, default=15, help="the length of each warm-up and each measurement")
+    parser.add_argument("--seconds", type=float, default=15, help="the length of each measurement; the warm-up takes three times as long")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="logd-balance.", dir=options.scratch) as scratch:
         seeds = [free_port() for _ in range(BROKERS)]
