@@ -52,6 +52,15 @@ groups:
           description: "A replica is outside the ISR: its broker is down, lagging or still catching up. One more failure may take the partitions offline. `logctl cluster health` lists them."
           runbook: "docs/alerts.md#logdunderreplicated"
 
+      - alert: LogdSingleCopy
+        expr: logd_partitions_single_copy{job="logd"} > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions run on a single copy on {{ $labels.instance }}"
+          description: "Their new records are on one disk and are lost with it. Start or replace the other broker. `logctl cluster health` lists the partitions."
+          runbook: "docs/alerts.md#logdsinglecopy"
+
       - alert: LogdPartitionFailed
         expr: logd_partitions_failed{job="logd"} > 0
         labels: { severity: critical }

@@ -41,6 +41,21 @@ tests:
               runbook: docs/alerts.md#logdunderreplicated
       - { alertname: LogdNodeNotReady, eval_time: 10m }
 
+  - name: partitions with two replicas continue on one
+    interval: 1m
+    input_series:
+      - { series: 'logd_partitions_single_copy{job="logd",instance="b"}', values: "0 4x10" }
+    alert_rule_test:
+      - { alertname: LogdSingleCopy, eval_time: 5m }
+      - alertname: LogdSingleCopy
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { job: logd, instance: b, severity: critical }
+            exp_annotations:
+              summary: "4 partitions run on a single copy on b"
+              description: "Their new records are on one disk and are lost with it. Start or replace the other broker. `logctl cluster health` lists the partitions."
+              runbook: docs/alerts.md#logdsinglecopy
+
   - name: offline partitions that no broker reports, then loss of the metadata quorum
     interval: 1m
     input_series:

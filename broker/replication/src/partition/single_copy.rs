@@ -19,6 +19,12 @@ impl Partition {
         flag.store(forbidden, Ordering::Release);
     }
 
+    /// Whether the log is as long as this replica is known to have acknowledged.
+    pub fn has_reached_floor(&self) -> bool {
+        let durable = self.log.bounds().durable.map_or(0, |id| id.index);
+        durable >= self.floor.load(Ordering::Acquire)
+    }
+
     /// See [`crate::raft::Group::fence`].
     ///
     /// # Errors

@@ -7,7 +7,7 @@
 
 use super::group::Group;
 use super::proposal::ProposeError;
-use super::state_machine::Apply;
+use super::state_machine::{Apply, entry_id};
 use super::types::{
     CONTROLLER, DiskId, LeaderId, Membership, Payload, RaftEntry, RaftVote, log_id,
 };
@@ -24,6 +24,8 @@ pub struct Fence {
     pub term: u64,
     /// Term and index of the last entry, which is durable.
     pub last: (u64, u64),
+    /// The term of the last membership entry.
+    pub membership_term: u64,
     /// The voters of the last membership entry; two sets during joint consensus.
     pub voter_sets: Vec<BTreeSet<DiskId>>,
     /// Voters and learners.
@@ -63,13 +65,15 @@ impl<A: Apply> Group<A> {
             }
         };
         // Asked of the core, because its metrics may lag behind the last append.
-        let membership = self
+        let stored = self
             .raft
-            .with_raft_state(|state| state.membership_state.effective().membership().clone());
-        let membership = membership.await.map_err(stopped)?;
+            .with_raft_state(|state| state.membership_state.effective().clone());
+        let stored = stored.await.map_err(stopped)?;
+        let membership = stored.membership();
         Ok(Fence {
             term,
             last: self.last_entry(),
+            membership_term: stored.log_id().as_ref().map_or(0, |id| entry_id(id).term),
             voter_sets: membership.get_joint_config().clone(),
             members: membership.nodes().map(|(disk, _)| *disk).collect(),
         })

@@ -6,6 +6,8 @@ mod controller;
 mod host;
 #[cfg(test)]
 mod model;
+#[cfg(test)]
+mod model_tests;
 mod rules;
 mod status;
 mod task;

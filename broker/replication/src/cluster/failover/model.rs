@@ -1,4 +1,4 @@
-//! An exhaustive model check of [`super::rules`] and [`Failovers`], which it calls as the broker does.
+//! A model of two replicas around [`super::rules`] and [`Failovers`], which it calls as the broker does.
 //!
 //! Raft is abstracted: an election and a round of replication are atomic. Every broker suspects its partner at any
 //! time, and a request can be delayed for ever, repeated and reordered. A rule is removed by falsifying its input.
@@ -9,7 +9,7 @@ use crate::cluster::metadata::failovers::{Failover, Failovers, Requester};
 use crate::partition::Pairing;
 use crate::raft::{DiskId, Fence};
 use logd_proto::Uuid;
-use stateright::{Checker, Model, Property};
+use stateright::{Model, Property};
 use std::collections::BTreeSet;
 
 const TOPIC: TopicId = TopicId(Uuid::from_bytes([1; 16]));
@@ -52,21 +52,22 @@ struct Replica {
     failover: Option<Failover>,
 }
 
+/// How often each event can still happen.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-struct Budget {
-    writes: u8,
-    elections: u8,
-    fences: u8,
-    membership_changes: u8,
-    restarts: u8,
-    disk_copies: u8,
-    truncations: u8,
-    metadata_losses: u8,
-    setting_changes: u8,
+pub(super) struct Budget {
+    pub writes: u8,
+    pub elections: u8,
+    pub fences: u8,
+    pub membership_changes: u8,
+    pub restarts: u8,
+    pub disk_copies: u8,
+    pub truncations: u8,
+    pub metadata_losses: u8,
+    pub setting_changes: u8,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct World {
+pub(super) struct World {
     replicas: [Replica; 2],
     failovers: Failovers,
     lineage: u32,
@@ -75,11 +76,13 @@ struct World {
     requests: Vec<(FailoverRequest, bool)>,
     disk_copy: Option<(usize, Disk)>,
     acknowledged: BTreeSet<u8>,
+    /// A leader has committed a log that lacks an acknowledged record.
+    has_lost_data: bool,
     budget: Budget,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Event {
+pub(super) enum Event {
     Write(usize),
     Replicate(usize),
     Elect(usize),
@@ -99,7 +102,7 @@ enum Event {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rule {
+pub(super) enum Rule {
     Pairing,
     Fence,
     Lease,
@@ -109,9 +112,9 @@ enum Rule {
     SurvivorFloor,
 }
 
-struct TwoReplicas {
-    budget: Budget,
-    without: Option<Rule>,
+pub(super) struct TwoReplicas {
+    pub budget: Budget,
+    pub without: Option<Rule>,
 }
 
 fn disk_id(replica: usize) -> DiskId {
@@ -189,6 +192,7 @@ impl World {
     }
 
     fn commit(&mut self, leader: usize) {
+        self.has_lost_data |= self.lacks_records(&self.replicas[leader]);
         let replica = &mut self.replicas[leader];
         replica.committed = replica.disk.log.len();
         self.acknowledged.extend(replica.disk.records());
@@ -228,13 +232,6 @@ impl World {
             let has_lease = replica.has_lease || replica.disk.quorum() == 1 << r;
             replica.committed > 0 && has_lease && self.lacks_records(replica)
         })
-    }
-
-    /// Whether a failover or an election has made a replica lead that lacks an acknowledged record.
-    fn has_lost_data(&self) -> bool {
-        let latest = self.replicas.iter().map(|replica| replica.disk.term).max();
-        let mut serving = self.replicas.iter().filter(|replica| replica.committed > 0);
-        serving.any(|replica| Some(replica.disk.term) == latest && self.lacks_records(replica))
     }
 
     fn lacks_records(&self, replica: &Replica) -> bool {
@@ -315,6 +312,7 @@ impl TwoReplicas {
         replica.fence = Some(Fence {
             term,
             last: replica.disk.last(),
+            membership_term: replica.disk.log[replica.disk.membership().0].0,
             voter_sets: replica.disk.voter_sets(),
             members: BTreeSet::new(),
         });
@@ -359,6 +357,7 @@ impl TwoReplicas {
                 generation: 0,
                 term: fence.term,
                 last: fence.last,
+                membership_term: fence.membership_term,
             }],
         };
         world.requests.push((request, false));
@@ -516,8 +515,8 @@ impl TwoReplicas {
     }
 }
 
-const NO_LOSS: &str = "no acknowledged record is lost";
-const NO_STALE_READ: &str = "no read is stale";
+pub(super) const NO_LOSS: &str = "no acknowledged record is lost";
+pub(super) const NO_STALE_READ: &str = "no read is stale";
 const FAILS_OVER: &str = "a replica acknowledges a record alone";
 
 impl Model for TwoReplicas {
@@ -550,6 +549,7 @@ impl Model for TwoReplicas {
             requests: Vec::new(),
             disk_copy: None,
             acknowledged: BTreeSet::new(),
+            has_lost_data: false,
             budget: self.budget,
         }]
     }
@@ -599,94 +599,12 @@ impl Model for TwoReplicas {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(NO_LOSS, |_, world: &World| !world.has_lost_data()),
+            Property::always(NO_LOSS, |_, world: &World| !world.has_lost_data),
             Property::always(NO_STALE_READ, |_, world: &World| !world.serves_stale_data()),
             Property::sometimes(FAILS_OVER, |_, world: &World| {
                 let is_on_one_disk = world.replicas.iter().any(|r| world.lacks_records(r));
                 is_on_one_disk && world.failover().is_some()
             }),
         ]
-    }
-}
-
-/// Each kind of fault has its own exhaustive search. Together they would have too many states.
-fn faults() -> [(&'static str, Budget, &'static [Rule]); 5] {
-    let base = Budget {
-        writes: 1,
-        elections: 1,
-        fences: 2,
-        ..Budget::default()
-    };
-    let moves = Budget {
-        membership_changes: 2,
-        restarts: 1,
-        ..base
-    };
-    let old_disks = Budget {
-        disk_copies: 1,
-        restarts: 1,
-        membership_changes: 1,
-        fences: 1,
-        ..base
-    };
-    let corruption = Budget {
-        truncations: 1,
-        restarts: 1,
-        ..base
-    };
-    let lost_metadata = Budget {
-        metadata_losses: 1,
-        restarts: 1,
-        ..base
-    };
-    let refusals = Budget {
-        setting_changes: 2,
-        membership_changes: 1,
-        ..base
-    };
-    [
-        ("moves", moves, &[Rule::Fence, Rule::Lease]),
-        (
-            "old disks",
-            old_disks,
-            &[Rule::Pairing, Rule::StartCounter, Rule::SurvivorFloor],
-        ),
-        ("corruption", corruption, &[Rule::LastEntry]),
-        ("lost metadata", lost_metadata, &[Rule::Lineage]),
-        ("refusals", refusals, &[]),
-    ]
-}
-
-#[test]
-fn no_interleaving_loses_an_acknowledged_record_or_serves_a_stale_read() {
-    for (name, budget, _) in faults() {
-        let without = None;
-        let checker = TwoReplicas { budget, without }.checker().spawn_bfs().join();
-        println!("{name}: {} states", checker.unique_state_count());
-        checker.assert_properties();
-    }
-}
-
-#[test]
-fn each_rule_is_needed() {
-    for (_, budget, rules) in faults() {
-        for rule in rules {
-            let model = TwoReplicas {
-                budget,
-                without: Some(*rule),
-            };
-            let checker = model
-                .checker()
-                .finish_when(stateright::HasDiscoveries::AnyFailures);
-            let checker = checker.spawn_bfs().join();
-            let path = checker
-                .discovery(NO_LOSS)
-                .or_else(|| checker.discovery(NO_STALE_READ));
-            println!(
-                "without {rule:?}: {:?}",
-                path.as_ref().map(|p| p.clone().into_actions())
-            );
-            assert!(path.is_some(), "nothing fails without {rule:?}");
-        }
     }
 }

@@ -9,6 +9,7 @@ use crate::partition::{Partition, Registry};
 use crate::raft::DiskId;
 use logd_proto::Uuid;
 use logd_proto::rpc::v1 as rpc;
+use std::sync::Arc;
 
 /// Whether failover concerns a topic at all.
 pub(super) fn is_concerned(state: &ClusterState, topic: &Topic) -> bool {
@@ -35,7 +36,7 @@ pub(super) fn action_of(
         voter_sets: &partition.electorates(),
         leads: outlook.leads,
         serving: partition.leadership().serving,
-        intact: !is_broken && !partition.misses_entries(),
+        intact: !is_broken && partition.has_reached_floor(),
         pairing: partition.pairing(),
         holds: &|entry| partition.holds(entry),
     };
@@ -96,7 +97,10 @@ impl Cluster {
     /// Whether this broker leads `partition` alone after a failover.
     pub fn is_single_copy(&self, state: &ClusterState, partition: &Partition) -> bool {
         let (topic, index) = (partition.topic_id(), partition.index());
-        state.failovers.is_open(&topic, index)
+        // Recovered metadata may have forgotten the failover.
+        let is_permitted = |topic: &Arc<Topic>| state.permits_failover(topic, index);
+        (state.failovers.is_open(&topic, index)
+            || state.topic_by_id(&topic).is_some_and(is_permitted))
             && partition.leadership().serving
             && partition.is_alone()
     }

@@ -240,6 +240,7 @@ impl FailoverTask {
             generation: partition.generation(),
             term: fence.term,
             last: fence.last,
+            membership_term: fence.membership_term,
         });
         let command = Command::FailOver(FailoverRequest {
             disk,

@@ -416,6 +416,8 @@ pub struct PartitionFence {
     pub term: u64,
     /// Term and index of its last entry.
     pub last: (u64, u64),
+    /// The term of its last membership entry, which identifies the configuration that is to be replaced.
+    pub membership_term: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! The controller's record of two-replica failovers: Vertical Paxos's configuration master. Pure.
 //!
-//! Invariant: a failover is granted only to a log that descends from the previous one. So if both replicas ask,
+//! Invariant: a failover is granted only from a membership that came after the previous one. So if both replicas ask,
 //! the first wins, and a repeated request changes nothing.
 //! Not here: which topics permit it (`single_copy`), and what replicas do (`cluster::failover`).
 
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 pub struct Failover {
     /// Terms compare only within one generation of forced recovery.
     pub generation: u32,
-    /// The term of the survivor's fence. Exactly the logs that descend from this failover end in it or a later term.
+    /// The term of the survivor's fence. A log that ends in an earlier term does not contain this failover.
     pub term: u64,
     pub survivor: DiskId,
     /// Term and index of the survivor's last entry at the fence.
@@ -111,7 +111,7 @@ impl Failovers {
         self.requests.insert(request.disk, sequence);
         let mut granted = Vec::new();
         for fence in &request.partitions {
-            let position = (fence.generation, fence.last.0);
+            let position = (fence.generation, fence.membership_term);
             if self.supersedes(&fence.topic.0, fence.partition, position) || !is_permitted(fence) {
                 continue;
             }

@@ -93,6 +93,7 @@ mod tests {
                 generation: 0,
                 term: 4,
                 last: (3, 17),
+                membership_term: 2,
             }],
         })
     }
@@ -150,7 +151,7 @@ mod tests {
     fn the_request_keeps_its_written_form() {
         assert_eq!(
             serde_json::to_string(&request(10, 2)).unwrap(),
-            r#"{"fail_over":{"disk":10,"start":1,"lineage":0,"number":2,"partitions":[{"topic":"01010101010101010101010101010101","partition":0,"generation":0,"term":4,"last":[3,17]}]}}"#
+            r#"{"fail_over":{"disk":10,"start":1,"lineage":0,"number":2,"partitions":[{"topic":"01010101010101010101010101010101","partition":0,"generation":0,"term":4,"last":[3,17],"membership_term":2}]}}"#
         );
     }
 }

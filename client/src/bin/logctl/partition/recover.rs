@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::args::{self, PartitionName};
 use crate::context::Context;
+use crate::failover;
 use crate::failure::{Exit, Failure};
 use crate::operator::Operator;
 use crate::output::{Shown, Table, joined, or_dash};
@@ -191,12 +192,16 @@ pub(super) async fn recover(
         from: options.from,
         dry_run: options.dry_run,
     };
+    let failovers = failover::list(operator, Some(&name.topic)).await;
     let what = format!("recovery of {name}");
     let asked = operator.ask(&what, |mut client| async move {
         client.recover_partition(wanted).await
     });
     let shown = Recovered::new(&name, asked.await?);
     context.out.show(&shown)?;
+    for replica in failovers.iter().filter(|r| r.partition == name.partition) {
+        context.out.note(&replica.summary());
+    }
     say_what_it_means(context, &shown);
     Ok(Exit::Done)
 }
