@@ -252,7 +252,9 @@ impl Services {
             serving: false,
         });
         match (own, claim) {
-            (Some(own), _) if own.serving => Some(own),
+            // An isolated leader keeps its role, so a later claim counts even against it.
+            (Some(own), Some(claim)) if own.serving && own.epoch >= claim.epoch => Some(own),
+            (Some(own), None) if own.serving => Some(own),
             (Some(own), Some(claim)) if own.epoch > claim.epoch => Some(own),
             (_, Some(claim)) => Some(claim),
             // No leader has served yet. A topic is announced when it can be used.

@@ -31,6 +31,7 @@ pub(super) fn of_a_member(member: &Member, claims: &Arc<Claims>, tasks: &mut Joi
     let (leaders, peers) = (member.leaders.clone(), member.peers.clone());
     tasks.spawn(cluster::publish_leaders(leaders, cluster.node_id(), peers));
     tasks.spawn(claims.clone().keep(cluster.clone(), registry.clone()));
+    tasks.spawn(cluster::fetch_relayed_claims(cluster.clone()));
     // Disks that come back hear what they had acknowledged, and vote no sooner than they have it.
     tasks.spawn(cluster::tell_acknowledged(
         cluster.clone(),

@@ -38,6 +38,7 @@ pub use forced_recovery::partition::RecoverError;
 pub use forced_recovery::rules::{Choice, Held, RecoveryRefusal, decide as decide_recovery};
 pub use handle::{Cluster, ProducerIdError};
 pub use leaders::claims::Claims;
+pub use leaders::relay::fetch_relayed_claims;
 pub use leaders::slow_disk::{Syncs, avoid_slow_disk};
 pub use leaders::table::{Claim, Leaders, publish as publish_leaders};
 pub use leaders::takeover::{Neighbours, Takeover, outlooks};

@@ -58,9 +58,15 @@ impl Hearing {
 
     /// A peer that we hear says that this disk answers it.
     pub fn is_heard_elsewhere(&self, disk: DiskId) -> bool {
+        self.peer_that_hears(disk).is_some()
+    }
+
+    /// A peer whose heartbeats arrive, and list `disk` as reachable.
+    pub fn peer_that_hears(&self, disk: DiskId) -> Option<DiskId> {
         let peers = self.peers.read();
         let mut others = peers.iter().filter(|(peer, _)| **peer != disk);
-        others.any(|(_, times)| recent(times.heard) && times.hears.contains(&disk))
+        let found = others.find(|(_, times)| recent(times.heard) && times.hears.contains(&disk));
+        found.map(|(peer, _)| *peer)
     }
 
     /// What our own pings say of our disk.

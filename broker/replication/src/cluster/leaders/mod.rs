@@ -6,6 +6,7 @@
 pub(super) mod away;
 pub(super) mod claims;
 pub(super) mod flapping;
+pub(super) mod relay;
 pub(super) mod slow_disk;
 pub(super) mod table;
 pub(super) mod takeover;

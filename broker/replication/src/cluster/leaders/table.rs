@@ -166,6 +166,21 @@ impl Leaders {
 
     /// Notes what another broker says that it leads.
     pub fn note(&self, leaders: rpc::Leaders) {
+        self.merge(leaders, |known, claim| known.standing() <= claim.standing());
+    }
+
+    /// Notes claims that a third broker passes on. Within one term they may be older than the known ones.
+    pub fn note_relayed(&self, leaders: rpc::Leaders) {
+        self.merge(leaders, |known, claim| known.standing() < claim.standing());
+    }
+
+    /// All known claims of a broker.
+    pub fn claims_of(&self, node: i32) -> rpc::Leaders {
+        let (leaders, _) = self.news(node, 0);
+        rpc::Leaders { leaders }
+    }
+
+    fn merge(&self, leaders: rpc::Leaders, replaces: impl Fn(&Claim, &Claim) -> bool) {
         {
             let mut table = self.table.write();
             for leader in leaders.leaders {
@@ -183,7 +198,7 @@ impl Leaders {
                     settled_at: leader.settled_at,
                 };
                 let known = table.claims.get(&key);
-                if known.is_none_or(|k| k.standing() <= claim.standing()) {
+                if known.is_none_or(|known| replaces(known, &claim)) {
                     table.claims.insert(key, claim);
                 }
             }

@@ -274,6 +274,10 @@ impl Household for PeerRequests {
                 let response = Body::PartitionLoadResponse(cluster?.local_partition_load());
                 Some(Box::pin(std::future::ready(response)))
             }
+            Body::ClaimsRequest(request) => {
+                let claims = Body::Leaders(self.leaders.claims_of(request.node_id));
+                Some(Box::pin(std::future::ready(claims)))
+            }
             Body::AskQuorum(asked) => {
                 let quorum = cluster.map(|c| rpc::Quorum {
                     dismissed: c.view().removed.contains(&asked.disk),
