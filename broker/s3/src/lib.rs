@@ -1,1 +1,3 @@
 //! The S3 endpoint of the logd broker.
+
+pub mod store;
