@@ -22,6 +22,7 @@ fn generate_released_types() -> Result<(), Error> {
             "proto/broker.proto",
             "proto/admin.proto",
             "proto/tunnel.proto",
+            "proto/s3.proto",
         ],
         ["proto"],
     )?;

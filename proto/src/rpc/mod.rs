@@ -80,6 +80,22 @@ pub mod tunnel {
     tonic::include_proto!("logd.tunnel.v1");
 }
 
+/// Administration of the object store: access keys and buckets.
+#[allow(
+    missing_docs,
+    missing_debug_implementations,
+    clippy::all,
+    clippy::pedantic
+)]
+#[allow(
+    clippy::unwrap_used,
+    clippy::arithmetic_side_effects,
+    clippy::indexing_slicing
+)]
+pub mod s3 {
+    tonic::include_proto!("logd.s3.v1");
+}
+
 #[cfg(test)]
 mod tests {
     use super::v1::{IdentifyRequest, Identity};
