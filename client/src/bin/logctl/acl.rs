@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::confirm;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::object::location;
 use crate::output::{Shown, Table, count};
 
 #[derive(Debug, Subcommand)]
@@ -51,7 +52,10 @@ pub struct What {
     /// Node of the ZooKeeper tree, with everything below it (all operations, or those of --operation)
     #[arg(long, value_name = "PATH", value_parser = Subtree::parse)]
     tree: Vec<Subtree>,
-    /// Operations on the resources given by --topic, --on-group, --on-transactional-id, --on-cluster and --tree
+    /// S3 bucket (without --operation, `allow` grants Read and Write, and `deny` denies All)
+    #[arg(long, value_name = "BUCKET", value_parser = bucket_resource)]
+    bucket: Vec<String>,
+    /// Operations on the resources given by --topic, --on-group, --on-transactional-id, --on-cluster, --tree and --bucket
     #[arg(long, value_delimiter = ',', value_parser = operation())]
     operation: Vec<Operation>,
     /// Apply --operation to this topic
@@ -88,6 +92,9 @@ pub struct Filter {
     /// Only ACLs that apply to this node of the ZooKeeper tree or to all its children, including those of its ancestors
     #[arg(long, value_name = "PATH", value_parser = Subtree::parse)]
     tree: Option<Subtree>,
+    /// Only ACLs that apply to this S3 bucket, including prefixed and wildcard ACLs
+    #[arg(long, value_name = "BUCKET", value_parser = bucket_resource)]
+    bucket: Option<String>,
     /// Only ACLs on the cluster resource
     #[arg(long)]
     on_cluster: bool,
@@ -114,6 +121,23 @@ enum Permission {
 /// Brokers read topic ACLs whose names start with this as ACLs of the ZooKeeper tree.
 pub const TREE_PREFIX: &str = "tree:";
 
+/// Brokers read topic ACLs whose names start with this as ACLs of S3 buckets.
+pub const BUCKET_PREFIX: &str = "bucket:";
+
+/// A `--bucket` argument, as the name pattern of its ACLs.
+fn bucket_resource(text: &str) -> Result<String, String> {
+    let name = match text.strip_suffix('*') {
+        Some(start) if start.chars().all(location::is_bucket_char) => text.to_owned(),
+        _ => location::bucket(text)?,
+    };
+    Ok(format!("{BUCKET_PREFIX}{name}"))
+}
+
+/// Whether a broker applies this ACL to resources with this prefix. It ignores allows that do not start with it.
+fn applies_within(acl: &Acl, prefix: &str) -> bool {
+    acl.kind == ResourceKind::Topic && (!acl.allowed || acl.name.starts_with(prefix))
+}
+
 /// A `--tree` argument, as the name patterns of its ACLs.
 #[derive(Clone, Debug)]
 struct Subtree(Vec<String>);
@@ -133,11 +157,7 @@ impl Subtree {
     }
 
     fn selects(&self, acl: &Acl, exact: bool) -> bool {
-        // A broker ignores other allows for the tree.
-        let counts = !acl.allowed || acl.name.starts_with(TREE_PREFIX);
-        acl.kind == ResourceKind::Topic
-            && counts
-            && self.0.iter().any(|name| matches_name(acl, name, exact))
+        applies_within(acl, TREE_PREFIX) && self.0.iter().any(|name| matches_name(acl, name, exact))
     }
 }
 
@@ -163,10 +183,12 @@ impl What {
         !self.operation.is_empty()
             && !self.on_cluster
             && self.tree.is_empty()
+            && self.bucket.is_empty()
             && resources.iter().all(|names| names.is_empty())
     }
 
-    fn acls(&self) -> Vec<Acl> {
+    /// `for_buckets` are the operations of `--bucket` without `--operation`.
+    fn acls(&self, for_buckets: &[Operation]) -> Vec<Acl> {
         let wanted = [
             (&self.produce, ResourceKind::Topic, Operation::Write),
             (&self.consume, ResourceKind::Topic, Operation::Read),
@@ -210,9 +232,18 @@ impl What {
             let names = self.tree.iter().flat_map(|subtree| &subtree.0);
             names.map(|name| (*operation, ResourceKind::Topic, name.as_str()))
         });
+        let bucket_operations = match self.operation.as_slice() {
+            [] => for_buckets,
+            given => given,
+        };
+        let buckets = bucket_operations.iter().flat_map(|operation| {
+            let names = self.bucket.iter();
+            names.map(|name| (*operation, ResourceKind::Topic, name.as_str()))
+        });
         let all = usual
             .chain(single)
             .chain(tree)
+            .chain(buckets)
             .map(|(operation, kind, name)| {
                 Acl::allow(&self.principal, operation, kind, name).from_host(&self.host)
             });
@@ -232,7 +263,12 @@ impl Filter {
     }
 
     fn matches_resource(&self, acl: &Acl, exact: bool) -> bool {
-        let names = [&self.topic, &self.group, &self.transactional_id];
+        let names = [
+            &self.topic,
+            &self.group,
+            &self.transactional_id,
+            &self.bucket,
+        ];
         if !self.on_cluster && self.tree.is_none() && names.iter().all(|name| name.is_none()) {
             return true;
         }
@@ -240,6 +276,12 @@ impl Filter {
             .tree
             .as_ref()
             .is_some_and(|tree| tree.selects(acl, exact))
+        {
+            return true;
+        }
+        if let Some(bucket) = &self.bucket
+            && applies_within(acl, BUCKET_PREFIX)
+            && matches_name(acl, bucket, exact)
         {
             return true;
         }
@@ -311,12 +353,13 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
     if let Action::Allow(what) | Action::Deny(what) = &action
         && what.has_unused_operation()
     {
-        context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster or --tree");
+        context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster, --tree or --bucket");
     }
     match action {
-        Action::Allow(what) => add(context, what.acls()).await,
+        Action::Allow(what) => add(context, what.acls(&[Operation::Read, Operation::Write])).await,
         Action::Deny(what) => {
-            add(context, what.acls().into_iter().map(Acl::denied).collect()).await
+            let acls = what.acls(&[Operation::All]);
+            add(context, acls.into_iter().map(Acl::denied).collect()).await
         }
         Action::List(filter) => {
             let found = found(context, &filter).await?;
@@ -391,7 +434,7 @@ mod tests {
         else {
             panic!("another command");
         };
-        let acls = what.acls().into_iter();
+        let acls = what.acls(&[Operation::Read]).into_iter();
         acls.map(|acl| (acl.operation, acl.kind, acl.pattern()))
             .collect()
     }

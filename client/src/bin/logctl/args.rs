@@ -105,7 +105,7 @@ pub fn size(text: &str) -> Result<usize, String> {
 }
 
 /// A positive size with an optional binary unit.
-fn byte_count(text: &str) -> Option<i64> {
+pub fn byte_count(text: &str) -> Option<i64> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
         "" | "b" => 0,

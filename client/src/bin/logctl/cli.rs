@@ -10,8 +10,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::context::Global;
 use crate::operator::Rpc;
 use crate::{
-    acl, bench, ca, cluster, consume, debug, dev, group, lock, node, partition, produce, quota,
-    security, topic, tree, txn, user, zookeeper,
+    acl, bench, bucket, ca, cluster, consume, debug, dev, group, lock, node, object, partition,
+    produce, quota, security, topic, tree, txn, user, zookeeper,
 };
 use crate::{completion, usage};
 
@@ -74,6 +74,20 @@ pub enum Command {
         #[command(subcommand)]
         action: tree::Action,
     },
+    /// Create, list, limit and delete S3 buckets
+    Bucket {
+        #[command(flatten)]
+        rpc: Rpc,
+        #[command(subcommand)]
+        action: bucket::Action,
+    },
+    /// Upload, download, list and delete S3 objects
+    Object {
+        #[command(flatten)]
+        server: object::connect::Options,
+        #[command(subcommand)]
+        action: object::Action,
+    },
     /// Show cluster health, change dynamic broker configs and rebalance partitions
     Cluster {
         #[command(flatten)]
@@ -115,7 +129,7 @@ pub enum Command {
         #[command(subcommand)]
         action: acl::Action,
     },
-    /// Manage SASL/SCRAM users (authentication)
+    /// Manage SASL/SCRAM users and S3 access keys (authentication)
     User {
         #[command(subcommand)]
         action: user::Action,

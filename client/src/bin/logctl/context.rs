@@ -10,6 +10,7 @@ use crate::access::{self, Access};
 use crate::args;
 use crate::failure::Failure;
 use crate::output::{Format, Out, has_colours};
+use crate::profile::S3Profile;
 
 /// Somebody watches: ten seconds without an answer are long.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,6 +69,8 @@ pub struct Context {
     pub rpc: Vec<String>,
     /// The ZooKeeper listeners in the user's profile.
     pub zookeeper: Vec<String>,
+    /// The S3 endpoints and the access key in the user's profile.
+    pub s3: S3Profile,
     pub access: Access,
     asked: access::Options,
     pub out: Out,
@@ -94,6 +97,7 @@ impl Context {
             brokers: global.brokers,
             rpc: Vec::new(),
             zookeeper: Vec::new(),
+            s3: S3Profile::default(),
             access: Access::default(),
             asked: global.access,
             out: Out {
@@ -123,6 +127,7 @@ impl Context {
         }
         self.rpc = profile.rpc;
         self.zookeeper = profile.zookeeper;
+        self.s3 = profile.s3;
         Ok(())
     }
 

@@ -9,19 +9,24 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_client::{Client as Kafka, RetryPolicy, Tls};
 use tokio::task::JoinSet;
+use tonic::transport::Channel;
 
 use crate::access::Access;
 use crate::args;
 use crate::connect_error::{self, ConnectError};
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::operator::{Client, knock};
+use crate::operator::knock;
 use crate::output::Out;
 
 /// The setting with which a broker says where it answers operators.
 const SETTING: &str = "logd.operators.address";
+
+/// How long [`broker_configs`] waits for the other brokers after one has reported a value.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
 
 /// Whom to ask for addresses.
 #[derive(Debug)]
@@ -50,12 +55,12 @@ impl Discovery {
     ///
     /// # Errors
     /// If none does within `limit`.
-    pub async fn find(&mut self, limit: Duration) -> Result<(String, Client), Failure> {
+    pub async fn find(&mut self, limit: Duration) -> Result<(String, Channel), Failure> {
         let found = tokio::time::timeout(limit, self.search(limit)).await;
         found.unwrap_or_else(|_| Err(nobody(vec![format!("no answer within {limit:?}").into()])))
     }
 
-    async fn search(&mut self, limit: Duration) -> Result<(String, Client), Failure> {
+    async fn search(&mut self, limit: Duration) -> Result<(String, Channel), Failure> {
         let kafka = match self.kafka.take() {
             Some(kafka) => kafka,
             None => match self.connect(limit).await {
@@ -119,6 +124,41 @@ async fn address_of(
     // Requested alone, this config needs only Describe on the cluster.
     let told = kafka.admin().broker_setting(broker, SETTING).await?;
     Ok(told.and_then(|setting| setting.value))
+}
+
+/// The non-empty values of a config on the brokers that answer, each with that broker's Kafka address.
+///
+/// # Errors
+/// If no broker has a value and one could not be asked.
+pub async fn broker_configs(kafka: &Kafka, name: &str) -> Result<Vec<(String, String)>, Failure> {
+    let admin = &kafka.admin();
+    let brokers = admin.describe_cluster().await?.brokers;
+    let mut questions: FuturesUnordered<_> = brokers
+        .iter()
+        .map(|broker| async move { (broker, admin.broker_setting(broker.id, name).await) })
+        .collect();
+    let (mut values, mut failure) = (Vec::new(), None);
+    loop {
+        let answer = match values.is_empty() {
+            true => questions.next().await,
+            false => tokio::time::timeout(STRAGGLER_WAIT, questions.next())
+                .await
+                .unwrap_or(None),
+        };
+        match answer {
+            Some((broker, Ok(config))) => {
+                let value = config.and_then(|config| config.value);
+                let value = value.filter(|value| !value.is_empty());
+                values.extend(value.map(|value| (value, broker.addr.to_string())));
+            }
+            Some((_, Err(error))) => failure = Some(Failure::from(error)),
+            None => break,
+        }
+    }
+    match failure {
+        Some(failure) if values.is_empty() => Err(failure),
+        _ => Ok(values),
+    }
 }
 
 /// A broker that listens on all addresses of its machine, and was not told which of them others use, names none: then

@@ -38,6 +38,9 @@ mod lock;
 mod tree;
 mod zookeeper;
 
+mod bucket;
+mod object;
+
 mod acl;
 mod quota;
 mod security;
@@ -113,6 +116,8 @@ async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Txn { action } => Box::pin(txn::run(context, action)).await,
         Command::Lock { server, action } => Box::pin(lock::run(context, server, action)).await,
         Command::Tree { server, action } => Box::pin(tree::run(context, server, action)).await,
+        Command::Bucket { rpc, action } => Box::pin(bucket::run(context, rpc, action)).await,
+        Command::Object { server, action } => Box::pin(object::run(context, server, action)).await,
         Command::Acl { action } => Box::pin(acl::run(context, action)).await,
         Command::User { action } => Box::pin(user::run(context, action)).await,
         Command::Quota { action } => Box::pin(quota::run(context, action)).await,

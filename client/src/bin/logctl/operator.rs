@@ -17,6 +17,7 @@ use logd_client::Tls;
 use logd_client::error::{RequestError, TlsError};
 use logd_proto::rpc::admin as api;
 use logd_proto::rpc::admin::admin_client::AdminClient;
+use logd_proto::rpc::s3::s3_admin_client::S3AdminClient;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -59,6 +60,10 @@ pub struct Rpc {
 
 pub type Client = AdminClient<Channel>;
 
+fn admin_client(channel: Channel) -> Client {
+    AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
 /// A way to ask the service. It connects when it is first used.
 #[derive(Debug)]
 pub struct Operator {
@@ -67,7 +72,7 @@ pub struct Operator {
     discovery: Option<Discovery>,
     timeout: Duration,
     tls: Option<Tls>,
-    connected: Option<(String, Client)>,
+    connected: Option<(String, Channel)>,
 }
 
 /// Why a question has no answer.
@@ -134,22 +139,63 @@ impl Operator {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (at, client) = match self.connected.take() {
+        self.call(what, self.timeout, |channel| call(admin_client(channel)))
+            .await
+    }
+
+    /// As [`ask`](Operator::ask), for the service that manages buckets and access keys.
+    pub async fn ask_s3<T, F>(
+        &mut self,
+        what: &str,
+        call: impl FnOnce(S3AdminClient<Channel>) -> F,
+    ) -> Result<T, Refused>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.ask_s3_within(what, self.timeout, call).await
+    }
+
+    /// As [`ask_s3`](Operator::ask_s3), with a time limit of its own.
+    pub async fn ask_s3_within<T, F>(
+        &mut self,
+        what: &str,
+        timeout: Duration,
+        call: impl FnOnce(S3AdminClient<Channel>) -> F,
+    ) -> Result<T, Refused>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let client =
+            |channel| S3AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        self.call(what, timeout, |channel| call(client(channel)))
+            .await
+    }
+
+    async fn call<T, F>(
+        &mut self,
+        what: &str,
+        timeout: Duration,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<T, Refused>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let (at, channel) = match self.connected.take() {
             Some(connected) => connected,
             None => self.connect().await?,
         };
-        match tokio::time::timeout(self.timeout, call(client.clone())).await {
+        match tokio::time::timeout(timeout, call(channel.clone())).await {
             Ok(Ok(answer)) => {
-                self.connected = Some((at, client));
+                self.connected = Some((at, channel));
                 Ok(answer.into_inner())
             }
             Ok(Err(status)) => {
                 let lost = status.source().is_some();
                 let refused = refused(what, &at, &status, lost);
-                self.connected = (!lost).then_some((at, client));
+                self.connected = (!lost).then_some((at, channel));
                 Err(refused)
             }
-            Err(_) => Err(late(what, &at, self.timeout)),
+            Err(_) => Err(late(what, &at, timeout)),
         }
     }
 
@@ -184,7 +230,7 @@ impl Operator {
     }
 
     /// The first that answers; why none does, if none does.
-    async fn connect(&mut self) -> Result<(String, Client), Refused> {
+    async fn connect(&mut self) -> Result<(String, Channel), Refused> {
         if let (Some(discovery), true) = (&mut self.discovery, self.addresses.is_empty()) {
             let found = discovery.find(self.timeout).await;
             return found.map_err(|failure| Refused {
@@ -215,7 +261,7 @@ pub async fn knock(
     cluster: Option<String>,
     timeout: Duration,
     tls: Option<Tls>,
-) -> Result<(String, Client), ConnectError> {
+) -> Result<(String, Channel), ConnectError> {
     let opening = async {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint.map_err(|error| root(&error))?;
@@ -228,9 +274,8 @@ pub async fn knock(
             None => endpoint.connect().await,
         };
         let channel = channel.map_err(|error| root(&error))?;
-        let client = AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let asked = api::DescribeBrokerRequest {};
-        let answer = client.clone().describe_broker(asked).await;
+        let answer = admin_client(channel.clone()).describe_broker(asked).await;
         let told = answer.map_err(|status| ConnectError {
             kind: match status.code() {
                 Code::PermissionDenied => ConnectErrorKind::NotAuthorized,
@@ -246,12 +291,12 @@ pub async fn knock(
                     .to_owned()
                     .into())
             }
-            _ => Ok::<_, ConnectError>(client),
+            _ => Ok::<_, ConnectError>(channel),
         }
     };
     let deadline = tokio::time::Instant::now() + timeout;
     let mut error = match tokio::time::timeout_at(deadline, opening).await {
-        Ok(Ok(client)) => return Ok((address, client)),
+        Ok(Ok(channel)) => return Ok((address, channel)),
         Ok(Err(error)) => error,
         Err(_) => return Err(format!("{address}: no answer within {timeout:?}").into()),
     };

@@ -187,7 +187,8 @@ fn plain(text: &str) -> String {
     }
 }
 
-fn escaped(text: &str) -> String {
+/// The text with its control characters, including line breaks, as escapes.
+pub fn escaped(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     for c in text.chars() {
         match c.is_control() {

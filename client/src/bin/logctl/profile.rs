@@ -8,6 +8,9 @@
 //! tls = "pki/admin"               # from this file's folder, or ~/..
 //! user = "ann"
 //! password_file = "~/.secrets/ann"
+//! s3.endpoints = ["https://kafka-1:9000"]     # seldom needed
+//! s3.access_key_id = "..."
+//! s3.secret_key_file = "~/.secrets/ann-s3"
 //! ```
 //!
 //! Promise: a misspelt name is an error that says which names there are.
@@ -30,6 +33,15 @@ pub struct Profile {
     pub tls: Option<PathBuf>,
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,
+    pub s3: S3Profile,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct S3Profile {
+    pub endpoints: Vec<String>,
+    pub access_key_id: Option<String>,
+    pub secret_key_file: Option<PathBuf>,
 }
 
 impl Profile {
@@ -74,7 +86,12 @@ false => format!("no profile {name:?}; available profiles: {}", known.join(", ")
             *address =
                 args::zookeeper(address).map_err(|why| format!("zookeeper: {address:?}: {why}"))?;
         }
-        for path in self.tls.iter_mut().chain(&mut self.password_file) {
+        let paths = [
+            &mut self.tls,
+            &mut self.password_file,
+            &mut self.s3.secret_key_file,
+        ];
+        for path in paths.into_iter().flatten() {
             *path = match path.strip_prefix("~") {
                 Ok(inside) => home.join(inside),
                 Err(_) => folder.join(&path),

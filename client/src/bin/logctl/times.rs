@@ -107,6 +107,11 @@ pub fn shown(milliseconds: i64) -> String {
     shown_in(milliseconds, &TimeZone::system())
 }
 
+/// As [`shown`], without fractions of a second.
+pub fn shown_in_seconds(milliseconds: i64) -> String {
+    shown(milliseconds - milliseconds.rem_euclid(1000))
+}
+
 /// As [`shown`], in a given zone. What no calendar has is shown as it is stored.
 pub fn shown_in(milliseconds: i64, zone: &TimeZone) -> String {
     let Ok(at) = Timestamp::from_millisecond(milliseconds) else {

@@ -2,10 +2,8 @@
 
 use std::error::Error as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
-use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_client::coordination::{Error, ErrorKind, Session, SessionBuilder};
 use logd_client::error::RequestError;
 
@@ -15,9 +13,6 @@ use crate::{args, discovery, password};
 
 /// The config in which a broker reports the address of its ZooKeeper listener.
 const ADDRESS_CONFIG: &str = "logd.zookeeper.address";
-
-/// How long discovery waits for the other brokers after one has reported its address.
-const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -74,45 +69,19 @@ pub fn with_digest(
 
 /// Collects the addresses of all brokers that answer, so that a session can move when its broker fails.
 async fn discover(context: &Context) -> Result<Vec<String>, Failure> {
-    let admin = &context.connect().await?.admin();
-    let brokers = admin.describe_cluster().await?.brokers;
-    let mut questions: FuturesUnordered<_> = brokers
-        .iter()
-        .map(|broker| async move {
-            (
-                broker,
-                admin.broker_setting(broker.id, ADDRESS_CONFIG).await,
-            )
-        })
-        .collect();
-    let (mut addresses, mut failure) = (Vec::new(), None);
-    loop {
-        let answer = match addresses.is_empty() {
-            true => questions.next().await,
-            false => tokio::time::timeout(STRAGGLER_WAIT, questions.next())
-                .await
-                .unwrap_or(None),
-        };
-        match answer {
-            Some((broker, Ok(config))) => {
-                let address = config
-                    .and_then(|config| config.value)
-                    .filter(|value| !value.is_empty());
-                addresses
-                    .extend(address.map(|address| discovery::from_here(&address, &broker.addr)));
-            }
-            Some((_, Err(error))) => failure = Some(Failure::from(error)),
-            None => break,
-        }
-    }
-    match failure {
-        _ if !addresses.is_empty() => Ok(addresses),
-        Some(failure) => Err(failure.hint("pass --zookeeper HOST:PORT to skip the discovery of the port")),
-        None => Err(Failure::new(Exit::Failed, "no broker has a ZooKeeper listener").hint(
+    let client = context.connect().await?;
+    let reported = discovery::broker_configs(&client, ADDRESS_CONFIG).await;
+    let reported = reported.map_err(|failure| {
+        failure.hint("pass --zookeeper HOST:PORT to skip the discovery of the port")
+    })?;
+    if reported.is_empty() {
+        return Err(Failure::new(Exit::Failed, "no broker has a ZooKeeper listener").hint(
             "set zookeeper.listen on the brokers, for example to 127.0.0.1:2181, or run `logctl dev up --zookeeper`; \
              --zookeeper HOST:PORT selects another server",
-        )),
+        ));
     }
+    let reachable = |(address, kafka): &(String, String)| discovery::from_here(address, kafka);
+    Ok(reported.iter().map(reachable).collect())
 }
 
 impl From<Error> for Failure {

@@ -85,7 +85,7 @@ fn open(port: &api::Port, acls: &str) -> Vec<String> {
     if !port.closed {
         wrong.push("authentication is not required".to_owned());
     }
-    if matches!(port.kind.as_str(), "kafka" | "zookeeper") && acls != "on" {
+    if matches!(port.kind.as_str(), "kafka" | "zookeeper" | "s3") && acls != "on" {
         wrong.push("ACLs are not enforced (auth.acls)".to_owned());
     }
     wrong
@@ -194,6 +194,7 @@ mod tests {
         assert!(open(&port("admin", "off", true), "off").is_empty());
         assert_eq!(open(&port("kafka", "optional", false), "log").len(), 3);
         assert_eq!(open(&port("zookeeper", "on", true), "off").len(), 1);
+        assert_eq!(open(&port("s3", "on", true), "off").len(), 1);
         assert_eq!(open(&port("rpc", "off", false), "off").len(), 2);
     }
 }

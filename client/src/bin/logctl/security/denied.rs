@@ -11,9 +11,10 @@ use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
 use super::ago;
-use crate::acl::TREE_PREFIX;
+use crate::acl::{BUCKET_PREFIX, TREE_PREFIX};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::object::location;
 use crate::output::{Shown, Table, or_dash};
 
 #[derive(Debug, Serialize)]
@@ -59,7 +60,7 @@ impl Shown for List {
 }
 
 /// As one word of a shell.
-fn quoted(word: &str) -> String {
+pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._:=,@%+/-".contains(c);
     match !word.is_empty() && !word.starts_with('-') && word.chars().all(is_plain) {
         true => word.to_owned(),
@@ -73,7 +74,12 @@ fn command(
     kind: ResourceKind,
     name: &str,
 ) -> Option<String> {
+    let bucket = name.strip_prefix(BUCKET_PREFIX).filter(|bucket| {
+        kind == ResourceKind::Topic && location::bucket(bucket).as_deref() == Ok(bucket)
+    });
+    let name = bucket.unwrap_or(name);
     let what = match (operation, kind) {
+        _ if bucket.is_some() => format!("--operation {} --bucket=", operation.name()),
         // Not `--tree`, which would also allow everything below the node.
         (_, ResourceKind::Topic) if name.starts_with(TREE_PREFIX) => {
             format!("--operation {} --topic=", operation.name())

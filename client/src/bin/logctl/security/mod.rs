@@ -16,6 +16,8 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::operator::{Operator, Rpc};
 
+pub use denied::quoted as shell_quoted;
+
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Check TLS, certificates and authentication on every port of every broker; exits with 6 if any is unsecured

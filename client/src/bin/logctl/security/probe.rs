@@ -61,11 +61,24 @@ const WHO_AM_I: Probe = Probe {
     served: b"\0\0\0\0",
 };
 
+/// An unsigned ListBuckets, which needs authentication but no ACL.
+const LIST_BUCKETS: Probe = Probe {
+    request: b"GET / HTTP/1.1\r\nHost: logctl\r\nConnection: close\r\n\r\n",
+    offset: 0,
+    served: b"HTTP/1.1 200",
+};
+
+/// The same request. Even a refusal shows that the port speaks HTTP.
+const ANY_HTTP: Probe = Probe {
+    served: b"HTTP/1.1 ",
+    ..LIST_BUCKETS
+};
+
 /// The ALPN name of the port's protocol.
 pub(super) fn protocol(port: &api::Port) -> &'static str {
     match port.kind.as_str() {
         "rpc" => "h2",
-        "admin" => "http/1.1",
+        "admin" | "s3" => "http/1.1",
         "zookeeper" => "zookeeper",
         _ => "kafka",
     }
@@ -84,6 +97,7 @@ pub(super) async fn violations(
         "rpc" => (&HTTP_2, &HTTP_2),
         "admin" => (&STATUS_PAGE, &STATUS_PAGE),
         "zookeeper" => (&RUOK, &WHO_AM_I),
+        "s3" => (&ANY_HTTP, &LIST_BUCKETS),
         _ => (&API_VERSIONS, &METADATA),
     };
     let mut found = Vec::new();

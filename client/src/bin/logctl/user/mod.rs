@@ -2,6 +2,8 @@
 //!
 //! Promise: a new password is typed twice, unseen, or comes from a file. It is no argument.
 
+pub mod key;
+
 use std::path::PathBuf;
 
 use clap::Subcommand;
@@ -10,6 +12,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::operator::Rpc;
 use crate::output::{Shown, Table};
 use crate::password;
 
@@ -32,6 +35,13 @@ pub enum Action {
         /// User names
         #[arg(required = true, value_name = "USER")]
         users: Vec<String>,
+    },
+    /// Create, list and delete access keys for the S3 endpoint
+    Key {
+        #[command(flatten)]
+        rpc: Rpc,
+        #[command(subcommand)]
+        action: key::Action,
     },
 }
 
@@ -83,6 +93,7 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
                 "{user} can authenticate; grant permissions with `logctl acl allow User:{user} ..`"
             ));
         }
+        Action::Key { rpc, action } => return key::run(context, rpc, action).await,
         Action::List => {
             let users = context.connect().await?.admin().users().await?.into_iter();
             let users = users.map(|user| User {
