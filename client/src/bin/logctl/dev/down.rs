@@ -174,7 +174,12 @@ fn remove(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
         Failure::io(&format!("cannot remove {}", certificates.display()), &error)
     })?;
     // The state is last: until then the command can be given again.
-    for file in [home.client_properties(), home.state()] {
+    for file in [
+        home.client_properties(),
+        home.s3_key_file(),
+        home.s3_environment(),
+        home.state(),
+    ] {
         gone(fs::remove_file(&file))
             .map_err(|error| Failure::io(&format!("cannot remove {}", file.display()), &error))?;
     }

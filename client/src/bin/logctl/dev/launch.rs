@@ -187,6 +187,9 @@ pub fn spawn(
     if let Some(port) = node.ports.zookeeper {
         command.env("LOGD_ZOOKEEPER__LISTEN", local(port));
     }
+    if let Some(port) = node.ports.s3 {
+        command.envs(super::s3::settings(home, port)?);
+    }
     command
         .stdin(Stdio::null())
         .stdout(out.try_clone().map_err(cannot)?)

@@ -20,6 +20,9 @@ pub const KAFKA_PORT: u16 = 9092;
 /// The first broker's ZooKeeper port in a cluster with the default ports.
 const ZOOKEEPER_PORT: u16 = 2181;
 
+/// The first broker's S3 port in a cluster with the default ports.
+const S3_PORT: u16 = 9000;
+
 /// From a broker's Kafka port to the first broker's admin port, and from one admin port to the next.
 const ADMIN_DISTANCE: u16 = 9644 - KAFKA_PORT;
 const ADMIN_STEP: u16 = 10;
@@ -36,6 +39,9 @@ pub struct Ports {
     /// Set only by `dev up --zookeeper`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<u16>,
+    /// Set only by `dev up --s3`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3: Option<u16>,
 }
 
 impl Ports {
@@ -48,6 +54,7 @@ impl Ports {
             admin,
             rpc: admin + 1,
             zookeeper: None,
+            s3: None,
         }
     }
 
@@ -64,6 +71,14 @@ impl Ports {
         }
     }
 
+    /// A broker's S3 port: from 9000 on if `base` is 9092, otherwise the second after the RPC port.
+    pub fn s3_port(base: u16, node: u16) -> u16 {
+        match base {
+            KAFKA_PORT => S3_PORT + (node - 1),
+            _ => Ports::of(base, node).rpc + 2,
+        }
+    }
+
     /// Each with the name of what listens there.
     pub fn named(self) -> impl Iterator<Item = (&'static str, u16)> {
         let always = [
@@ -72,7 +87,8 @@ impl Ports {
             ("rpc", self.rpc),
         ];
         let zookeeper = self.zookeeper.map(|port| ("zookeeper", port));
-        always.into_iter().chain(zookeeper)
+        let s3 = self.s3.map(|port| ("s3", port));
+        always.into_iter().chain(zookeeper).chain(s3)
     }
 }
 
@@ -117,6 +133,16 @@ impl Home {
     /// How Java's clients get into a closed cluster.
     pub fn client_properties(&self) -> PathBuf {
         self.0.join("client.properties")
+    }
+
+    /// The secret from which the brokers derive the secrets of access keys.
+    pub fn s3_key_file(&self) -> PathBuf {
+        self.0.join("s3.key")
+    }
+
+    /// The endpoint and access key for S3 clients, as a shell script.
+    pub fn s3_environment(&self) -> PathBuf {
+        self.0.join("s3.env")
     }
 
     /// Everything of one broker.
@@ -167,8 +193,9 @@ mod tests {
     fn no_two_ports_of_a_cluster_meet_and_the_highest_exists() {
         for base in [1, KAFKA_PORT, BASE_PORT_MAX] {
             let all = (1..=NODES_MAX).flat_map(|node| Ports::with_zookeeper(base, node).named());
-            let all: BTreeSet<u16> = all.map(|(_, port)| port).collect();
-            assert_eq!(all.len(), usize::from(NODES_MAX) * 4, "from {base}");
+            let s3 = (1..=NODES_MAX).map(|node| Ports::s3_port(base, node));
+            let all: BTreeSet<u16> = all.map(|(_, port)| port).chain(s3).collect();
+            assert_eq!(all.len(), usize::from(NODES_MAX) * 5, "from {base}");
         }
     }
 

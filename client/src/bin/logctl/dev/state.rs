@@ -68,7 +68,7 @@ impl Cluster {
     /// Gives every broker a ZooKeeper port, from its next start on.
     pub fn enable_zookeeper(&mut self) {
         for node in &mut self.nodes {
-            node.ports = Ports::with_zookeeper(self.base_port, node.node);
+            node.ports.zookeeper = Ports::with_zookeeper(self.base_port, node.node).zookeeper;
         }
     }
 
@@ -76,6 +76,23 @@ impl Cluster {
     pub fn zookeeper(&self) -> Option<String> {
         let all = self.nodes.iter().map(|n| n.ports.zookeeper.map(local));
         Some(all.collect::<Option<Vec<_>>>()?.join(","))
+    }
+
+    /// Gives every broker an S3 port, from its next start on.
+    pub fn enable_s3(&mut self) {
+        for node in &mut self.nodes {
+            node.ports.s3 = Some(Ports::s3_port(self.base_port, node.node));
+        }
+    }
+
+    /// The URLs of the S3 ports, separated by commas; `None` if the cluster has none.
+    pub fn s3(&self) -> Option<String> {
+        let scheme = if self.secure { "https" } else { "http" };
+        let ports = self.nodes.iter().filter_map(|node| node.ports.s3);
+        let urls: Vec<_> = ports
+            .map(|port| format!("{scheme}://{}", local(port)))
+            .collect();
+        (!urls.is_empty()).then(|| urls.join(","))
     }
 
     /// What brokers are given to find each other.

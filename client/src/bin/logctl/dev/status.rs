@@ -68,6 +68,8 @@ pub struct Row {
     rpc: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     zookeeper: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    s3: Option<String>,
     uptime_seconds: Option<u64>,
     /// What the broker says of itself; absent if it says nothing.
     readiness: Option<String>,
@@ -82,6 +84,9 @@ pub struct Status {
     /// The connect string for ZooKeeper clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zookeeper: Option<String>,
+    /// The URLs of the S3 ports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3: Option<String>,
     nodes: Vec<Row>,
 }
 
@@ -103,6 +108,7 @@ impl Shown for Status {
     fn table(&self) -> String {
         let mut headers = vec![">NODE", "STATE", ">ID", ">PID", "KAFKA", "ADMIN", "RPC"];
         headers.extend(self.zookeeper.as_ref().map(|_| "ZOOKEEPER"));
+        headers.extend(self.s3.as_ref().map(|_| "S3"));
         headers.extend([">UPTIME", "READINESS"]);
         let mut table = Table::new(&headers);
         for row in &self.nodes {
@@ -116,6 +122,7 @@ impl Shown for Status {
                 row.rpc.clone(),
             ];
             cells.extend(row.zookeeper.clone());
+            cells.extend(self.s3.as_ref().map(|_| or_dash(row.s3.as_ref())));
             cells.extend([
                 or_dash(row.uptime_seconds.map(span)),
                 or_dash(row.readiness.as_ref()),
@@ -156,6 +163,7 @@ pub async fn of(home: &Home, cluster: &Cluster) -> Status {
         dir: home.to_string(),
         bootstrap: cluster.bootstrap(),
         zookeeper: cluster.zookeeper(),
+        s3: cluster.s3(),
         nodes,
     }
 }
@@ -194,6 +202,7 @@ async fn row(home: &Home, node: &Node) -> Row {
         admin: local(node.ports.admin),
         rpc: local(node.ports.rpc),
         zookeeper: node.ports.zookeeper.map(local),
+        s3: node.ports.s3.map(local),
         uptime_seconds: process.and_then(|process| Some(process.uptime()?.as_secs())),
         readiness: match readiness {
             Readiness::Ready => Some("ready".to_owned()),

@@ -45,6 +45,9 @@ pub struct Options {
     /// Also serve ZooKeeper clients, from port 2181 on; a stopped cluster gains the ports and keeps them
     #[arg(long)]
     zookeeper: bool,
+    /// Also serve S3 clients, from port 9000 on, and print their environment; a stopped cluster gains the ports and keeps them
+    #[arg(long)]
+    s3: bool,
     #[command(flatten)]
     binary: Binary,
 }
@@ -67,7 +70,9 @@ impl Shown for Up {
         let java = java.map_or_else(String::new, |file| format!("client.properties: {file}\n"));
         let zookeeper = self.status.zookeeper.as_ref();
         let zookeeper = zookeeper.map_or_else(String::new, |all| format!("zookeeper: {all}\n"));
-        format!("{table}\nbootstrap: {bootstrap}\n{zookeeper}{java}try:\n{next}")
+        let s3 = self.status.s3.as_ref();
+        let s3 = s3.map_or_else(String::new, |all| format!("s3: {all}\n"));
+        format!("{table}\nbootstrap: {bootstrap}\n{zookeeper}{s3}{java}try:\n{next}")
     }
 }
 
@@ -128,6 +133,14 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         }
         cluster.enable_zookeeper();
     }
+    if options.s3 && cluster.s3().is_none() {
+        if down.len() < cluster.nodes.len() {
+            let message = format!("the cluster in {home} is running without S3 ports");
+            let hint = format!("stop it with `{}`, then try again", home.command("down"));
+            return Err(Failure::new(Exit::Failed, message).hint(hint));
+        }
+        cluster.enable_s3();
+    }
     if down.is_empty() {
         let message = format!("the cluster in {home} is running already");
         let hint = format!(
@@ -153,7 +166,13 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         secure::make(&home, &cluster)?;
     }
     bring_up(context, &home, &logd, &mut cluster, &down).await?;
-    context.out.show(&came_up(&home, &cluster).await?)?;
+    let mut up = came_up(&home, &cluster).await?;
+    if let Some(export) = super::s3::environment(context, &home, &cluster).await? {
+        let upload =
+            "logctl bucket create demo && echo hello | logctl object put - s3://demo/hello";
+        up.next.splice(1..1, [export, upload.to_owned()]);
+    }
+    context.out.show(&up)?;
     Ok(Exit::Done)
 }
 
