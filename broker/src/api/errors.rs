@@ -82,6 +82,7 @@ pub fn alter_access(error: &AlterAccessError) -> ErrorCode {
     match error {
         AlterAccessError::TooManyAcls
         | AlterAccessError::TooManyUsers
+        | AlterAccessError::AccessKey(_)
         | AlterAccessError::TooManyQuotas => ErrorCode::PolicyViolation,
         AlterAccessError::AboveLevel(_) => ErrorCode::UnsupportedVersion,
         AlterAccessError::Unavailable(_) => ErrorCode::NotController,

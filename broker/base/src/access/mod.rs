@@ -4,6 +4,7 @@
 //! same question have the same answer on every broker.
 //! Not here: how somebody proves who they are, where the rules are kept (`cluster`), and what each API needs (`api`).
 
+mod access_keys;
 mod acl;
 mod certificate_rules;
 mod java_regex;
@@ -26,6 +27,7 @@ pub fn shortened(text: &str) -> &str {
     end.map_or(text, |(end, _)| &text[..end])
 }
 
+pub use access_keys::{AccessKey, AccessKeyChange, AccessKeyError, AccessKeys, MasterSecret};
 pub use acl::{Acl, AclFilter, AclMistake, Host, Kind, NameFilter, Operation, Pattern, Permission};
 pub use certificate_rules::{CertificateRules, RuleMistake};
 pub use principal::{ANONYMOUS, Principal};

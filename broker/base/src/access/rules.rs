@@ -51,7 +51,10 @@ impl Namespace {
     /// The nodes of the coordination tree, such as `tree:/solr`.
     pub const TREE: Self = Self("tree:");
 
-    const ALL: [Self; 1] = [Self::TREE];
+    /// The buckets of the S3 endpoint, such as `bucket:checkpoints`.
+    pub const BUCKET: Self = Self("bucket:");
+
+    const ALL: [Self; 2] = [Self::TREE, Self::BUCKET];
 
     /// The name that ACLs use for a path.
     pub fn resource_name(self, path: &str) -> String {

@@ -4,6 +4,7 @@
 //! key without a row. Not here: defaults, ranges and types (`config`).
 
 mod row;
+mod s3;
 
 use crate::config::topic::Kind;
 use row::row;
@@ -483,6 +484,10 @@ pub const TABLE: &[Row] = &[
         Applies::AtOnce,
         "Interval between checks for empty container nodes and expired TTL nodes.",
     ),
+    s3::LISTEN,
+    s3::KEY_FILE,
+    s3::GARBAGE_DELAY,
+    s3::UPLOAD_EXPIRY,
     row(
         "storage.wal_budget_bytes",
         "logd.storage.wal_budget_bytes",

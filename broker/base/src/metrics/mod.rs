@@ -10,6 +10,7 @@ mod access;
 mod histograms;
 mod lags;
 mod process;
+mod s3;
 mod table;
 mod topics;
 mod transactions;
@@ -18,6 +19,7 @@ mod zookeeper;
 pub use access::{
     audit_lines_lost, denied, logged_in, tls_certificate_left, tls_handshake_failed, tls_reloaded,
 };
+pub use s3::S3Metrics;
 pub use table::{Kind, Metric, TABLE};
 pub use topics::TopicTraffic;
 pub use transactions::{

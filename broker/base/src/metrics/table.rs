@@ -506,6 +506,34 @@ pub const ZOOKEEPER_SLOW_CLIENTS: Metric = counter(
     "ZooKeeper clients disconnected because their queue of unread responses was full",
 );
 
+// The S3 endpoint. Absent unless `s3.listen` is set.
+pub const S3_REQUESTS: Metric = counter(
+    "logd_s3_requests_total",
+    &["operation", "status"],
+    "S3 requests by HTTP status; the operation is Other if it is unsupported or the request failed before routing",
+);
+pub const S3_REQUEST_SECONDS: Metric = histogram(
+    "logd_s3_request_seconds",
+    &["operation"],
+    "time from the headers of an S3 request to those of its response, including an upload",
+);
+pub const S3_RECEIVED_BYTES: Metric = counter(
+    "logd_s3_received_bytes_total",
+    &[],
+    "bytes of objects uploaded or copied",
+);
+pub const S3_SENT_BYTES: Metric = counter(
+    "logd_s3_sent_bytes_total",
+    &[],
+    "bytes of objects downloaded",
+);
+pub const S3_ABORTED_DOWNLOADS: Metric = counter(
+    "logd_s3_aborted_downloads_total",
+    &[],
+    "downloads that the broker cut off because it could not read the rest of the object",
+);
+pub const S3_CONNECTIONS: Metric = gauge("logd_s3_connections", &[], "open S3 client connections");
+
 /// All of the above.
 pub const TABLE: &[Metric] = &[
     REQUESTS,
@@ -594,6 +622,12 @@ pub const TABLE: &[Metric] = &[
     ZOOKEEPER_SESSIONS_EXPIRED,
     ZOOKEEPER_WRITES_REFUSED,
     ZOOKEEPER_SLOW_CLIENTS,
+    S3_REQUESTS,
+    S3_REQUEST_SECONDS,
+    S3_RECEIVED_BYTES,
+    S3_SENT_BYTES,
+    S3_ABORTED_DOWNLOADS,
+    S3_CONNECTIONS,
     READY,
     BUILD_INFO,
     UPTIME_SECONDS,

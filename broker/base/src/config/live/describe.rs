@@ -14,11 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a broker reports that is not a setting: some is found out at the start, some follows from
 /// settings.
-const DERIVED: [&str; 7] = [
+const DERIVED: [&str; 8] = [
     "advertised.listeners",
     "broker.id",
     "listeners",
     "logd.operators.address",
+    "logd.s3.endpoint",
     "logd.zookeeper.address",
     "node.id",
     "offsets.topic.replication.factor",

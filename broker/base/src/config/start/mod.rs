@@ -26,7 +26,7 @@ pub use ranges::range_of;
 pub use raw::{Raw, Topics};
 pub use resolve::{
     AdminConfig, Config, GroupConfig, KafkaConfig, LimitsConfig, ListenerConfig, LogFormat,
-    NodeConfig, ReplicaSelector, StorageConfig, ZooKeeperConfig,
+    NodeConfig, ReplicaSelector, S3Config, StorageConfig, ZooKeeperConfig,
 };
 pub use security::{
     Acls, AuthConfig, ClientCertificates, NOBODY_IS_ASKED, RpcSecurity, Terms, TlsFiles, TlsMode,

@@ -95,6 +95,7 @@ fn rows(raw: &Raw) -> impl Iterator<Item = Row> {
         broker(raw),
         auth(raw),
         zookeeper(raw),
+        s3(raw),
         storage(raw),
         limits(raw),
     ];
@@ -271,6 +272,13 @@ fn zookeeper(raw: &Raw) -> Vec<Row> {
             1,
             YEAR_MS,
         ),
+    ]
+}
+
+fn s3(raw: &Raw) -> Vec<Row> {
+    vec![
+        from_to("s3.garbage_delay_ms", raw.s3.garbage_delay_ms, 0, YEAR_MS),
+        from_to("s3.upload_expiry_ms", raw.s3.upload_expiry_ms, 1, YEAR_MS),
     ]
 }
 

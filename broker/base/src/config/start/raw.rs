@@ -17,6 +17,7 @@ pub struct Raw {
     pub group: Group,
     pub transactions: Transactions,
     pub zookeeper: ZooKeeper,
+    pub s3: S3,
     pub storage: Storage,
     pub limits: Limits,
     pub log: Log,
@@ -357,6 +358,27 @@ impl Default for ZooKeeper {
             max_tree_bytes: 1 << 30,
             max_watch_bytes: 256 << 20,
             container_check_interval_ms: 60_000,
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct S3 {
+    /// Empty: there is no listener.
+    pub listen: String,
+    pub key_file: String,
+    pub garbage_delay_ms: u64,
+    pub upload_expiry_ms: u64,
+}
+
+impl Default for S3 {
+    fn default() -> Self {
+        Self {
+            listen: String::new(),
+            key_file: String::new(),
+            garbage_delay_ms: 900_000,
+            upload_expiry_ms: 86_400_000,
         }
     }
 }

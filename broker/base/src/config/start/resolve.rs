@@ -30,6 +30,7 @@ pub struct Config {
     pub group: GroupConfig,
     pub transactions: raw::Transactions,
     pub zookeeper: ZooKeeperConfig,
+    pub s3: S3Config,
     pub storage: StorageConfig,
     pub limits: LimitsConfig,
     pub log_format: LogFormat,
@@ -102,6 +103,16 @@ pub struct ZooKeeperConfig {
     pub max_tree_bytes: usize,
     pub max_watch_bytes: usize,
     pub container_check_interval_ms: i64,
+}
+
+#[derive(Debug, Clone)]
+pub struct S3Config {
+    /// `None` unless `s3.listen` is set. The times also apply without it, if this broker leads a part of the object store.
+    pub listener: Option<ListenerConfig>,
+    /// Always set if there is a listener.
+    pub key_file: Option<PathBuf>,
+    pub garbage_delay: Duration,
+    pub upload_expiry: Duration,
 }
 
 #[derive(Debug, Clone)]
@@ -190,7 +201,11 @@ impl TryFrom<Raw> for Config {
         let listen = Some(&raw.zookeeper.listen).filter(|address| !address.is_empty());
         let listen = listen.map(|address| guarded("zookeeper.listen", address, true));
         let zookeeper = zookeeper(&raw, listen.transpose()?)?;
-        let mut all_listeners = listeners.iter().chain(&zookeeper.listener);
+        let listen = Some(&raw.s3.listen).filter(|address| !address.is_empty());
+        let listen = listen.map(|address| guarded("s3.listen", address, true));
+        let s3 = s3(&raw, listen.transpose()?)?;
+        let other_listeners = zookeeper.listener.iter().chain(&s3.listener);
+        let mut all_listeners = listeners.iter().chain(other_listeners);
         let auth = security::auth(&raw, all_listeners.any(|l| l.terms.asks()))?;
         let log_format = match raw.log.format.as_str() {
             "text" => LogFormat::Text,
@@ -226,6 +241,7 @@ impl TryFrom<Raw> for Config {
             group: group(&raw.group),
             transactions: raw.transactions.clone(),
             zookeeper,
+            s3,
             storage: StorageConfig {
                 wal_budget_bytes: s.wal_budget_bytes,
                 tail_budget_bytes: s.tail_budget_bytes,
@@ -270,9 +286,10 @@ impl Config {
         self.listeners().any(|l| l.terms.asks())
     }
 
-    /// The Kafka listeners, then the ZooKeeper listener.
+    /// The Kafka listeners, then the ZooKeeper listener, then the S3 listener.
     pub fn listeners(&self) -> impl Iterator<Item = &ListenerConfig> + Clone {
-        self.kafka.listeners.iter().chain(&self.zookeeper.listener)
+        let others = self.zookeeper.listener.iter().chain(&self.s3.listener);
+        self.kafka.listeners.iter().chain(others)
     }
 
     /// The same broker with other values for what changes while it runs; everything else stays.
@@ -300,7 +317,8 @@ impl Config {
             };
         }
         let zookeeper = zookeeper(raw, self.zookeeper.listener.as_ref().map(|l| l.addr))?;
-        if let Some(listener) = &zookeeper.listener {
+        let s3 = s3(raw, self.s3.listener.as_ref().map(|l| l.addr))?;
+        for listener in zookeeper.listener.iter().chain(&s3.listener) {
             let before = security::terms(&self.written, None)?;
             security::still_asks(&before, &listener.terms, raw, None)?;
             asked |= before.asks() || listener.terms.asks();
@@ -329,6 +347,7 @@ impl Config {
             group: group(&raw.group),
             transactions: raw.transactions.clone(),
             zookeeper,
+            s3,
             storage: StorageConfig {
                 retention_check_interval: Duration::from_millis(interval),
                 scrub_bytes_per_second: raw.storage.scrub_bytes_per_second,
@@ -366,23 +385,46 @@ fn kafka(k: &raw::Kafka, listeners: Vec<ListenerConfig>) -> Result<KafkaConfig, 
     })
 }
 
-/// The listener at `addr` has the settings that are common to all listeners.
+/// The listener that `NAME.listen` opens. It has the settings that are common to all listeners.
+fn service_listener(
+    raw: &Raw,
+    name: &str,
+    addr: SocketAddr,
+) -> Result<ListenerConfig, ConfigError> {
+    let terms = security::terms(raw, None)?;
+    let safe = raw.node.insecure || terms.are_closed();
+    not_exposed(&format!("{name}.listen"), addr, safe)?;
+    Ok(ListenerConfig {
+        name: name.into(),
+        addr,
+        advertise: None,
+        max_frame_bytes: raw.limits.max_frame_bytes,
+        terms,
+    })
+}
+
+fn s3(raw: &Raw, addr: Option<SocketAddr>) -> Result<S3Config, ConfigError> {
+    let listener = addr.map(|addr| service_listener(raw, "s3", addr));
+    let listener = listener.transpose()?;
+    let key_file = Some(&raw.s3.key_file).filter(|path| !path.is_empty());
+    if listener.is_some() && key_file.is_none() {
+        return Err(ConfigError::Security {
+            key: "s3.listen",
+            why: "the S3 endpoint needs s3.key_file: a file with the same random secret on all brokers, for \
+                  example from `openssl rand -hex 32`"
+                .into(),
+        });
+    }
+    Ok(S3Config {
+        listener,
+        key_file: key_file.map(PathBuf::from),
+        garbage_delay: Duration::from_millis(raw.s3.garbage_delay_ms),
+        upload_expiry: Duration::from_millis(raw.s3.upload_expiry_ms),
+    })
+}
+
 fn zookeeper(raw: &Raw, addr: Option<SocketAddr>) -> Result<ZooKeeperConfig, ConfigError> {
-    let listener = addr.map(|addr| {
-        let terms = security::terms(raw, None)?;
-        not_exposed(
-            "zookeeper.listen",
-            addr,
-            raw.node.insecure || terms.are_closed(),
-        )?;
-        Ok(ListenerConfig {
-            name: "zookeeper".into(),
-            addr,
-            advertise: None,
-            max_frame_bytes: raw.limits.max_frame_bytes,
-            terms,
-        })
-    });
+    let listener = addr.map(|addr| service_listener(raw, "zookeeper", addr));
     let z = &raw.zookeeper;
     Ok(ZooKeeperConfig {
         listener: listener.transpose()?,

@@ -1,10 +1,10 @@
-//! ACLs, users and quotas, which the metadata keeps.
+//! ACLs, users, access keys and quotas, which the metadata keeps.
 //!
 //! Promise: a change is made as a whole or not at all. When it is answered it counts on this broker, and on the others that
 //! it hears, unless one of them is slow.
 //! Not here: what ACLs mean (`access`).
 
-use crate::access::{Acl, QuotaChange, UserChange};
+use crate::access::{AccessKeyChange, AccessKeyError, Acl, QuotaChange, UserChange};
 use crate::cluster::handle::Cluster;
 use crate::cluster::metadata::command::{Answer, Command, Refusal};
 use crate::cluster::metadata::level::AboveLevel;
@@ -38,6 +38,8 @@ pub enum AlterAccessError {
     )]
     TooManyQuotas,
     #[error(transparent)]
+    AccessKey(#[from] AccessKeyError),
+    #[error(transparent)]
     AboveLevel(#[from] AboveLevel),
     #[error("{0}")]
     Unavailable(String),
@@ -69,10 +71,25 @@ impl ClusterState {
             return Answer::Refused(Refusal::TooManyUsers);
         }
         let users = Arc::make_mut(&mut self.users);
+        let mut lost_password = Vec::new();
         for change in changes {
+            if change.keys.is_none() && users.has(&change.user) {
+                lost_password.push(change.user.clone());
+            }
             users.change(change, secret);
         }
+        // A user is deleted by removing the last password.
+        for user in lost_password.iter().filter(|user| !users.has(user)) {
+            Arc::make_mut(&mut self.access_keys).delete_keys_of(user);
+        }
         Answer::Done
+    }
+
+    pub(in crate::cluster) fn alter_access_keys(&mut self, change: AccessKeyChange) -> Answer {
+        match Arc::make_mut(&mut self.access_keys).apply(change) {
+            Ok(()) => Answer::Done,
+            Err(error) => Answer::Refused(Refusal::AccessKey(error)),
+        }
     }
 
     pub(in crate::cluster) fn alter_quotas(&mut self, changes: Vec<QuotaChange>) -> Answer {
@@ -110,6 +127,14 @@ impl Cluster {
         let secret = format!("{:032x}", rand::random::<u128>());
         self.alter_access(Command::AlterUsers { changes, secret })
             .await
+    }
+
+    /// Creates or deletes an access key of the S3 endpoint.
+    ///
+    /// # Errors
+    /// As [`Cluster::alter_acls`], and if a new key derives from another master secret than the existing ones.
+    pub async fn alter_access_keys(&self, change: AccessKeyChange) -> Result<(), AlterAccessError> {
+        self.alter_access(Command::AlterAccessKeys(change)).await
     }
 
     /// Sets quotas, or takes them back.
@@ -153,6 +178,7 @@ impl Cluster {
             Ok(Answer::Refused(Refusal::TooManyAcls)) => Err(AlterAccessError::TooManyAcls),
             Ok(Answer::Refused(Refusal::TooManyUsers)) => Err(AlterAccessError::TooManyUsers),
             Ok(Answer::Refused(Refusal::TooManyQuotas)) => Err(AlterAccessError::TooManyQuotas),
+            Ok(Answer::Refused(Refusal::AccessKey(error))) => Err(error.into()),
             Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
             Ok(other) => Err(AlterAccessError::Unavailable(format!(
                 "unexpected answer {other:?}"
@@ -165,7 +191,7 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::{Kind, Operation, Pattern, Permission};
+    use crate::access::{AccessKey, Kind, Operation, Pattern, Permission};
 
     fn acl(name: &str) -> Acl {
         Acl {
@@ -203,6 +229,39 @@ mod tests {
         assert_eq!(alter(&mut s, &["a"], &["0"]), full);
         assert_eq!(alter(&mut s, &["1"], &["0"]), Answer::Done);
         assert_eq!(alter(&mut s, &["a"], &[]), Answer::Done);
+    }
+
+    #[test]
+    fn access_keys_are_in_snapshots_and_go_with_the_last_password_of_their_user() {
+        let mut s = ClusterState::default();
+        let keys = r#"{"salt":"","iterations":1,"stored":"","server":""}"#;
+        let password = |user: &str, mechanism: &str, set: bool| Command::AlterUsers {
+            changes: vec![UserChange {
+                user: user.into(),
+                mechanism: mechanism.into(),
+                keys: set.then(|| serde_json::from_str(keys).unwrap()),
+            }],
+            secret: "s".into(),
+        };
+        for user in ["ann", "CN=bob"] {
+            s.apply(Command::AlterAccessKeys(AccessKeyChange::Create {
+                id: user.to_uppercase(),
+                key: AccessKey {
+                    user: user.into(),
+                    created_ms: 1,
+                },
+                fingerprint: "f".into(),
+            }));
+        }
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+        s.apply(password("ann", "SCRAM-SHA-256", true));
+        s.apply(password("ann", "SCRAM-SHA-512", true));
+        s.apply(password("ann", "SCRAM-SHA-256", false));
+        s.apply(password("CN=bob", "SCRAM-SHA-256", false));
+        assert_eq!(s.access_keys.iter().count(), 2);
+        s.apply(password("ann", "SCRAM-SHA-512", false));
+        let ids: Vec<_> = s.access_keys.iter().map(|(id, _)| id).collect();
+        assert_eq!(ids, ["CN=BOB"]);
     }
 
     #[test]

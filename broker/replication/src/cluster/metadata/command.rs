@@ -5,7 +5,7 @@
 //! Not here: what a command comes to (`state` and its neighbours), and who may write it when (`features`).
 
 use super::level::{AboveLevel, FeatureLevel};
-use crate::access::{Acl, QuotaChange, UserChange};
+use crate::access::{AccessKeyChange, AccessKeyError, Acl, QuotaChange, UserChange};
 use crate::raft::DiskId;
 use logd_proto::Uuid;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,7 @@ pub enum Command {
     AlterQuotas {
         changes: Vec<QuotaChange>,
     },
+    AlterAccessKeys(AccessKeyChange),
     /// A broker is who shows a certificate with this name; absent: with the next name that it shows.
     TrustBroker {
         node: i32,
@@ -147,6 +148,8 @@ pub enum Refusal {
     TooManyUsers,
     #[error("there are too many quotas")]
     TooManyQuotas,
+    #[error(transparent)]
+    AccessKey(AccessKeyError),
     #[error("the partition was recovered meanwhile: {now} times by now")]
     Recovered { now: u32 },
     #[error("the topic's configuration is not one this version understands: {0}")]

@@ -66,6 +66,7 @@ impl Command {
             | Command::AlterUsers { .. }
             | Command::AlterQuotas { .. }
             | Command::TrustBroker { .. } => FeatureLevel::ACCESS,
+            Command::AlterAccessKeys(_) => FeatureLevel::OBJECTS,
             Command::CreateTopic(topic) => taken_since(topic.overrides.iter()),
             Command::AlterConfig { alteration, .. } => alteration.since(),
             Command::AlterBrokers(wanted) => {

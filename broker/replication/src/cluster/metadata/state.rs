@@ -10,7 +10,7 @@ use super::command::{
     UNASSIGNED, is_zero,
 };
 use super::level::FeatureLevel;
-use crate::access::{Acl, Quotas, Rules, Users};
+use crate::access::{AccessKeys, Acl, Quotas, Rules, Users};
 use crate::config::live::Said;
 use crate::config::topic::TopicConfig;
 use logd_proto::Uuid;
@@ -70,6 +70,7 @@ pub struct ClusterState {
     /// Who can log in with a password.
     pub users: Arc<Users>,
     pub quotas: Arc<Quotas>,
+    pub access_keys: Arc<AccessKeys>,
     /// The feature level that every broker understands. It never falls.
     pub features: FeatureLevel,
     names: HashMap<String, Uuid>,
@@ -116,6 +117,8 @@ struct Saved {
     users: Users,
     #[serde(default, skip_serializing_if = "Quotas::is_empty")]
     quotas: Quotas,
+    #[serde(default, skip_serializing_if = "AccessKeys::is_empty")]
+    access_keys: AccessKeys,
     #[serde(default)]
     features: FeatureLevel,
     #[serde(default)]
@@ -178,6 +181,7 @@ impl ClusterState {
             Command::AlterAcls { add, remove } => self.alter_acls(add, &remove),
             Command::AlterUsers { changes, secret } => self.alter_users(changes, &secret),
             Command::AlterQuotas { changes } => self.alter_quotas(changes),
+            Command::AlterAccessKeys(change) => self.alter_access_keys(change),
             Command::TrustBroker {
                 node,
                 identity,
@@ -281,6 +285,7 @@ impl ClusterState {
             acls: self.acls.iter().cloned().collect(),
             users: (*self.users).clone(),
             quotas: (*self.quotas).clone(),
+            access_keys: (*self.access_keys).clone(),
             features: self.features,
             generation: self.generation,
         })
@@ -315,6 +320,7 @@ impl ClusterState {
             acls: Arc::new(saved.acls.into_iter().collect()),
             users: Arc::new(saved.users),
             quotas: Arc::new(saved.quotas),
+            access_keys: Arc::new(saved.access_keys),
             features: saved.features,
             generation: saved.generation,
             ..Self::default()

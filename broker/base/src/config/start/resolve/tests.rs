@@ -142,3 +142,20 @@ fn the_zookeeper_listener_is_off_by_default_and_exposed_only_if_secured() {
         "zookeeper.listen"
     );
 }
+
+#[test]
+fn the_s3_listener_is_off_by_default_and_needs_a_key_file_and_security() {
+    assert!(with(|_| {}).unwrap().s3.listener.is_none());
+    let with_s3 = |listen: &str, key_file: &str, insecure| {
+        with(|raw| {
+            (raw.s3.listen, raw.s3.key_file) = (listen.into(), key_file.into());
+            raw.node.insecure = insecure;
+        })
+    };
+    let no_key_file = with_s3("127.0.0.1:9000", "", false).unwrap_err();
+    assert!(no_key_file.to_string().contains("s3.key_file"));
+    assert!(with_s3("127.0.0.1:9000", "s3.key", false).is_ok());
+    let exposed = with_s3("0.0.0.0:9000", "s3.key", false).unwrap_err();
+    assert_eq!(exposed.key(), "s3.listen");
+    assert!(with_s3("0.0.0.0:9000", "s3.key", true).is_ok());
+}

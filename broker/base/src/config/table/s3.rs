@@ -1,0 +1,36 @@
+//! The rows of the section `s3`.
+
+use super::row::{Applies, Row, row};
+use crate::config::topic::Kind;
+
+pub(super) const LISTEN: Row = row(
+    "s3.listen",
+    "logd.s3.listen",
+    Kind::String,
+    Applies::AtRestart,
+    "Bind address of the S3 endpoint; empty: disabled.",
+);
+
+pub(super) const KEY_FILE: Row = row(
+    "s3.key_file",
+    "logd.s3.key_file",
+    Kind::String,
+    Applies::AtRestart,
+    "File with the secret from which S3 access keys are derived; the same on all brokers.",
+);
+
+pub(super) const GARBAGE_DELAY: Row = row(
+    "s3.garbage_delay_ms",
+    "logd.s3.garbage_delay_ms",
+    Kind::Long,
+    Applies::AtRestart,
+    "The data of a deleted or replaced object is kept this long, so that downloads can finish.",
+);
+
+pub(super) const UPLOAD_EXPIRY: Row = row(
+    "s3.upload_expiry_ms",
+    "logd.s3.upload_expiry_ms",
+    Kind::Long,
+    Applies::AtRestart,
+    "An upload that is not completed within this time is aborted.",
+);
