@@ -1,0 +1,3 @@
+module logd.ci/s3load
+
+go 1.26.0
