@@ -42,7 +42,9 @@ mod unnumbered;
 
 pub use append::{AppendError, Appended, Appending, Client, ValidBatch};
 pub use batches::RecordBatches;
-pub use compaction::{Settings as CompactionSettings, keep as keep_compacted};
+pub use compaction::{
+    GarbageError, GarbageSurvey, IsGarbage, Settings as CompactionSettings, keep as keep_compacted,
+};
 pub use cursor::{ReplayCursor, ReplayCursors, StandbyState};
 pub use delete_records::DeleteRecordsError;
 pub use ending::{Decision, Ending, decide as decide_ending};
@@ -110,6 +112,9 @@ impl Leadership {
         }
     }
 }
+
+/// The one internal topic that holds users' data, which must not fill a follower's disk reserve.
+pub const OBJECT_DATA_TOPIC: &str = "__object_data";
 
 /// How long a leader that hands over waits for what is in flight.
 const SETTLE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);

@@ -11,6 +11,7 @@
 #[cfg(test)]
 mod deletion_tests;
 mod filter;
+mod garbage;
 mod keys;
 mod plan;
 mod run;
@@ -18,6 +19,8 @@ mod run;
 mod tests;
 #[cfg(test)]
 mod transactions_tests;
+
+pub use garbage::{GarbageError, GarbageSurvey, IsGarbage};
 
 use super::fates::Aborted;
 use super::replica::Clock;

@@ -13,7 +13,7 @@ use super::plan;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::record_batch::{Part, RecordStream, RecordsError, RetainError};
-use logd_storage::{BaseSegment, Kind, Log, ReadError, RewriteError, Row, SegmentInfo};
+use logd_storage::{BaseSegment, Kind, Log, ReadError, RewriteError, Rewriter, Row, SegmentInfo};
 use std::collections::HashSet;
 use std::io;
 use std::time::Duration;
@@ -212,18 +212,10 @@ impl Task<'_> {
             return Ok(());
         }
         done.bytes_written += rewriter.bytes();
-        let (durable, waits) = tokio::sync::oneshot::channel();
-        let tell = move |result| {
-            // Whoever waited may have lost patience.
-            let _ = durable.send(result);
-        };
-        rewriter.swap(clean, Box::new(tell))?;
+        swap_durably(rewriter, clean).await?;
         done.removed += removed;
         done.segments += group.len() as u64;
-        let patient = tokio::time::timeout(SWAP_PATIENCE, waits).await;
-        let told = patient.map_err(|_| io::ErrorKind::TimedOut.into());
-        let told = told.and_then(|told| told.map_err(io::Error::other));
-        told.and_then(|result| result).map_err(RunError::Swap)
+        Ok(())
     }
 
     /// A batch that was not read to its end because the run was stopped is not broken.
@@ -236,6 +228,20 @@ impl Task<'_> {
             false => RunError::Stopped,
         }
     }
+}
+
+/// Replaces the old segments with the rewritten one, and waits until that is durable.
+pub async fn swap_durably(rewriter: Rewriter, clean: bool) -> Result<(), RunError> {
+    let (durable, waits) = tokio::sync::oneshot::channel();
+    let tell = move |result| {
+        // Whoever waited may have lost patience.
+        let _ = durable.send(result);
+    };
+    rewriter.swap(clean, Box::new(tell))?;
+    let patient = tokio::time::timeout(SWAP_PATIENCE, waits).await;
+    let told = patient.map_err(|_| io::ErrorKind::TimedOut.into());
+    let told = told.and_then(|told| told.map_err(io::Error::other));
+    told.and_then(|result| result).map_err(RunError::Swap)
 }
 
 fn left_of(judge: &Judge<'_>, row: &Row, batch: &Bytes) -> Result<Left, RetainError> {

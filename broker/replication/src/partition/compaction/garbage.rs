@@ -1,0 +1,245 @@
+//! Removes batches that the owner of an internal topic has declared garbage. Unlike compaction by
+//! key, this appends nothing and rewrites only segments with much garbage, including the newest.
+//!
+//! Each replica decides for itself when to rewrite. The owner must never again need a batch that it
+//! has declared garbage.
+
+use super::run::{RunError, swap_durably};
+use super::{Pace, WaitFor};
+use crate::partition::Partition;
+use crate::raft::{off_the_loop, off_the_loop_in_steps};
+use logd_storage::{BaseSegment, Kind, ReadError, RewriteError, Row, SegmentInfo};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Index entries read at once.
+const ROWS_PER_READ: usize = 4096;
+
+/// Whether the batch with this leader epoch and base offset is garbage.
+pub type IsGarbage = Arc<dyn Fn(i32, i64) -> bool + Send + Sync>;
+
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct GarbageError(#[from] RunError);
+
+/// The committed batches of a replica.
+#[derive(Debug, Default)]
+pub struct GarbageSurvey {
+    /// The leader epoch of the last batch, and the offset behind it.
+    pub end: Option<(i32, i64)>,
+    segments: Vec<SegmentUsage>,
+}
+
+impl GarbageSurvey {
+    pub fn garbage_bytes(&self) -> u64 {
+        self.segments.iter().map(|usage| usage.garbage).sum()
+    }
+}
+
+#[derive(Debug)]
+struct SegmentUsage {
+    info: SegmentInfo,
+    garbage: u64,
+}
+
+impl SegmentUsage {
+    fn live(&self) -> u64 {
+        self.info.bytes.saturating_sub(self.garbage)
+    }
+
+    /// A rewrite then copies at most three bytes for each that it frees.
+    fn is_wasteful(&self) -> bool {
+        self.garbage > 0 && self.garbage * 4 >= self.info.bytes
+    }
+}
+
+/// The runs of segments to rewrite as one, cheapest first, since the disk may be nearly full. A
+/// wasteful segment absorbs neighbours up to `merged_bytes_max`, so small ones do not accumulate.
+fn plan(segments: &[SegmentUsage], merged_bytes_max: u64) -> Vec<Range<usize>> {
+    let mut runs: Vec<(Range<usize>, u64)> = Vec::new();
+    let is_small = |usage: &SegmentUsage| usage.live() <= merged_bytes_max / 4;
+    for (at, usage) in segments.iter().enumerate() {
+        if !usage.is_wasteful() && !is_small(usage) {
+            continue;
+        }
+        match runs.last_mut() {
+            Some((run, live)) if run.end == at && *live + usage.live() <= merged_bytes_max => {
+                run.end += 1;
+                *live += usage.live();
+            }
+            _ => runs.push((at..at + 1, usage.live())),
+        }
+    }
+    runs.retain(|(run, _)| segments[run.clone()].iter().any(SegmentUsage::is_wasteful));
+    runs.sort_by_key(|(_, live)| *live);
+    runs.into_iter().map(|(run, _)| run).collect()
+}
+
+impl Partition {
+    /// Reads only the segments' indexes.
+    ///
+    /// # Errors
+    /// If an index cannot be read.
+    pub async fn survey_garbage(
+        self: &Arc<Self>,
+        is_garbage: IsGarbage,
+    ) -> Result<GarbageSurvey, GarbageError> {
+        let partition = self.clone();
+        let survey = off_the_loop(move || partition.survey(&is_garbage)).await;
+        let survey = survey.map_err(|_| RunError::Stopped)?;
+        Ok(survey.map_err(RunError::Read)?)
+    }
+
+    /// Rewrites the segments of which a quarter is garbage, and calls `on_freed` with the bytes that
+    /// each rewrite frees. A rate of 0 is unlimited.
+    ///
+    /// # Errors
+    /// If a segment cannot be read or written. Earlier rewrites stay.
+    pub async fn remove_garbage(
+        self: &Arc<Self>,
+        is_garbage: IsGarbage,
+        bytes_per_second: u64,
+        on_freed: impl Fn(u64) + Send + 'static,
+    ) -> Result<(), GarbageError> {
+        let partition = self.clone();
+        let work = async move {
+            let segments = partition.rewritable(&is_garbage)?;
+            let merged_bytes_max = match partition.disk.space().accepting {
+                true => u64::from(partition.config().log_options().segment_bytes) / 2,
+                false => 0,
+            };
+            let runs = plan(&segments, merged_bytes_max);
+            let ends = runs
+                .iter()
+                .map(|run| segments[run.end - 1].info.next_offset);
+            if let Some(end) = ends.max() {
+                partition.move_snapshot(end).await?;
+            }
+            let pace = Pace::new(bytes_per_second);
+            for run in runs {
+                let run = &segments[run];
+                partition.rewrite_without(run, &is_garbage, &pace).await?;
+                on_freed(run.iter().map(|usage| usage.garbage).sum());
+            }
+            Ok::<(), RunError>(())
+        };
+        let outcome = off_the_loop_in_steps(work).await;
+        Ok(outcome.unwrap_or(Err(RunError::Stopped))?)
+    }
+
+    fn holds_garbage(&self, row: &Row, is_garbage: &IsGarbage) -> bool {
+        is_garbage(self.epoch_of(row.term), row.base_offset)
+    }
+
+    /// Blocks on the disk.
+    fn survey(&self, is_garbage: &IsGarbage) -> Result<GarbageSurvey, ReadError> {
+        let mut survey = GarbageSurvey::default();
+        let committed = self.offsets().high_watermark;
+        for info in self.log.segments() {
+            if info.next_offset == info.base_offset {
+                continue;
+            }
+            let (mut from, to) = (info.base_offset, info.next_offset.min(committed));
+            let mut garbage = 0;
+            while from < to {
+                let rows = self.log.rows(from, to, ROWS_PER_READ)?;
+                from = rows.last().map_or(to, Row::end_offset);
+                for row in &rows {
+                    if self.holds_garbage(row, is_garbage) {
+                        garbage += u64::from(row.length);
+                    }
+                    survey.end = Some((self.epoch_of(row.term), row.end_offset()));
+                }
+            }
+            survey.segments.push(SegmentUsage { info, garbage });
+        }
+        Ok(survey)
+    }
+
+    /// The sealed segments whose entries no live replica still needs. Seals the newest one if it is
+    /// wasteful. Blocks on the disk.
+    fn rewritable(&self, is_garbage: &IsGarbage) -> Result<Vec<SegmentUsage>, ReadError> {
+        let mut segments = self.survey(is_garbage)?.segments;
+        if segments
+            .last()
+            .is_some_and(|s| !s.info.sealed && s.is_wasteful())
+        {
+            self.log.roll();
+            segments = self.survey(is_garbage)?.segments;
+        }
+        let purged = self.log.bounds().purged.map_or(0, |entry| entry.index);
+        let limit = self.index_of_all(WaitFor::Live).max(purged);
+        let is_ready = |usage: &SegmentUsage| usage.info.sealed && usage.info.last.index <= limit;
+        Ok(segments.into_iter().take_while(is_ready).collect())
+    }
+
+    /// Blocks on the disk.
+    async fn rewrite_without(
+        &self,
+        run: &[SegmentUsage],
+        is_garbage: &IsGarbage,
+        pace: &Pace,
+    ) -> Result<(), RunError> {
+        let base = self.log.base_segments();
+        let find = |usage: &SegmentUsage| {
+            let planned = (usage.info.base_offset, usage.info.last, usage.info.bytes);
+            let mut infos = base.iter().map(BaseSegment::info);
+            let at = infos.position(|now| (now.base_offset, now.last, now.bytes) == planned)?;
+            base.get(at).cloned()
+        };
+        // A snapshot from the leader may have replaced the segments since the survey.
+        let group: Option<Vec<_>> = run.iter().map(find).collect();
+        let group = group.ok_or(RewriteError::Changed)?;
+        let mut rewriter = self.log.rewriter(&group)?;
+        for (segment, _) in group.iter().zip(run).filter(|(_, usage)| usage.live() > 0) {
+            for entry in segment.entries()? {
+                let (row, batch) = entry?;
+                let keeps = row.kind == Kind::Data && !self.holds_garbage(&row, is_garbage);
+                let copies = 1 + u64::from(keeps);
+                pace.take(copies * batch.len() as u64, &|| true).await;
+                if keeps {
+                    rewriter.push(&row, &batch, row.max_timestamp)?;
+                }
+            }
+        }
+        swap_durably(rewriter, true).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_storage::EntryId;
+
+    fn planned(segments: &[(u64, u64)], merged_bytes_max: u64) -> Vec<(usize, usize)> {
+        let usage = |&(bytes, garbage): &(u64, u64)| SegmentUsage {
+            info: SegmentInfo {
+                base_offset: 0,
+                last: EntryId { term: 1, index: 1 },
+                next_offset: 1,
+                bytes,
+                max_timestamp: 0,
+                first_timestamp: 0,
+                sealed: true,
+                clean: false,
+            },
+            garbage,
+        };
+        let segments: Vec<_> = segments.iter().map(usage).collect();
+        let runs = plan(&segments, merged_bytes_max).into_iter();
+        runs.map(|run| (run.start, run.end)).collect()
+    }
+
+    #[test]
+    fn segments_with_little_garbage_stay_and_the_cheapest_rewrite_is_first() {
+        let segments = [(100, 25), (100, 24), (100, 100), (100, 0), (5, 0), (5, 0)];
+        assert_eq!(planned(&segments, 50), [(2, 3), (0, 1)]);
+    }
+
+    #[test]
+    fn small_neighbours_are_merged_unless_the_disk_is_full() {
+        let segments = [(0, 0), (100, 100), (10, 0), (100, 70), (100, 70)];
+        assert_eq!(planned(&segments, 50), [(4, 5), (0, 4)]);
+        assert_eq!(planned(&segments, 0), [(0, 2), (3, 4), (4, 5)]);
+    }
+}
