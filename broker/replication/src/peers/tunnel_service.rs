@@ -1,4 +1,4 @@
-//! Opens and accepts tunnels. All tunnels to a peer share one HTTP/2 connection, which carries nothing else.
+//! Opens and accepts tunnels. All tunnels of one service to a peer share one HTTP/2 connection, which carries nothing else.
 
 use super::endpoint::RpcError;
 use super::server::{Service, caller_headers};
@@ -10,9 +10,12 @@ use futures_util::stream::BoxStream;
 use logd_proto::rpc::tunnel::Segment;
 use logd_proto::rpc::tunnel::tunnel_client::TunnelClient;
 use logd_proto::rpc::tunnel::tunnel_server::{Tunnel, TunnelServer};
-use std::sync::{Arc, OnceLock};
+use parking_lot::RwLock;
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
+use tonic::metadata::MetadataValue;
 use tonic::service::Routes;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
@@ -20,11 +23,14 @@ use tonic::{Request, Response, Status, Streaming};
 /// How long connecting and opening a tunnel may take together.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Names the service at the far end, from feature level 9. The ZooKeeper relay has the empty name.
+const SERVICE_HEADER: &str = "logd-tunnel-service";
+
 type Handler = Box<dyn Fn(TunnelSender, TunnelReceiver) + Send + Sync>;
 
-/// Accepts the tunnels of authenticated brokers. It refuses them until it has a handler.
+/// Accepts the tunnels of authenticated brokers. It refuses them until their service has a handler.
 #[derive(Clone, Default)]
-pub struct TunnelAcceptor(Arc<OnceLock<Handler>>);
+pub struct TunnelAcceptor(Arc<RwLock<HashMap<&'static str, Handler>>>);
 
 impl std::fmt::Debug for TunnelAcceptor {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -38,7 +44,17 @@ impl TunnelAcceptor {
         &self,
         handler: impl Fn(TunnelSender, TunnelReceiver) + Send + Sync + 'static,
     ) {
-        self.0.get_or_init(|| Box::new(handler));
+        self.set_service_handler("", handler);
+    }
+
+    /// As [`TunnelAcceptor::set_handler`], for the tunnels of [`TunnelDialer::for_service`].
+    pub fn set_service_handler(
+        &self,
+        service: &'static str,
+        handler: impl Fn(TunnelSender, TunnelReceiver) + Send + Sync + 'static,
+    ) {
+        let mut handlers = self.0.write();
+        handlers.entry(service).or_insert_with(|| Box::new(handler));
     }
 
     /// Adds the gRPC service to `routes`.
@@ -65,8 +81,12 @@ impl Tunnel for TunnelService {
         request: Request<Streaming<Segment>>,
     ) -> Result<Response<Self::OpenStream>, Status> {
         self.peers.authenticate(&request)?;
-        let handler = self.acceptor.0.get();
-        let handler = handler.ok_or_else(|| Status::unavailable("the broker is starting"))?;
+        let service = request.metadata().get(SERVICE_HEADER);
+        let service = service.map_or(Ok(""), |name| name.to_str()).ok();
+        let handlers = self.acceptor.0.read();
+        let handler = service.and_then(|name| handlers.get(name)).ok_or_else(|| {
+            Status::unavailable("the broker is starting, or was built without the service")
+        })?;
         let ((sender, receiver), outgoing, sink) = tunnel();
         tokio::spawn(sink.drain(request.into_inner()));
         handler(sender, receiver);
@@ -78,6 +98,7 @@ impl Tunnel for TunnelService {
 #[derive(Debug)]
 pub struct TunnelDialer {
     peers: Peers,
+    service: &'static str,
     channel: Mutex<Option<CachedChannel>>,
 }
 
@@ -92,8 +113,14 @@ struct CachedChannel {
 
 impl TunnelDialer {
     pub fn new(peers: Peers) -> Self {
+        Self::for_service(peers, "")
+    }
+
+    /// `service` must be visible ASCII.
+    pub fn for_service(peers: Peers, service: &'static str) -> Self {
         Self {
             peers,
+            service,
             channel: Mutex::default(),
         }
     }
@@ -138,6 +165,10 @@ impl TunnelDialer {
         let mut request = Request::new(outgoing);
         *request.metadata_mut() =
             caller_headers(&*self.peers.0.household, peer).map_err(refused)?;
+        if !self.service.is_empty() {
+            let name = MetadataValue::from_static(self.service);
+            request.metadata_mut().insert(SERVICE_HEADER, name);
+        }
         let mut client = TunnelClient::new(channel).max_decoding_message_size(SEGMENT_BYTES_MAX);
         let response = client.open(request).await;
         let response = response.map_err(|status| refused(status.message().to_owned()))?;
