@@ -60,6 +60,34 @@ pub trait Host: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Body, CallError>>;
 }
 
+impl dyn Host {
+    /// A service's topic, created if necessary. A user's topic of the same name is never taken over.
+    ///
+    /// # Errors
+    /// A message for the client, if the topic cannot be created now.
+    pub async fn ensure_topic(&self, spec: ServiceSpec) -> Result<TopicInfo, String> {
+        let (name, needed) = (spec.topic, spec.feature_level);
+        let level = self.feature_level();
+        if level < needed {
+            return Err(format!(
+                "{name} needs feature level {needed}, the cluster is at level {level}"
+            ));
+        }
+        if self.topic(name).is_none() {
+            self.create_topic(spec).await?;
+        }
+        match self.topic(name) {
+            Some(topic) if topic.internal => Ok(topic),
+            Some(_) => Err(format!(
+                "{name} exists as an ordinary topic; move its records elsewhere and delete it"
+            )),
+            None => Err(format!(
+                "{name} is not in this broker's metadata; try again"
+            )),
+        }
+    }
+}
+
 /// A broker of a real cluster.
 pub struct ClusterHost {
     pub cluster: Arc<Cluster>,

@@ -51,18 +51,31 @@ impl Runtime {
         spec: ServiceSpec,
         factory: impl Fn(i32) -> F + Send + Sync + 'static,
     ) -> Result<Arc<Service<MessageOf<F>>>, RegistrationError> {
-        match self.services.write().entry(spec.topic) {
-            Entry::Occupied(_) => {
-                return Err(RegistrationError(format!("the topic {}", spec.topic)));
-            }
-            Entry::Vacant(entry) => entry.insert(spec),
-        };
+        self.reserve_topic(spec)?;
         Ok(Service::start(
             spec,
             self.host.clone(),
             self.clock.clone(),
             factory,
         ))
+    }
+
+    /// Registers an internal topic that has no shards, so that its `client_access` applies.
+    ///
+    /// # Errors
+    /// If another service has the same topic.
+    pub fn reserve_topic(&self, spec: ServiceSpec) -> Result<(), RegistrationError> {
+        match self.services.write().entry(spec.topic) {
+            Entry::Occupied(_) => Err(RegistrationError(format!("the topic {}", spec.topic))),
+            Entry::Vacant(entry) => {
+                entry.insert(spec);
+                Ok(())
+            }
+        }
+    }
+
+    pub fn host(&self) -> &Arc<dyn Host> {
+        &self.host
     }
 
     /// As [`Runtime::register`], and serves the requests `R` that other brokers send with

@@ -125,25 +125,7 @@ impl<M: Send + 'static> Service<M> {
     /// # Errors
     /// A message for the client, if the topic cannot be created now.
     pub async fn ensure_topic(&self) -> Result<TopicInfo, String> {
-        let (name, needed) = (self.spec.topic, self.spec.feature_level);
-        let level = self.host.feature_level();
-        if level < needed {
-            return Err(format!(
-                "{name} needs feature level {needed}, the cluster is at level {level}"
-            ));
-        }
-        if self.host.topic(name).is_none() {
-            self.host.create_topic(self.spec).await?;
-        }
-        match self.host.topic(name) {
-            Some(topic) if topic.internal => Ok(topic),
-            Some(_) => Err(format!(
-                "{name} exists as an ordinary topic; move its records elsewhere and delete it"
-            )),
-            None => Err(format!(
-                "{name} is not in this broker's metadata; try again"
-            )),
-        }
+        self.host.ensure_topic(self.spec).await
     }
 
     fn partitions(&self) -> std::ops::Range<i32> {

@@ -58,7 +58,7 @@ pub struct ServiceSpec {
     /// messages wait in the bounded mailbox.
     pub backlog_max: usize,
     pub standby: StandbyPolicy,
-    /// The topic's configuration besides `cleanup.policy=compact`.
+    /// The topic's configuration. `cleanup.policy` defaults to `compact`.
     pub topic_config: &'static [(&'static str, &'static str)],
 }
 
@@ -69,8 +69,9 @@ impl ServiceSpec {
             name: self.topic.into(),
             partitions: Some((self.partitions)(config)),
             replication: Some(config.topics.default_replication_factor).filter(|r| *r > 0),
-            config: (self.topic_config.iter())
-                .chain(&[("cleanup.policy", "compact")])
+            config: [("cleanup.policy", "compact")]
+                .iter()
+                .chain(self.topic_config)
                 .map(|(name, value)| ((*name).to_owned(), Some((*value).to_owned())))
                 .collect(),
             internal: true,
