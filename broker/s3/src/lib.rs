@@ -1,3 +1,4 @@
 //! The S3 endpoint of the logd broker.
 
+pub mod index;
 pub mod store;
