@@ -15,6 +15,8 @@ pub mod api;
 pub mod authorizer;
 pub mod consumer_groups;
 pub mod coordinators;
+#[cfg(feature = "s3")]
+pub mod objects;
 pub mod transactions;
 pub mod tree;
 

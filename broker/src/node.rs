@@ -18,6 +18,8 @@ mod log_lines;
 mod log_targets;
 pub mod logging;
 mod member;
+#[cfg(feature = "s3")]
+mod objects;
 pub mod open_files;
 mod record_timestamps;
 mod rescue;
@@ -130,6 +132,8 @@ pub struct Node {
     health: Health,
     server: Server,
     coordinators: Arc<crate::coordinators::Runtime>,
+    #[cfg(feature = "s3")]
+    objects: Arc<crate::objects::ClusterObjectStore>,
     cluster: Arc<Cluster>,
     registry: Arc<Registry>,
     disk: Disk,
@@ -196,6 +200,12 @@ impl Node {
     /// The coordinator runtime, with which further services can register.
     pub fn coordinators(&self) -> &crate::coordinators::Runtime {
         &self.coordinators
+    }
+
+    /// The object store, without the S3 protocol or its permissions.
+    #[cfg(feature = "s3")]
+    pub fn object_store(&self) -> &Arc<crate::objects::ClusterObjectStore> {
+        &self.objects
     }
 
     pub fn cluster_id(&self) -> &str {

@@ -101,6 +101,8 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     open_partitions(&member, owned.rounds, &mut tasks).await;
     let coordinators = coordinators::register(&member)?;
     let local_tree = zookeeper::register(&member, &coordinators, &owned.tunnels)?;
+    #[cfg(feature = "s3")]
+    let objects = super::objects::start(&member, &coordinators, &owned.tunnels, &mut tasks)?;
     duties::of_groups(&member, &coordinators.groups, &mut tasks);
     duties::of_transactions(&coordinators.transactions, &mut tasks);
 
@@ -145,6 +147,8 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         health,
         server,
         coordinators: coordinators.runtime,
+        #[cfg(feature = "s3")]
+        objects,
         cluster: member.cluster,
         registry: member.registry,
         disk: member.disk,

@@ -90,7 +90,7 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<Claims>) -> SpecOf {
         generation: topic.generation(index),
         begins: topic.recoveries.get(&index).map_or(0, |r| r.term),
         epochs_after: topic.epochs_after,
-        internal: topic.internal,
+        internal: topic.internal && topic.name != crate::partition::OBJECT_DATA_TOPIC,
         founds: topic.founder(&cluster.view(), index) == Some(cluster.disk()),
         heard_by: heard_by.clone(),
         heard_lately_by: heard_lately_by.clone(),

@@ -39,6 +39,8 @@ mod log_dirs;
 mod many_groups;
 mod metadata_recovery;
 mod names_and_ids;
+#[cfg(feature = "s3")]
+mod object_store;
 mod permission_traps;
 mod permissions;
 mod produce_rules;

@@ -9,6 +9,7 @@
 mod access;
 mod histograms;
 mod lags;
+mod objects;
 mod process;
 mod s3;
 mod table;
@@ -19,6 +20,7 @@ mod zookeeper;
 pub use access::{
     audit_lines_lost, denied, logged_in, tls_certificate_left, tls_handshake_failed, tls_reloaded,
 };
+pub use objects::{ObjectStoreUsage, object_bytes_reclaimed, set_object_store_usage};
 pub use s3::S3Metrics;
 pub use table::{Kind, Metric, TABLE};
 pub use topics::TopicTraffic;

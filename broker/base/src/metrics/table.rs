@@ -428,6 +428,38 @@ pub const RESIDENT_BYTES: Metric = gauge(
 pub const OPEN_FDS: Metric = gauge("process_open_fds", &[], "open file descriptors");
 pub const MAX_FDS: Metric = gauge("process_max_fds", &[], "limit on open file descriptors");
 
+// The object store. Absent until its topics exist.
+pub const OBJECT_STORE_OBJECTS: Metric = gauge(
+    "logd_object_store_objects",
+    &[],
+    "objects in the index partitions that this broker leads",
+);
+pub const OBJECT_STORE_BYTES: Metric = gauge(
+    "logd_object_store_bytes",
+    &[],
+    "size of the objects in the index partitions that this broker leads, without replication",
+);
+pub const OBJECT_STORE_UPLOAD_BYTES: Metric = gauge(
+    "logd_object_store_upload_bytes",
+    &[],
+    "size of the incomplete uploads in the index partitions that this broker leads",
+);
+pub const OBJECT_STORE_INDEX_BYTES: Metric = gauge(
+    "logd_object_store_index_bytes",
+    &[],
+    "estimated memory of this broker's replicas of the object index",
+);
+pub const OBJECT_STORE_GARBAGE_BYTES: Metric = gauge(
+    "logd_object_store_garbage_bytes",
+    &[],
+    "unused chunks on this broker's disk, as of the last garbage collection",
+);
+pub const OBJECT_STORE_RECLAIMED_BYTES: Metric = counter(
+    "logd_object_store_reclaimed_bytes_total",
+    &[],
+    "disk space that garbage collection has freed on this broker",
+);
+
 // ZooKeeper. Absent unless the listener is enabled or the tree exists.
 pub const ZOOKEEPER_CONNECTIONS: Metric = gauge(
     "logd_zookeeper_connections",
@@ -606,6 +638,12 @@ pub const TABLE: &[Metric] = &[
     TRANSACTIONS_ENDED,
     TRANSACTIONS_TIMED_OUT,
     TRANSACTION_OPEN_SECONDS,
+    OBJECT_STORE_OBJECTS,
+    OBJECT_STORE_BYTES,
+    OBJECT_STORE_UPLOAD_BYTES,
+    OBJECT_STORE_INDEX_BYTES,
+    OBJECT_STORE_GARBAGE_BYTES,
+    OBJECT_STORE_RECLAIMED_BYTES,
     ZOOKEEPER_CONNECTIONS,
     ZOOKEEPER_CONNECTIONS_CLOSED,
     ZOOKEEPER_REQUESTS,

@@ -1,0 +1,200 @@
+//! Stores and fetches chunks from any broker, across changes of leaders and replicas.
+
+use super::chunk_format::{ChunkRequest, ChunkResponse, TUNNEL_SERVICE, decode_chunk};
+use super::chunk_server::{ATTEMPT_TIMEOUT, ChunkServer};
+use super::topics::{self, DATA, DATA_TOPIC};
+use crate::coordinators::TopicInfo;
+use crate::peers::{Peers, TunnelDialer};
+use crate::raft::DiskId;
+use bytes::Bytes;
+use logd_s3::index::{CHUNK_BYTES, ChunkAddress};
+use logd_s3::store::{StoreError, StoreResult};
+use parking_lot::Mutex;
+use prost::Message;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long storing or fetching one chunk may take, with all retries.
+pub const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The bytes of all chunks that this broker has sent, and that are not committed yet.
+const WRITE_BUDGET_BYTES: usize = 32 * CHUNK_BYTES;
+
+/// The chunks that all downloads together may fetch before their clients ask for them.
+const READ_AHEAD_BUDGET: usize = 32;
+
+/// The partition that a write's chunks go to, until it fails them. Keeping them together lets
+/// whole segments become garbage at once.
+pub type Placement = Arc<AtomicI32>;
+
+pub struct ChunkClient {
+    pub local: ChunkServer,
+    pub write_budget: Arc<Semaphore>,
+    pub read_ahead_budget: Arc<Semaphore>,
+    peers: Peers,
+    dialers: Mutex<HashMap<DiskId, Arc<TunnelDialer>>>,
+    turn: AtomicUsize,
+}
+
+impl ChunkClient {
+    pub fn new(local: ChunkServer, peers: Peers) -> Self {
+        Self {
+            local,
+            write_budget: Arc::new(Semaphore::new(WRITE_BUDGET_BYTES)),
+            read_ahead_budget: Arc::new(Semaphore::new(READ_AHEAD_BUDGET)),
+            peers,
+            dialers: Mutex::default(),
+            turn: AtomicUsize::new(0),
+        }
+    }
+
+    pub fn new_placement() -> Placement {
+        Arc::new(AtomicI32::new(-1))
+    }
+
+    /// Returns once the chunk is committed. An attempt with an unknown outcome leaves at most a
+    /// copy that nothing refers to.
+    pub async fn append(&self, batch: Bytes, placement: &Placement) -> StoreResult<ChunkAddress> {
+        let deadline = Instant::now() + CHUNK_TIMEOUT;
+        let (mut failed, mut is_disk_full) = (HashSet::new(), false);
+        let mut why = "no partition has a leader".to_owned();
+        while Instant::now() < deadline {
+            let preferred = placement.load(Ordering::Relaxed);
+            let Some((partition, leader)) = self.choose(self.topic()?, preferred, &failed) else {
+                if is_disk_full {
+                    return Err(StoreError::DiskFull);
+                }
+                failed.clear();
+                sleep(RETRY_BACKOFF).await;
+                continue;
+            };
+            placement.store(partition, Ordering::Relaxed);
+            let request = ChunkRequest {
+                partition,
+                read_offset: None,
+            };
+            let (response, _) = self.send(leader, request, batch.clone()).await;
+            let Some(error) = response.error else {
+                return Ok(ChunkAddress {
+                    partition,
+                    epoch: response.epoch,
+                    offset: response.offset,
+                });
+            };
+            (why, is_disk_full) = (error, is_disk_full || response.is_disk_full);
+            failed.insert(partition);
+        }
+        Err(StoreError::Unavailable(format!("{DATA_TOPIC}: {why}")))
+    }
+
+    /// A partition and its leader: the preferred one, else one that this broker leads, else any.
+    fn choose(
+        &self,
+        topic: TopicInfo,
+        preferred: i32,
+        failed: &HashSet<i32>,
+    ) -> Option<(i32, DiskId)> {
+        let host = &self.local.host;
+        let candidate = |partition: i32| {
+            let leader = host.leader(topic.id, partition)?;
+            (!failed.contains(&partition)).then_some((partition, leader.disk))
+        };
+        if let Some(found) = Some(preferred).filter(|p| *p >= 0).and_then(candidate) {
+            return Some(found);
+        }
+        let mut all: Vec<_> = (0..topic.partitions).filter_map(candidate).collect();
+        if all.iter().any(|(_, leader)| *leader == host.disk()) {
+            all.retain(|(_, leader)| *leader == host.disk());
+        }
+        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        all.get(turn.checked_rem(all.len())?).copied()
+    }
+
+    /// The chunk's bytes, from this broker's replica if that has it, otherwise from the leader.
+    pub async fn read(&self, at: ChunkAddress, key: &[u8], length: usize) -> StoreResult<Bytes> {
+        let request = ChunkRequest {
+            partition: at.partition,
+            read_offset: Some(at.offset),
+        };
+        let host = &self.local.host;
+        let (_, batch) = self.send(host.disk(), request, Bytes::new()).await;
+        if let Some(data) = decode_chunk(&batch, key, length) {
+            return Ok(data);
+        }
+        let place = format!("{DATA_TOPIC}-{}, offset {}", at.partition, at.offset);
+        let deadline = Instant::now() + CHUNK_TIMEOUT;
+        let mut why = "the partition has no leader".to_owned();
+        while Instant::now() < deadline {
+            if let Some(leader) = host.leader(self.topic()?.id, at.partition) {
+                let (response, batch) = self.send(leader.disk, request, Bytes::new()).await;
+                let Some(error) = response.error else {
+                    return decode_chunk(&batch, key, length).ok_or(StoreError::DataMissing(place));
+                };
+                why = error;
+            }
+            sleep(RETRY_BACKOFF).await;
+        }
+        Err(StoreError::Unavailable(format!("{place}: {why}")))
+    }
+
+    fn topic(&self) -> StoreResult<TopicInfo> {
+        let missing = || StoreError::Unavailable(format!("{DATA_TOPIC} does not exist"));
+        topics::find(&*self.local.host, &DATA).ok_or_else(missing)
+    }
+
+    async fn send(
+        &self,
+        to: DiskId,
+        request: ChunkRequest,
+        batch: Bytes,
+    ) -> (ChunkResponse, Bytes) {
+        let attempt = async {
+            match to == self.local.host.disk() {
+                true => Ok(self.local.serve(request, batch).await),
+                false => Box::pin(self.send_to_peer(to, request, batch)).await,
+            }
+        };
+        let outcome = timeout(ATTEMPT_TIMEOUT, attempt).await;
+        let outcome = outcome.unwrap_or_else(|_| Err("the request timed out".into()));
+        outcome.unwrap_or_else(|why| (ChunkResponse::failed(why), Bytes::new()))
+    }
+
+    async fn send_to_peer(
+        &self,
+        to: DiskId,
+        request: ChunkRequest,
+        batch: Bytes,
+    ) -> Result<(ChunkResponse, Bytes), String> {
+        let dialer = self.dialer(to);
+        let (mut sender, mut receiver) = dialer.open(to).await.map_err(|e| e.to_string())?;
+        let exchange = async {
+            sender.send(request.encode_to_vec().into()).await.ok()?;
+            sender.send(batch).await.ok()?;
+            let response = ChunkResponse::decode(receiver.recv().await?).ok()?;
+            Some((response, receiver.recv().await?))
+        };
+        let lost = || "the connection to the leader was lost".to_owned();
+        exchange.await.ok_or_else(lost)
+    }
+
+    fn dialer(&self, to: DiskId) -> Arc<TunnelDialer> {
+        let mut dialers = self.dialers.lock();
+        if !dialers.contains_key(&to) {
+            let standings = self.peers.standings();
+            dialers.retain(|peer, _| standings.borrow().contains_key(peer));
+        }
+        let new = || {
+            Arc::new(TunnelDialer::for_service(
+                self.peers.clone(),
+                TUNNEL_SERVICE,
+            ))
+        };
+        dialers.entry(to).or_insert_with(new).clone()
+    }
+}
