@@ -1,4 +1,25 @@
-//! The S3 endpoint of the logd broker.
+//! The S3 endpoint of the logd broker: S3's protocol on top of an [`store::ObjectStore`].
+//!
+//! The crate `s3s` parses requests, verifies Signature V4 and writes responses. [`Endpoint`] adds the limits and checks that
+//! it lacks. Sockets, users and ACLs are the broker's, behind the traits in [`access`].
 
+pub mod access;
 pub mod index;
 pub mod store;
+
+mod body;
+mod checksum;
+mod chunked;
+mod conditions;
+mod context;
+mod endpoint;
+mod errors;
+mod handlers;
+mod head;
+mod integrity;
+mod metadata;
+mod operations;
+mod transfer;
+
+pub use endpoint::{Answer, Endpoint};
+pub use s3s::path::check_bucket_name as is_bucket_name;

@@ -1,0 +1,53 @@
+//! Conversions that the handlers share.
+
+use crate::checksum::Checksum;
+use crate::context::RequestContext;
+use http::{HeaderMap, HeaderValue};
+use s3s::dto::{ETag, Owner};
+use s3s::{S3Response, S3Result};
+
+pub(super) type Reply<T> = S3Result<S3Response<T>>;
+
+pub(super) fn etag(value: &str) -> Option<ETag> {
+    Some(ETag::Strong(value.to_owned()))
+}
+
+/// Objects have no owner, so each requester sees itself.
+pub(super) fn owner(context: &RequestContext) -> Owner {
+    let user = context.requester.user();
+    Owner {
+        display_name: Some(user.to_owned()),
+        id: Some(user.to_owned()),
+    }
+}
+
+/// Adds nothing if no checksum is `stored`.
+pub(super) fn add_checksum_headers(headers: &mut HeaderMap, stored: &[u8], parts: usize) {
+    if let Some(checksum) = Checksum::decode(stored)
+        && let Ok(value) = checksum.to_text(parts).try_into()
+    {
+        headers.insert(checksum.algorithm.header(), value);
+        let kind = HeaderValue::from_static(checksum.kind.name());
+        headers.insert("x-amz-checksum-type", kind);
+    }
+}
+
+/// Sets the field for a stored checksum's algorithm. s3s's types have a field for each, and no common trait.
+macro_rules! with_checksum {
+    ($output:expr, $stored:expr, $parts:expr) => {{
+        use $crate::checksum::{Algorithm, Checksum};
+        let mut output = $output;
+        if let Some(checksum) = Checksum::decode($stored) {
+            let field = match checksum.algorithm {
+                Algorithm::Crc32 => &mut output.checksum_crc32,
+                Algorithm::Crc32c => &mut output.checksum_crc32c,
+                Algorithm::Crc64Nvme => &mut output.checksum_crc64nvme,
+                Algorithm::Sha1 => &mut output.checksum_sha1,
+                Algorithm::Sha256 => &mut output.checksum_sha256,
+            };
+            *field = Some(checksum.to_text($parts));
+        }
+        output
+    }};
+}
+pub(super) use with_checksum;
