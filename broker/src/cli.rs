@@ -97,6 +97,10 @@ pub struct Flags {
     pub advertise: Option<String>,
     #[arg(long, value_name = "HOST:PORT", global = true, help = meaning("zookeeper.listen"))]
     pub zookeeper_listen: Option<String>,
+    #[arg(long, value_name = "HOST:PORT", global = true, help = meaning("s3.listen"))]
+    pub s3_listen: Option<String>,
+    #[arg(long, value_name = "FILE", global = true, help = meaning("s3.key_file"))]
+    pub s3_key_file: Option<String>,
     #[arg(long, value_name = "HOST:PORT,...", global = true,
         help = format!("{}; comma-separated, or repeat the flag", meaning("node.seeds")))]
     pub seed: Vec<String>,
@@ -128,6 +132,8 @@ impl Flags {
                 "--zookeeper-listen",
                 &self.zookeeper_listen,
             ),
+            ("s3.listen", "--s3-listen", &self.s3_listen),
+            ("s3.key_file", "--s3-key-file", &self.s3_key_file),
             ("node.seeds", "--seed", &seeds),
             ("node.insecure", "--insecure", &insecure),
         ];

@@ -7,7 +7,10 @@ pub mod embedded;
 pub mod node;
 
 pub mod admin;
+pub mod http;
 pub mod operator;
+#[cfg(feature = "s3")]
+pub mod s3;
 pub mod server;
 pub mod zookeeper;
 

@@ -23,6 +23,8 @@ mod objects;
 pub mod open_files;
 mod record_timestamps;
 mod rescue;
+#[cfg(feature = "s3")]
+mod s3;
 mod seeds;
 pub mod service;
 mod start;
@@ -37,7 +39,9 @@ pub use rescue::{RecoverError, recover_metadata};
 
 use crate::admin::{Health, Phase};
 use crate::cluster::{self, Cluster};
-use crate::config::start::{Config, Terms};
+use crate::config::address::join_host_port;
+use crate::config::start::{Config, Terms, TlsMode};
+use crate::http::HttpServer;
 use crate::metrics;
 use crate::partition::Registry;
 use crate::server::{BindError, Server};
@@ -73,6 +77,14 @@ pub enum StartError {
     },
     #[error("admin.token_file {path}: {source}")]
     Token { path: PathBuf, source: io::Error },
+    #[error("s3.key_file {path}: {source}")]
+    S3KeyFile { path: PathBuf, source: io::Error },
+    #[error("the S3 endpoint cannot start its threads: {0}")]
+    S3Threads(io::Error),
+    #[error(
+        "s3.listen is set, but this logd was built without the cargo feature `s3`; unset it, or use a default build"
+    )]
+    S3NotBuilt,
     #[error("TLS cannot be used: {0}")]
     Tls(#[from] crate::tls::TlsError),
     #[error("this broker cannot join its cluster: {0}")]
@@ -97,6 +109,9 @@ impl StartError {
             | StartError::Service(_)
             | StartError::Task(_)
             | StartError::Token { .. }
+            | StartError::S3KeyFile { .. }
+            | StartError::S3Threads(_)
+            | StartError::S3NotBuilt
             | StartError::Tls(_) => false,
         }
     }
@@ -119,10 +134,25 @@ pub struct Bound {
     pub kafka: Vec<BoundListener>,
     /// `None` unless `zookeeper.listen` is set.
     pub zookeeper: Option<BoundListener>,
+    /// `None` unless `s3.listen` is set.
+    pub s3: Option<BoundListener>,
     pub admin: SocketAddr,
     pub rpc: SocketAddr,
     /// The certificate's name for this broker, where brokers speak TLS.
     pub rpc_host: Option<String>,
+}
+
+impl Bound {
+    /// The URL that S3 clients are given, by the TLS mode at the start.
+    pub fn s3_endpoint(&self) -> Option<String> {
+        let listener = self.s3.as_ref()?;
+        let scheme = match listener.terms.tls {
+            TlsMode::Off => "http",
+            TlsMode::Optional | TlsMode::On => "https",
+        };
+        let (host, port) = &listener.advertised;
+        Some(format!("{scheme}://{}", join_host_port(host, *port)))
+    }
 }
 
 /// A running broker.
@@ -131,6 +161,7 @@ pub struct Node {
     bound: Bound,
     health: Health,
     server: Server,
+    s3: Option<HttpServer>,
     coordinators: Arc<crate::coordinators::Runtime>,
     #[cfg(feature = "s3")]
     objects: Arc<crate::objects::ClusterObjectStore>,
@@ -246,6 +277,10 @@ impl Node {
     async fn wind_down(mut self, deadline: Duration) {
         let begun = Instant::now();
         self.health.set(Phase::Draining);
+        // First, while this broker still leads the partitions that its uploads write to.
+        if let Some(s3) = self.s3.take() {
+            s3.drain(deadline / 3).await;
+        }
         cluster::hand_over_all(&self.cluster, deadline / 3).await;
         self.stopping.send_replace(true);
         self.server

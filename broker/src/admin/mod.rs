@@ -11,6 +11,7 @@ mod port;
 pub use guard::{Guard, read_token};
 pub use health::{Health, Phase};
 
+use crate::http::HttpListener;
 use crate::tls::Certificates;
 use axum::Router;
 use axum::extract::State;
@@ -21,13 +22,16 @@ use axum::routing::get;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use tokio::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long answers may take to be read when the broker stops.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A bound admin socket.
 #[derive(Debug)]
 pub struct AdminListener {
-    socket: TcpListener,
-    address: SocketAddr,
+    listener: HttpListener,
     guard: Guard,
     certificates: Option<Certificates>,
 }
@@ -36,11 +40,8 @@ impl AdminListener {
     /// # Errors
     /// If the address is taken or not ours.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
-        let socket = TcpListener::bind(address).await?;
-        let address = socket.local_addr()?;
         Ok(Self {
-            socket,
-            address,
+            listener: HttpListener::bind(address).await?,
             guard: Guard::default(),
             certificates: None,
         })
@@ -57,13 +58,17 @@ impl AdminListener {
     }
 
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.listener.address()
     }
 
     /// Answers until `stop` resolves.
     pub async fn serve(self, health: Health, stop: impl Future<Output = ()>) {
-        let router = router(health, self.guard);
-        port::serve(self.socket, self.certificates, router, stop).await;
+        let server = self.listener.serve(Arc::new(port::AdminSite {
+            router: router(health, self.guard),
+            certificates: self.certificates,
+        }));
+        stop.await;
+        server.drain(DRAIN_TIMEOUT).await;
     }
 }
 

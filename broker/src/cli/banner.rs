@@ -47,6 +47,9 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
         };
         line("zookeeper", format!("{}{}", l.address, tls.told()));
     }
+    if let Some(endpoint) = facts.bound.s3_endpoint() {
+        line("s3", endpoint);
+    }
     line(
         "admin",
         format!(
@@ -96,6 +99,7 @@ mod tests {
                 terms: Terms::OPEN,
             }],
             zookeeper: None,
+            s3: None,
             admin: "127.0.0.1:9644".parse().unwrap(),
             rpc: "127.0.0.1:9645".parse().unwrap(),
             rpc_host: None,

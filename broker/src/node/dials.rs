@@ -96,7 +96,9 @@ impl Dials {
         watch::Receiver<Arc<Admission>>,
         watch::Receiver<ConnectionLimits>,
     )> {
-        let kafka_listeners = self.services.settings.now().config.kafka.listeners.len();
+        let config = &self.services.settings.now().config;
+        let kafka_listeners = config.kafka.listeners.len();
+        config.zookeeper.listener.as_ref()?;
         self.admissions()
             .zip(self.connections())
             .nth(kafka_listeners)

@@ -147,6 +147,12 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
                 .map_or_else(String::new, |l| l.address.to_string()),
             "The bound address of the listener for ZooKeeper clients; empty if it is disabled.",
         ),
+        given(
+            "logd.s3.endpoint",
+            Kind::String,
+            bound.s3_endpoint().unwrap_or_default(),
+            "The URL of this broker's S3 endpoint; empty if it is disabled.",
+        ),
     ];
     Identity {
         described: described.into(),
@@ -190,6 +196,7 @@ mod tests {
                 terms: Terms::OPEN,
             }],
             zookeeper: None,
+            s3: None,
             admin: address,
             rpc: address,
             rpc_host: None,

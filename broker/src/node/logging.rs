@@ -7,6 +7,7 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use tracing::warn;
+use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, fmt, reload};
@@ -35,6 +36,13 @@ fn filter(level: &str) -> Result<EnvFilter, LevelError> {
         level: level.to_owned(),
         why: e.to_string(),
     })
+}
+
+/// s3s logs whole requests with their credentials, and the correct signature of a request that has a wrong one. No level may
+/// turn that on.
+fn without_s3s() -> Targets {
+    let all = Targets::new().with_default(LevelFilter::TRACE);
+    all.with_target("s3s", LevelFilter::OFF)
 }
 
 /// Why a process cannot log as it was told.
@@ -71,7 +79,7 @@ pub fn start(config: &Config) -> Result<(), LogError> {
         })
     });
     tracing_subscriber::registry()
-        .with(lines.with_filter(level))
+        .with(lines.with_filter(level.and(without_s3s())))
         .with(audit.transpose()?)
         .init();
     let level = Level {

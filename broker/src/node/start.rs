@@ -6,6 +6,8 @@ use super::certificate_check::CertificateCheck;
 use super::dials::{self, Dials};
 use super::disk::{Failed, open_disk, room_on, spare_on, watch_room};
 use super::member::Member;
+#[cfg(feature = "s3")]
+use super::s3;
 use super::stored_config::initial_rpc_tls;
 use super::vitals::vitals;
 use super::{
@@ -49,6 +51,8 @@ struct Ports {
     rpc: RpcListener,
     kafka: Vec<Listener>,
     zookeeper: Option<Listener>,
+    #[cfg(feature = "s3")]
+    s3: s3::S3Port,
     certificates: Option<Certificates>,
     security: Option<Security>,
     rpc_mode: watch::Sender<TlsMode>,
@@ -83,6 +87,8 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         rpc,
         kafka,
         zookeeper,
+        #[cfg(feature = "s3")]
+        s3,
         certificates,
         security,
         rpc_mode,
@@ -118,7 +124,8 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     };
     let services = kafka_ports::services(&member.config, services, stopping.subscribe());
     let as_now = &member.settings.now().config;
-    let listeners = bound.kafka.iter_mut().chain(&mut bound.zookeeper);
+    let others = bound.zookeeper.iter_mut().chain(&mut bound.s3);
+    let listeners = bound.kafka.iter_mut().chain(others);
     for (bound, listener) in listeners.zip(as_now.listeners()) {
         bound.terms = listener.terms.clone();
     }
@@ -139,6 +146,16 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let tree = local_tree.tree.clone();
     let port = zookeeper::serve(zookeeper, &member, local_tree, shared, &mut tasks)?;
     let sampling = [sampling, zookeeper::sample(&member, tree, port)];
+    #[cfg(feature = "s3")]
+    let s3 = s3.serve(
+        &member,
+        objects.clone(),
+        &owned.control,
+        &limits,
+        certificates.as_ref(),
+    )?;
+    #[cfg(not(feature = "s3"))]
+    let s3 = None;
     tasks.spawn(dials.follow(member.cluster.clone(), owned.keeper));
     health.set(Phase::Ready);
     metrics::set_ready(true);
@@ -146,6 +163,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         bound,
         health,
         server,
+        s3,
         coordinators: coordinators.runtime,
         #[cfg(feature = "s3")]
         objects,
@@ -165,6 +183,9 @@ async fn bind_ports(
     health: Health,
     tasks: &mut JoinSet<()>,
 ) -> Result<Ports, StartError> {
+    if cfg!(not(feature = "s3")) && config.s3.listener.is_some() {
+        return Err(StartError::S3NotBuilt);
+    }
     let stop = watch::channel(false).0;
     let opened = config.tls.clone().map(CertificateKeeper::open);
     let (reloader, certificates) = opened.transpose()?.unzip();
@@ -194,9 +215,14 @@ async fn bind_ports(
     let (listeners, kafka) = kafka_ports::bind(&config.kafka.listeners, certificates.as_ref())?;
     let (mut zookeeper, mut zookeeper_bound) =
         kafka_ports::bind(config.zookeeper.listener.as_slice(), certificates.as_ref())?;
+    #[cfg(feature = "s3")]
+    let (s3, s3_bound) = s3::bind(config, certificates.as_ref(), &kafka).await?;
+    #[cfg(not(feature = "s3"))]
+    let s3_bound = None;
     let bound = Bound {
         kafka,
         zookeeper: zookeeper_bound.pop(),
+        s3: s3_bound,
         admin,
         rpc: rpc.address(),
         rpc_host,
@@ -214,6 +240,8 @@ async fn bind_ports(
         rpc,
         kafka: listeners,
         zookeeper: zookeeper.pop(),
+        #[cfg(feature = "s3")]
+        s3,
         certificates,
         security,
         rpc_mode,

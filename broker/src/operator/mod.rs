@@ -8,10 +8,14 @@ mod describe;
 mod partitions;
 mod permit;
 mod recover;
+#[cfg(feature = "s3")]
+mod s3;
 mod security;
 mod status;
 
 pub use permit::{Needed, Permit};
+#[cfg(feature = "s3")]
+pub use s3::S3Parts;
 pub use security::Doorkeeper;
 
 use crate::cluster::{Cluster, ClusterState, Duty, Move, Topic, TopicId};
@@ -32,6 +36,8 @@ pub struct Control {
     ready: Arc<OnceLock<Ready>>,
     search: Arc<watch::Sender<api::Search>>,
     doorkeeper: Arc<OnceLock<Doorkeeper>>,
+    #[cfg(feature = "s3")]
+    s3: Arc<OnceLock<S3Parts>>,
 }
 
 /// How the broker looks up what it knows of its machine.
@@ -54,7 +60,10 @@ struct Ready {
 
 impl Control {
     pub fn routes(&self) -> Routes {
-        Routes::new(AdminServer::new(self.clone()))
+        let routes = Routes::new(AdminServer::new(self.clone()));
+        #[cfg(feature = "s3")]
+        let routes = routes.add_service(s3::S3AdminServer::new(self.clone()));
+        routes
     }
 
     /// From here on it answers.

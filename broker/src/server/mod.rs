@@ -21,7 +21,7 @@ mod visitors;
 pub use connection::ConnectionLimits;
 pub use deadlines::Patience;
 pub use entrance::Entrance;
-pub use limits::Limits;
+pub use limits::{Limits, Place};
 pub use listener::{BindError, Listener, Server, tls_client};
 pub use visitors::{Visit, Visitor, Visitors};
 

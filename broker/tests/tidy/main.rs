@@ -35,6 +35,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "config",
             "consumer_groups",
             "coordinators",
+            "http",
             "login",
             "metrics",
             "objects",
@@ -42,6 +43,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "partition",
             "peers",
             "raft",
+            "s3",
             "server",
             "tls",
             "transactions",
@@ -49,7 +51,21 @@ const EDGES: &[(&str, &[&str])] = &[
             "zookeeper",
         ],
     ),
-    ("admin", &["metrics", "tls"]),
+    ("admin", &["http", "metrics", "tls"]),
+    (
+        "s3",
+        &[
+            "access",
+            "authorizer",
+            "cluster",
+            "config",
+            "http",
+            "metrics",
+            "server",
+            "tls",
+        ],
+    ),
+    ("http", &["tls"]),
     (
         "server",
         &["access", "api", "config", "login", "metrics", "tls"],
@@ -109,7 +125,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("tree", &["cluster", "coordinators", "partition"]),
     ("authorizer", &["access", "cluster", "config", "metrics"]),
-    ("operator", &["access", "cluster", "partition", "peers"]),
+    (
+        "operator",
+        &["access", "cluster", "config", "partition", "peers"],
+    ),
     (
         "consumer_groups",
         &[

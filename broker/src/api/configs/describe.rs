@@ -24,6 +24,9 @@ const ADMIN_ADDRESS: &str = "logd.operators.address";
 /// Like the addresses in Metadata, it needs no permission: its users may have none outside the tree.
 const ZOOKEEPER_ADDRESS: &str = "logd.zookeeper.address";
 
+/// Needs no permission either: its users may have none outside buckets.
+const S3_ENDPOINT: &str = "logd.s3.endpoint";
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DescribeConfigsError {
     #[error("this needs DescribeConfigs on it, which you do not have")]
@@ -63,7 +66,7 @@ pub fn describe(
         let needed = guarded(kind, name);
         // Describe on the cluster authorizes the admin API, which lists this address for every broker.
         let allowed = match only_broker_key(resource) {
-            Some(ZOOKEEPER_ADDRESS) => true,
+            Some(ZOOKEEPER_ADDRESS | S3_ENDPOINT) => true,
             Some(ADMIN_ADDRESS) => services.may_by_any(
                 context,
                 &[

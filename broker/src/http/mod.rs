@@ -1,0 +1,16 @@
+//! The HTTP/1.1 server of the admin port and the S3 endpoint: TLS, limits, deadlines and shutdown.
+//!
+//! Promise: a connection is never closed to make room while a request is in progress on it, and idle connections never keep
+//! a client out. Every wait for a client has a deadline.
+//! Not here: what requests mean, and who may send them.
+
+mod connection;
+mod listener;
+mod site;
+mod stall;
+#[cfg(test)]
+mod tests;
+
+pub use listener::{HttpListener, HttpServer};
+pub use site::{Client, RequestHandler, Site, SiteLimits, TlsPolicy};
+pub use stall::{RequestBody, StallLimit};
