@@ -49,6 +49,8 @@ mod quota_requests;
 mod racks;
 mod real_client;
 mod retention;
+#[cfg(feature = "s3")]
+mod s3;
 mod secure_cluster;
 mod secure_files;
 mod secure_peer_certificates;

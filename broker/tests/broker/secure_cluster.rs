@@ -41,6 +41,11 @@ pub fn client(brokers: &[SocketAddr], folder: Option<&Path>) -> Client {
 
 /// An operator's tool, with a certificate.
 pub async fn operator(folder: &Path, to: SocketAddr) -> AdminClient<Channel> {
+    AdminClient::new(channel(folder, to).await)
+}
+
+/// A gRPC connection with a certificate.
+pub async fn channel(folder: &Path, to: SocketAddr) -> Channel {
     let tls: Tls = tls(folder);
     let connect = move |_: Uri| {
         let tls = tls.clone();
@@ -51,7 +56,7 @@ pub async fn operator(folder: &Path, to: SocketAddr) -> AdminClient<Channel> {
     };
     let endpoint = Endpoint::from_shared(format!("http://{to}")).expect("an address");
     let channel = endpoint.connect_with_connector(tower::service_fn(connect));
-    AdminClient::new(channel.await.expect("it accepts"))
+    channel.await.expect("it accepts")
 }
 
 pub fn code<T>(answer: Result<T, Status>) -> Code {

@@ -8,7 +8,7 @@ mod one_broker;
 mod permissions;
 mod private_topic;
 mod relay;
-mod secured;
+pub mod secured;
 
 use crate::common::members::{Member, place, until_seen};
 use crate::common::{Broker, free_port};
