@@ -3,6 +3,7 @@ answer in a real Prometheus, and no alert fires on a healthy broker. promtool ru
 dashboard_values.py then checks the panels' values on a failing cluster.
 """
 
+import http.client
 import pathlib
 import re
 import socket
@@ -170,6 +171,16 @@ def zookeeper_mode(port):
         return re.search(r"Mode: (\w+)", connection.makefile().read())
 
 
+def s3_put(port, path, body=b""):
+    """Sends an unsigned PUT. Returns whether the bucket or object exists afterwards."""
+    connection = http.client.HTTPConnection(brokers.HOST, port, timeout=30)
+    try:
+        connection.request("PUT", path, body)
+        return connection.getresponse().status in (200, 409)
+    finally:
+        connection.close()
+
+
 def settled_names(admin, within=20):
     """What is exposed as soon as all that is asked for is, or at the end: some is sampled every few seconds only."""
     wanted = {name for _, expression in queries() for name, _ in promql.reads(expression)[0]} - OF_PROMETHEUS.keys()
@@ -229,10 +240,14 @@ def main():
     settings |= {"LOGD_AUTH__MECHANISMS": "SCRAM-SHA-256", "LOGD_AUTH__REQUIRED": "false", "LOGD_AUTH__ACLS": "log"}
     zookeeper = brokers.free_port()
     settings |= {"LOGD_ZOOKEEPER__LISTEN": f"{brokers.HOST}:{zookeeper}"}
+    s3, s3_key = brokers.free_port(), authority.folder / "s3.key"
+    s3_key.write_text("k" * 32)
+    settings |= {"LOGD_S3__LISTEN": f"{brokers.HOST}:{s3}", "LOGD_S3__KEY_FILE": str(s3_key)}
     broker = brokers.make(options, settings=settings).start()
     try:
         admin = admin_address(broker)
         until(30, "the tree has a leader", lambda: zookeeper_mode(zookeeper))
+        until(30, "an object is stored", lambda: s3_put(s3, "/seen") and s3_put(s3, "/seen/object", b"value"))
         with Traffic(broker), Prometheus(binaries, broker.home, [admin]) as prometheus:
             until(10, "the traffic is counted", lambda: "refused_total{" in get(f"http://{admin}/metrics"))
             exposed = settled_names(admin)

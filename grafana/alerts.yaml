@@ -194,3 +194,27 @@ groups:
           summary: "Writes to the ZooKeeper tree are refused"
           description: "Creates and sets fail, so no lock can be acquired. The tree is at its memory limit, or the leader's disk is full."
           runbook: "docs/alerts.md#logdzookeeperwritesrefused"
+
+      # 501 is the answer to an unsupported operation. A failover stays in the range for two minutes.
+      - alert: LogdS3RequestsFailing
+        expr: >-
+          (
+            sum by (job) (rate(logd_s3_requests_total{job="logd",status=~"500|503|507"}[2m]))
+            /
+            sum by (job) (rate(logd_s3_requests_total{job="logd"}[2m]))
+          ) > 0.05
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of S3 requests fail with a server error"
+          description: "Clients may be unable to store or read objects. `logctl cluster health` shows whether __object_index and __object_data have leaders and disk space."
+          runbook: "docs/alerts.md#logds3requestsfailing"
+
+      - alert: LogdObjectIndexLarge
+        expr: max by (job) (logd_object_store_index_bytes{job="logd"}) > 0.8 * 2 * 2^30
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The object index uses {{ $value | humanize1024 }}B of a broker's memory"
+          description: "Uploads are refused when a partition of __object_index reaches 2 GiB. `logctl bucket list` shows which buckets have the most objects."
+          runbook: "docs/alerts.md#logdobjectindexlarge"

@@ -305,3 +305,37 @@ tests:
               description: "Creates and sets fail, so no lock can be acquired. The tree is at its memory limit, or the leader's disk is full."
               runbook: docs/alerts.md#logdzookeeperwritesrefused
       - { alertname: LogdZooKeeperWritesRefused, eval_time: 25m }
+
+  - name: S3 fails over while a client tries unsupported operations, and later a disk is full
+    interval: 1m
+    input_series:
+      - { series: 'logd_s3_requests_total{job="logd",instance="a",status="200"}', values: "0+60x25" }
+      - { series: 'logd_s3_requests_total{job="logd",instance="a",status="501"}', values: "0+30x25" }
+      - { series: 'logd_s3_requests_total{job="logd",instance="a",status="503"}', values: "0 0 50x23" }
+      - { series: 'logd_s3_requests_total{job="logd",instance="a",status="507"}', values: "0x10 30+30x14" }
+    alert_rule_test:
+      - { alertname: LogdS3RequestsFailing, eval_time: 4m }
+      - { alertname: LogdS3RequestsFailing, eval_time: 9m }
+      - alertname: LogdS3RequestsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: critical }
+            exp_annotations:
+              summary: "25% of S3 requests fail with a server error"
+              description: "Clients may be unable to store or read objects. `logctl cluster health` shows whether __object_index and __object_data have leaders and disk space."
+              runbook: docs/alerts.md#logds3requestsfailing
+
+  - name: the object index grows towards its limit
+    interval: 1m
+    input_series:
+      - { series: 'logd_object_store_index_bytes{job="logd",instance="a"}', values: "1073741824x19 1879048192x20" }
+    alert_rule_test:
+      - { alertname: LogdObjectIndexLarge, eval_time: 19m }
+      - alertname: LogdObjectIndexLarge
+        eval_time: 38m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: warning }
+            exp_annotations:
+              summary: "The object index uses 1.75GiB of a broker's memory"
+              description: "Uploads are refused when a partition of __object_index reaches 2 GiB. `logctl bucket list` shows which buckets have the most objects."
+              runbook: docs/alerts.md#logdobjectindexlarge
