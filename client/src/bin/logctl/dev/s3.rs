@@ -10,9 +10,7 @@ use tonic::Code;
 use super::layout::{ADMIN, Home, local};
 use super::secure;
 use super::state::Cluster;
-use super::up::READY_WITHIN;
 use crate::ca;
-use crate::context::Context;
 use crate::failure::Failure;
 use crate::object::connect::DEFAULT_REGION;
 use crate::operator::{Operator, Refused};
@@ -41,14 +39,14 @@ pub fn settings(home: &Home, port: u16) -> Result<[(&'static str, String); 2], F
 
 /// Returns the shell command that sets up S3 clients, and saves it. `None` if the cluster has no S3 ports.
 pub async fn environment(
-    context: &Context,
     home: &Home,
     cluster: &Cluster,
+    within: Duration,
 ) -> Result<Option<String>, Failure> {
     let Some(endpoints) = cluster.s3() else {
         return Ok(None);
     };
-    let (id, secret) = access_key(context, home, cluster).await?;
+    let (id, secret) = access_key(home, cluster, within).await?;
     let endpoint = endpoints.split(',').next().unwrap_or_default();
     let mut command = format!(
         "export AWS_ENDPOINT_URL={endpoint} AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={secret} \
@@ -64,9 +62,9 @@ pub async fn environment(
 
 /// The saved key if the cluster still has it, otherwise a new one.
 async fn access_key(
-    context: &Context,
     home: &Home,
     cluster: &Cluster,
+    within: Duration,
 ) -> Result<(String, String), Failure> {
     let saved = fs::read_to_string(home.s3_environment()).unwrap_or_default();
     let value = |name| {
@@ -80,7 +78,7 @@ async fn access_key(
         false => USER.to_owned(),
     };
     let addresses = cluster.nodes.iter().map(|node| local(node.ports.rpc));
-    let (begun, within) = (Instant::now(), context.timeout_or(READY_WITHIN));
+    let begun = Instant::now();
     let mut operator = Operator::at(addresses.collect(), within, secure::tls(home, cluster)?);
     loop {
         let attempt = async {

@@ -167,7 +167,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
     bring_up(context, &home, &logd, &mut cluster, &down).await?;
     let mut up = came_up(&home, &cluster).await?;
-    if let Some(export) = super::s3::environment(context, &home, &cluster).await? {
+    let within = context.timeout_or(READY_WITHIN);
+    if let Some(export) = super::s3::environment(&home, &cluster, within).await? {
         let upload =
             "logctl bucket create demo && echo hello | logctl object put - s3://demo/hello";
         up.next.splice(1..1, [export, upload.to_owned()]);

@@ -1,6 +1,7 @@
 //! Signs S3 requests, retries them across the endpoints, and explains S3's errors.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -162,7 +163,7 @@ pub struct S3Client {
     /// The turn of the last attempt that succeeded.
     preferred: AtomicUsize,
     /// Until a server has answered, each endpoint is tried only once, so that a wrong address shows at once.
-    was_answered: AtomicBool,
+    was_answered: Arc<AtomicBool>,
     tls: Option<Tls>,
     credentials: Option<Credentials>,
     region: String,
@@ -181,7 +182,7 @@ impl S3Client {
         Self {
             endpoints,
             preferred: AtomicUsize::new(0),
-            was_answered: AtomicBool::new(false),
+            was_answered: Arc::default(),
             tls,
             credentials,
             region: region.to_owned(),
@@ -259,10 +260,19 @@ impl S3Client {
         let url = self.url(request, retry.turn).map_err(HttpError::Invalid)?;
         tracing::debug!(method = %request.method, location = %request.location, at = http::address(&url), "S3 request");
         let (tls, stall_limit) = (self.tls.as_ref(), self.retry_for / 2);
+        let was_answered = self.was_answered.clone();
+        let on_answer = move || was_answered.store(true, Ordering::Relaxed);
         let (headers, body) = (&request.headers, &request.body);
-        let mut response =
-            http::send(request.method, &url, headers, body, tls, stall_limit).await?;
-        self.was_answered.store(true, Ordering::Relaxed);
+        let mut response = http::send(
+            request.method,
+            &url,
+            headers,
+            body,
+            tls,
+            stall_limit,
+            on_answer,
+        )
+        .await?;
         if response.status.is_success() {
             self.preferred.store(retry.turn, Ordering::Relaxed);
             return Ok(response);
@@ -379,7 +389,7 @@ impl S3Client {
         Some(match (status, code) {
             (_, "NoSuchBucket") => format!("create it with `logctl bucket create {bucket}`"),
             (_, "NoSuchKey") => format!("`logctl object ls -r {bucket}` lists the keys"),
-            (403, _) if self.credentials.is_none() => {
+            (_, "AccessDenied") if self.credentials.is_none() => {
                 "the request was unsigned: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, which \
                  `logctl user key create` prints"
                     .to_owned()

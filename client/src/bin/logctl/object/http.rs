@@ -97,6 +97,7 @@ pub fn address(url: &Url) -> String {
 }
 
 /// Sends a request and returns when the response's headers have arrived. Redirects are not followed.
+/// `on_answer` is called for the response, and for a `100 Continue` before it.
 pub async fn send(
     method: Method,
     url: &Url,
@@ -104,6 +105,7 @@ pub async fn send(
     body: &Bytes,
     tls: Option<&Tls>,
     stall_limit: Duration,
+    on_answer: impl Fn() + Clone + Send + Sync + 'static,
 ) -> Result<Response, HttpError> {
     let mut request = hyper::Request::builder()
         .method(method.to_str())
@@ -124,7 +126,11 @@ pub async fn send(
     let frames = frames(body.clone(), may_continue.clone(), wait, progress.clone());
     let request = request.body(frames);
     let mut request = request.map_err(|error| HttpError::Invalid(error.to_string()))?;
-    hyper::ext::on_informational(&mut request, move |_| may_continue.notify_one());
+    let on_continue = on_answer.clone();
+    hyper::ext::on_informational(&mut request, move |_| {
+        on_continue();
+        may_continue.notify_one();
+    });
 
     let stream = connect(url, tls, stall_limit).await?;
     let (mut sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
@@ -135,6 +141,7 @@ pub async fn send(
         response = sender.send_request(request) => response?.into_parts(),
         () = watchdog => return Err(stalled(stall_limit)),
     };
+    on_answer();
     Ok(Response {
         status: head.status,
         headers: head.headers,

@@ -179,6 +179,7 @@ pub async fn run(
         upload.run(input.into_parts(part_bytes), part_bytes),
     )
     .await;
+    let size_bytes = upload.progress.position();
     upload.progress.finish_and_clear();
     if result.is_err() {
         let aborted = tokio::select! {
@@ -190,8 +191,7 @@ pub async fn run(
             context.out.warn(text);
         }
     }
-    let (etag, size_bytes) = (result?, upload.progress.position());
-    Transfer::new(&location, size_bytes, etag).report(context.out, "uploaded")
+    Transfer::new(&location, size_bytes, result?).report(context.out, "uploaded")
 }
 
 struct Upload<'a> {
