@@ -100,8 +100,9 @@ fn free_base_port() -> u16 {
             first.wrapping_add(TAKEN.fetch_add(NODES, Ordering::Relaxed)) % BASES.len() as u16;
         let base = BASES.start + offset;
         let nodes = 0..NODES;
-        let mut ports =
-            nodes.flat_map(|n| [n, 552 + 10 * n, 553 + 10 * n, 554 + 10 * n].map(|at| base + at));
+        let mut ports = nodes.flat_map(|n| {
+            [n, 552 + 10 * n, 553 + 10 * n, 554 + 10 * n, 555 + 10 * n].map(|at| base + at)
+        });
         if ports.all(is_free) {
             return base;
         }
