@@ -38,6 +38,7 @@ impl RequestHead {
                 "the headers have {size} bytes; the limit is {HEADER_BYTES_MAX}"
             ));
         }
+        check_unambiguous(&request.headers)?;
         let query = request.uri.query().unwrap_or_default().as_bytes();
         let mut head = Self {
             headers: request.headers.clone(),
@@ -136,7 +137,8 @@ impl RequestHead {
     fn move_query_to_headers(&mut self) -> S3Result {
         for (name, value) in &self.query {
             let name = name.to_ascii_lowercase();
-            if !name.starts_with("x-amz-") || name == CONTENT_SHA256 || value == CRC32_OF_NOTHING {
+            let is_placeholder = name == Algorithm::Crc32.header() && value == CRC32_OF_NOTHING;
+            if !name.starts_with("x-amz-") || name == CONTENT_SHA256 || is_placeholder {
                 continue;
             }
             if name.starts_with("x-amz-copy-source") {
@@ -174,6 +176,19 @@ impl RequestHead {
             Some(name) => Err(unsupported(&format!("{name:?} in {}", operation.name))),
             None => Ok(()),
         }
+    }
+}
+
+/// s3s leaves values that are not UTF-8 out of the signature. Such a value could be put before a signed one, and would hide
+/// it from [`RequestHead::header`]. The payload's hash need not be among the signed headers, so it must not repeat either.
+fn check_unambiguous(headers: &HeaderMap) -> S3Result {
+    let mut all = headers.iter();
+    if let Some((name, _)) = all.find(|(_, value)| str::from_utf8(value.as_bytes()).is_err()) {
+        return Err(s3_error!(InvalidArgument, "the header {name} is not UTF-8"));
+    }
+    match headers.get_all(CONTENT_SHA256).iter().nth(1) {
+        Some(_) => Err(s3_error!(InvalidArgument, "{CONTENT_SHA256} is repeated")),
+        None => Ok(()),
     }
 }
 

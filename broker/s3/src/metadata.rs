@@ -12,7 +12,7 @@ use s3s::{S3Result, s3_error};
 
 /// Names and values of user metadata together, as in S3.
 const USER_METADATA_MAX: usize = 2048;
-/// Everything, which leaves the same for the content headers.
+/// User metadata and content headers together.
 const ENCODED_MAX: usize = 8192;
 
 pub(crate) const CONTENT_HEADERS: [(u8, &str); 6] = [

@@ -22,6 +22,15 @@ async fn a_body_that_is_not_as_announced_never_replaces_an_object() {
             with("content-md5", "JfnnlDI7RTiF9RgfG2JNCw=="),
             "400 BadDigest",
         ),
+        (
+            with("x-amz-content-sha256", &sha256_hex(b""))
+                .unsigned_header("x-amz-content-sha256", b"\xff"),
+            "400 InvalidArgument",
+        ),
+        (
+            put().unsigned_header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
+            "400 InvalidArgument",
+        ),
         (with("content-md5", "short"), "400 InvalidDigest"),
         (with("x-amz-checksum-crc32", "AAAAAQ=="), "400 BadDigest"),
         (

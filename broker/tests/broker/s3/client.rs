@@ -89,7 +89,8 @@ pub struct Request {
     path: String,
     query: BTreeMap<String, String>,
     headers: BTreeMap<String, String>,
-    unsigned_headers: Vec<(String, String)>,
+    /// Whole lines, which are sent first.
+    unsigned_headers: Vec<u8>,
     body: Vec<u8>,
     time: Timestamp,
     presigned: bool,
@@ -106,8 +107,9 @@ impl Request {
         self
     }
 
-    pub fn unsigned_header(mut self, name: &str, value: &str) -> Self {
-        self.unsigned_headers.push((name.into(), value.into()));
+    pub fn unsigned_header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        let line = [name.as_bytes(), b": ", value.as_ref(), b"\r\n"];
+        self.unsigned_headers.extend(line.concat());
         self
     }
 
@@ -221,11 +223,12 @@ impl Request {
             self.sign();
         }
         let (method, path, query) = (self.method, &self.path, self.query_text());
-        let mut head = format!("{method} {path}?{query} HTTP/1.1\r\nconnection: close\r\n");
+        let first_line = format!("{method} {path}?{query} HTTP/1.1\r\n");
+        let mut head = "connection: close\r\n".to_owned();
         if !self.headers.contains_key("content-length") {
             head += &format!("content-length: {}\r\n", self.body.len());
         }
-        for (name, value) in self.headers.into_iter().chain(self.unsigned_headers) {
+        for (name, value) in self.headers {
             head += &format!("{name}: {value}\r\n");
         }
         let address = self.client.address;
@@ -238,7 +241,9 @@ impl Request {
             }
             None => Box::new(TcpStream::connect(address).await.expect("a connection")),
         };
-        write(&mut socket, format!("{head}\r\n").as_bytes()).await;
+        let (first, signed) = (first_line.as_bytes(), head.as_bytes());
+        let head = [first, &self.unsigned_headers, signed, b"\r\n"].concat();
+        write(&mut socket, &head).await;
         (socket, self.body)
     }
 
