@@ -1,6 +1,6 @@
 //! The admin port's connections: plain, or encrypted for everybody but this machine.
 //!
-//! Promise: a probe always gets in, however many connections there are that say nothing.
+//! Promise: a probe always gets in, however many connections there are that say or read nothing.
 
 use crate::http::{Client, RequestHandler, Site, SiteLimits, StallLimit, TlsPolicy};
 use crate::tls::Certificates;
@@ -40,6 +40,7 @@ impl Site for AdminSite {
     fn limits(&self) -> SiteLimits {
         SiteLimits {
             connections: CONNECTIONS_MAX,
+            always_admits: true,
             idle_timeout: REQUEST_DEADLINE,
             stall: StallLimit {
                 timeout: REQUEST_DEADLINE,

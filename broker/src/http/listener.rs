@@ -1,7 +1,7 @@
 //! Accepts HTTP connections within a limit, and drains them at a stop.
 
 use super::connection::{self, Activity};
-use super::site::{Client, Site, TlsPolicy};
+use super::site::{Client, Site, SiteLimits, TlsPolicy};
 use crate::tls::{self, Stream};
 use std::io;
 use std::net::SocketAddr;
@@ -72,39 +72,42 @@ async fn accept(socket: TcpListener, site: Arc<dyn Site>, mut draining: watch::R
             _ = draining.changed() => break,
         };
         while tasks.try_join_next().is_some() {}
-        let limits = site.limits();
-        if !make_space(&mut open, limits.connections) {
-            debug!(port = site.name(), peer = %address, "closing a connection: all others are busy");
-            continue;
-        }
         let client = Client {
             address,
             encrypted: matches!(stream, Stream::Tls(_)),
             has_certificate: stream.certificate().is_some(),
         };
-        if let Some(handler) = site.clone().connect(client) {
-            let (activity, draining) = (Activity::new(), draining.clone());
-            let serving = connection::serve(stream, handler, limits, activity.clone(), draining);
-            let task = tasks.spawn(serving);
-            open.push(OpenConnection { task, activity });
+        // First, so that a client that is refused closes nobody else's connection.
+        let Some(handler) = site.clone().connect(client) else {
+            continue;
+        };
+        let limits = site.limits();
+        if !make_space(&mut open, limits) {
+            debug!(port = site.name(), peer = %address, "closing a connection: all others are busy");
+            continue;
         }
+        let (activity, draining) = (Activity::new(), draining.clone());
+        let serving = connection::serve(stream, handler, limits, activity.clone(), draining);
+        let task = tasks.spawn(serving);
+        open.push(OpenConnection { task, activity });
     }
     drop(arrivals);
     while tasks.join_next().await.is_some() {}
 }
 
-/// False if the limit is reached and every connection has a request in progress.
-fn make_space(open: &mut Vec<OpenConnection>, limit: usize) -> bool {
+/// False if the limit is reached and no connection may be closed. `open` is ordered by age.
+fn make_space(open: &mut Vec<OpenConnection>, limits: SiteLimits) -> bool {
     open.retain(|connection| !connection.task.is_finished());
-    if open.len() < limit {
+    if open.len() < limits.connections {
         return true;
     }
     let all = open.iter().enumerate();
     let idle = all.filter_map(|(index, c)| Some((c.activity.idle_since()?, index)));
-    let Some((_, longest_idle)) = idle.min() else {
+    let longest_idle = idle.min().map(|(_, index)| index);
+    let Some(index) = longest_idle.or(limits.always_admits.then_some(0)) else {
         return false;
     };
-    open.remove(longest_idle).task.abort();
+    open.remove(index).task.abort();
     true
 }
 

@@ -1,7 +1,7 @@
 //! The HTTP/1.1 server of the admin port and the S3 endpoint: TLS, limits, deadlines and shutdown.
 //!
-//! Promise: a connection is never closed to make room while a request is in progress on it, and idle connections never keep
-//! a client out. Every wait for a client has a deadline.
+//! Promise: idle connections never keep a client out, nor cause a request in progress to be cut off. Every wait for a client
+//! has a deadline.
 //! Not here: what requests mean, and who may send them.
 
 mod connection;

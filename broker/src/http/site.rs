@@ -24,8 +24,10 @@ pub enum TlsPolicy {
 
 #[derive(Debug, Clone, Copy)]
 pub struct SiteLimits {
-    /// At the limit, the connection that has been idle longest is closed. If none is idle, the new one is.
+    /// At the limit, the connection that has been idle longest is closed.
     pub connections: usize,
+    /// If none is idle, the oldest is closed instead of the new one. For a port that must never lock out health probes.
+    pub always_admits: bool,
     /// How long the head of the next request may take to arrive.
     pub idle_timeout: Duration,
     pub stall: StallLimit,

@@ -62,12 +62,14 @@ impl Site for EchoSite {
 async fn serve(
     idle_timeout: Duration,
     stall_timeout: Duration,
+    always_admits: bool,
 ) -> (SocketAddr, HttpServer, mpsc::UnboundedReceiver<()>) {
     let listener = HttpListener::bind(([127, 0, 0, 1], 0).into());
     let listener = listener.await.unwrap();
     let (abandoned, receiver) = mpsc::unbounded_channel();
     let limits = SiteLimits {
         connections: 2,
+        always_admits,
         idle_timeout,
         stall: StallLimit {
             timeout: stall_timeout,
@@ -99,7 +101,7 @@ async fn is_closed(socket: &mut TcpStream) -> bool {
 
 #[tokio::test]
 async fn only_idle_connections_are_closed_to_make_space() {
-    let (address, _server, _) = serve(NEVER, NEVER).await;
+    let (address, _server, _) = serve(NEVER, NEVER, false).await;
     let mut oldest = begin_request(address).await;
     let mut second = begin_request(address).await;
     let mut refused = TcpStream::connect(address).await.unwrap();
@@ -113,8 +115,18 @@ async fn only_idle_connections_are_closed_to_make_space() {
 }
 
 #[tokio::test]
+async fn a_site_that_always_admits_closes_its_oldest_request_if_none_is_idle() {
+    let (address, _server, _) = serve(NEVER, NEVER, true).await;
+    let mut oldest = begin_request(address).await;
+    let mut second = begin_request(address).await;
+    finish_request(&mut begin_request(address).await).await;
+    assert!(is_closed(&mut oldest).await);
+    finish_request(&mut second).await;
+}
+
+#[tokio::test]
 async fn a_drain_closes_idle_connections_and_finishes_requests() {
-    let (address, server, _) = serve(NEVER, NEVER).await;
+    let (address, server, _) = serve(NEVER, NEVER, false).await;
     let mut active = begin_request(address).await;
     let mut idle = begin_request(address).await;
     finish_request(&mut idle).await;
@@ -126,12 +138,12 @@ async fn a_drain_closes_idle_connections_and_finishes_requests() {
 
 #[tokio::test]
 async fn a_client_that_stops_sending_or_reading_is_disconnected() {
-    let (address, _server, _) = serve(SOON, NEVER).await;
+    let (address, _server, _) = serve(SOON, NEVER, false).await;
     let mut in_head = TcpStream::connect(address).await.unwrap();
     in_head.write_all(b"GET / HTTP/1.1\r\n").await.unwrap();
     assert!(is_closed(&mut in_head).await);
 
-    let (address, _server, mut abandoned) = serve(NEVER, SOON).await;
+    let (address, _server, mut abandoned) = serve(NEVER, SOON, false).await;
     let mut in_body = TcpStream::connect(address).await.unwrap();
     let head = b"PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n";
     in_body.write_all(head).await.unwrap();

@@ -115,6 +115,7 @@ impl Site for S3Site {
         let limits = &settings.config.limits;
         SiteLimits {
             connections: CONNECTIONS_MAX,
+            always_admits: false,
             idle_timeout: IDLE_TIMEOUT,
             stall: StallLimit {
                 timeout: limits.stalled_timeout,
