@@ -7,7 +7,10 @@ pub mod embedded;
 pub mod node;
 
 pub mod admin;
+pub mod http;
 pub mod operator;
+#[cfg(feature = "s3")]
+pub mod s3;
 pub mod server;
 pub mod zookeeper;
 
@@ -15,6 +18,8 @@ pub mod api;
 pub mod authorizer;
 pub mod consumer_groups;
 pub mod coordinators;
+#[cfg(feature = "s3")]
+pub mod objects;
 pub mod transactions;
 pub mod tree;
 

@@ -19,9 +19,13 @@ mod log_lines;
 mod log_targets;
 pub mod logging;
 mod member;
+#[cfg(feature = "s3")]
+mod objects;
 pub mod open_files;
 mod record_timestamps;
 mod rescue;
+#[cfg(feature = "s3")]
+mod s3;
 mod seeds;
 pub mod service;
 mod start;
@@ -36,7 +40,9 @@ pub use rescue::{RecoverError, recover_metadata};
 
 use crate::admin::{Health, Phase};
 use crate::cluster::{self, Cluster};
-use crate::config::start::{Config, Terms};
+use crate::config::address::join_host_port;
+use crate::config::start::{Config, Terms, TlsMode};
+use crate::http::HttpServer;
 use crate::metrics;
 use crate::partition::Registry;
 use crate::server::{BindError, Server};
@@ -72,6 +78,14 @@ pub enum StartError {
     },
     #[error("admin.token_file {path}: {source}")]
     Token { path: PathBuf, source: io::Error },
+    #[error("s3.key_file {path}: {source}")]
+    S3KeyFile { path: PathBuf, source: io::Error },
+    #[error("the S3 endpoint cannot start its threads: {0}")]
+    S3Threads(io::Error),
+    #[error(
+        "s3.listen is set, but this logd was built without the cargo feature `s3`; unset it, or use a default build"
+    )]
+    S3NotBuilt,
     #[error("TLS cannot be used: {0}")]
     Tls(#[from] crate::tls::TlsError),
     #[error("this broker cannot join its cluster: {0}")]
@@ -96,6 +110,9 @@ impl StartError {
             | StartError::Service(_)
             | StartError::Task(_)
             | StartError::Token { .. }
+            | StartError::S3KeyFile { .. }
+            | StartError::S3Threads(_)
+            | StartError::S3NotBuilt
             | StartError::Tls(_) => false,
         }
     }
@@ -118,10 +135,25 @@ pub struct Bound {
     pub kafka: Vec<BoundListener>,
     /// `None` unless `zookeeper.listen` is set.
     pub zookeeper: Option<BoundListener>,
+    /// `None` unless `s3.listen` is set.
+    pub s3: Option<BoundListener>,
     pub admin: SocketAddr,
     pub rpc: SocketAddr,
     /// The certificate's name for this broker, where brokers speak TLS.
     pub rpc_host: Option<String>,
+}
+
+impl Bound {
+    /// The URL that S3 clients are given, by the TLS mode at the start.
+    pub fn s3_endpoint(&self) -> Option<String> {
+        let listener = self.s3.as_ref()?;
+        let scheme = match listener.terms.tls {
+            TlsMode::Off => "http",
+            TlsMode::Optional | TlsMode::On => "https",
+        };
+        let (host, port) = &listener.advertised;
+        Some(format!("{scheme}://{}", join_host_port(host, *port)))
+    }
 }
 
 /// A running broker.
@@ -130,7 +162,10 @@ pub struct Node {
     bound: Bound,
     health: Health,
     server: Server,
+    s3: Option<HttpServer>,
     coordinators: Arc<crate::coordinators::Runtime>,
+    #[cfg(feature = "s3")]
+    objects: Arc<crate::objects::ClusterObjectStore>,
     cluster: Arc<Cluster>,
     registry: Arc<Registry>,
     disk: Disk,
@@ -199,6 +234,12 @@ impl Node {
         &self.coordinators
     }
 
+    /// The object store, without the S3 protocol or its permissions.
+    #[cfg(feature = "s3")]
+    pub fn object_store(&self) -> &Arc<crate::objects::ClusterObjectStore> {
+        &self.objects
+    }
+
     pub fn cluster_id(&self) -> &str {
         self.cluster.cluster_id()
     }
@@ -237,6 +278,10 @@ impl Node {
     async fn wind_down(mut self, deadline: Duration) {
         let begun = Instant::now();
         self.health.set(Phase::Draining);
+        // First, while this broker still leads the partitions that its uploads write to.
+        if let Some(s3) = self.s3.take() {
+            s3.drain(deadline / 3).await;
+        }
         cluster::hand_over_all(&self.cluster, deadline / 3).await;
         self.stopping.send_replace(true);
         self.server

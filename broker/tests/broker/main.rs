@@ -40,6 +40,8 @@ mod log_dirs;
 mod many_groups;
 mod metadata_recovery;
 mod names_and_ids;
+#[cfg(feature = "s3")]
+mod object_store;
 mod permission_traps;
 mod permissions;
 mod produce_rules;
@@ -48,6 +50,8 @@ mod quota_requests;
 mod racks;
 mod real_client;
 mod retention;
+#[cfg(feature = "s3")]
+mod s3;
 mod secure_cluster;
 mod secure_files;
 mod secure_peer_certificates;

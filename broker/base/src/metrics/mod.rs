@@ -10,7 +10,9 @@ mod access;
 mod balancer;
 mod histograms;
 mod lags;
+mod objects;
 mod process;
+mod s3;
 mod table;
 mod topics;
 mod transactions;
@@ -20,6 +22,8 @@ pub use access::{
     audit_lines_lost, denied, logged_in, tls_certificate_left, tls_handshake_failed, tls_reloaded,
 };
 pub use balancer::{BalancerState, set_balancer_state};
+pub use objects::{ObjectStoreUsage, object_bytes_reclaimed, set_object_store_usage};
+pub use s3::S3Metrics;
 pub use table::{Kind, Metric, TABLE};
 pub use topics::TopicTraffic;
 pub use transactions::{

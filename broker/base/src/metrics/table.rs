@@ -443,6 +443,38 @@ pub const RESIDENT_BYTES: Metric = gauge(
 pub const OPEN_FDS: Metric = gauge("process_open_fds", &[], "open file descriptors");
 pub const MAX_FDS: Metric = gauge("process_max_fds", &[], "limit on open file descriptors");
 
+// The object store. Absent until its topics exist.
+pub const OBJECT_STORE_OBJECTS: Metric = gauge(
+    "logd_object_store_objects",
+    &[],
+    "objects in the index partitions that this broker leads",
+);
+pub const OBJECT_STORE_BYTES: Metric = gauge(
+    "logd_object_store_bytes",
+    &[],
+    "size of the objects in the index partitions that this broker leads, without replication",
+);
+pub const OBJECT_STORE_UPLOAD_BYTES: Metric = gauge(
+    "logd_object_store_upload_bytes",
+    &[],
+    "size of the incomplete uploads in the index partitions that this broker leads",
+);
+pub const OBJECT_STORE_INDEX_BYTES: Metric = gauge(
+    "logd_object_store_index_bytes",
+    &[],
+    "estimated memory of this broker's replicas of the object index",
+);
+pub const OBJECT_STORE_GARBAGE_BYTES: Metric = gauge(
+    "logd_object_store_garbage_bytes",
+    &[],
+    "unused chunks on this broker's disk, as of the last garbage collection",
+);
+pub const OBJECT_STORE_RECLAIMED_BYTES: Metric = counter(
+    "logd_object_store_reclaimed_bytes_total",
+    &[],
+    "disk space that garbage collection has freed on this broker",
+);
+
 // ZooKeeper. Absent unless the listener is enabled or the tree exists.
 pub const ZOOKEEPER_CONNECTIONS: Metric = gauge(
     "logd_zookeeper_connections",
@@ -521,6 +553,34 @@ pub const ZOOKEEPER_SLOW_CLIENTS: Metric = counter(
     "ZooKeeper clients disconnected because their queue of unread responses was full",
 );
 
+// The S3 endpoint. Absent unless `s3.listen` is set.
+pub const S3_REQUESTS: Metric = counter(
+    "logd_s3_requests_total",
+    &["operation", "status"],
+    "S3 requests by HTTP status; the operation is Other if it is unsupported or the request failed before routing",
+);
+pub const S3_REQUEST_SECONDS: Metric = histogram(
+    "logd_s3_request_seconds",
+    &["operation"],
+    "time from the headers of an S3 request to those of its response, including an upload",
+);
+pub const S3_RECEIVED_BYTES: Metric = counter(
+    "logd_s3_received_bytes_total",
+    &[],
+    "bytes of objects uploaded or copied",
+);
+pub const S3_SENT_BYTES: Metric = counter(
+    "logd_s3_sent_bytes_total",
+    &[],
+    "bytes of objects downloaded",
+);
+pub const S3_ABORTED_DOWNLOADS: Metric = counter(
+    "logd_s3_aborted_downloads_total",
+    &[],
+    "downloads that the broker cut off because it could not read the rest of the object",
+);
+pub const S3_CONNECTIONS: Metric = gauge("logd_s3_connections", &[], "open S3 client connections");
+
 /// All of the above.
 pub const TABLE: &[Metric] = &[
     REQUESTS,
@@ -596,6 +656,12 @@ pub const TABLE: &[Metric] = &[
     TRANSACTIONS_ENDED,
     TRANSACTIONS_TIMED_OUT,
     TRANSACTION_OPEN_SECONDS,
+    OBJECT_STORE_OBJECTS,
+    OBJECT_STORE_BYTES,
+    OBJECT_STORE_UPLOAD_BYTES,
+    OBJECT_STORE_INDEX_BYTES,
+    OBJECT_STORE_GARBAGE_BYTES,
+    OBJECT_STORE_RECLAIMED_BYTES,
     ZOOKEEPER_CONNECTIONS,
     ZOOKEEPER_CONNECTIONS_CLOSED,
     ZOOKEEPER_REQUESTS,
@@ -612,6 +678,12 @@ pub const TABLE: &[Metric] = &[
     ZOOKEEPER_SESSIONS_EXPIRED,
     ZOOKEEPER_WRITES_REFUSED,
     ZOOKEEPER_SLOW_CLIENTS,
+    S3_REQUESTS,
+    S3_REQUEST_SECONDS,
+    S3_RECEIVED_BYTES,
+    S3_SENT_BYTES,
+    S3_ABORTED_DOWNLOADS,
+    S3_CONNECTIONS,
     READY,
     BUILD_INFO,
     UPTIME_SECONDS,

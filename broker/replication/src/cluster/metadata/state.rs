@@ -11,7 +11,7 @@ use super::command::{
 };
 use super::failovers::Failovers;
 use super::level::FeatureLevel;
-use crate::access::{Acl, Quotas, Rules, Users};
+use crate::access::{AccessKeys, Acl, Quotas, Rules, Users};
 use crate::config::live::Said;
 use crate::config::topic::TopicConfig;
 use logd_proto::Uuid;
@@ -74,6 +74,7 @@ pub struct ClusterState {
     pub users: Arc<Users>,
     pub quotas: Arc<Quotas>,
     pub failovers: Arc<Failovers>,
+    pub access_keys: Arc<AccessKeys>,
     /// The feature level that every broker understands. It never falls.
     pub features: FeatureLevel,
     names: HashMap<String, Uuid>,
@@ -124,6 +125,8 @@ struct Saved {
     quotas: Quotas,
     #[serde(default, skip_serializing_if = "Failovers::is_empty")]
     failovers: Failovers,
+    #[serde(default, skip_serializing_if = "AccessKeys::is_empty")]
+    access_keys: AccessKeys,
     #[serde(default)]
     features: FeatureLevel,
     #[serde(default)]
@@ -187,6 +190,7 @@ impl ClusterState {
             Command::AlterAcls { add, remove } => self.alter_acls(add, &remove),
             Command::AlterUsers { changes, secret } => self.alter_users(changes, &secret),
             Command::AlterQuotas { changes } => self.alter_quotas(changes),
+            Command::AlterAccessKeys(change) => self.alter_access_keys(change),
             Command::TrustBroker {
                 node,
                 identity,
@@ -303,6 +307,7 @@ impl ClusterState {
             users: (*self.users).clone(),
             quotas: (*self.quotas).clone(),
             failovers: (*self.failovers).clone(),
+            access_keys: (*self.access_keys).clone(),
             features: self.features,
             generation: self.generation,
         })
@@ -339,6 +344,7 @@ impl ClusterState {
             users: Arc::new(saved.users),
             quotas: Arc::new(saved.quotas),
             failovers: Arc::new(saved.failovers),
+            access_keys: Arc::new(saved.access_keys),
             features: saved.features,
             generation: saved.generation,
             ..Self::default()
