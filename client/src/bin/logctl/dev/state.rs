@@ -66,12 +66,14 @@ impl Cluster {
     pub fn add(&mut self, witness: bool) -> Option<Node> {
         let number = u16::try_from(self.nodes.len() + 1).ok();
         let number = number.filter(|number| *number <= NODES_MAX)?;
+        let mut ports = match self.zookeeper() {
+            Some(_) => Ports::with_zookeeper(self.base_port, number),
+            None => Ports::of(self.base_port, number),
+        };
+        ports.s3 = self.s3().map(|_| Ports::s3_port(self.base_port, number));
         let node = Node {
             node: number,
-            ports: match self.zookeeper() {
-                Some(_) => Ports::with_zookeeper(self.base_port, number),
-                None => Ports::of(self.base_port, number),
-            },
+            ports,
             witness,
             process: None,
         };
