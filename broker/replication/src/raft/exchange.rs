@@ -277,6 +277,7 @@ impl<A: Apply> Member for GroupEndpoint<A> {
     }
 
     fn receive(&self, mut kind: Kind) -> BoxFuture<'static, Kind> {
+        let fences = self.role.fences();
         if let Some(why) = self.leader_refusal(&kind) {
             return Box::pin(std::future::ready(Kind::Refused(why.into())));
         }
@@ -310,8 +311,14 @@ impl<A: Apply> Member for GroupEndpoint<A> {
         }
         let (raft, inbox) = (self.raft.clone(), self.inbox.clone());
         let (key, parcels) = (self.key, self.parcels.clone());
+        let voter = matches!(kind, Kind::Vote(_)).then(|| self.role.clone());
         Box::pin(async move {
             let answer = answer(&raft, key, &parcels, inbox, kind).await;
+            // Raft may have granted this vote after a fence, in a later term. The candidate must not be elected: its
+            // log would look as if it descended from the failover.
+            if voter.is_some_and(|role| role.fences() != fences) {
+                return Kind::Refused(FENCED.into());
+            }
             let answer = answer.unwrap_or_else(Kind::Refused);
             match cut {
                 Some(last) => taken_up_to(last, answer),

@@ -53,6 +53,7 @@ pub(super) struct RoleCell {
     /// The term of the group's last forced recovery or failover. Earlier logs and leaders do not count.
     min_term: AtomicU64,
     fenced: AtomicBool,
+    fences: AtomicU64,
     changed: tokio::sync::watch::Sender<()>,
     on_role: OnRole,
 }
@@ -69,6 +70,7 @@ impl RoleCell {
             floor: AtomicU64::new(floor),
             min_term: AtomicU64::new(begins),
             fenced: AtomicBool::new(false),
+            fences: AtomicU64::new(0),
             changed: tokio::sync::watch::channel(()).0,
             on_role,
         }
@@ -140,6 +142,12 @@ impl RoleCell {
 
     pub fn set_fenced(&self, fenced: bool) {
         self.fenced.store(fenced, Ordering::SeqCst);
+        self.fences.fetch_add(u64::from(fenced), Ordering::SeqCst);
+    }
+
+    /// How often this replica has been fenced. Read it before the flag to notice every later fence.
+    pub fn fences(&self) -> u64 {
+        self.fences.load(Ordering::SeqCst)
     }
 
     /// The durable term, unless a replica is known to have been elected in it.
