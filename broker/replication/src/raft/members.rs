@@ -21,6 +21,8 @@ pub struct Members {
     pub learners: BTreeSet<DiskId>,
     /// A change of voters is between its two halves, or its entry is not committed yet.
     pub changing: bool,
+    /// The old and the new voters of a committed joint membership; otherwise empty.
+    pub joint: Vec<BTreeSet<DiskId>>,
     /// The last entry of the leader's own log, and of each follower's as far as the leader knows.
     pub last_index: u64,
     /// The last entry that is applied here.
@@ -57,11 +59,16 @@ impl<A: Apply> Group<A> {
         let applied = metrics.last_applied.as_ref().map(|id| id.index());
         let replication = metrics.replication.iter().flatten();
         let index = |id: &Option<super::types::LogId>| id.as_ref().map_or(0, |id| id.index());
+        let voter_sets = membership.get_joint_config();
+        let is_committed = stored.log_id().as_ref().map(|id| id.index()) <= applied;
         Members {
             voters: membership.voter_ids().collect(),
             learners: membership.learner_ids().collect(),
-            changing: membership.get_joint_config().len() > 1
-                || stored.log_id().as_ref().map(|id| id.index()) > applied,
+            changing: voter_sets.len() > 1 || !is_committed,
+            joint: match voter_sets.len() > 1 && is_committed {
+                true => voter_sets.clone(),
+                false => Vec::new(),
+            },
             named_at: stored.log_id().as_ref().map_or(0, |id| id.index() + 1),
             applied: applied.unwrap_or(0),
             last_index: metrics.last_log_index.unwrap_or(0),

@@ -8,7 +8,9 @@ use crate::cluster::metadata::command::{Answer, BrokerInfo, Duty};
 use crate::cluster::metadata::features::Told;
 use crate::cluster::metadata::level::FeatureLevel;
 use crate::cluster::metadata::state::ClusterState;
-use crate::cluster::moving::voters::{Step, metadata_voters, missing_metadata_voters, next_step};
+use crate::cluster::moving::voters::{
+    Step, leave_joint, metadata_voters, missing_metadata_voters, next_step,
+};
 use crate::peers::Standing;
 use crate::raft::DiskId;
 use futures_util::StreamExt;
@@ -173,6 +175,7 @@ async fn step(cluster: &Cluster) {
     let voters = metadata_voters(&now, &staying, &witnesses, me, alive);
     let learners = brokers.difference(&voters).copied().collect();
     let step = match heir {
+        _ if !now.joint.is_empty() => leave_joint(&now, me),
         Some(heir) if leaving.contains(&me) => Some(Step::HandOver(heir)),
         _ => next_step(&now, &voters, &learners),
     };

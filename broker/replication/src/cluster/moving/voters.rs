@@ -48,6 +48,13 @@ pub fn next_step(
         .map(Step::RemoveLearner)
 }
 
+/// Ends a joint membership, which openraft leaves as it is if the leader that began the change was interrupted. The
+/// change is undone if it would remove the leader `me`.
+pub fn leave_joint(now: &Members, me: DiskId) -> Option<Step> {
+    let voters = now.joint.iter().rfind(|voters| voters.contains(&me));
+    voters.cloned().map(Step::SetVoters)
+}
+
 /// What the leader `me` of a partition's group should do next so that `wanted` are its members. If
 /// `me` is to leave, the first of `wanted` that can lead takes over. Nothing is begun with a disk
 /// that is away: the group stays as it is until the disk is back.
@@ -59,7 +66,7 @@ pub fn partition_step(
 ) -> Option<Step> {
     let voters: BTreeSet<DiskId> = wanted.iter().copied().collect();
     if now.changing || voters.is_empty() {
-        return None;
+        return leave_joint(now, me);
     }
     let mut missing = wanted.iter().copied().filter(|r| !now.contains(*r));
     if let Some(first) = missing.next() {
@@ -153,6 +160,7 @@ mod tests {
             voters: set(voters),
             learners: set(learners),
             changing: false,
+            joint: Vec::new(),
             last_index: 1_000,
             applied: 1_000,
             named_at: 1,
@@ -203,6 +211,16 @@ mod tests {
 
     fn step(now: &Members, wanted: &[u64], dead: &[u64]) -> Option<Step> {
         partition_step(now, wanted, 1, |r| !dead.contains(&r))
+    }
+
+    #[test]
+    fn an_interrupted_change_ends_with_voters_that_include_the_leader() {
+        let mut now = members(&[1, 2, 3], &[], &[]);
+        now.changing = true;
+        for (old, new) in [([2, 3], [1, 2]), ([1, 3], [1, 2]), ([1, 2], [2, 3])] {
+            now.joint = vec![set(&old), set(&new)];
+            assert_eq!(step(&now, &new, &[]), Some(Step::SetVoters(set(&[1, 2]))));
+        }
     }
 
     #[test]
