@@ -8,6 +8,7 @@
 
 use crate::client::{Ask, Reply, serve};
 use crate::dice::Dice;
+use crate::failover_host::{self, Controller, SimFailoverHost, open_replica};
 use crate::healing::{self, Notes};
 use crate::link::Links;
 use crate::net::{Answer, Outgoing};
@@ -76,6 +77,7 @@ pub enum Inbound {
 #[derive(Default)]
 pub struct Groups {
     pub metadata: Option<(Arc<Group<Metadata>>, View)>,
+    pub failover_host: Option<Arc<SimFailoverHost>>,
     /// What could not be opened, and why.
     pub failed: Vec<String>,
 }
@@ -84,8 +86,8 @@ pub struct Groups {
 pub struct Up {
     pub runtime: Runtime,
     pub disk: Disk,
-    exchange: Exchange,
-    links: Links,
+    pub exchange: Exchange,
+    pub links: Links,
     services: Option<Arc<Services>>,
     pub registry: Arc<Registry>,
     pub groups: Arc<Mutex<Groups>>,
@@ -126,6 +128,8 @@ pub struct Broker {
     pub has_moved: bool,
     /// With a catalog, the broker also opens its topics and runs the coordinators.
     pub catalog: Option<Arc<Catalog>>,
+    /// If set, topics have two replicas and can fail over.
+    pub two_replicas: Option<Controller>,
     /// The copier runs no more often than this.
     pub copier_delay_ms: u64,
     next_copy: u64,
@@ -156,6 +160,7 @@ impl Broker {
             notes: Notes::default(),
             has_moved: false,
             catalog: None,
+            two_replicas: None,
             copier_delay_ms: 0,
             next_copy: 0,
         }
@@ -215,8 +220,14 @@ impl Broker {
             groups: Arc::default(),
             fatal,
         };
-        for partition in 0..PARTITIONS {
-            up.runtime.spawn(self.open_partition(&up, partition));
+        if let Some(controller) = self.two_replicas {
+            let specs = (0..PARTITIONS).map(|partition| self.spec(&up, partition));
+            let specs = specs.chain(self.catalog_specs(&up)).collect();
+            up.runtime.spawn(failover_host::run(&up, controller, specs));
+        } else {
+            for partition in 0..PARTITIONS {
+                up.runtime.spawn(self.open_partition(&up, partition));
+            }
         }
         up.runtime.spawn(self.open_metadata(&up));
         for peer in FOUNDERS.into_iter().filter(|d| *d != self.replica()) {
@@ -242,35 +253,27 @@ impl Broker {
         Ok(())
     }
 
+    fn catalog_specs(&self, up: &Up) -> Vec<Spec> {
+        let topics = self.catalog.iter().flat_map(|catalog| &catalog.topics);
+        let mut specs = Vec::new();
+        for (name, topic) in topics.filter(|(_, topic)| topic.id.to_bytes() != TOPIC) {
+            specs.extend((0..topic.partitions.unsigned_abs()).map(|partition| Spec {
+                topic_id: topic.id,
+                topic: name.clone(),
+                internal: topic.internal,
+                floor: 0,
+                config: topic_config(if topic.internal { COMPACTED } else { RETAINED }),
+                ..self.spec(up, partition)
+            }));
+        }
+        specs
+    }
+
     fn start_services(&self, up: &Up, catalog: Arc<Catalog>) -> Arc<Services> {
         let _runtime = up.runtime.enter();
-        for (name, topic) in catalog
-            .topics
-            .iter()
-            .filter(|(_, topic)| topic.id.to_bytes() != TOPIC)
-        {
-            for partition in 0..topic.partitions.unsigned_abs() {
-                let spec = Spec {
-                    topic_id: topic.id,
-                    topic: name.clone(),
-                    internal: topic.internal,
-                    floor: 0,
-                    config: topic_config(if topic.internal { COMPACTED } else { RETAINED }),
-                    ..self.spec(up, partition)
-                };
-                let key = LogKey {
-                    topic: topic.id.to_bytes(),
-                    partition,
-                };
-                let (disk, registry) = (up.disk.clone(), up.registry.clone());
-                // Opening fails only when the disk does, which restarts the broker.
-                tokio::spawn(async move {
-                    if let Ok(log) = disk.open_log(key, spec.config.log_options())
-                        && let Ok(opened) = Partition::open(spec, disk, log).await
-                    {
-                        registry.insert(opened);
-                    }
-                });
+        if self.two_replicas.is_none() {
+            for spec in self.catalog_specs(up) {
+                tokio::spawn(open_replica(up, spec));
             }
         }
         let clock = self.clock.clone();
@@ -307,7 +310,7 @@ impl Broker {
             topic: "t".into(),
             index: partition as i32,
             replica: self.replica(),
-            node_of: Arc::new(|disk| i32::try_from(disk).ok()),
+            node_of: Arc::new(|disk| FOUNDERS.contains(&disk).then_some(disk as i32)),
             founders: if self.has_moved {
                 BTreeSet::new()
             } else {
@@ -555,6 +558,14 @@ impl Up {
                 let hears = |disk| hearing.hears(disk);
                 Body::Outlooks(outlooks(&self.registry, hears, &self.links, &orphans))
             }
+            Body::ReplicaStatusRequest(_) | Body::Gossip(_) => {
+                let host = self.groups.lock().failover_host.clone();
+                tokio::spawn(async move {
+                    let body = failover_host::respond(host, body).await;
+                    outbox.put(Outgoing::Answer { call, body });
+                });
+                return;
+            }
             other => match self
                 .services
                 .as_ref()
@@ -608,7 +619,7 @@ impl Up {
 }
 
 /// What fails is asked for again.
-async fn take(partition: Arc<Partition>, step: Step) -> Result<(), ProposeError> {
+pub async fn take(partition: Arc<Partition>, step: Step) -> Result<(), ProposeError> {
     match step {
         Step::AddLearner(disk) => partition.add_learner(disk).await,
         Step::SetVoters(voters) => partition.set_voters(voters).await,
@@ -630,7 +641,7 @@ async fn order(group: &Group<Metadata>, view: &View, ask: Ask) -> Reply {
     }
 }
 
-async fn propose(
+pub async fn propose(
     group: &Group<Metadata>,
     command: &Command,
 ) -> Result<cluster::Answer, ProposeError> {

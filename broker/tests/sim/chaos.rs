@@ -25,6 +25,9 @@ impl World {
         if self.fair_weather {
             return;
         }
+        if self.two_replicas.is_some() {
+            return self.next_two_replica_fault();
+        }
         let wait = self.dice.range(200..3_000);
         self.schedule(wait, Event::Fault);
         let fault = Fault::draw(&mut self.dice);

@@ -2,6 +2,7 @@
 //! drawn from the seed. No committed offset may go back, and no transaction may be torn.
 
 use crate::dice::Dice;
+use crate::failover_host::Controller;
 use crate::faults::Fault;
 use crate::group_members::run_group;
 use crate::lies::Lie;
@@ -9,7 +10,7 @@ use crate::net::BROKERS;
 use crate::service_client::ServiceClient;
 use crate::services::Catalog;
 use crate::world::World;
-use crate::{BAD_DAYS_MS, each_seed, number};
+use crate::{BAD_DAYS_MS, each_seed, seeds};
 use futures_util::future::{join_all, join3};
 use logd::consumer_groups::OFFSETS_TOPIC;
 use logd::coordinators::Producer;
@@ -228,7 +229,8 @@ async fn workload(
     (read.len(), offsets.iter().sum())
 }
 
-fn simulate(seed: u64) -> (usize, i64) {
+/// Returns the numbers of committed records, of plain offset commits and of failovers.
+fn simulate(seed: u64, two_replicas: bool) -> (usize, i64, u64) {
     logd::raft::seed_randomness(seed);
     let mut dice = Dice::new(!seed);
     let (topic, partitions) = (random_name('t', &mut dice), dice.range(2..6) as i32);
@@ -247,6 +249,9 @@ fn simulate(seed: u64) -> (usize, i64) {
         // New coordinators then find their newest batches in memory, as on real brokers.
         broker.copier_delay_ms = dice.range(20..400);
     }
+    if two_replicas {
+        world.use_two_replicas(Controller::Replicated);
+    }
     world.unwatched = true;
     world.begin().expect("three brokers");
 
@@ -262,7 +267,7 @@ fn simulate(seed: u64) -> (usize, i64) {
                 .brokers
                 .iter_mut()
                 .for_each(|broker| broker.switch_off());
-            return counts;
+            return (counts.0, counts.1, world.tally().failovers.iter().sum());
         }
         assert!(
             world.now < BAD_DAYS_MS + RECOVERY_MS,
@@ -282,23 +287,36 @@ fn simulate(seed: u64) -> (usize, i64) {
 
 #[test]
 fn good_coordinators_keep_offsets_and_transactions_under_faults() {
-    let seeds = match number("LOGD_SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 1..number("LOGD_SIM_SEEDS").unwrap_or(4) + 1,
-    };
-    let (mut records, mut offsets, mut failed) = (0, 0, Vec::new());
+    check(seeds(4), false);
+}
+
+#[test]
+fn good_coordinators_survive_failovers_of_two_replicas() {
+    let seeds = seeds(2);
+    let is_replay = seeds.end - seeds.start == 1;
+    assert!(check(seeds, true) > 0 || is_replay, "nothing failed over");
+}
+
+/// Returns the number of failovers.
+fn check(seeds: std::ops::Range<u64>, two_replicas: bool) -> u64 {
+    let (mut records, mut offsets, mut failovers, mut failed) = (0, 0, 0, Vec::new());
     for (seed, run) in each_seed(seeds, |seed| {
-        std::thread::spawn(move || simulate(seed)).join()
+        std::thread::spawn(move || simulate(seed, two_replicas)).join()
     }) {
         match run {
-            Ok(counts) => (records, offsets) = (records + counts.0, offsets + counts.1),
+            Ok(counts) => {
+                records += counts.0;
+                offsets += counts.1;
+                failovers += counts.2;
+            }
             Err(_) => failed.push(seed),
         }
     }
-    println!("{records} committed records, {offsets} offset commits");
+    println!("{records} committed records, {offsets} offset commits, {failovers} failovers");
     assert!(
         failed.is_empty(),
         "replay with LOGD_SIM_SEED set to one of {failed:?}"
     );
     assert!(records > 0 && offsets > 0, "the clients did nothing");
+    failovers
 }

@@ -18,6 +18,7 @@ mod trace;
 
 mod broker;
 mod client;
+mod failover_host;
 mod link;
 mod net;
 mod services;
@@ -44,6 +45,7 @@ mod said;
 mod scans;
 mod tally;
 mod transacted;
+mod two_replicas;
 mod watch;
 mod world;
 
@@ -105,6 +107,10 @@ struct Run {
 }
 
 fn run(seed: u64, lie: Lie) -> Run {
+    run_with(seed, lie, |_| {})
+}
+
+fn run_with(seed: u64, lie: Lie, prepare: impl FnOnce(&mut World) + Send + 'static) -> Run {
     let echo = std::env::var_os("LOGD_SIM_TRACE").is_some();
     // A thread of its own: the seed is the thread's. What tokio and hash maps draw nobody can seed, so
     // nothing that matters may follow from them: not from which of two watchers of one value wakes first.
@@ -112,6 +118,7 @@ fn run(seed: u64, lie: Lie) -> Run {
         logd::raft::seed_randomness(seed);
         lie.begin();
         let mut world = World::new(seed, lie, echo);
+        prepare(&mut world);
         let _hearing = world.said.hear();
         let days = AssertUnwindSafe(|| {
             world.begin()?;
@@ -141,6 +148,14 @@ fn run(seed: u64, lie: Lie) -> Run {
 fn number(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
     Some(value.parse().expect("a number"))
+}
+
+/// The seeds that the environment asks for, or the first `default`.
+fn seeds(default: u64) -> std::ops::Range<u64> {
+    match number("LOGD_SIM_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 1..number("LOGD_SIM_SEEDS").unwrap_or(default) + 1,
+    }
 }
 
 fn run_all(seeds: std::ops::Range<u64>, lie: Lie) -> Vec<(u64, Run)> {
@@ -183,11 +198,7 @@ fn report(seed: u64, run: &Run) -> Option<String> {
 
 #[test]
 fn a_good_cluster_survives_bad_days() {
-    let seeds = match number("LOGD_SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 1..number("LOGD_SIM_SEEDS").unwrap_or(8) + 1,
-    };
-    let runs = run_all(seeds, Lie::None);
+    let runs = run_all(seeds(8), Lie::None);
     let mut tally = Tally::default();
     runs.iter().for_each(|(_, r)| tally.add(&r.tally));
     let lines: usize = runs.iter().map(|(_, r)| r.trace.lines().count()).sum();
@@ -206,15 +217,18 @@ fn a_good_cluster_survives_bad_days() {
     }
 }
 
+fn assert_same_trace(seed: u64, once: &Run, again: &Run) {
+    if once.trace != again.trace {
+        let mut lines = once.trace.lines().zip(again.trace.lines()).enumerate();
+        let parts = lines.find(|(_, (a, b))| a != b);
+        panic!("seed {seed} parts at {parts:?}");
+    }
+}
+
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in [1, 2, 3] {
-        let (once, again) = (run(seed, Lie::None), run(seed, Lie::None));
-        if once.trace != again.trace {
-            let mut lines = once.trace.lines().zip(again.trace.lines()).enumerate();
-            let parts = lines.find(|(_, (a, b))| a != b);
-            panic!("seed {seed} parts at {parts:?}");
-        }
+        assert_same_trace(seed, &run(seed, Lie::None), &run(seed, Lie::None));
     }
 }
 

@@ -215,6 +215,7 @@ pub fn describe_body(body: &Body) -> String {
             let said = said.map(|o| format!("{}.{:?}{}", o.term, o.last, o.led));
             format!("outlooks {:?}", said.collect::<Vec<_>>())
         }
+        Body::Gossip(proposal) => String::from_utf8_lossy(&proposal.message).into_owned(),
         Body::Leaders(_) => "leaders".into(),
         Body::Done(_) => "done".into(),
         other => format!("{other:?}"),

@@ -21,6 +21,10 @@ pub struct Tally {
     pub healed: u64,
     /// How often the feature level rose.
     pub raised: u64,
+    /// Failovers that were granted to each of two replicas.
+    pub failovers: [u64; 2],
+    /// Batches that were acknowledged by the only voter.
+    pub acked_alone: u64,
 }
 
 impl Tally {
@@ -32,6 +36,8 @@ impl Tally {
         self.installed += other.installed;
         self.healed += other.healed;
         self.raised += other.raised;
+        self.failovers = [0, 1].map(|n| self.failovers[n] + other.failovers[n]);
+        self.acked_alone += other.acked_alone;
     }
 
     /// What has not happened at all.
@@ -94,6 +100,9 @@ impl World {
             ..Tally::default()
         };
         self.invariants.count(&mut tally);
+        if let Some(two_replicas) = &self.two_replicas {
+            tally.add(&two_replicas.tally);
+        }
         tally
     }
 }

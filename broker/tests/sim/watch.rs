@@ -171,7 +171,9 @@ impl World {
             return Some(format!("producer {producer} has batches without an answer"));
         }
         for partition in 0..PARTITIONS {
-            let replicas = self.brokers.iter().map(|b| b.partition(partition));
+            let replicas = self
+                .data_brokers()
+                .map(|b| self.brokers[b].partition(partition));
             let replicas: Option<Vec<_>> = replicas.collect();
             let Some(replicas) = replicas else {
                 return Some(format!("p{partition} is not open everywhere"));
@@ -192,12 +194,12 @@ impl World {
                 return Some(format!("p{partition} starts differently: {starts:?}"));
             }
         }
-        None
+        self.missing_redundancy()
     }
 
     fn look_at_rest(&mut self, partition: u32) -> Result<(), String> {
         let mut replicas = Vec::new();
-        for broker in 0..BROKERS {
+        for broker in self.data_brokers() {
             let (Some(replica), Some(log)) = (
                 self.brokers[broker].partition(partition),
                 self.brokers[broker].log(partition),

@@ -16,6 +16,7 @@ use crate::reader::Reader;
 use crate::said::Said;
 use crate::tally::Installs;
 use crate::trace::Trace;
+use crate::two_replicas::TwoReplicas;
 use crate::{PARTITIONS, PRODUCERS_PER_PARTITION};
 use logd::partition::Appended;
 use logd::raft::CallError;
@@ -86,6 +87,8 @@ pub struct Op {
     asker: Asker,
     ask: Ask,
     reached_at: Option<u64>,
+    /// The end of what its partition had acknowledged when it arrived. Only tracked with two replicas.
+    acked_end: i64,
 }
 
 pub struct World {
@@ -114,6 +117,7 @@ pub struct World {
     /// How far each replica has been looked at.
     pub looked: BTreeMap<(usize, u32), i64>,
     pub fair_weather: bool,
+    pub two_replicas: Option<TwoReplicas>,
     /// Nobody uses the cluster, and nobody looks: what it promises does not hold any more, or others look.
     pub unwatched: bool,
     /// Answers to those who asked by `ask`; `None`: in time there was none.
@@ -158,6 +162,7 @@ impl World {
             cut_off_since: [None; BROKERS],
             looked: BTreeMap::new(),
             fair_weather: false,
+            two_replicas: None,
             unwatched: false,
             told: Vec::new(),
             dice,
@@ -195,6 +200,7 @@ impl World {
             }
         }
         self.forge()?;
+        self.follow_failovers();
         self.bury_the_dead();
         if self.unwatched { Ok(()) } else { self.look() }
     }
@@ -240,6 +246,8 @@ impl World {
                     .say(format_args!("{at} is asked {op}: {}", describe_ask(ask)));
                 if let Some(op) = self.ops.get_mut(op) {
                     op.reached_at = Some(self.now);
+                    let two_replicas = self.two_replicas.as_ref();
+                    op.acked_end = two_replicas.map_or(0, |t| t.acked_end(ask.partition()));
                 }
             }
             Inbound::Retain | Inbound::Checkpoint | Inbound::HandOver | Inbound::Move(_) => {}
@@ -418,7 +426,8 @@ impl World {
         for (n, reader) in self.readers.iter_mut().enumerate() {
             reader.tick(now, &mut asking.of(Asker::Reader(n)));
         }
-        if fresh {
+        // The operator registers brokers at random, which would void their failover requests.
+        if fresh && self.two_replicas.is_none() {
             self.operator.tick(now, &mut asking.of(Asker::Operator));
         }
         self.next_op = asking.next_op;
@@ -439,6 +448,7 @@ impl World {
             asker,
             ask: ask.clone(),
             reached_at: None,
+            acked_end: 0,
         };
         self.ops.insert(op, sent);
         let (arrives, patience) = self.over_connection(asker, broker);
@@ -483,6 +493,14 @@ impl World {
         if let Reply::Appended(Ok(appended)) = &reply {
             self.acknowledged(from, op, appended)?;
         }
+        if let (Reply::Read(Ok(read)), Some(asked)) = (&reply, self.ops.get(&op)) {
+            self.invariants.see(&Seen::LeaderRead {
+                broker: from,
+                partition: asked.ask.partition(),
+                high_watermark: read.offsets.high_watermark,
+                acked_end: asked.acked_end,
+            })?;
+        }
         if let Fate::Arrives { after_ms } = self.net.client_fate() {
             self.reply_after(op, reply, after_ms);
         }
@@ -499,6 +517,7 @@ impl World {
             return Ok(());
         };
         let replica = self.brokers[broker].partition(*partition);
+        let is_alone = replica.as_ref().is_some_and(|p| p.is_alone());
         let term = replica.map_or(0, |p| i64::from(p.leadership().epoch));
         let header = &batch.header;
         // Of a duplicate it only says where it has long been.
@@ -513,6 +532,11 @@ impl World {
             crc: header.crc,
             epoch: -1,
         };
+        if let Some(two_replicas) = &mut self.two_replicas {
+            two_replicas.record_ack(*partition, batch.end(), fresh && is_alone);
+        }
+        // After a failover the survivor needs nobody.
+        let cut_off = cut_off && !(is_alone && self.two_replicas.is_some());
         self.invariants.see(&Seen::Acked {
             broker,
             partition: *partition,

@@ -111,6 +111,14 @@ pub enum Seen<'a> {
         from: i64,
         batches: &'a [Batch],
     },
+    /// A leader answered a read, whether or not the client heard it.
+    LeaderRead {
+        broker: usize,
+        partition: u32,
+        high_watermark: i64,
+        /// The end of what was acknowledged before the read arrived.
+        acked_end: i64,
+    },
     /// What a replica holds below its high watermark, from some offset on.
     Held {
         broker: usize,
