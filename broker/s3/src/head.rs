@@ -225,8 +225,9 @@ fn is_supported(name: &str, value: &[u8]) -> bool {
         "copy-source" | "copy-source-range" | "metadata-directive" | "mp-object-size" => true,
         "copy-source-if-match" | "copy-source-if-none-match" => true,
         "copy-source-if-modified-since" | "copy-source-if-unmodified-since" => true,
-        // Without effect on a store that has no tags, locks, archive or billing.
+        // Without effect on a store that has no tags, annotations, locks, archive or billing.
         "api-version" | "user-agent" | "te" | "request-payer" | "security-token" => true,
+        "object-annotation-directive" => true,
         "tagging-directive" | "optional-object-attributes" | "bypass-governance-retention" => true,
         // These values ask for what is the case anyway.
         "acl" => matches!(value, b"" | b"private" | b"bucket-owner-full-control"),
@@ -286,6 +287,7 @@ mod tests {
     fn what_would_be_ignored_is_refused_in_headers_and_in_the_query() {
         for (name, value, expected) in [
             ("x-amz-acl", "private", "OK"),
+            ("x-amz-object-annotation-directive", "EXCLUDE", "OK"),
             ("x-amz-acl", "public-read", "NotImplemented"),
             ("x-amz-server-side-encryption", "AES256", "NotImplemented"),
             ("x-amz-object-lock-mode", "COMPLIANCE", "NotImplemented"),
