@@ -31,6 +31,11 @@ rest.bind-port: 0
 taskmanager.host: 127.0.0.1
 taskmanager.bind-host: 127.0.0.1
 
+# Four JVMs that start at once can take long on a small machine.
+rest.await-leader-timeout: 5 min
+client.timeout: 5 min
+pekko.ask.timeout: 1 min
+
 parallelism.default: 2
 taskmanager.numberOfTaskSlots: 2
 
