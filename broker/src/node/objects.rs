@@ -18,6 +18,8 @@ pub(super) fn start(
 ) -> Result<Arc<ClusterObjectStore>, RegistrationError> {
     let parts = StoreParts {
         runtime: &coordinators.runtime,
+        cluster: member.cluster.clone(),
+        seeds: member.config.node.seeds.len(),
         registry: member.registry.clone(),
         peers: member.peers.clone(),
         tunnels,

@@ -7,8 +7,10 @@ use super::collector::Collector;
 use super::index_client::IndexClient;
 use super::index_shard::{IndexFactory, StatsRegistry};
 use super::limits::{check_digest, check_length};
+use super::reader;
+use super::topics::{self, TopicCreator};
 use super::writer::Writer;
-use super::{reader, topics};
+use crate::cluster::Cluster;
 use crate::config::live::Live;
 use crate::coordinators::{RegistrationError, Runtime};
 use crate::metrics::{self, ObjectStoreUsage};
@@ -32,6 +34,9 @@ use tokio::task::JoinSet;
 /// What the store needs of its broker.
 pub struct StoreParts<'a> {
     pub runtime: &'a Runtime,
+    pub cluster: Arc<Cluster>,
+    /// The length of `node.seeds`.
+    pub seeds: usize,
     pub registry: Arc<Registry>,
     pub peers: Peers,
     pub tunnels: &'a TunnelAcceptor,
@@ -42,6 +47,7 @@ pub struct StoreParts<'a> {
 }
 
 pub struct ClusterObjectStore {
+    topics: TopicCreator,
     index: IndexClient,
     chunks: Arc<ChunkClient>,
     clock: Clock,
@@ -104,6 +110,7 @@ impl ClusterObjectStore {
         let sampling = sample(&local, stats, collector.garbage_bytes.clone());
         tasks.spawn(collector.run());
         Ok(Self {
+            topics: TopicCreator::new(runtime.host().clone(), parts.cluster, parts.seeds),
             index,
             chunks: Arc::new(ChunkClient::new(local, parts.peers)),
             clock: parts.wall_clock,
@@ -126,7 +133,7 @@ impl ClusterObjectStore {
                 "the bucket name has a NUL character".into(),
             ));
         }
-        topics::ensure(&*self.chunks.local.host).await?;
+        self.topics.ensure().await?;
         Ok(Request {
             id: Bytes::copy_from_slice(&self.new_id()),
             bucket: bucket.to_owned(),
@@ -193,7 +200,7 @@ impl ObjectStore for ClusterObjectStore {
     }
 
     async fn list_buckets(&self) -> StoreResult<Vec<BucketInfo>> {
-        topics::ensure(&*self.chunks.local.host).await?;
+        self.topics.ensure().await?;
         let requests = self.index.to_every_partition(&Operation::ListBuckets(()))?;
         let calls: Vec<_> = requests.into_iter().map(|r| self.index.call(r)).collect();
         let responses = try_join_all(calls).await?.into_iter();

@@ -1,10 +1,19 @@
 //! The store's two internal topics.
 
-use crate::cluster::FeatureLevel;
+use crate::cluster::{Cluster, FeatureLevel};
 use crate::coordinators::{
     ClientAccess, CorruptionPolicy, Host, RefusalPolicy, ServiceSpec, StandbyPolicy, TopicInfo,
 };
 use logd_s3::store::{StoreError, StoreResult};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// How long after its start a broker waits for its seeds to join, before it creates the topics with fewer replicas.
+const SEEDS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Enough for the default replication factor.
+const SEEDS_AWAITED_MAX: usize = 3;
 
 pub const INDEX_TOPIC: &str = "__object_index";
 pub const DATA_TOPIC: &str = crate::partition::OBJECT_DATA_TOPIC;
@@ -51,15 +60,39 @@ pub(super) fn find(host: &dyn Host, spec: &ServiceSpec) -> Option<TopicInfo> {
     host.topic(spec.topic).filter(|topic| topic.internal)
 }
 
-/// Creates the topics if necessary. If a user has a topic of either name, neither is created.
-pub(super) async fn ensure(host: &dyn Host) -> StoreResult<()> {
-    let order = match host.topic(INDEX_TOPIC) {
-        Some(_) => [INDEX, DATA],
-        None => [DATA, INDEX],
-    };
-    for spec in order {
-        let topic = host.ensure_topic(spec).await;
-        topic.map_err(StoreError::Unavailable)?;
+pub(super) struct TopicCreator {
+    host: Arc<dyn Host>,
+    cluster: Arc<Cluster>,
+    awaited_brokers: usize,
+    seeds_deadline: Instant,
+}
+
+impl TopicCreator {
+    /// `seeds` is the length of `node.seeds`.
+    pub fn new(host: Arc<dyn Host>, cluster: Arc<Cluster>, seeds: usize) -> Self {
+        Self {
+            host,
+            cluster,
+            awaited_brokers: seeds.min(SEEDS_AWAITED_MAX),
+            seeds_deadline: Instant::now() + SEEDS_TIMEOUT,
+        }
     }
-    Ok(())
+
+    /// Creates the topics if necessary. If a user has a topic of either name, neither is created.
+    pub async fn ensure(&self) -> StoreResult<()> {
+        let order = if self.host.topic(INDEX_TOPIC).is_some() {
+            [INDEX, DATA]
+        } else {
+            // The replication factor depends on how many brokers have joined.
+            let mut view = self.cluster.watch();
+            let joined = view.wait_for(|state| state.brokers.len() >= self.awaited_brokers);
+            drop(timeout_at(self.seeds_deadline, joined).await);
+            [DATA, INDEX]
+        };
+        for spec in order {
+            let topic = self.host.ensure_topic(spec).await;
+            topic.map_err(StoreError::Unavailable)?;
+        }
+        Ok(())
+    }
 }
