@@ -91,11 +91,12 @@ impl IndexShard {
     }
 }
 
-/// Whatever frees space must work on a full disk.
+/// Whatever frees space must work on a full disk. So must a pin, whose refusal would roll back
+/// the requests behind it.
 fn class_of(request: &Request) -> WriteClass {
-    use Operation::{Begin, Commit, Complete, CreateBucket, CreateUpload, Pin};
+    use Operation::{Begin, Commit, Complete, CreateBucket, CreateUpload};
     match request.operation {
-        Some(Begin(_) | Pin(_) | Commit(_) | Complete(_) | CreateBucket(_) | CreateUpload(_)) => {
+        Some(Begin(_) | Commit(_) | Complete(_) | CreateBucket(_) | CreateUpload(_)) => {
             WriteClass::UserData
         }
         _ => WriteClass::Essential,

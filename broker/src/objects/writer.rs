@@ -155,6 +155,8 @@ impl ObjectWriter for Writer {
         if self.sent_bytes + (self.buffer.len() + data.len()) as u64 > self.put.size {
             return Err(self.wrong_size());
         }
+        let capacity = self.put.size.min(CHUNK_BYTES as u64) as usize;
+        self.buffer.reserve_exact(capacity - self.buffer.len());
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(CHUNK_BYTES - self.buffer.len()));
             self.buffer.extend_from_slice(&piece);
