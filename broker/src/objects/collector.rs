@@ -7,7 +7,7 @@ use super::index_client::IndexClient;
 use super::topics::{self, DATA};
 use crate::config::live::Live;
 use crate::metrics;
-use crate::partition::{IsGarbage, Partition};
+use crate::partition::{Clock, IsGarbage, Partition};
 use logd_s3::index::Position;
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,6 +30,7 @@ pub struct Collector {
     pub index: IndexClient,
     pub local: ChunkServer,
     pub settings: Live,
+    pub wall_clock: Clock,
     pub garbage_bytes: Arc<AtomicU64>,
 }
 
@@ -91,8 +92,11 @@ impl Collector {
                 .config
                 .storage
                 .compaction_bytes_per_second;
+            let held_after_ms = (self.wall_clock)() - 2 * delay.as_millis() as i64;
             let on_freed = metrics::object_bytes_reclaimed;
-            removal = replica.remove_garbage(is_garbage, rate, on_freed).await;
+            removal = replica
+                .remove_garbage(is_garbage, held_after_ms, rate, on_freed)
+                .await;
         }
         if let Some((epoch, offset)) = survey.end {
             let end = Position { epoch, offset };

@@ -91,19 +91,21 @@ impl Partition {
     }
 
     /// Rewrites the segments of which a quarter is garbage, and calls `on_freed` with the bytes that
-    /// each rewrite frees. A rate of 0 is unlimited.
+    /// each rewrite frees. A rate of 0 is unlimited. Segments with records after `held_after_ms`
+    /// stay while another replica may lack them, because it would have to copy the whole log.
     ///
     /// # Errors
     /// If a segment cannot be read or written. Earlier rewrites stay.
     pub async fn remove_garbage(
         self: &Arc<Self>,
         is_garbage: IsGarbage,
+        held_after_ms: i64,
         bytes_per_second: u64,
         on_freed: impl Fn(u64) + Send + 'static,
     ) -> Result<(), GarbageError> {
         let partition = self.clone();
         let work = async move {
-            let segments = partition.rewritable(&is_garbage)?;
+            let segments = partition.rewritable(&is_garbage, held_after_ms)?;
             let merged_bytes_max = match partition.disk.space().accepting {
                 true => u64::from(partition.config().log_options().segment_bytes) / 2,
                 false => 0,
@@ -156,9 +158,13 @@ impl Partition {
         Ok(survey)
     }
 
-    /// The sealed segments whose entries no live replica still needs. Seals the newest one if it is
+    /// The sealed segments whose entries may leave the Raft log. Seals the newest one if it is
     /// wasteful. Blocks on the disk.
-    fn rewritable(&self, is_garbage: &IsGarbage) -> Result<Vec<SegmentUsage>, ReadError> {
+    fn rewritable(
+        &self,
+        is_garbage: &IsGarbage,
+        held_after_ms: i64,
+    ) -> Result<Vec<SegmentUsage>, ReadError> {
         let mut segments = self.survey(is_garbage)?.segments;
         if segments
             .last()
@@ -168,8 +174,21 @@ impl Partition {
             segments = self.survey(is_garbage)?.segments;
         }
         let purged = self.log.bounds().purged.map_or(0, |entry| entry.index);
-        let limit = self.index_of_all(WaitFor::Live).max(purged);
-        let is_ready = |usage: &SegmentUsage| usage.info.sealed && usage.info.last.index <= limit;
+        let members = self.group.members();
+        let mut all = members.voters.iter().chain(&members.learners);
+        // A follower does not know what an absent member has, and may be the next leader.
+        let replicated = match all.all(|disk| *disk == self.replica || (self.heard_by)(*disk)) {
+            true => self.index_of_all(WaitFor::Live).max(purged),
+            false => purged,
+        };
+        let is_full = !self.disk.space().accepting;
+        let is_ready = |SegmentUsage { info, .. }: &SegmentUsage| {
+            let limit = match is_full || info.max_timestamp <= held_after_ms {
+                true => members.applied,
+                false => replicated,
+            };
+            info.sealed && info.last.index <= limit
+        };
         Ok(segments.into_iter().take_while(is_ready).collect())
     }
 
