@@ -48,6 +48,7 @@ pub struct StoreParts<'a> {
 
 pub struct ClusterObjectStore {
     topics: TopicCreator,
+    has_listener: bool,
     index: IndexClient,
     chunks: Arc<ChunkClient>,
     clock: Clock,
@@ -70,6 +71,7 @@ impl ClusterObjectStore {
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, RegistrationError> {
         let (settings, clock) = (parts.settings.clone(), parts.wall_clock.clone());
+        let has_listener = settings.now().config.s3.listener.is_some();
         let has_space = parts.has_space;
         let context = move || {
             let s3 = &settings.now().config.s3;
@@ -105,11 +107,13 @@ impl ClusterObjectStore {
             index: index.clone(),
             local: local.clone(),
             settings: parts.settings,
+            wall_clock: parts.wall_clock.clone(),
             garbage_bytes: Arc::default(),
         };
         let sampling = sample(&local, stats, collector.garbage_bytes.clone());
         tasks.spawn(collector.run());
         Ok(Self {
+            has_listener,
             topics: TopicCreator::new(runtime.host().clone(), parts.cluster, parts.seeds),
             index,
             chunks: Arc::new(ChunkClient::new(local, parts.peers)),
@@ -124,6 +128,12 @@ impl ClusterObjectStore {
         ((((self.clock)() as u128) << 80) | random).to_be_bytes()
     }
 
+    /// Without a listener, only creating a bucket creates the topics.
+    fn is_unused(&self) -> bool {
+        let is_absent = |name| self.chunks.local.host.topic(name).is_none();
+        !self.has_listener && is_absent(topics::DATA_TOPIC) && is_absent(topics::INDEX_TOPIC)
+    }
+
     /// A request with a new ID and no operation yet.
     async fn request(&self, bucket: &str, key: &str) -> StoreResult<Request> {
         check_length("bucket name", bucket.len(), BUCKET_NAME_MAX)?;
@@ -132,6 +142,9 @@ impl ClusterObjectStore {
             return Err(StoreError::InvalidArgument(
                 "the bucket name has a NUL character".into(),
             ));
+        }
+        if self.is_unused() {
+            return Err(StoreError::NoSuchBucket);
         }
         self.topics.ensure().await?;
         Ok(Request {
@@ -175,6 +188,7 @@ fn sample(local: &ChunkServer, stats: StatsRegistry, garbage: Arc<AtomicU64>) ->
 #[async_trait]
 impl ObjectStore for ClusterObjectStore {
     async fn create_bucket(&self, bucket: &str, size_limit: Option<u64>) -> StoreResult<()> {
+        self.topics.ensure().await?;
         let operation = Operation::CreateBucket(SizeLimit { bytes: size_limit });
         self.call(bucket, "", operation).await.map(drop)
     }
@@ -200,6 +214,9 @@ impl ObjectStore for ClusterObjectStore {
     }
 
     async fn list_buckets(&self) -> StoreResult<Vec<BucketInfo>> {
+        if self.is_unused() {
+            return Ok(Vec::new());
+        }
         self.topics.ensure().await?;
         let requests = self.index.to_every_partition(&Operation::ListBuckets(()))?;
         let calls: Vec<_> = requests.into_iter().map(|r| self.index.call(r)).collect();

@@ -27,7 +27,7 @@ async fn start(configs: &[Config]) -> Vec<Node> {
 }
 
 /// Starts the brokers, runs `test`, and stops those that it leaves. They get a runtime of their
-/// own, whose end releases their data directories for the next start.
+/// own, so that none of their tasks runs beside the next start.
 fn with_brokers(configs: &[Config], test: impl AsyncFnOnce(&mut Vec<Node>)) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(Box::pin(async {
@@ -35,6 +35,13 @@ fn with_brokers(configs: &[Config], test: impl AsyncFnOnce(&mut Vec<Node>)) {
         test(&mut nodes).await;
         join_all(nodes.into_iter().map(|node| node.stop(PATIENCE))).await;
     }));
+    drop(runtime);
+    // The directories are closed, but their locks are released only when the process exits.
+    for config in configs {
+        let lock = config.node.data_dir.join("LOCK");
+        std::fs::remove_file(&lock).expect("a lock file");
+        std::fs::write(&lock, "").expect("a new lock file");
+    }
 }
 
 /// Repeats a call while the store is unavailable, as S3 clients do.
@@ -46,6 +53,14 @@ async fn retried<T: std::fmt::Debug>(call: impl AsyncFnMut() -> StoreResult<T>) 
 async fn create_bucket(node: &Node, name: &str, size_limit: Option<u64>) {
     let created = retried(async || node.object_store().create_bucket(name, size_limit).await).await;
     assert!(matches!(created, Ok(()) | Err(StoreError::BucketExists)));
+}
+
+/// A broker without an S3 listener finds no bucket until it knows of the store's topics.
+async fn until_all_see_the_bucket(nodes: &[Node]) {
+    for node in nodes {
+        let bucket = async || node.object_store().bucket("b").await;
+        until_seen("the bucket", bucket, Result::is_ok).await.ok();
+    }
 }
 
 /// No two chunks of it are alike.
@@ -136,6 +151,7 @@ fn any_broker_serves_any_object_while_another_stops_and_after_a_restart() {
         for name in ["b", "c", "d", "e"] {
             create_bucket(&nodes[0], name, None).await;
         }
+        until_all_see_the_bucket(nodes).await;
         let sizes = [0, 1, MIB, 2 * MIB + 17];
         for (n, size) in sizes.into_iter().enumerate() {
             put(&nodes[n], &size.to_string(), &content(n as u8, size)).await;
@@ -192,6 +208,7 @@ fn space_returns_on_every_replica_without_further_writes() {
     let (kept, large) = (content(1, 1_000), content(2, 2 * MIB));
     with_brokers(&configs, async |nodes| {
         create_bucket(&nodes[0], "b", None).await;
+        until_all_see_the_bucket(nodes).await;
         for n in 0..4 {
             put(&nodes[0], &format!("kept{n}"), &kept).await;
         }
@@ -222,17 +239,31 @@ fn space_returns_on_every_replica_without_further_writes() {
         assert!(matches!(gone, Err(StoreError::DataMissing(_))), "{gone:?}");
     });
 
-    // A replica whose every segment was rewritten restarts, and continues its log.
+    // Replicas whose every segment was rewritten restart and continue their logs. One is away
+    // while the others collect again, so it needs a snapshot of rewritten segments.
     with_brokers(&configs, async |nodes| {
+        nodes.remove(2).stop(PATIENCE).await;
         for node in nodes.iter() {
             put(node, "later", &large).await;
-            assert_holds(&nodes[0], "later", &large).await;
+        }
+        put(&nodes[1], "later", &kept).await;
+        for config in &configs[..2] {
+            until_garbage_is_gone(&nodes[0], &config.node.data_dir).await;
+        }
+    });
+
+    with_brokers(&configs, async |nodes| {
+        assert_holds(&nodes[2], "later", &kept).await;
+        nodes.remove(0).stop(PATIENCE).await;
+        for node in nodes.iter() {
+            put(node, "last", &large).await;
+            assert_holds(&nodes[1], "last", &large).await;
             for key in ["kept0", "kept1", "kept2", "kept3", "replaced"] {
                 assert_holds(node, key, &kept).await;
             }
         }
-        delete(&nodes[2], "later").await;
-        until_garbage_is_gone(&nodes[0], data.path()).await;
+        delete(&nodes[1], "last").await;
+        until_garbage_is_gone(&nodes[1], &configs[2].node.data_dir).await;
     });
 }
 
@@ -241,6 +272,8 @@ async fn one_conditional_writer_wins_and_parts_become_one_object() {
     let data = tempfile::tempdir().unwrap();
     let node = start(&broker_configs(1, data.path(), &[])).await.remove(0);
     let store = node.object_store();
+    assert_eq!(store.list_buckets().await, Ok(Vec::new()));
+    assert_eq!(node.coordinators().host().topic(DATA_TOPIC), None);
     create_bucket(&node, "b", Some(6 * MIB as u64)).await;
     let if_absent = WriteTarget::Object {
         metadata: Bytes::new(),
