@@ -6,6 +6,8 @@
 use crate::checksum::{Algorithm, ChecksumKind};
 use crate::head::USER_METADATA_PREFIX;
 use crate::store::Metadata;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use s3s::{S3Result, s3_error};
@@ -80,18 +82,29 @@ fn fields(metadata: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     lines.filter_map(|line| line.split_first().map(|(tag, value)| (*tag, value)))
 }
 
+/// S3 returns user metadata that is not ASCII as an RFC 2047 encoded word.
+fn ascii_value(value: &[u8]) -> Vec<u8> {
+    match value.is_ascii() {
+        true => value.to_vec(),
+        false => format!("=?UTF-8?B?{}?=", STANDARD.encode(value)).into_bytes(),
+    }
+}
+
 /// The headers of a response with this object.
 pub(crate) fn headers(metadata: &[u8]) -> HeaderMap {
     let header = |(tag, value): (u8, &[u8])| {
         let (name, value) = if tag == USER {
             let (name, value) = value.split_at(value.iter().position(|byte| *byte == b':')?);
             let name = [USER_METADATA_PREFIX.as_bytes(), name].concat();
-            (HeaderName::from_bytes(&name).ok()?, &value[1..])
+            (
+                HeaderName::from_bytes(&name).ok()?,
+                ascii_value(&value[1..]),
+            )
         } else {
             let (_, name) = CONTENT_HEADERS.iter().find(|(known, _)| *known == tag)?;
-            (HeaderName::from_static(name), value)
+            (HeaderName::from_static(name), value.to_vec())
         };
-        Some((name, HeaderValue::from_bytes(value).ok()?))
+        Some((name, HeaderValue::from_bytes(&value).ok()?))
     };
     let mut headers: HeaderMap = fields(metadata).filter_map(header).collect();
     let default = HeaderValue::from_static("binary/octet-stream");
@@ -118,7 +131,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_does_not_change() {
-        let (kind, user) = (("content-type", "a/b"), ("x-amz-meta-k", "v:é"));
+        let (kind, user) = (("content-type", "a/b"), ("x-amz-meta-k", "v:w"));
         let encoding = ("content-encoding", "aws-chunked, gzip");
         let request = map(&[kind, user, encoding, ("authorization", "secret")]);
         let checksum = Some((Algorithm::Sha1, ChecksumKind::Composite));
@@ -127,6 +140,14 @@ mod tests {
         let response = map(&[kind, user, ("content-encoding", "gzip")]);
         assert_eq!(headers(&stored), response);
         assert_eq!(upload_checksum(&stored), checksum);
+    }
+
+    #[test]
+    fn user_metadata_is_returned_as_ascii() {
+        assert_eq!(
+            headers("uname:é\n".as_bytes())["x-amz-meta-name"],
+            "=?UTF-8?B?w6k=?="
+        );
     }
 
     #[test]

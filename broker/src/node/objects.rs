@@ -16,6 +16,7 @@ pub(super) fn start(
     tunnels: &TunnelAcceptor,
     tasks: &mut JoinSet<()>,
 ) -> Result<Arc<ClusterObjectStore>, RegistrationError> {
+    let (disk, reserve) = (member.disk.clone(), member.config.storage.reserve_bytes);
     let parts = StoreParts {
         runtime: &coordinators.runtime,
         cluster: member.cluster.clone(),
@@ -26,6 +27,7 @@ pub(super) fn start(
         settings: member.settings.clone(),
         wall_clock: Arc::new(now_ms),
         has_space: room_on(&member.disk),
+        has_headroom: Arc::new(move || disk.space().free_bytes >= reserve.saturating_mul(2)),
     };
     ClusterObjectStore::start(parts, tasks).map(Arc::new)
 }

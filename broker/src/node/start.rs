@@ -103,7 +103,10 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         }
     }
     let rpc = (rpc, Connector::new(security), &rpc_mode);
-    let (member, owned) = join_cluster(config, &bound, rpc, storage, &stop, &mut tasks).await?;
+    let (member, owned) = Box::pin(join_cluster(
+        config, &bound, rpc, storage, &stop, &mut tasks,
+    ))
+    .await?;
     open_partitions(&member, owned.rounds, &mut tasks).await;
     load_sampler::start(&member, &mut tasks);
     let coordinators = coordinators::register(&member)?;

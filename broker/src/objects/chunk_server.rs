@@ -18,6 +18,8 @@ pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct ChunkServer {
     pub host: Arc<dyn Host>,
     pub registry: Arc<Registry>,
+    /// Whether the disk has more free space than topics need, which objects and their garbage must leave.
+    pub has_headroom: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl ChunkServer {
@@ -33,6 +35,12 @@ impl ChunkServer {
             return (response, Bytes::new());
         };
         match request.read_offset {
+            None if !(self.has_headroom)() => {
+                let mut response =
+                    ChunkResponse::failed("the remaining disk space is kept for topics");
+                response.is_disk_full = true;
+                (response, Bytes::new())
+            }
             None => (append(&partition, batch).await, Bytes::new()),
             Some(offset) => match read(&partition, offset).await {
                 Ok(batch) => (ChunkResponse::default(), batch),

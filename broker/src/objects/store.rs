@@ -44,6 +44,8 @@ pub struct StoreParts<'a> {
     pub wall_clock: Clock,
     /// Whether the disk accepts new data.
     pub has_space: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Whether it also accepts chunks, which stop earlier than topics.
+    pub has_headroom: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 pub struct ClusterObjectStore {
@@ -97,6 +99,7 @@ impl ClusterObjectStore {
         let local = ChunkServer {
             host: runtime.host().clone(),
             registry: parts.registry,
+            has_headroom: parts.has_headroom,
         };
         let server = local.clone();
         let serve = move |sender, receiver| {

@@ -11,10 +11,12 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::Duration;
 
+type RequestSeries = (Counter, Histogram);
+
 /// The handles of the endpoint's series.
 pub struct S3Metrics {
     /// By operation and HTTP status.
-    requests: Mutex<HashMap<(&'static str, u16), (Counter, Histogram)>>,
+    requests: Mutex<HashMap<(&'static str, u16), RequestSeries>>,
     received_bytes: Counter,
     sent_bytes: Counter,
     aborted_downloads: Counter,

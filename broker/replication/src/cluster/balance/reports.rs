@@ -51,7 +51,7 @@ pub(super) fn build_model(
 ) -> Result<LoadModel, LoadPlanError> {
     let brokers = reports.iter().map(|(node, report)| capacity(*node, report));
     let brokers = brokers.collect::<Result<_, _>>()?;
-    let mut reported: HashMap<(&[u8], i32), Vec<(i32, &ReplicaLoad)>> = HashMap::new();
+    let mut reported: HashMap<_, Vec<(i32, &ReplicaLoad)>> = HashMap::new();
     for (node, report) in reports {
         for replica in &report.load.replicas {
             let key = (&replica.topic_id[..], replica.partition);
