@@ -188,7 +188,7 @@ impl FailoverHost for SimFailoverHost {
     }
 
     fn standings(&self) -> watch::Receiver<Standings> {
-        self.links.standings.subscribe()
+        logd::cluster::Neighbours::standings(&self.links)
     }
 
     fn leader_changes(&self) -> watch::Receiver<()> {

@@ -30,6 +30,8 @@ pub struct Links {
     pub outbox: Outbox,
     pub hearing: Hearing,
     pub standings: watch::Sender<Standings>,
+    /// One channel per subscriber: the receivers of a shared channel wake in an order that no seed decides.
+    subscribers: Arc<Mutex<Vec<watch::Sender<Standings>>>>,
     connected: Arc<Mutex<BTreeSet<DiskId>>>,
     leaderless_reported: Arc<Notify>,
 }
@@ -42,6 +44,7 @@ impl Links {
             outbox: Outbox::default(),
             hearing: Hearing::default(),
             standings: watch::channel(Standings::new()).0,
+            subscribers: Arc::default(),
             connected: Arc::default(),
             leaderless_reported: Arc::default(),
         }
@@ -73,8 +76,9 @@ impl Links {
     }
 
     fn stands(&self, of: DiskId, now: Standing) {
-        self.standings
-            .send_if_modified(|all| all.insert(of, now.clone()).as_ref() != Some(&now));
+        for channel in self.subscribers.lock().iter().chain([&self.standings]) {
+            channel.send_if_modified(|all| all.insert(of, now.clone()).as_ref() != Some(&now));
+        }
     }
 
     fn is_dead(&self, peer: DiskId, why: &str) {
@@ -189,7 +193,11 @@ impl Neighbours for Links {
     }
 
     fn standings(&self) -> watch::Receiver<Standings> {
-        self.standings.subscribe()
+        let (sender, receiver) = watch::channel(self.standings.borrow().clone());
+        let mut subscribers = self.subscribers.lock();
+        subscribers.retain(|subscriber| !subscriber.is_closed());
+        subscribers.push(sender);
+        receiver
     }
 
     fn leaderless_reported(&self) -> &Notify {
