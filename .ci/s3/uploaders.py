@@ -55,7 +55,7 @@ class Uploader(Background):
             try:
                 self.change(self.rng.choice(list(self.histories)))
             except (ClientError, *TRANSPORT_ERRORS) as error:
-                assert not isinstance(error, ClientError) or error.response["ResponseMetadata"]["HTTPStatusCode"] == 503, error
+                assert not isinstance(error, ClientError) or error.response["Error"]["Code"] in ("ServiceUnavailable", "SlowDown"), error
                 self.failed += 1
 
     def change(self, key: str) -> None:
