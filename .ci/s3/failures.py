@@ -16,6 +16,7 @@ from botocore.exceptions import ClientError
 
 from harness.disk import small_disk
 from harness.report import DEADLINE, Report, until
+from harness.wire import Connection, batch
 from s3 import servers
 from s3.servers import MIB, Store, keys, read, refused, succeeds
 from s3.transfers import Download, Upload
@@ -94,9 +95,15 @@ def slow_clients(options: argparse.Namespace, store: Store) -> None:
         print(f"     {2 * stalled} stalled transfers added {added:.0f} MiB")
         assert added < stalled * len(LARGE) / MIB / 2
         assert downloads.pop().finish() and uploads.pop().finish() == 200, "a stalled transfer could not continue"
-        if options.full:
-            until(3 * DEADLINE, "the broker closes stalled uploads", lambda: not any(upload.is_established() for upload in uploads), pause=1)
     assert keys(client, "slow") == ["large", "quick", f"stalled-{stalled - 1}"]
+
+
+def stalled_uploads_are_closed(options: argparse.Namespace) -> None:
+    with Store(options, 1, {"LOGD_LIMITS__STALLED_TIMEOUT_MS": "3000"}) as store:
+        [client] = clients_of(store, "stalled")
+        with Upload(client, "stalled", "key", SMALL, 1000) as upload:
+            until(DEADLINE, "the broker closes the connection", lambda: not upload.is_established())
+        assert keys(client, "stalled") == []
 
 
 @contextlib.contextmanager
@@ -181,8 +188,8 @@ def space_returns_without_further_writes(options: argparse.Namespace) -> None:
 
 
 def full_disk(options: argparse.Namespace) -> None:
-    """Objects fill the disk. Reads and deletes still work, and deleting makes room again."""
-    with small_disk(options.scratch, 560) as disk:
+    """Objects fill the disk. Topics, reads and deletes still work, and deleting makes room again."""
+    with small_disk(options.scratch, 830) as disk:
         store = Store(options, 1, QUICK_GARBAGE_COLLECTION)
         store.brokers[0].data = disk.mountpoint / "data"
         with store:
@@ -192,6 +199,9 @@ def full_disk(options: argparse.Namespace) -> None:
                 while True:
                     client.put_object(Bucket="full", Key=f"{len(stored):03}", Body=LARGE[:8 * MIB])
                     stored.append(f"{len(stored):03}")
+            with Connection(store.port) as kafka:
+                assert kafka.create_topic("events") == 0
+                until(DEADLINE, "a topic accepts a record on the disk that refuses objects", lambda: kafka.produce("events", batch([b"record"]))[0] == 0)
             assert keys(client, "full") == stored
             assert read(client, "full", stored[-1]) == LARGE[:8 * MIB]
             client.delete_objects(Bucket="full", Delete={"Objects": [{"Key": key} for key in stored[1:]]})
@@ -203,16 +213,17 @@ def full_disk(options: argparse.Namespace) -> None:
 
 def main() -> None:
     command_line = servers.parser(__doc__)
-    command_line.add_argument("--full", action="store_true", help="more rounds, and the tests that wait for a timeout")
+    command_line.add_argument("--full", action="store_true", help="more rounds")
     command_line.add_argument("--only", default="", help="run the tests whose name contains this")
     command_line.add_argument("--seed", type=int, default=1)
     options = servers.parse(command_line)
     report = Report()
-    # These two mostly wait for garbage collection, each on a cluster of its own.
+    # These mostly wait, each on a cluster of its own.
     with ThreadPoolExecutor() as pool:
-        for test in [space_returns_without_further_writes, full_disk]:
+        for test in [space_returns_without_further_writes, full_disk, stalled_uploads_are_closed]:
             pool.submit(servers.run_tests, report, options.only, [test], options)
-        with Store(options, 4) as store:
+        # On a busy machine, the tests pause their transfers for longer than the default timeout.
+        with Store(options, 4, {"LOGD_LIMITS__STALLED_TIMEOUT_MS": str(3000 * DEADLINE)}) as store:
             servers.run_tests(report, options.only, [racing_conditional_writers, overwrite_and_delete_during_downloads, uploads_cut_off, slow_clients,
                                                      brokers_killed_during_transfers, broker_decommissioned_during_transfers], options, store)
             store.assert_no_panic()

@@ -7,7 +7,6 @@ import io
 import json
 import pathlib
 import random
-import subprocess
 import tempfile
 import zlib
 from concurrent.futures import ThreadPoolExecutor
@@ -15,14 +14,12 @@ from typing import Any
 
 from boto3.s3.transfer import TransferConfig
 
-from harness.report import DEADLINE, Report
+from harness.report import Report
 from s3 import servers
 from s3.servers import MIB, Endpoint, keys, read, refused, run
 
 UNUSUAL_KEYS = ["a", "a/", "a/b", "a//b", "..", "../up", "a/../b", "./c", "/rooted", "<b>&amp;\"'</b>", "plus+ space%2F?#", "line\nbreak",
                 "é", "e\u0301", "\uffee", "😀", "k" * 1024, "é" * 512]
-# logd returns metadata as it was sent, where S3 encodes non-ASCII values according to RFC 2047.
-S3S_E2E_KNOWN_FAILURES = ["test_put_object_with_non_ascii_metadata"]
 
 
 @dataclasses.dataclass
@@ -223,11 +220,9 @@ def s3s_e2e(setup: Setup) -> None:
     results = setup.scratch / "s3s-e2e.json"
     # This leaves out two cases: the token service and tags.
     selection = [word for fixture in ["^Basic", "^Advanced/(Multipart|ListPagination|PresignedUrl)"] for word in ["--filter", fixture]]
-    suite = subprocess.run([servers.install("s3s-e2e") / "bin/s3s-e2e", "--json", results, *selection], capture_output=True, text=True, check=False,
-                           env=setup.endpoint(0).environment(setup.scratch), timeout=3 * DEADLINE)
-    cases = [case for group in json.loads(results.read_text())["suites"] for fixture in group["fixtures"] for case in fixture["cases"]]
-    failed = [case["name"] for case in cases if not case["passed"]]
-    assert (len(cases), failed) == (16, S3S_E2E_KNOWN_FAILURES), f"of {len(cases)} cases these failed: {failed}\n{suite.stderr}"
+    run(servers.install("s3s-e2e") / "bin/s3s-e2e", "--json", results, *selection, environment=setup.endpoint(0).environment(setup.scratch))
+    passed = [case["passed"] for suite in json.loads(results.read_text())["suites"] for fixture in suite["fixtures"] for case in fixture["cases"]]
+    assert passed == [True] * 16, passed
 
 
 def main() -> None:
