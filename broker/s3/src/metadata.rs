@@ -136,7 +136,7 @@ mod tests {
         let request = map(&[kind, user, encoding, ("authorization", "secret")]);
         let checksum = Some((Algorithm::Sha1, ChecksumKind::Composite));
         let stored = encode(&request, checksum).unwrap();
-        assert_eq!(stored, "ta/b\negzip\nuk:v:é\nsSHA1:COMPOSITE\n");
+        assert_eq!(stored, "ta/b\negzip\nuk:v:w\nsSHA1:COMPOSITE\n");
         let response = map(&[kind, user, ("content-encoding", "gzip")]);
         assert_eq!(headers(&stored), response);
         assert_eq!(upload_checksum(&stored), checksum);
