@@ -48,6 +48,8 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     set_zookeeper_tree(ZooKeeperTree::default());
     zookeeper_connection_closed("unread");
     S3Metrics::register().request_answered("GetObject", 200, Duration::from_millis(1));
+    set_object_store_usage(ObjectStoreUsage::default());
+    object_bytes_reclaimed(1);
     set_fetch_sessions(1, 2, 3);
     set_ready(true);
     set_recovery(Duration::from_millis(3));

@@ -105,6 +105,7 @@ mod tests {
     #[test]
     fn a_failover_needs_the_setting_two_replicas_and_one_in_sync_replica() {
         let mut state = cluster(&[1, 2]);
+        state.features = FeatureLevel::TWO_REPLICAS;
         state.apply(request(10, 1));
         assert_eq!(survivor(&state), None, "off by default");
         state.apply(set(SINGLE_COPY, "true"));
