@@ -51,6 +51,7 @@ pub fn replication_factor(error: &ReplicationFactorError) -> Status {
     let code = match error {
         ReplicationFactorError::OutOfRange => Code::InvalidArgument,
         ReplicationFactorError::TooFewBrokers { .. }
+        | ReplicationFactorError::Leaderless(_)
         | ReplicationFactorError::BelowMinInsyncReplicas { .. } => Code::FailedPrecondition,
         ReplicationFactorError::Unavailable(_) => Code::Unavailable,
     };

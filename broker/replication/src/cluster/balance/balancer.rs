@@ -102,7 +102,8 @@ impl Cluster {
             if self.disk_is_slow(node) {
                 return Some(format!("the disk of broker {node} is slow or full"));
             }
-            if matches!(state.duty(node), Duty::Draining | Duty::Leaving) {
+            if !state.is_witness(node) && matches!(state.duty(node), Duty::Draining | Duty::Leaving)
+            {
                 return Some(format!("broker {node} is {}", state.duty(node).name()));
             }
         }

@@ -17,7 +17,7 @@ pub enum ReplicationFactorError {
     OutOfRange,
     #[error(
         "replication factor {wanted} needs more brokers: partition {partition} can have at most {possible} \
-         replicas. Witnesses, and brokers that are down or draining, accept no new ones"
+         replicas. Witnesses, and brokers that are down, draining or full, accept no new ones"
     )]
     TooFewBrokers {
         wanted: usize,
@@ -32,6 +32,11 @@ pub enum ReplicationFactorError {
         wanted: usize,
         min_insync_replicas: i64,
     },
+    #[error(
+        "partition {0} has no leader, so it is unknown which replicas are current; start its brokers, or use \
+         `logctl partition recover`"
+    )]
+    Leaderless(i32),
     #[error("{0}")]
     Unavailable(String),
 }
@@ -39,6 +44,8 @@ pub enum ReplicationFactorError {
 struct Planner<'a> {
     state: &'a ClusterState,
     alive: &'a dyn Fn(i32) -> bool,
+    /// Alive, with a disk that is neither slow nor full.
+    fit: &'a dyn Fn(i32) -> bool,
     /// Replicas on each broker, including the changes planned so far.
     replicas: BTreeMap<i32, usize>,
 }
@@ -58,7 +65,7 @@ impl Planner<'_> {
     fn add(&mut self, target: &mut Vec<i32>) -> Option<()> {
         let brokers = self.state.brokers.keys().copied();
         let node = brokers
-            .filter(|n| self.state.takes_more(*n) && (self.alive)(*n) && !target.contains(n))
+            .filter(|n| self.state.takes_more(*n) && (self.fit)(*n) && !target.contains(n))
             .min_by_key(|n| (self.shares_rack(*n, target), self.count(*n)))?;
         target.push(node);
         *self.replicas.entry(node).or_default() += 1;
@@ -66,10 +73,9 @@ impl Planner<'_> {
     }
 
     /// Removes the replica that is missed least, but never the leader's.
-    fn remove(&mut self, target: &mut Vec<i32>, claim: Option<&Claim>) -> Option<()> {
-        let leader = claim.map(|claim| claim.node);
-        let in_sync = |n: i32| claim.is_none_or(|claim| claim.is_kept_by(self.state, &[n]));
-        let followers = target.iter().copied().filter(|n| Some(*n) != leader);
+    fn remove(&mut self, target: &mut Vec<i32>, claim: &Claim) -> Option<()> {
+        let in_sync = |n: i32| claim.is_kept_by(self.state, &[n]);
+        let followers = target.iter().copied().filter(|n| *n != claim.node);
         let node = followers.max_by_key(|n| {
             (
                 !(self.alive)(*n),
@@ -92,6 +98,7 @@ fn plan(
     topic: &Topic,
     wanted: usize,
     alive: &dyn Fn(i32) -> bool,
+    fit: &dyn Fn(i32) -> bool,
     claim_of: &dyn Fn(i32) -> Option<Claim>,
 ) -> Result<Vec<Move>, ReplicationFactorError> {
     let mut replicas = BTreeMap::new();
@@ -101,6 +108,7 @@ fn plan(
     let mut planner = Planner {
         state,
         alive,
+        fit,
         replicas,
     };
     let mut moves = Vec::new();
@@ -109,7 +117,10 @@ fn plan(
         while target.len() != wanted {
             let changed = match target.len() < wanted {
                 true => planner.add(&mut target),
-                false => planner.remove(&mut target, claim.as_ref()),
+                false => {
+                    let leaderless = ReplicationFactorError::Leaderless(partition);
+                    planner.remove(&mut target, claim.as_ref().ok_or(leaderless)?)
+                }
             };
             changed.ok_or(ReplicationFactorError::TooFewBrokers {
                 wanted,
@@ -152,8 +163,9 @@ impl Cluster {
                 min_insync_replicas,
             });
         }
-        let claim_of = |partition| self.leaders().get(&topic.id, partition);
-        let moves = plan(state, topic, wanted, &|n| self.is_alive(n), &claim_of)?;
+        let claim_of = |partition| self.led(&topic.id, partition);
+        let (alive, fit) = (|n| self.is_alive(n), |n| self.is_fit(n));
+        let moves = plan(state, topic, wanted, &alive, &fit, &claim_of)?;
         if dry_run {
             return Ok(moves.into_iter().map(|m| (m, Ok(()))).collect());
         }
@@ -214,7 +226,9 @@ mod tests {
             settled_at: 1,
         };
         let (topic, alive) = (state.topic("t").unwrap(), |n| !dead.contains(&n));
-        let moves = plan(state, topic, wanted, &alive, &|_| Some(claim.clone()))?;
+        let moves = plan(state, topic, wanted, &alive, &alive, &|_| {
+            Some(claim.clone())
+        })?;
         Ok(moves.into_iter().filter_map(|m| m.target).collect())
     }
 
@@ -244,6 +258,15 @@ mod tests {
         assert_eq!(targets(&racks, 3, 3, &[4]).unwrap(), [[1, 2, 3]]);
         assert_eq!(targets(&racks, 2, 3, &[]).unwrap(), [[1, 3]]);
         assert_eq!(targets(&racks, 1, 3, &[]).unwrap(), [[3]]);
+    }
+
+    #[test]
+    fn a_full_disk_gets_no_replica_and_a_partition_without_a_leader_loses_none() {
+        let state = state([""; 4], &[&[1, 2]]);
+        let topic = state.topic("t").unwrap();
+        let planned = |wanted| plan(&state, topic, wanted, &|_| true, &|n| n != 3, &|_| None);
+        assert_eq!(planned(3).unwrap()[0].target, Some(vec![1, 2, 4]));
+        assert_eq!(planned(1), Err(ReplicationFactorError::Leaderless(0)));
     }
 
     #[test]

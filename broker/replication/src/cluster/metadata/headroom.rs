@@ -127,16 +127,21 @@ impl Headroom {
     pub fn replica_rank(&self, node: i32, replicas: usize) -> u64 {
         let earlier = self.baseline.get(&node).map_or(0, |count| count.replicas);
         let share = self.shares.get(&node);
-        share.map_or(0, |share| {
+        share.map_or(self.rank_of_unknown(), |share| {
             rank(replicas.saturating_sub(earlier), share.replicas)
         })
+    }
+
+    /// With uneven load, only a broker that is down has no share. It comes last.
+    fn rank_of_unknown(&self) -> u64 {
+        if self.is_uneven() { u64::MAX } else { 0 }
     }
 
     /// As [`Headroom::replica_rank`], for preferred leaders.
     pub fn leader_rank(&self, node: i32, leaders: usize) -> u64 {
         let earlier = self.baseline.get(&node).map_or(0, |count| count.leaders);
         let share = self.shares.get(&node);
-        share.map_or(0, |share| {
+        share.map_or(self.rank_of_unknown(), |share| {
             rank(leaders.saturating_sub(earlier), share.leaders)
         })
     }
