@@ -216,9 +216,10 @@ async fn bind_ports(
         .as_ref()
         .filter(|_| config.rpc.tls != TlsMode::Off);
     let rpc_host = certified.and_then(|c| kafka_ports::host(&c.now(), rpc.address().ip()));
-    let (listeners, kafka) = kafka_ports::bind(&config.kafka.listeners, certificates.as_ref())?;
+    // Before the Kafka port, for which scripts wait.
     let (mut zookeeper, mut zookeeper_bound) =
         kafka_ports::bind(config.zookeeper.listener.as_slice(), certificates.as_ref())?;
+    let (listeners, kafka) = kafka_ports::bind(&config.kafka.listeners, certificates.as_ref())?;
     #[cfg(feature = "s3")]
     let (s3, s3_bound) = s3::bind(config, certificates.as_ref(), &kafka).await?;
     #[cfg(not(feature = "s3"))]
