@@ -44,13 +44,13 @@ impl From<BodyError> for S3Error {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Framing {
+enum BodyFraming {
     Plain,
     UnsignedChunks,
     SignedChunks,
 }
 
-impl Framing {
+impl BodyFraming {
     fn of(head: &RequestHead) -> Self {
         match head.header(CONTENT_SHA256) {
             Some("STREAMING-UNSIGNED-PAYLOAD-TRAILER") => Self::UnsignedChunks,
@@ -78,7 +78,7 @@ struct BodyReader {
 impl BodyReader {
     fn poll_data(
         &mut self,
-        framing: Framing,
+        framing: BodyFraming,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, BodyError>> {
         loop {
@@ -91,13 +91,13 @@ impl BodyReader {
                 _ => BodyError::CutOff,
             })?;
             match (framing, received) {
-                (Framing::Plain, received) => return Poll::Ready(Ok(received)),
+                (BodyFraming::Plain, received) => return Poll::Ready(Ok(received)),
                 (_, None) => {
                     self.parser.finish()?;
                     return Poll::Ready(Ok(None));
                 }
-                (Framing::UnsignedChunks, Some(bytes)) => self.unparsed = bytes,
-                (Framing::SignedChunks, Some(bytes)) => {
+                (BodyFraming::UnsignedChunks, Some(bytes)) => self.unparsed = bytes,
+                (BodyFraming::SignedChunks, Some(bytes)) => {
                     let mut unparsed = bytes.clone();
                     while self.parser.next_data(&mut unparsed)?.is_some() {}
                     return Poll::Ready(Ok(Some(bytes)));
@@ -111,7 +111,7 @@ impl BodyReader {
 #[derive(Clone)]
 pub(crate) struct RequestBody {
     reader: Arc<Mutex<BodyReader>>,
-    framing: Framing,
+    framing: BodyFraming,
     /// On the wire.
     length: Option<u64>,
     /// Without the framing, as announced.
@@ -123,16 +123,16 @@ impl RequestBody {
     where
         B: http_body::Body<Data = Bytes, Error = io::Error> + Send + 'static,
     {
-        let (framing, length) = (Framing::of(head), body.size_hint().exact());
+        let (framing, length) = (BodyFraming::of(head), body.size_hint().exact());
         let reader = BodyReader {
             input: http_body_util::BodyExt::into_data_stream(body).boxed(),
-            parser: ChunkParser::new(framing == Framing::SignedChunks),
+            parser: ChunkParser::new(framing == BodyFraming::SignedChunks),
             unparsed: Bytes::new(),
             replay: None,
             end: None,
         };
         let data_length = match framing {
-            Framing::Plain => length,
+            BodyFraming::Plain => length,
             _ => head.header(DECODED_LENGTH).and_then(|n| n.parse().ok()),
         };
         Self {
@@ -153,11 +153,11 @@ impl RequestBody {
     }
 
     pub fn is_chunked(&self) -> bool {
-        self.framing != Framing::Plain
+        self.framing != BodyFraming::Plain
     }
 
     pub fn has_signed_chunks(&self) -> bool {
-        self.framing == Framing::SignedChunks
+        self.framing == BodyFraming::SignedChunks
     }
 
     /// Whether the connection is at the beginning of the next request.

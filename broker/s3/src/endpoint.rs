@@ -6,7 +6,7 @@ use crate::context::RequestContext;
 use crate::errors::unsupported;
 use crate::handlers::Handlers;
 use crate::head::RequestHead;
-use crate::integrity::Announced;
+use crate::integrity::ExpectedDigests;
 use crate::operations::Operation;
 use crate::store::ObjectStore;
 use async_trait::async_trait;
@@ -222,8 +222,8 @@ async fn verify_xml_body(context: &RequestContext, operation: &Operation) -> S3R
     }
     let announced = match operation.name {
         // Its checksum is that of the object.
-        "CompleteMultipartUpload" => Announced::by_signature_and_md5(&context.head)?,
-        _ => Announced::by_all_headers(&context.head)?,
+        "CompleteMultipartUpload" => ExpectedDigests::by_signature_and_md5(&context.head)?,
+        _ => ExpectedDigests::by_all_headers(&context.head)?,
     };
     if operation.name == "DeleteObjects" && !announced.has_md5_or_checksum() {
         return Err(s3_error!(

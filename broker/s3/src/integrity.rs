@@ -12,7 +12,7 @@ use s3s::{S3Result, s3_error};
 
 /// What a request says about its body. The default announces nothing.
 #[derive(Debug, Default)]
-pub(crate) struct Announced {
+pub(crate) struct ExpectedDigests {
     md5: Option<Vec<u8>>,
     /// In hexadecimal. It is part of the signature.
     sha256: Option<String>,
@@ -21,7 +21,7 @@ pub(crate) struct Announced {
     trailer: Option<Algorithm>,
 }
 
-impl Announced {
+impl ExpectedDigests {
     /// Only the hash that is part of the signature.
     pub fn by_signature(head: &RequestHead) -> Self {
         let is_hash = |value: &&str| value.len() == 64;
@@ -102,7 +102,7 @@ fn parse_checksum(algorithm: Algorithm, value: &str) -> S3Result<Checksum> {
 }
 
 pub(crate) struct Verifier {
-    announced: Announced,
+    announced: ExpectedDigests,
     md5: Md5,
     sha256: Option<Sha256>,
     checksum: Option<ChecksumHasher>,

@@ -31,7 +31,7 @@ pub(crate) struct Destination<'a> {
     pub target: WriteTarget,
 }
 
-pub(crate) struct Committed {
+pub(crate) struct CommittedWrite {
     pub digest: Digest,
     pub modified_ms: i64,
 }
@@ -41,7 +41,7 @@ pub(crate) async fn upload(
     source: DataStream,
     verifier: Verifier,
     destination: Destination<'_>,
-) -> S3Result<Committed> {
+) -> S3Result<CommittedWrite> {
     let Destination {
         bucket,
         key,
@@ -71,7 +71,7 @@ pub(crate) async fn upload(
     let (verifier, ()) = try_join(hashing, write(context, receiver, &mut *writer)).await?;
     let digest = verifier.finish(|name| context.body.trailer(name))?;
     let modified_ms = writer.commit(digest.clone()).await?;
-    Ok(Committed {
+    Ok(CommittedWrite {
         digest,
         modified_ms,
     })
@@ -114,7 +114,7 @@ pub(crate) async fn copy(
     mut source: ByteStream,
     verifier: Verifier,
     destination: Destination<'_>,
-) -> S3Result<Committed> {
+) -> S3Result<CommittedWrite> {
     // The store's stream is polled here, so that the store never starts tasks on the hashing threads.
     let (sender, mut receiver) = mpsc::channel(1);
     let reading = async move {

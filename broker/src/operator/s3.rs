@@ -37,7 +37,7 @@ impl fmt::Debug for S3Parts {
 }
 
 impl S3Parts {
-    /// Whoever could create a super user's key could do everything.
+    /// An access key of a super user grants every permission.
     fn needed_for_keys_of(&self, user: &str) -> Needed {
         let settings = self.settings.now();
         let policy = &settings.config.auth.policy;

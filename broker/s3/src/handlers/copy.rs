@@ -8,7 +8,7 @@ use crate::conditions::{self, Verdict, timestamp};
 use crate::context::RequestContext;
 use crate::errors::unsupported;
 use crate::head::check_version;
-use crate::integrity::Announced;
+use crate::integrity::ExpectedDigests;
 use crate::metadata;
 use crate::store::{ObjectInfo, StoreError, WriteTarget};
 use crate::transfer::{self, Destination};
@@ -62,7 +62,7 @@ pub(super) async fn copy_object(
         },
     };
     let inherited = Checksum::decode(&source.digest.checksum).map(|c| c.algorithm);
-    let verifier = Announced::default().verifier(requested.or(inherited));
+    let verifier = ExpectedDigests::default().verifier(requested.or(inherited));
     let data = context.store.read(&source, 0..source.size);
     let committed = transfer::copy(&context, data, verifier, destination).await?;
     let result = CopyObjectResult {
@@ -91,7 +91,7 @@ pub(super) async fn upload_part_copy(
         size: bytes.end - bytes.start,
         target,
     };
-    let verifier = Announced::default().verifier(algorithm);
+    let verifier = ExpectedDigests::default().verifier(algorithm);
     let data = context.store.read(&source, bytes);
     let committed = transfer::copy(&context, data, verifier, destination).await?;
     let result = CopyPartResult {

@@ -3,7 +3,7 @@
 use super::multipart::{part_target, requested_algorithm};
 use super::output::{Reply, add_checksum_headers, etag, with_checksum};
 use crate::context::RequestContext;
-use crate::integrity::Announced;
+use crate::integrity::ExpectedDigests;
 use crate::store::WriteTarget;
 use crate::transfer::{self, Destination};
 use crate::{conditions, metadata};
@@ -23,7 +23,7 @@ pub(super) async fn put_object(
             "an upload needs Content-Length"
         ));
     }
-    let verifier = Announced::by_all_headers(head)?.verifier(requested_algorithm(head)?);
+    let verifier = ExpectedDigests::by_all_headers(head)?.verifier(requested_algorithm(head)?);
     let destination = Destination {
         bucket: &input.bucket,
         key: &input.key,
@@ -48,7 +48,7 @@ pub(super) async fn upload_part(
     input: UploadPartInput,
 ) -> Reply<UploadPartOutput> {
     let (bucket, key) = (&input.bucket, &input.key);
-    let announced = Announced::by_all_headers(&context.head)?;
+    let announced = ExpectedDigests::by_all_headers(&context.head)?;
     let size = context.body.data_length()?;
     let (target, algorithm) =
         part_target(&context, bucket, key, &input.upload_id, input.part_number).await?;

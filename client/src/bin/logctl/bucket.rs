@@ -156,7 +156,7 @@ impl Shown for Vec<Bucket> {
 }
 
 #[derive(Debug, Serialize)]
-struct Deleted<'a> {
+struct DeletedBucket<'a> {
     name: &'a str,
     deleted_objects: u64,
 }
@@ -246,7 +246,7 @@ async fn delete_all(
         match delete(context, operator, name, &options).await {
             Ok(deleted_objects) => {
                 context.out.note(&format!("deleted bucket {name}"));
-                deleted.push(Deleted {
+                deleted.push(DeletedBucket {
                     name,
                     deleted_objects,
                 });

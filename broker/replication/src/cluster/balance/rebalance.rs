@@ -62,7 +62,7 @@ impl Cluster {
     /// Starts a plan's reassignments, and returns for each whether it was accepted.
     ///
     /// # Errors
-    /// If somebody else has reassigned partitions or changed a broker's state since the plan was begun.
+    /// If partitions were reassigned, or a broker changed its state, since planning began.
     pub async fn start_load_rebalance(
         &self,
         rebalance: &LoadRebalance,

@@ -234,7 +234,7 @@ impl Task<'_> {
 pub async fn swap_durably(rewriter: Rewriter, clean: bool) -> Result<(), RunError> {
     let (durable, waits) = tokio::sync::oneshot::channel();
     let tell = move |result| {
-        // Whoever waited may have lost patience.
+        // The caller may have timed out.
         let _ = durable.send(result);
     };
     rewriter.swap(clean, Box::new(tell))?;
