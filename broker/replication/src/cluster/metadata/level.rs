@@ -11,6 +11,7 @@
 //! | 7 | groups of the consumer protocol (KIP-848); the peer messages `ServiceRequest` and `ListRecordTimestamps` |
 //! | 8 | the ZooKeeper tree: its internal topic, and the relay of its clients between brokers |
 //! | 9 | failover with two replicas; witnesses; gossip of load; the object store and its access keys |
+//! | 10 | quotas on request time, connection rate and partition mutations; client connections relayed between brokers |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -23,7 +24,7 @@ use std::fmt;
 pub struct FeatureLevel(u32);
 
 /// What this build understands: the last line of the table above.
-pub const BUILD: FeatureLevel = FeatureLevel(9);
+pub const BUILD: FeatureLevel = FeatureLevel(10);
 
 impl FeatureLevel {
     /// Builds below it cannot open data directories of format 2.
@@ -49,6 +50,12 @@ impl FeatureLevel {
 
     /// Builds below it neither serve nor protect the topics of the object store, and know no access keys.
     pub const OBJECTS: Self = Self(9);
+
+    /// Builds below it know only quotas on bytes.
+    pub const ALL_QUOTAS: Self = Self(10);
+
+    /// Builds below it do not serve a client connection that another broker relays.
+    pub const CLIENT_RELAY: Self = Self(10);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

@@ -1,0 +1,1 @@
+//! The TLS provider and the key formats that logd and its client share.
