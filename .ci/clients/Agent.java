@@ -118,12 +118,23 @@ public final class Agent {
         Map<String, Object> settings = new HashMap<>(Map.of("bootstrap.servers", bootstrap));
         JsonNode security = JSON.readTree(System.getenv().getOrDefault("SECURITY", "{}"));
         if (security.isEmpty()) return settings;
-        settings.put("security.protocol", security.has("user") ? "SASL_SSL" : "SSL");
-        settings.putAll(Map.of("ssl.truststore.type", "PEM", "ssl.truststore.certificates", text(security, "ca")));
+        settings.put("security.protocol", !security.has("ca") ? "SASL_PLAINTEXT" : security.has("user") ? "SASL_SSL" : "SSL");
+        if (security.has("ca")) settings.putAll(Map.of("ssl.truststore.type", "PEM", "ssl.truststore.certificates", text(security, "ca")));
         if (security.has("cert")) settings.putAll(Map.of("ssl.keystore.type", "PEM", "ssl.keystore.certificate.chain", text(security, "cert"), "ssl.keystore.key", text(security, "key")));
-        if (security.has("user")) {
-            settings.put("sasl.mechanism", security.get("mechanism").asText());
-            settings.put("sasl.jaas.config", "org.apache.kafka.common.security.scram.ScramLoginModule required username=" + security.get("user") + " password=" + security.get("password") + ";");
+        if (security.has("user")) settings.put("sasl.mechanism", security.get("mechanism").asText());
+        if (security.has("token_url")) {
+            String url = security.get("token_url").asText();
+            System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls", url);
+            settings.putAll(Map.of("sasl.oauthbearer.token.endpoint.url", url,
+                "sasl.oauthbearer.client.credentials.client.id", security.get("user").asText(),
+                "sasl.oauthbearer.client.credentials.client.secret", security.get("password").asText(),
+                "sasl.login.callback.handler.class", "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
+                "sasl.jaas.config", "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
+                // The defaults assume tokens that last minutes.
+                "sasl.login.refresh.window.factor", 0.5, "sasl.login.refresh.min.period.seconds", (short) 1, "sasl.login.refresh.buffer.seconds", (short) 1));
+        } else if (security.has("user")) {
+            String module = security.get("mechanism").asText().equals("PLAIN") ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
+            settings.put("sasl.jaas.config", "org.apache.kafka.common.security." + module + " required username=" + security.get("user") + " password=" + security.get("password") + ";");
         }
         return settings;
     }

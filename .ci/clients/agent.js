@@ -15,12 +15,20 @@ const b64 = bytes => (bytes === null || bytes === undefined ? null : Buffer.from
 const unb64 = text => (text === null || text === undefined ? null : Buffer.from(text, 'base64'));
 const emit = event => process.stdout.write(JSON.stringify(event) + '\n');
 
+// The client credentials grant, which kafkajs leaves to its users.
+async function fetchToken(url, id, secret) {
+  const headers = { authorization: `Basic ${b64(`${id}:${secret}`)}` };
+  const response = await fetch(url, { method: 'POST', headers, body: new URLSearchParams({ grant_type: 'client_credentials' }) });
+  return { value: (await response.json()).access_token };
+}
+
 function secured() {
-  const { ca, cert, key, user: username, password, mechanism } = JSON.parse(process.env.SECURITY || '{}');
-  if (!ca) return {};
+  const { ca, cert, key, user: username, password, mechanism, token_url: tokenUrl } = JSON.parse(process.env.SECURITY || '{}');
+  if (!ca && !username) return {};
+  const credentials = tokenUrl ? { oauthBearerProvider: () => fetchToken(tokenUrl, username, password) } : { username, password };
   const read = file => file && fs.readFileSync(file);
   // It logs in again ten seconds before it must, unless told otherwise: with logins for ten seconds, before each request.
-  return { reauthenticationThreshold: 3000, ssl: { ca: read(ca), cert: read(cert), key: read(key) }, ...(username && { sasl: { mechanism: mechanism.toLowerCase(), username, password } }) };
+  return { reauthenticationThreshold: 3000, ssl: ca && { ca: read(ca), cert: read(cert), key: read(key) }, ...(username && { sasl: { mechanism: mechanism.toLowerCase(), ...credentials } }) };
 }
 
 const connect = bootstrap => new Kafka({

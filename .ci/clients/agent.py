@@ -18,7 +18,8 @@ import traceback
 # Of the topics that tests create.
 REPLICAS = int(os.environ.get("REPLICAS", "1"))
 # How to connect where brokers ask who does, of {ca, cert, key, user, password, mechanism} what is needed. Each agent has a
-# function that says it in its client's words.
+# function that says it in its client's words. With `token_url`, user and password are an OAuth client's credentials. Java,
+# confluent-kafka, franz-go and kafkajs support that, PLAIN, and a user without `ca` (SASL_PLAINTEXT).
 SECURITY = json.loads(os.environ.get("SECURITY", "{}"))
 
 

@@ -11,7 +11,11 @@ from agent import REPLICAS, SECURITY, StaticMember, Wanted, b64, emit, main, pau
 def secured() -> dict[str, object]:
     names = {"ca": "ssl.ca.location", "cert": "ssl.certificate.location", "key": "ssl.key.location",
              "user": "sasl.username", "password": "sasl.password", "mechanism": "sasl.mechanism"}
-    protocol = {"security.protocol": "sasl_ssl" if "user" in SECURITY else "ssl"} if SECURITY else {}
+    sasl = "sasl_ssl" if "ca" in SECURITY else "sasl_plaintext"
+    protocol = {"security.protocol": sasl if "user" in SECURITY else "ssl"} if SECURITY else {}
+    if "token_url" in SECURITY:
+        names |= {"user": "sasl.oauthbearer.client.id", "password": "sasl.oauthbearer.client.secret", "token_url": "sasl.oauthbearer.token.endpoint.url"}
+        protocol["sasl.oauthbearer.method"] = "oidc"
     return {**protocol, **{names[name]: value for name, value in SECURITY.items()}}
 
 

@@ -8,9 +8,13 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"log"
+	"net/http"
 	"os"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/oauth"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
@@ -18,6 +22,7 @@ import (
 type security struct {
 	CA, Cert, Key             string
 	User, Password, Mechanism string
+	TokenURL                  string `json:"token_url"`
 }
 
 func securityWanted() (wanted security) {
@@ -58,9 +63,33 @@ func (s security) login() sasl.Mechanism {
 		return auth.AsSha256Mechanism()
 	case "SCRAM-SHA-512":
 		return auth.AsSha512Mechanism()
+	case "PLAIN":
+		return plain.Auth{User: s.User, Pass: s.Password}.AsMechanism()
+	case "OAUTHBEARER":
+		return oauth.Oauth(s.fetchToken)
 	default:
 		return nil
 	}
+}
+
+// fetchToken is the client credentials grant, which franz-go leaves to its users.
+func (s security) fetchToken(ctx context.Context) (oauth.Auth, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.TokenURL, strings.NewReader("grant_type=client_credentials"))
+	if err != nil {
+		return oauth.Auth{}, err
+	}
+	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	request.SetBasicAuth(s.User, s.Password)
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return oauth.Auth{}, err
+	}
+	defer response.Body.Close()
+	var grant struct {
+		Token string `json:"access_token"`
+	}
+	err = json.NewDecoder(response.Body).Decode(&grant)
+	return oauth.Auth{Token: grant.Token}, err
 }
 
 // scramSteps are franz-go's for sarama, which leaves SCRAM to its users.
