@@ -57,7 +57,7 @@ class Deployment:
             self.configure(broker, port)
         self.cluster.start()
         for name in CLIENTS:
-            self.admin("user", "set", name, "--password-file", self.password_file)
+            self.admin("user", "set", name, "--new-password-file", self.password_file)
             self.admin("acl", "allow", f"User:{name}", "--produce", f"{name}*", "--consume", f"{name}*", "--group", f"{name}*")
         self.admin("topic", "create", "forbidden")
 

@@ -463,6 +463,7 @@ impl Partition {
         for refused in queue.flights.take_refused() {
             self.sent_back.note(&refused, now);
         }
+        let verdict = self.takeover_grace.weigh(verdict, sequence, now);
         self.sent_back.weigh(verdict, sequence, now)
     }
 

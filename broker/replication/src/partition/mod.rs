@@ -32,6 +32,7 @@ mod rounds;
 mod scrub;
 mod sent_back;
 mod single_copy;
+mod takeover_grace;
 #[cfg(test)]
 mod tests;
 mod timestamps;
@@ -85,6 +86,7 @@ use sent_back::SentBack;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use takeover_grace::TakeoverGrace;
 use tokio::sync::{Mutex, watch};
 use unnumbered::Unnumbered;
 
@@ -216,6 +218,7 @@ pub struct Partition {
     queue: Arc<Mutex<Queue>>,
     lines: Arc<Lines>,
     sent_back: SentBack,
+    takeover_grace: Arc<TakeoverGrace>,
     pairing: parking_lot::Mutex<Pairing>,
     single_copy_forbidden: AtomicBool,
     unnumbered: Unnumbered,
@@ -251,6 +254,8 @@ impl Partition {
             spec.producer_expiration_ms,
         );
         let epochs_after = spec.epochs_after;
+        let takeover_grace = Arc::<TakeoverGrace>::default();
+        let observer = takeover_grace.clone();
         let group = GroupSpec {
             name: format!("{}-{}", spec.topic, spec.index),
             replica: spec.replica,
@@ -265,6 +270,7 @@ impl Partition {
             client_data: !spec.internal,
             links: spec.links,
             on_role: Arc::new(move |role| {
+                observer.observe(spec.replica, role, tokio::time::Instant::now());
                 told(role);
                 woken.wake();
             }),
@@ -294,6 +300,7 @@ impl Partition {
             queue: Arc::default(),
             lines,
             sent_back: SentBack::default(),
+            takeover_grace,
             pairing: parking_lot::Mutex::default(),
             single_copy_forbidden: AtomicBool::new(false),
             unnumbered: Unnumbered::default(),

@@ -20,7 +20,7 @@ pub(super) fn valid(bytes: Bytes) -> ValidBatch {
     ValidBatch { bytes, header }
 }
 
-fn numbered(producer: i64, first: i32) -> ValidBatch {
+pub(super) fn numbered(producer: i64, first: i32) -> ValidBatch {
     let mut batch = BatchBuilder::new().producer(producer, 0, first);
     batch.push(5, None, Some(b"value"), &[]).unwrap();
     valid(batch.build().unwrap())
@@ -118,7 +118,10 @@ async fn a_gap_is_refused_only_once_nothing_flies_before_it() {
 }
 
 /// The outcome of a batch, whether it is refused at once or later.
-async fn fate(partition: &Arc<Partition>, batch: ValidBatch) -> Result<Appended, AppendError> {
+pub(super) async fn fate(
+    partition: &Arc<Partition>,
+    batch: ValidBatch,
+) -> Result<Appended, AppendError> {
     match partition.append(batch).await {
         Ok(appending) => landed(appending).await,
         Err(refused) => Err(refused),

@@ -1,6 +1,6 @@
 //! Tests of a partition with three replicas.
 
-use super::tests::valid;
+use super::tests::{fate, numbered, valid};
 use super::transactions_tests::{PLAIN, end, read_all, records};
 use super::*;
 use crate::raft::Proposal;
@@ -274,6 +274,31 @@ async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
     let handed = trio.leader.hand_over(|disk| disk == 2).await;
     handed.expect("it is taken");
     trio.others[0].1.serving(PATIENCE).await.unwrap();
+}
+
+/// The previous leader got batch 1 of producer 9 and batch 0 of producer 8, and committed neither.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_asks_for_a_retry_when_a_batch_overtakes_one_that_the_previous_leader_lost() {
+    let trio = Trio::open().await;
+    fate(&trio.leader, numbered(9, 0)).await.unwrap();
+    until("it has them all", || trio.leader.members().lag(2) == 0).await;
+    trio.leader.hand_over(|disk| disk == 2).await.unwrap();
+    let leader = &trio.others[0].1;
+    leader.serving(PATIENCE).await.unwrap();
+    let mut offsets = Vec::new();
+    for (producer_id, missing) in [(9, 1), (8, 0)] {
+        let early = fate(leader, numbered(producer_id, missing + 1)).await;
+        let retry = AppendError::Behind {
+            producer_id,
+            missing,
+        };
+        assert_eq!(early, Err(retry));
+        for first in [missing, missing + 1] {
+            let appended = fate(leader, numbered(producer_id, first)).await;
+            offsets.push(appended.unwrap().base_offset);
+        }
+    }
+    assert_eq!(offsets, [1, 2, 3, 4]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
