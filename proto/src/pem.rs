@@ -21,8 +21,8 @@ pub enum PemError {
     EncryptedKey,
     /// Java's own format.
     #[error(
-        "it is a Java keystore (JKS), not PEM: `keytool -importkeystore -srckeystore FILE -destkeystore FILE.p12 \
-         -deststoretype PKCS12`, then `openssl pkcs12 -in FILE.p12 -nodes -out FILE.pem` convert it"
+        "it is a Java keystore in the JKS or JCEKS format: `keytool -importkeystore -srckeystore FILE -destkeystore \
+         FILE.p12 -deststoretype PKCS12` converts it to PKCS#12"
     )]
     JavaKeystore,
     /// `.p12` and `.pfx`: Java's keystores since version 9, and what browsers export.

@@ -1,0 +1,81 @@
+//! One's own certificate chain and private key.
+
+use crate::error::{FormatError, IdentityError};
+use crate::{pkcs12, provider};
+use logd_proto::pem::{self, PemError};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
+use std::sync::Arc;
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
+
+/// A certificate chain with its private key. Judging the certificate is left to the peer, so it may have version 1.
+#[derive(Debug, Clone)]
+pub struct Identity(Arc<CertifiedKey>);
+
+impl Identity {
+    /// Parses the contents of a certificate file and a key file. For a PKCS#12 keystore, or a PEM file with both, pass the
+    /// same contents twice. `password` is that of the keystore or of an encrypted key.
+    ///
+    /// # Errors
+    /// If either cannot be parsed or decrypted, or the key is unsupported or belongs to another certificate.
+    pub fn parse(
+        certificate: &[u8],
+        key: &[u8],
+        password: Option<&str>,
+    ) -> Result<Self, IdentityError> {
+        use IdentityError::{Certificate, Key};
+        let (chain, key) = match pkcs12::is_pkcs12(certificate) {
+            true if key != certificate => return Err(Key(FormatError::SeparateKey)),
+            true => pkcs12::key_entry(certificate, password).map_err(Key)?,
+            false => (
+                pem::certificates(certificate).map_err(|error| Certificate(error.into()))?,
+                pem_key(key, password).map_err(Key)?,
+            ),
+        };
+        let key = provider().key_provider.load_private_key(key);
+        let key = key.map_err(|_| Key(FormatError::UnsupportedKey))?;
+        let leaf = chain.first().map_or(&[][..], |leaf| &leaf[..]);
+        let (_, leaf) = X509Certificate::from_der(leaf)
+            .map_err(|error| Certificate(FormatError::DamagedCertificate(error.to_string())))?;
+        if !is_key_of(&leaf, &*key) {
+            return Err(Key(FormatError::KeyMismatch));
+        }
+        Ok(Self(Arc::new(CertifiedKey::new(chain, key))))
+    }
+
+    /// The own certificate, then its issuers.
+    pub fn chain(&self) -> &[CertificateDer<'static>] {
+        &self.0.cert
+    }
+
+    /// For rustls' `with_cert_resolver` and `with_client_cert_resolver`.
+    pub fn resolver(&self) -> Arc<SingleCertAndKey> {
+        Arc::new(self.0.clone().into())
+    }
+}
+
+/// rustls' own comparison parses the certificate with webpki, which refuses version 1.
+fn is_key_of(certificate: &X509Certificate<'_>, key: &dyn SigningKey) -> bool {
+    let certified = certificate.public_key();
+    key.public_key().is_some_and(|own| {
+        SubjectPublicKeyInfo::from_der(&own).is_ok_and(|(_, own)| {
+            own.algorithm.algorithm == certified.algorithm.algorithm
+                && own.subject_public_key.data == certified.subject_public_key.data
+        })
+    })
+}
+
+fn pem_key(contents: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, FormatError> {
+    match pem::private_key(contents) {
+        Err(PemError::EncryptedKey) => {}
+        other => return Ok(other?),
+    }
+    let text = String::from_utf8_lossy(contents);
+    if text.contains("Proc-Type: 4,ENCRYPTED") {
+        return Err(FormatError::TraditionalEncryption);
+    }
+    // The PEM parser does not know this label, and does not look inside a section.
+    let relabelled = text.replace("ENCRYPTED PRIVATE KEY", "PRIVATE KEY");
+    let encrypted = pem::private_key(relabelled.as_bytes())?;
+    pkcs12::decrypt_key(encrypted.secret_der(), password)
+}

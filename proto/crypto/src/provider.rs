@@ -1,0 +1,74 @@
+//! The one rustls provider: ring's, extended by [`ecdsa`] and [`pss`].
+//!
+//! rustls' other provider has most of these algorithms. But if a program's crates enable both provider features, rustls
+//! panics wherever that program does not name one.
+
+use crate::{ecdsa, pss};
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+use rustls::crypto::{CryptoProvider, KeyProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{PrivateKeyDer, SignatureVerificationAlgorithm};
+use rustls::sign::SigningKey;
+use rustls::{Error, SignatureScheme};
+use std::sync::{Arc, LazyLock};
+
+pub(crate) type Algorithm = &'static dyn SignatureVerificationAlgorithm;
+
+#[expect(
+    deprecated,
+    reason = "rustls prefers its provider with post-quantum key exchange, which brings a large C library"
+)]
+static RING: LazyLock<CryptoProvider> = LazyLock::new(rustls::crypto::ring::default_provider);
+
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    Arc::new(CryptoProvider {
+        // By default the slowest comes first, and a client sends a key share for the first.
+        kx_groups: vec![X25519, SECP256R1, SECP384R1],
+        signature_verification_algorithms: algorithms(),
+        key_provider: &KeyLoader,
+        ..RING.clone()
+    })
+});
+
+/// The provider for every rustls configuration of logd and its client.
+pub fn provider() -> Arc<CryptoProvider> {
+    PROVIDER.clone()
+}
+
+/// ring's algorithms stay first, so peers keep choosing them. rustls needs static tables: these are leaked, once.
+fn algorithms() -> WebPkiSupportedAlgorithms {
+    let ring = RING.signature_verification_algorithms;
+    let mut all = ring.all.to_vec();
+    let mut mapping: Vec<(SignatureScheme, Vec<Algorithm>)> = Vec::new();
+    mapping.extend(ring.mapping.iter().map(|(s, list)| (*s, list.to_vec())));
+    for (scheme, algorithm) in ecdsa::algorithms().chain(pss::algorithms()) {
+        all.push(algorithm);
+        let Some(scheme) = scheme else { continue };
+        match mapping.iter_mut().find(|(known, _)| *known == scheme) {
+            Some((_, list)) => list.push(algorithm),
+            None => mapping.push((scheme, vec![algorithm])),
+        }
+    }
+    let mapping = mapping.into_iter().map(|(s, list)| (s, &*list.leak()));
+    WebPkiSupportedAlgorithms {
+        all: all.leak(),
+        mapping: mapping.collect::<Vec<_>>().leak(),
+    }
+}
+
+/// Loads a key that ring supports as it is.
+pub(crate) fn ring_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
+    RING.key_provider.load_private_key(key)
+}
+
+#[derive(Debug)]
+struct KeyLoader;
+
+impl KeyProvider for KeyLoader {
+    fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
+        ring_key(key.clone_key()).or_else(|error| {
+            let der = key.secret_der();
+            let loaded = ecdsa::signing_key(der).or_else(|| pss::signing_key(der));
+            loaded.ok_or(error)
+        })
+    }
+}

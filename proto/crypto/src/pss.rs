@@ -1,0 +1,207 @@
+//! The encodings of RSA-PSS that rustls does not know: keys of type RSASSA-PSS, and hash identifiers without NULL
+//! parameters (RFC 4055). ring does the arithmetic, and requires a salt as long as the hash.
+
+use crate::provider::{Algorithm, ring_key};
+use pkcs8::der::Encode;
+use pkcs8::{ObjectIdentifier, PrivateKeyInfoRef, SubjectPublicKeyInfoRef};
+use ring::signature::{self, RsaParameters, UnparsedPublicKey};
+use rustls::pki_types::{
+    AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm,
+    SubjectPublicKeyInfoDer, alg_id,
+};
+use rustls::sign::{Signer, SigningKey, public_key_to_spki};
+use rustls::{Error, SignatureAlgorithm, SignatureScheme};
+use std::sync::{Arc, LazyLock};
+
+const RSASSA_PSS: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.10");
+
+/// The identifier of a key of type RSASSA-PSS that may sign with any hash.
+const UNRESTRICTED_KEY: AlgorithmIdentifier =
+    AlgorithmIdentifier::from_slice(b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x0a");
+
+/// RSA-PSS with one hash.
+#[derive(Debug)]
+struct Variant {
+    parameters: &'static RsaParameters,
+    /// With NULL parameters and without. They identify signatures, and keys that are restricted to this variant.
+    identifiers: [AlgorithmIdentifier; 2],
+    /// The TLS scheme for keys of type rsaEncryption.
+    rsae_scheme: SignatureScheme,
+    /// The TLS scheme for keys of type RSASSA-PSS (RFC 8446, 4.2.3), which rustls accepts only in TLS 1.3.
+    pss_scheme: SignatureScheme,
+}
+
+static VARIANTS: [Variant; 3] = [
+    Variant {
+        parameters: &signature::RSA_PSS_2048_8192_SHA256,
+        identifiers: [
+            alg_id::RSA_PSS_SHA256,
+            AlgorithmIdentifier::from_slice(&without_nulls(1, 32)),
+        ],
+        rsae_scheme: SignatureScheme::RSA_PSS_SHA256,
+        pss_scheme: SignatureScheme::Unknown(0x0809),
+    },
+    Variant {
+        parameters: &signature::RSA_PSS_2048_8192_SHA384,
+        identifiers: [
+            alg_id::RSA_PSS_SHA384,
+            AlgorithmIdentifier::from_slice(&without_nulls(2, 48)),
+        ],
+        rsae_scheme: SignatureScheme::RSA_PSS_SHA384,
+        pss_scheme: SignatureScheme::Unknown(0x080a),
+    },
+    Variant {
+        parameters: &signature::RSA_PSS_2048_8192_SHA512,
+        identifiers: [
+            alg_id::RSA_PSS_SHA512,
+            AlgorithmIdentifier::from_slice(&without_nulls(3, 64)),
+        ],
+        rsae_scheme: SignatureScheme::RSA_PSS_SHA512,
+        pss_scheme: SignatureScheme::Unknown(0x080b),
+    },
+];
+
+/// The contents of an algorithm identifier. `hash` is the last arc of the SHA-2 function's OID.
+#[rustfmt::skip]
+const fn without_nulls(hash: u8, salt_bytes: u8) -> [u8; 61] {
+    [
+        // RSASSA-PSS, and its parameters:
+        0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x0a, 0x30, 0x30,
+        // the hash,
+        0xa0, 0x0d, 0x30, 0x0b, 0x06, 0x09, 0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, hash,
+        // MGF1 with the same hash,
+        0xa1, 0x1a, 0x30, 0x18, 0x06, 0x09, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x08,
+        0x30, 0x0b, 0x06, 0x09, 0x60, 0x86, 0x48, 0x01, 0x65, 0x03, 0x04, 0x02, hash,
+        // and the length of the salt.
+        0xa2, 0x03, 0x02, 0x01, salt_bytes,
+    ]
+}
+
+#[derive(Debug)]
+struct PssVerifier {
+    variant: &'static Variant,
+    key: AlgorithmIdentifier,
+    signature: AlgorithmIdentifier,
+}
+
+static VERIFIERS: LazyLock<Vec<PssVerifier>> = LazyLock::new(|| {
+    let mut verifiers = Vec::new();
+    for variant in &VARIANTS {
+        let [with_nulls, without] = variant.identifiers;
+        let keys = [UNRESTRICTED_KEY, with_nulls, without];
+        let pairs = keys
+            .into_iter()
+            .flat_map(|key| [(key, with_nulls), (key, without)])
+            .chain([(alg_id::RSA_ENCRYPTION, without)]);
+        verifiers.extend(pairs.map(|(key, signature)| PssVerifier {
+            variant,
+            key,
+            signature,
+        }));
+    }
+    verifiers
+});
+
+/// Each algorithm, with the handshake scheme that it serves. In TLS 1.3 rustls tries one type of key per scheme, so a
+/// restricted key can sign certificates, but not a peer's handshake.
+pub(crate) fn algorithms() -> impl Iterator<Item = (Option<SignatureScheme>, Algorithm)> {
+    VERIFIERS.iter().map(|verifier| {
+        let scheme = (verifier.key == UNRESTRICTED_KEY).then_some(verifier.variant.pss_scheme);
+        (scheme, verifier as Algorithm)
+    })
+}
+
+impl SignatureVerificationAlgorithm for PssVerifier {
+    fn verify_signature(
+        &self,
+        public_key: &[u8],
+        message: &[u8],
+        signature: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        UnparsedPublicKey::new(self.variant.parameters, public_key)
+            .verify(message, signature)
+            .map_err(|_| InvalidSignature)
+    }
+
+    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
+        self.key
+    }
+
+    fn signature_alg_id(&self) -> AlgorithmIdentifier {
+        self.signature
+    }
+}
+
+/// Whether the contents of an algorithm identifier name RSA-PSS, with whatever parameters.
+pub(crate) fn is_pss(identifier: &[u8]) -> bool {
+    identifier.starts_with(&UNRESTRICTED_KEY)
+}
+
+/// Loads a PKCS#8 key of type RSASSA-PSS.
+pub(crate) fn signing_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
+    let info = PrivateKeyInfoRef::try_from(der).ok()?;
+    info.algorithm.assert_algorithm_oid(RSASSA_PSS).ok()?;
+    let (identifier, variants) = match info.algorithm.parameters {
+        None => (UNRESTRICTED_KEY, VARIANTS.iter().collect()),
+        Some(parameters) => {
+            let parameters = parameters.to_der().ok()?;
+            VARIANTS.iter().find_map(|variant| {
+                let mut identifiers = variant.identifiers.into_iter();
+                let found = identifiers.find(|known| known.ends_with(&parameters))?;
+                Some((found, vec![variant]))
+            })?
+        }
+    };
+    let pkcs1 = info.private_key.as_bytes().to_vec();
+    Some(Arc::new(PssKey {
+        rsa: ring_key(PrivateKeyDer::Pkcs1(pkcs1.into())).ok()?,
+        identifier,
+        variants,
+    }))
+}
+
+/// An RSA key that announces its signatures with the schemes for keys of type RSASSA-PSS.
+#[derive(Debug)]
+struct PssKey {
+    rsa: Arc<dyn SigningKey>,
+    identifier: AlgorithmIdentifier,
+    variants: Vec<&'static Variant>,
+}
+
+impl SigningKey for PssKey {
+    fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn Signer>> {
+        let mut variants = self.variants.iter();
+        let variant = variants.find(|variant| offered.contains(&variant.pss_scheme))?;
+        Some(Box::new(PssSigner {
+            rsa: self.rsa.choose_scheme(&[variant.rsae_scheme])?,
+            scheme: variant.pss_scheme,
+        }))
+    }
+
+    fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'_>> {
+        let as_rsa = self.rsa.public_key()?;
+        let as_rsa = SubjectPublicKeyInfoRef::try_from(as_rsa.as_ref()).ok()?;
+        let bits = as_rsa.subject_public_key.raw_bytes();
+        Some(public_key_to_spki(&self.identifier, bits))
+    }
+
+    fn algorithm(&self) -> SignatureAlgorithm {
+        SignatureAlgorithm::RSA
+    }
+}
+
+#[derive(Debug)]
+struct PssSigner {
+    rsa: Box<dyn Signer>,
+    scheme: SignatureScheme,
+}
+
+impl Signer for PssSigner {
+    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
+        self.rsa.sign(message)
+    }
+
+    fn scheme(&self) -> SignatureScheme {
+        self.scheme
+    }
+}

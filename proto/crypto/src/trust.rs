@@ -1,0 +1,155 @@
+//! The certificates that one trusts, and the verifiers that rustls builds from them.
+
+use crate::error::FormatError;
+use crate::pinning::PinningVerifier;
+use crate::{pkcs12, provider};
+use logd_proto::pem;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{WantsClientCert, WebPkiServerVerifier};
+use rustls::pki_types::CertificateDer;
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{ClientConfig, ConfigBuilder, Error, RootCertStore};
+use std::io;
+use std::sync::Arc;
+use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
+
+/// Trusted certificates; at least one.
+///
+/// Every certificate of a PEM file is a CA. In a PKCS#12 truststore, as in Java, a version 3 certificate without `CA:true`
+/// is pinned: it vouches for itself, and for nothing that its key signs.
+#[derive(Debug, Clone)]
+pub struct TrustStore {
+    certificates: Vec<CertificateDer<'static>>,
+    pinned: Vec<CertificateDer<'static>>,
+    all: Arc<RootCertStore>,
+    authorities: Arc<RootCertStore>,
+}
+
+impl TrustStore {
+    /// Parses a PEM file or a PKCS#12 truststore.
+    ///
+    /// # Errors
+    /// If it cannot be parsed or decrypted, or has no usable certificate.
+    pub fn parse(contents: &[u8], password: Option<&str>) -> Result<Self, FormatError> {
+        if !pkcs12::is_pkcs12(contents) {
+            return Self::new(pem::certificates(contents)?, Vec::new());
+        }
+        let certificates = pkcs12::trusted_entries(contents, password)?;
+        let pinned = certificates.iter().filter(|c| is_end_entity(c));
+        let pinned = pinned.cloned().collect();
+        Self::new(certificates, pinned)
+    }
+
+    /// The operating system's CAs, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR` name. Reads files.
+    ///
+    /// # Errors
+    /// If there is none.
+    pub fn system() -> io::Result<Self> {
+        let found = rustls_native_certs::load_native_certs();
+        Self::new(found.certs, Vec::new()).map_err(|_| {
+            let cause = found.errors.first().map(|error| format!(" ({error})"));
+            io::Error::other(format!(
+                "the system has no CA certificates{}: install ca-certificates, or name a CA file",
+                cause.unwrap_or_default()
+            ))
+        })
+    }
+
+    fn new(
+        certificates: Vec<CertificateDer<'static>>,
+        pinned: Vec<CertificateDer<'static>>,
+    ) -> Result<Self, FormatError> {
+        let (mut all, mut authorities) = (RootCertStore::empty(), RootCertStore::empty());
+        all.add_parsable_certificates(certificates.iter().cloned());
+        let unpinned = certificates.iter().filter(|c| !pinned.contains(c));
+        authorities.add_parsable_certificates(unpinned.cloned());
+        if all.is_empty() {
+            return Err(FormatError::NoUsableAuthority);
+        }
+        Ok(Self {
+            certificates,
+            pinned,
+            all: all.into(),
+            authorities: authorities.into(),
+        })
+    }
+
+    /// All certificates, including the pinned and the skipped ones.
+    pub fn certificates(&self) -> &[CertificateDer<'static>] {
+        &self.certificates
+    }
+
+    /// How many certificates cannot be parsed, and are therefore not trusted.
+    pub fn skipped(&self) -> usize {
+        self.certificates.len() - self.all.len()
+    }
+
+    /// Whether a certificate that is not marked as a CA is trusted as one.
+    pub fn trusts_end_entity_as_ca(&self) -> bool {
+        let mut unpinned = self
+            .certificates
+            .iter()
+            .filter(|c| !self.pinned.contains(c));
+        unpinned.any(|certificate| is_end_entity(certificate))
+    }
+
+    /// The trust anchors that may vouch for this certificate.
+    pub fn anchors_for(&self, certificate: &CertificateDer<'_>) -> &RootCertStore {
+        match self.pinned.iter().any(|pinned| pinned == certificate) {
+            true => &self.all,
+            false => &self.authorities,
+        }
+    }
+
+    /// Verifies clients. `optional`: a client may also present no certificate.
+    ///
+    /// # Errors
+    /// If rustls rejects the configuration.
+    pub fn client_verifier(&self, optional: bool) -> Result<Arc<dyn ClientCertVerifier>, Error> {
+        let verifier = self.verifier(|roots| {
+            let builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
+            match optional {
+                true => builder.allow_unauthenticated().build(),
+                false => builder.build(),
+            }
+        });
+        Ok(Arc::new(verifier?))
+    }
+
+    /// Begins the configuration of a TLS client that trusts these certificates.
+    ///
+    /// # Errors
+    /// If rustls rejects the configuration.
+    pub fn client_config(&self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, Error> {
+        let verifier = self.verifier(|roots| {
+            let built = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
+            built.map(|verifier| verifier as Arc<dyn ServerCertVerifier>)
+        });
+        Ok(ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier?)))
+    }
+
+    fn verifier<V: ?Sized, E: ToString>(
+        &self,
+        build: impl Fn(Arc<RootCertStore>) -> Result<Arc<V>, E>,
+    ) -> Result<PinningVerifier<V>, Error> {
+        let build = |roots: &Arc<RootCertStore>| {
+            build(roots.clone()).map_err(|error| Error::General(error.to_string()))
+        };
+        let authorities = Some(&self.authorities).filter(|roots| !roots.is_empty());
+        Ok(PinningVerifier {
+            pinned: self.pinned.clone(),
+            all: build(&self.all)?,
+            authorities: authorities.map(build).transpose()?,
+        })
+    }
+}
+
+/// Version 1 has no extensions, so such a certificate may be a CA's.
+fn is_end_entity(certificate: &[u8]) -> bool {
+    X509Certificate::from_der(certificate)
+        .is_ok_and(|(_, parsed)| parsed.version() != X509Version::V1 && !parsed.is_ca())
+}
