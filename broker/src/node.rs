@@ -5,6 +5,7 @@
 mod again;
 mod audit;
 mod certificate_check;
+mod certificates;
 mod coordinators;
 mod dials;
 mod disk;

@@ -1,9 +1,9 @@
 //! Refuses a certificate that would cut this broker off from its peers: in `config check`, at the start, and on reload.
 //!
-//! A broker without peers only warns.
+//! A broker without peers only warns, and so does a listener whose certificate lacks its advertised host.
 
 use crate::cluster::Card;
-use crate::config::start::{Config, TlsMode};
+use crate::config::start::{Config, ListenerConfig, TlsFiles, TlsMode};
 use crate::tls::{CertificateDefect, Material, TlsError, peer_defects};
 use rustls::pki_types::UnixTime;
 use std::mem::discriminant;
@@ -21,19 +21,41 @@ pub(super) struct CertificateCheck {
 /// # Errors
 /// If the files would stop a start. A file that cannot be opened is a warning: settings are often checked on another machine.
 pub fn check_certificates(config: &Config) -> Result<Vec<String>, TlsError> {
-    let Some(files) = &config.tls else {
-        return Ok(Vec::new());
-    };
-    let material = match Material::read(files) {
-        Err(error) if std::fs::File::open(&error.path).is_err() => {
-            return Ok(vec![format!("the certificate was not checked: {error}")]);
+    let own = config.kafka.listeners.iter().filter_map(|l| l.tls.as_ref());
+    let mut warnings = Vec::new();
+    for files in config.tls.iter().chain(own) {
+        let material = match Material::read(files) {
+            Err(error) if std::fs::File::open(&error.path).is_err() => {
+                warnings.push(format!("the certificate was not checked: {error}"));
+                continue;
+            }
+            other => other?,
+        };
+        let host = config.rpc_advertise.as_ref().map(|(host, _)| host.as_str());
+        let check = CertificateCheck::new(config, host);
+        if files.listener.is_none() {
+            warnings.extend(check.at_start(&material, config.rpc.tls)?);
         }
-        other => other?,
-    };
-    let host = config.rpc_advertise.as_ref().map(|(host, _)| host.as_str());
-    let mut warnings = CertificateCheck::new(config, host).at_start(&material, config.rpc.tls)?;
-    warnings.extend(material.warnings);
+        warnings.extend(check.advertised_name_warnings(files, &material));
+        warnings.extend(material.warnings);
+    }
     Ok(warnings)
+}
+
+/// A certificate without any host name has a warning of its own.
+pub(super) fn advertised_name_warning(
+    listener: &ListenerConfig,
+    material: &Material,
+) -> Option<String> {
+    let (host, _) = listener.advertise.as_ref()?;
+    let matters = listener.terms.tls != TlsMode::Off && !material.names.is_empty();
+    (matters && !material.is_valid_for(host)).then(|| {
+        format!(
+            "listener {:?} advertises {host}, but its certificate is for {:?}: clients that verify host names will refuse \
+             it; add that name to the certificate, or advertise one of these",
+            listener.name, material.names
+        )
+    })
 }
 
 impl CertificateCheck {
@@ -58,10 +80,16 @@ impl CertificateCheck {
     /// is always accepted: a removed CA must not stay trusted.
     pub fn on_reload(
         &self,
+        files: &TlsFiles,
         current: &Material,
         new: &Material,
         mode: TlsMode,
     ) -> Result<(), TlsError> {
+        // Other brokers never see a listener's own certificate.
+        let mode = match files.listener {
+            Some(_) => TlsMode::Off,
+            None => mode,
+        };
         let (before, defects) = (self.defects(current, mode), self.defects(new, mode));
         let known: Vec<_> = before.iter().map(discriminant).collect();
         let is_worse = defects
@@ -71,10 +99,20 @@ impl CertificateCheck {
         if is_worse && current_works && new.chain != current.chain && self.has_peers() {
             return Err(self.refusal(&defects));
         }
-        for defect in &defects {
-            warn!("{}", warning(defect));
+        let warnings = defects.iter().map(warning);
+        for warning in warnings.chain(self.advertised_name_warnings(files, new)) {
+            warn!("{warning}");
         }
         Ok(())
+    }
+
+    /// For the Kafka listeners that use these files.
+    fn advertised_name_warnings(&self, files: &TlsFiles, material: &Material) -> Vec<String> {
+        let listeners = self.config.kafka.listeners.iter();
+        listeners
+            .filter(|l| l.tls.as_ref().or(self.config.tls.as_ref()) == Some(files))
+            .filter_map(|l| advertised_name_warning(l, material))
+            .collect()
     }
 
     fn defects(&self, material: &Material, mode: TlsMode) -> Vec<CertificateDefect> {

@@ -2,6 +2,7 @@
 //!
 //! Not here: what requests mean (`api`), and what connections may cost (`server`).
 
+use super::certificates::PortCertificates;
 use super::coordinators::Coordinators;
 use super::dials::{self, Dials};
 use super::{Bound, BoundListener, StartError};
@@ -14,7 +15,7 @@ use crate::config::start::{Config, ListenerConfig, TlsMode};
 use crate::config::topic::{Described, Kind, Layer, Source};
 use crate::partition::Registry;
 use crate::server::{BindError, Entrance, Limits, Listener, Server};
-use crate::tls::{Certificates, Material};
+use crate::tls::Material;
 use logd_storage::Disk;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use tokio::sync::watch;
 
 pub(super) fn bind(
     wanted: &[ListenerConfig],
-    certificates: Option<&Certificates>,
+    certificates: &PortCertificates,
 ) -> Result<(Vec<Listener>, Vec<BoundListener>), StartError> {
     let mut listeners = Vec::with_capacity(wanted.len());
     let mut bound = Vec::with_capacity(wanted.len());
@@ -30,7 +31,7 @@ pub(super) fn bind(
         let listener = Listener::bind(&l.name, l.addr)?;
         let address = listener.address();
         // An advertised port 0 means the port that was bound.
-        let certified = certificates.filter(|_| l.terms.tls != TlsMode::Off);
+        let certified = certificates.of(l).filter(|_| l.terms.tls != TlsMode::Off);
         let host = certified.and_then(|c| host(&c.now(), address.ip()));
         let own = (
             host.unwrap_or_else(|| address.ip().to_string()),
@@ -166,11 +167,13 @@ pub(super) fn serve(
     dials: &Dials,
     services: Arc<Services>,
     limits: &Limits,
-    certificates: Option<&Certificates>,
+    certificates: &PortCertificates,
 ) -> Result<Server, BindError> {
-    let entrances = dials.admissions().map(|admission| Entrance {
+    let now = services.settings.now();
+    let entrances = dials.admissions().zip(&now.config.kafka.listeners);
+    let entrances = entrances.map(|(admission, listener)| Entrance {
         admission,
-        certificates: certificates.cloned(),
+        certificates: certificates.of(listener).cloned(),
     });
     let listeners = listeners
         .into_iter()

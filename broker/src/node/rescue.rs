@@ -52,7 +52,7 @@ fn connector(config: &Config, mode: TlsMode) -> Result<Connector, RecoverError> 
     let Some(files) = &config.tls else {
         return Ok(Connector::default());
     };
-    let (_, certificates) = Keeper::open(files.clone())?;
+    let certificates = Keeper::default().open(files)?;
     Ok(Connector::new(Some(Security {
         certificates,
         mode: watch::channel(mode).1,

@@ -2,7 +2,8 @@
 //!
 //! What can fail because of its surroundings fails before anything is served.
 
-use super::certificate_check::CertificateCheck;
+use super::certificate_check::{CertificateCheck, advertised_name_warning};
+use super::certificates::PortCertificates;
 use super::dials::{self, Dials};
 use super::disk::{Failed, open_disk, room_on, spare_on, watch_room};
 use super::member::Member;
@@ -53,7 +54,7 @@ struct Ports {
     zookeeper: Option<Listener>,
     #[cfg(feature = "s3")]
     s3: s3::S3Port,
-    certificates: Option<Certificates>,
+    certificates: PortCertificates,
     security: Option<Security>,
     rpc_mode: watch::Sender<TlsMode>,
     stop: watch::Sender<bool>,
@@ -97,7 +98,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     // The rpc port is bound, but serves nobody before `join_cluster`.
     let mode = initial_rpc_tls(&config, &storage.disk).await?;
     rpc_mode.send_replace(mode);
-    if let Some(certificates) = &certificates {
+    if let Some(certificates) = &certificates.broker {
         for warning in certificate_check(&config, &bound).at_start(&certificates.now(), mode)? {
             warn!("{warning}");
         }
@@ -140,12 +141,12 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let throttle = member.links.throttle.clone();
     let dials = Dials::new(as_now, throttle, limits.clone(), services.clone(), rpc_mode);
     duties::of_a_disk(&member, &dials, &mut tasks);
-    let mut server = kafka_ports::serve(kafka, &dials, services, &limits, certificates.as_ref())?;
+    let mut server = kafka_ports::serve(kafka, &dials, services, &limits, &certificates)?;
     let shared = zookeeper::Shared {
         server: &mut server,
         dials: &dials,
         limits: &limits,
-        certificates: certificates.as_ref(),
+        certificates: certificates.broker.as_ref(),
     };
     let tree = local_tree.tree.clone();
     let port = zookeeper::serve(zookeeper, &member, local_tree, shared, &mut tasks)?;
@@ -156,7 +157,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         objects.clone(),
         &owned.control,
         &limits,
-        certificates.as_ref(),
+        certificates.broker.as_ref(),
     )?;
     #[cfg(not(feature = "s3"))]
     let s3 = None;
@@ -191,9 +192,10 @@ async fn bind_ports(
         return Err(StartError::S3NotBuilt);
     }
     let stop = watch::channel(false).0;
-    let opened = config.tls.clone().map(CertificateKeeper::open);
-    let (reloader, certificates) = opened.transpose()?.unzip();
-    let admin = open_admin(config, certificates.as_ref(), &health, &stop, tasks).await?;
+    let mut reloader = CertificateKeeper::default();
+    let certificates = PortCertificates::open(config, &mut reloader)?;
+    let of_broker = certificates.broker.as_ref();
+    let admin = open_admin(config, of_broker, &health, &stop, tasks).await?;
     let rpc = RpcListener::bind(config.rpc_addr)
         .await
         .map_err(|source| StartError::Port {
@@ -204,24 +206,26 @@ async fn bind_ports(
     let rpc_mode = watch::channel(config.rpc.tls).0;
     // Who has certificates can be told later to use them.
     let known = config.tls.as_ref().filter(|files| files.ca.is_some());
-    let security = known
-        .and(certificates.as_ref())
-        .map(|certificates| Security {
-            certificates: certificates.clone(),
-            mode: rpc_mode.subscribe(),
-            peers: config.rpc.peers.clone().into(),
-        });
+    let security = known.and(of_broker).map(|certificates| Security {
+        certificates: certificates.clone(),
+        mode: rpc_mode.subscribe(),
+        peers: config.rpc.peers.clone().into(),
+    });
     let rpc = rpc.secured(security.clone());
-    let certified = certificates
-        .as_ref()
-        .filter(|_| config.rpc.tls != TlsMode::Off);
+    let certified = of_broker.filter(|_| config.rpc.tls != TlsMode::Off);
     let rpc_host = certified.and_then(|c| kafka_ports::host(&c.now(), rpc.address().ip()));
     // Before the Kafka port, for which scripts wait.
     let (mut zookeeper, mut zookeeper_bound) =
-        kafka_ports::bind(config.zookeeper.listener.as_slice(), certificates.as_ref())?;
-    let (listeners, kafka) = kafka_ports::bind(&config.kafka.listeners, certificates.as_ref())?;
+        kafka_ports::bind(config.zookeeper.listener.as_slice(), &certificates)?;
+    let (listeners, kafka) = kafka_ports::bind(&config.kafka.listeners, &certificates)?;
+    for listener in &config.kafka.listeners {
+        let material = certificates.of(listener).map(Certificates::now);
+        if let Some(warning) = material.and_then(|m| advertised_name_warning(listener, &m)) {
+            warn!("{warning}");
+        }
+    }
     #[cfg(feature = "s3")]
-    let (s3, s3_bound) = s3::bind(config, certificates.as_ref(), &kafka).await?;
+    let (s3, s3_bound) = s3::bind(config, of_broker, &kafka).await?;
     #[cfg(not(feature = "s3"))]
     let s3_bound = None;
     let bound = Bound {
@@ -232,13 +236,11 @@ async fn bind_ports(
         rpc: rpc.address(),
         rpc_host,
     };
-    if let Some(reloader) = reloader {
-        let (check, mode) = (certificate_check(config, &bound), rpc_mode.subscribe());
-        tasks.spawn(reloader.follow(move |current, new| {
-            let mode = *mode.borrow();
-            check.on_reload(current, new, mode)
-        }));
-    }
+    let (check, mode) = (certificate_check(config, &bound), rpc_mode.subscribe());
+    tasks.spawn(reloader.follow(move |files, current, new| {
+        let mode = *mode.borrow();
+        check.on_reload(files, current, new, mode)
+    }));
     Ok(Ports {
         bound,
         health,

@@ -124,21 +124,17 @@ fn plain(socket: TcpStream) -> Entered {
 /// Why a handshake failed, and what to do about the causes that are common.
 fn explained(error: &io::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError, Error};
+    if let Some(rejection) = logd_crypto::Rejection::of_stream(error) {
+        return format!("the client's certificate {rejection}");
+    }
     let inner = error.get_ref().and_then(|e| e.downcast_ref::<Error>());
     let hint = match inner {
         Some(Error::InvalidCertificate(why)) => match why {
             CertificateError::UnknownIssuer => {
-                "the authority of the client's certificate is not in tls.ca_file, or certificates between them are missing"
+                "the authority of the client's certificate is not in this listener's ca_file or, without one, in tls.ca_file, or certificates between them are missing"
             }
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
                 "the client's certificate has expired"
-            }
-            _ if error.to_string().contains("UnsupportedCertVersion") => {
-                "the client's certificate has version 1: sign it with extensions (openssl x509 -req .. -extfile), or by \
-                 `logctl ca issue`"
-            }
-            _ if error.to_string().contains("CaUsedAsEndEntity") => {
-                "the client's certificate is an authority's own: let the authority sign another one for the client"
             }
             _ => "the client's certificate cannot be used",
         },

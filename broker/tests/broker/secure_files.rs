@@ -37,7 +37,7 @@ fn copy(name: &str, from: &Path, to: &Path) {
 }
 
 #[tokio::test]
-async fn secure_trap_08_an_older_kind_of_key_is_read_and_a_locked_one_refused_with_the_command() {
+async fn secure_trap_08_an_older_kind_of_key_is_read_and_a_damaged_one_refused_with_the_command() {
     let pki = Pki::new();
     let folder = pki.broker("kafka-1");
     let file = folder.join("tls.key");
@@ -54,7 +54,7 @@ async fn secure_trap_08_an_older_kind_of_key_is_read_and_a_locked_one_refused_wi
     let locked = format!("-----BEGIN {locked}MAA=\n-----END {locked}");
     fs::write(&file, locked).expect("written");
     until_looked_at(&broker, "refused", 1.0).await;
-    pki.until_said("openssl pkey -in FILE");
+    pki.until_said("openssl pkcs8 -topk8");
     assert!(is_served(&mut connect(&admin, broker.kafka).await).await);
 }
 

@@ -7,6 +7,7 @@ mod balance;
 mod log;
 mod row;
 mod s3;
+mod tls;
 
 use crate::config::topic::Kind;
 use row::row;
@@ -248,29 +249,11 @@ pub const TABLE: &[Row] = &[
         "Subject alternative name patterns that identify a broker certificate: \
          uri:logd://broker/*, or dns:*.kafka.internal, where * matches within one DNS label.",
     ),
-    row(
-        "tls.cert_file",
-        "ssl.keystore.location",
-        Kind::String,
-        Applies::AtRestart,
-        "PEM file with the broker's certificate, followed by any intermediate certificates. \
-         Changed contents are reloaded without a restart.",
-    ),
-    row(
-        "tls.key_file",
-        "logd.tls.key_file",
-        Kind::String,
-        Applies::AtRestart,
-        "PEM file with the certificate's private key.",
-    ),
-    row(
-        "tls.ca_file",
-        "ssl.truststore.location",
-        Kind::String,
-        Applies::AtRestart,
-        "PEM file with the trusted certificate authorities (CAs) for client and broker \
-         certificates.",
-    ),
+    tls::CERT_FILE,
+    tls::KEY_FILE,
+    tls::KEY_PASSWORD_FILE,
+    tls::CA_FILE,
+    tls::CA_PASSWORD_FILE,
     row(
         "tls.mode",
         "logd.tls.mode",

@@ -150,7 +150,7 @@ pub const TLS_RELOADS: Metric = counter(
 pub const TLS_CERTIFICATE_SECONDS: Metric = gauge(
     "logd_tls_certificate_remaining_seconds",
     &[],
-    "time until this broker's certificate expires; absent without a certificate",
+    "time until the first of this broker's certificates expires; absent without a certificate",
 );
 pub const REQUEST_BYTES_HELD: Metric = gauge(
     "logd_kafka_request_bytes_held",

@@ -5,6 +5,7 @@
 
 use super::{Ahead, Stream};
 use crate::metrics;
+use logd_crypto::Rejection;
 use rustls::ServerConfig;
 use socket2::{SockRef, TcpKeepalive};
 use std::collections::VecDeque;
@@ -47,7 +48,10 @@ pub async fn speaks_tls(socket: &TcpStream) -> Result<bool, String> {
 /// If the two do not agree.
 pub async fn encrypted(socket: TcpStream, config: Arc<ServerConfig>) -> Result<Stream, String> {
     let stream = TlsAcceptor::from(config).accept(Ahead::new(socket)).await;
-    let stream = stream.map_err(|error| format!("its TLS handshake failed: {error}"))?;
+    let stream = stream.map_err(|error| match Rejection::of_stream(&error) {
+        Some(rejection) => format!("its TLS handshake failed: its certificate {rejection}"),
+        None => format!("its TLS handshake failed: {error}"),
+    })?;
     Ok(Stream::encrypted(stream))
 }
 

@@ -3,7 +3,8 @@
 //! Promise: new connections get what the files held a few seconds ago; old ones go on. The contents are compared, and not
 //! the files' times: orchestrators swap a link above them.
 
-use super::material::{Contents, Material, TlsError};
+use super::contents::{Contents, TlsError};
+use super::material::Material;
 use crate::config::start::TlsFiles;
 use crate::metrics;
 use std::sync::Arc;
@@ -29,99 +30,131 @@ impl Certificates {
     }
 }
 
-/// Looks after the files. There is one.
-#[derive(Debug)]
+/// Reloads the files of the broker and of its listeners. There is one.
+#[derive(Debug, Default)]
 pub struct Keeper {
+    watched: Vec<WatchedFiles>,
+}
+
+#[derive(Debug)]
+struct WatchedFiles {
     files: TlsFiles,
     live: watch::Sender<Arc<Material>>,
+    /// Why the last reload failed, so that it is logged once.
+    refused: Option<TlsError>,
 }
 
 impl Keeper {
+    /// Loads a set of files, and from now on reloads it.
+    ///
     /// # Errors
     /// If the files cannot be used.
-    pub fn open(files: TlsFiles) -> Result<(Self, Certificates), TlsError> {
-        let material = Material::read(&files)?;
-        for warning in &material.warnings {
-            warn!("{warning}");
-        }
-        info!(names = ?material.names, days_left = seconds_left(&material) / 86_400, "TLS is on");
+    pub fn open(&mut self, files: &TlsFiles) -> Result<Certificates, TlsError> {
+        let material = Material::read(files)?;
+        announce("TLS is on", files, &material);
         let (live, reader) = watch::channel(Arc::new(material));
-        Ok((Self { files, live }, Certificates(reader)))
+        self.watched.push(WatchedFiles {
+            files: files.clone(),
+            live,
+            refused: None,
+        });
+        Ok(Certificates(reader))
     }
 
     /// Looks until the broker stops. `validate` gets the material in use and its replacement, and may refuse the latter.
-    pub async fn follow(self, validate: impl Fn(&Material, &Material) -> Result<(), TlsError>) {
-        let mut refused: Option<TlsError> = None;
+    pub async fn follow(
+        mut self,
+        validate: impl Fn(&TlsFiles, &Material, &Material) -> Result<(), TlsError>,
+    ) {
         for look in 0_u64.. {
-            let now = self.live.borrow().clone();
-            let left = seconds_left(&now);
-            metrics::tls_certificate_left(left as f64);
-            if left < EXPIRES_SOON && look % LOOKS_PER_WARNING == 0 {
-                let days = left / 86_400;
-                warn!(names = ?now.names, days, "this broker's certificate is about to expire, or has");
-            }
+            let left = self
+                .watched
+                .iter()
+                .map(|watched| watched.check_expiry(look));
+            let Some(least) = left.min() else { return };
+            metrics::tls_certificate_left(least as f64);
             tokio::time::sleep(LOOK_EVERY).await;
-            let loaded = match self.look(&now).await {
-                Ok(Some(new)) => validate(&now, &new).map(|()| Some(new)),
-                other => other,
-            };
-            if loaded.is_err() {
+            for watched in &mut self.watched {
+                watched.reload(&validate).await;
+            }
+        }
+    }
+}
+
+impl WatchedFiles {
+    /// Returns the seconds that are left.
+    fn check_expiry(&self, look: u64) -> i64 {
+        let now = self.live.borrow().clone();
+        let left = seconds_left(&now);
+        if left < EXPIRES_SOON && look.is_multiple_of(LOOKS_PER_WARNING) {
+            let (listener, days) = (self.files.listener.as_deref(), left / 86_400);
+            warn!(listener, names = ?now.names, days, "this broker's certificate is about to expire, or has");
+        }
+        left
+    }
+
+    async fn reload(
+        &mut self,
+        validate: &impl Fn(&TlsFiles, &Material, &Material) -> Result<(), TlsError>,
+    ) {
+        let now = self.live.borrow().clone();
+        let loaded = match self.load_if_changed(&now, Contents::read).await {
+            Ok(Some(new)) => validate(&self.files, &now, &new).map(|()| Some(new)),
+            other => other,
+        };
+        match loaded {
+            Ok(None) => self.refused = None,
+            Ok(Some(new)) => {
+                // Publish first: the log line and the metric imply that the new certificate is in use.
+                let new = Arc::new(new);
+                self.live.send_replace(new.clone());
+                announce("a new certificate is in use", &self.files, &new);
+                metrics::tls_reloaded(true);
+                self.refused = None;
+            }
+            Err(why) => {
                 self.reload_ca(&now).await;
-            }
-            match loaded {
-                Ok(None) => refused = None,
-                Ok(Some(new)) => {
-                    // Publish first: the log line and the metric imply that the new certificate is in use.
-                    let new = Arc::new(new);
-                    self.live.send_replace(new.clone());
-                    info!(names = ?new.names, days_left = seconds_left(&new) / 86_400, "a new certificate is in use");
-                    for warning in &new.warnings {
-                        warn!("{warning}");
-                    }
-                    metrics::tls_reloaded(true);
-                    refused = None;
-                }
-                // A key and its certificate may be written one after the other: what is wrong twice is said.
-                Err(why) if refused.as_ref() == Some(&why) => {}
-                Err(why) => {
-                    error!(%why, "the new certificate cannot be used; the old one stays in use");
+                if self.refused.as_ref() != Some(&why) {
+                    let listener = self.files.listener.as_deref();
+                    error!(listener, %why, "the new certificate cannot be used; the old one stays in use");
                     metrics::tls_reloaded(false);
-                    refused = Some(why);
+                    self.refused = Some(why);
                 }
             }
         }
     }
 
-    /// Applies a changed `tls.ca_file` to the certificate in use: a refused certificate must not keep
-    /// a removed CA trusted.
+    /// Applies a changed CA file to the certificate in use: a refused certificate must not keep a removed CA trusted.
     async fn reload_ca(&self, current: &Material) {
-        let files = self.files.clone();
-        let read = tokio::task::spawn_blocking(move || Contents::read(&files)).await;
-        if let Ok(Ok(read)) = read
-            && let contents = current.contents.with_ca_of(read)
-            && contents != current.contents
-            && let Ok(material) = Material::new(&self.files, contents)
-        {
-            info!("a new tls.ca_file is in use, with the previous certificate");
+        let contents = current.contents.clone();
+        let loaded = self.load_if_changed(current, |files| contents.with_current_ca(files));
+        if let Ok(Some(material)) = loaded.await {
             self.live.send_replace(Arc::new(material));
+            let ca_file = self.files.setting("ca_file");
+            info!("a new {ca_file} is in use, with the previous certificate");
         }
     }
 
-    async fn look(&self, now: &Material) -> Result<Option<Material>, TlsError> {
-        let files = self.files.clone();
-        let read = tokio::task::spawn_blocking(move || {
-            let contents = Contents::read(&files)?;
-            Ok((files, contents))
+    async fn load_if_changed(
+        &self,
+        current: &Material,
+        read: impl FnOnce(&TlsFiles) -> Result<Contents, TlsError> + Send + 'static,
+    ) -> Result<Option<Material>, TlsError> {
+        let (files, current) = (self.files.clone(), current.contents.clone());
+        let loading = tokio::task::spawn_blocking(move || match read(&files)? {
+            contents if contents == current => Ok(None),
+            contents => Material::new(&files, contents).map(Some),
         });
-        let (files, contents) = read.await.unwrap_or_else(|why| {
-            let path = self.files.cert.clone();
-            let why = why.to_string();
-            Err(TlsError { path, why })
-        })?;
-        match contents == now.contents {
-            true => Ok(None),
-            false => Material::new(&files, contents).map(Some),
-        }
+        let loaded = loading.await;
+        loaded.unwrap_or_else(|why| Err(TlsError::new(&self.files.cert, why)))
+    }
+}
+
+fn announce(event: &str, files: &TlsFiles, material: &Material) {
+    let (listener, days_left) = (files.listener.as_deref(), seconds_left(material) / 86_400);
+    info!(listener, names = ?material.names, days_left, "{event}");
+    for warning in &material.warnings {
+        warn!("{warning}");
     }
 }
 

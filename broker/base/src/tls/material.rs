@@ -1,23 +1,22 @@
 //! The certificate, its key and the authorities, read from their files and checked against each other.
 
+use super::contents::{Contents, TlsError};
+use super::warnings;
 use crate::config::start::{ClientCertificates, TlsFiles};
-use logd_proto::pem;
+use logd_crypto::{FormatError, Identity, IdentityError, Secret, TrustStore};
+use logd_proto::pem::PemError;
+use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group::{SECP256R1, X25519};
-use rustls::pki_types::CertificateDer;
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{NoClientAuth, ParsedCertificate};
 use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite};
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-/// Two providers in one program make rustls panic when it is to choose.
-#[allow(
-    deprecated,
-    reason = "the other provider has an exchange of keys that quantum computers could not break, and takes a minute more to build"
-)]
-pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    let mut provider = rustls::crypto::ring::default_provider();
+/// The shared provider, with the preferences of a server.
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    let mut provider = Arc::unwrap_or_clone(logd_crypto::provider());
     // Nobody breaks 128 bits either, and they cost less.
     let has_long_keys = |suite: &SupportedCipherSuite| {
         matches!(
@@ -37,28 +36,13 @@ pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
 /// What gRPC speaks, as TLS names it.
 const HTTP_2: &[u8] = b"h2";
 
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{}: {why}", path.display())]
-pub struct TlsError {
-    pub path: PathBuf,
-    pub why: String,
-}
-
-/// What the files held when they were read.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) struct Contents {
-    cert: Vec<u8>,
-    key: Vec<u8>,
-    ca: Vec<u8>,
-}
-
 /// Everything that connections need. Immutable: other contents make a new one, with new sessions, so that nobody
 /// resumes one whose authority has been taken away.
 pub struct Material {
     pub(super) contents: Contents,
     /// This broker's certificate, then the intermediate ones.
     pub chain: Vec<CertificateDer<'static>>,
-    pub(super) roots: Arc<RootCertStore>,
+    pub(super) trust: Option<TrustStore>,
     without_certificates: Arc<ServerConfig>,
     requested: Option<Arc<ServerConfig>>,
     required: Option<Arc<ServerConfig>>,
@@ -82,40 +66,6 @@ impl std::fmt::Debug for Material {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|error| wrong(path, error))
-}
-
-fn wrong(path: &Path, why: impl std::fmt::Display) -> TlsError {
-    TlsError {
-        path: path.to_owned(),
-        why: why.to_string(),
-    }
-}
-
-impl Contents {
-    pub(super) fn with_ca_of(&self, other: Self) -> Self {
-        Self {
-            cert: self.cert.clone(),
-            key: self.key.clone(),
-            ca: other.ca,
-        }
-    }
-
-    pub(super) fn read(files: &TlsFiles) -> Result<Self, TlsError> {
-        Ok(Self {
-            cert: read(&files.cert)?,
-            key: read(&files.key)?,
-            ca: files
-                .ca
-                .as_deref()
-                .map(read)
-                .transpose()?
-                .unwrap_or_default(),
-        })
-    }
-}
-
 impl Material {
     /// # Errors
     /// A file that cannot be read, or does not fit the others.
@@ -123,86 +73,58 @@ impl Material {
         Self::new(files, Contents::read(files)?)
     }
 
+    /// Opening a keystore can take seconds of CPU time.
     pub(super) fn new(files: &TlsFiles, contents: Contents) -> Result<Self, TlsError> {
-        let chain = pem::certificates(&contents.cert).map_err(|why| wrong(&files.cert, why))?;
-        let key = pem::private_key(&contents.key).map_err(|why| wrong(&files.key, why))?;
-        if PROVIDER
-            .key_provider
-            .load_private_key(key.clone_key())
-            .is_err()
-        {
-            let why = "the key is damaged or of an unsupported type, such as P-521: use RSA (2048 to 4096 bits), P-256, P-384 or Ed25519";
-            return Err(wrong(&files.key, why));
-        }
-        let authorities = match &files.ca {
-            Some(path) => pem::certificates(&contents.ca).map_err(|why| wrong(path, why))?,
-            None => Vec::new(),
+        let identity = identity(files, &contents)?;
+        let trust = trust_store(files, &contents)?;
+        let unusable = |why: rustls::Error| TlsError::new(&files.cert, why);
+        let server = |clients| {
+            let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
+                .with_safe_default_protocol_versions()?
+                .with_client_cert_verifier(clients)
+                .with_cert_resolver(identity.resolver());
+            config.ignore_client_order = true;
+            Ok::<_, rustls::Error>(Arc::new(config))
         };
-        let leaf = chain.first();
-        let leaf = leaf.ok_or_else(|| wrong(&files.cert, "there is no certificate in it"))?;
-        let (names, expires) = about(leaf).map_err(|why| wrong(&files.cert, why))?;
-        let server = |clients: Option<Arc<dyn rustls::server::danger::ClientCertVerifier>>| {
-            let config = ServerConfig::builder_with_provider(PROVIDER.clone())
-                .with_safe_default_protocol_versions()
-                .map_err(|why| wrong(&files.cert, why))?;
-            let config = match clients {
-                Some(clients) => config.with_client_cert_verifier(clients),
-                None => config.with_no_client_auth(),
-            };
-            config
-                .with_single_cert(chain.clone(), key.clone_key())
-                .map(|mut config| {
-                    config.ignore_client_order = true;
-                    Arc::new(config)
-                })
-                .map_err(|why| match why {
-                    rustls::Error::InconsistentKeys(_) => wrong(
-                        &files.key,
-                        "the key does not belong to the certificate in tls.cert_file",
-                    ),
-                    why => wrong(&files.cert, why),
-                })
+        let asking = |optional| {
+            let config = trust.as_ref().map(|t| server(t.client_verifier(optional)?));
+            config.transpose().map_err(unusable)
         };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(authorities.iter().cloned());
-        let roots = Arc::new(roots);
-        let mut client = ClientConfig::builder_with_provider(PROVIDER.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(|why| wrong(&files.cert, why))?
-            .with_root_certificates(roots.clone())
-            .with_client_auth_cert(chain.clone(), key.clone_key())
-            .map_err(|why| wrong(&files.cert, why))?;
-        client.alpn_protocols = vec![HTTP_2.to_vec()];
-        let (requested, required) = match &files.ca {
-            Some(path) => {
-                let clients =
-                    |optional| clients(&authorities, optional).map_err(|w| wrong(path, w));
-                (
-                    Some(server(Some(clients(true)?))?),
-                    Some(server(Some(clients(false)?))?),
-                )
-            }
-            None => (None, None),
-        };
-        let without_certificates = server(None)?;
+        let (requested, required) = (asking(true)?, asking(false)?);
+        let without_certificates = server(Arc::new(NoClientAuth)).map_err(unusable)?;
         let mut of_brokers = required.as_deref().unwrap_or(&without_certificates).clone();
         of_brokers.alpn_protocols = vec![HTTP_2.to_vec()];
+        let client = client(&identity, trust.as_ref()).map_err(unusable)?;
+
+        let chain = identity.chain().to_vec();
+        let leaf = chain.first().map_or(&[][..], |leaf| &leaf[..]);
+        let (_, leaf) =
+            X509Certificate::from_der(leaf).map_err(|why| TlsError::new(&files.cert, why))?;
+        let (names, expires) = (host_names(&leaf), leaf.validity().not_after.timestamp());
+        let mut warnings = Vec::from_iter(warnings::of_certificate(files, &leaf, &names));
+        if let Some(trust) = &trust {
+            warnings.extend(warnings::of_ca_file(files, &contents.ca, trust, &chain));
+        }
         Ok(Self {
             without_certificates,
             of_brokers: Arc::new(of_brokers),
             client: Arc::new(client),
             requested,
             required,
-            warnings: chain_warning(&chain, &authorities)
-                .into_iter()
-                .chain(crl_warning(&contents.ca))
-                .collect(),
+            warnings,
             contents,
             chain,
-            roots,
+            trust,
             expires,
             names,
         })
+    }
+
+    /// Whether a client that connects to this host finds it among the certificate's subject alternative names.
+    pub fn is_valid_for(&self, host: &str) -> bool {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']));
+        let leaf = self.chain.first().map(ParsedCertificate::try_from);
+        matches!((leaf, name), (Some(Ok(leaf)), Ok(name)) if verify_server_name(&leaf, &name).is_ok())
     }
 
     /// How a listener that asks for certificates in this way answers TLS.
@@ -232,30 +154,57 @@ impl Material {
     }
 }
 
-/// Checks certificates of clients. Intermediate ones among the authorities count as authorities, because some clients
-/// do not send theirs.
-fn clients(
-    authorities: &[CertificateDer<'static>],
-    optional: bool,
-) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, String> {
-    let mut roots = RootCertStore::empty();
-    for authority in authorities {
-        let added = roots.add(authority.clone());
-        added.map_err(|why| format!("an authority cannot be used: {why}"))?;
-    }
-    let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), PROVIDER.clone());
-    let builder = match optional {
-        true => builder.allow_unauthenticated(),
-        false => builder,
-    };
-    let verifier = builder.build().map_err(|why| why.to_string())?;
-    Ok(verifier)
+fn identity(files: &TlsFiles, contents: &Contents) -> Result<Identity, TlsError> {
+    let password = contents.key_password.as_ref().map(Secret::expose);
+    Identity::parse(&contents.cert, &contents.key, password).map_err(|error| match error {
+        IdentityError::Certificate(why) => TlsError::new(&files.cert, why),
+        IdentityError::Key(why) => {
+            let setting = match &why {
+                FormatError::MissingPassword | FormatError::WrongPassword => "key_password_file",
+                FormatError::Pem(PemError::Missing { .. }) | FormatError::SeparateKey => "key_file",
+                FormatError::KeyMismatch => "cert_file",
+                _ => return TlsError::new(&files.key, why),
+            };
+            TlsError::new(
+                &files.key,
+                format!("{why} (see {})", files.setting(setting)),
+            )
+        }
+    })
 }
 
-/// The names that a certificate is for, and when it expires.
-fn about(certificate: &CertificateDer<'_>) -> Result<(Vec<String>, i64), String> {
-    let parsed = X509Certificate::from_der(certificate).map_err(|why| why.to_string())?;
-    let certificate = parsed.1;
+/// Intermediate certificates in the file count as authorities, because some clients do not send theirs.
+fn trust_store(files: &TlsFiles, contents: &Contents) -> Result<Option<TrustStore>, TlsError> {
+    let Some(path) = &files.ca else {
+        return Ok(None);
+    };
+    let password = contents.ca_password.as_ref().map(Secret::expose);
+    let why = match TrustStore::parse(&contents.ca, password) {
+        Ok(trust) if trust.skipped() == 0 => return Ok(Some(trust)),
+        Ok(_) => "an authority cannot be used: its certificate cannot be parsed".to_owned(),
+        Err(why @ (FormatError::MissingPassword | FormatError::WrongPassword)) => {
+            format!("{why} (see {})", files.setting("ca_password_file"))
+        }
+        Err(why) => why.to_string(),
+    };
+    Err(TlsError::new(path, why))
+}
+
+/// Without a trust store, no other broker is trusted.
+fn client(identity: &Identity, trust: Option<&TrustStore>) -> Result<ClientConfig, rustls::Error> {
+    let builder = match trust {
+        Some(trust) => trust.client_config()?,
+        None => ClientConfig::builder_with_provider(PROVIDER.clone())
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(RootCertStore::empty()),
+    };
+    let mut config = builder.with_client_cert_resolver(identity.resolver());
+    config.alpn_protocols = vec![HTTP_2.to_vec()];
+    Ok(config)
+}
+
+/// The DNS names and IP addresses among the subject alternative names.
+fn host_names(certificate: &X509Certificate<'_>) -> Vec<String> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.map(|names| names.value.general_names.iter());
     let names = names.into_iter().flatten().filter_map(|name| match name {
@@ -263,10 +212,7 @@ fn about(certificate: &CertificateDer<'_>) -> Result<(Vec<String>, i64), String>
         GeneralName::IPAddress(bytes) => address(bytes),
         _ => None,
     });
-    Ok((
-        names.collect(),
-        certificate.validity().not_after.timestamp(),
-    ))
+    names.collect()
 }
 
 fn address(bytes: &[u8]) -> Option<String> {
@@ -275,32 +221,4 @@ fn address(bytes: &[u8]) -> Option<String> {
     }
     let sixteen = <[u8; 16]>::try_from(bytes).ok()?;
     Some(std::net::Ipv6Addr::from(sixteen).to_string())
-}
-
-fn crl_warning(ca_file: &[u8]) -> Option<String> {
-    let has_crl = String::from_utf8_lossy(ca_file).contains("-----BEGIN X509 CRL-----");
-    has_crl.then(|| {
-        "the revocation list in tls.ca_file is ignored, so revoked certificates are accepted: deny their principals by ACL, \
-         or replace the CA".to_owned()
-    })
-}
-
-/// Clients that know only the root need all certificates between it and the broker's own.
-fn chain_warning(
-    chain: &[CertificateDer<'static>],
-    authorities: &[CertificateDer<'static>],
-) -> Option<String> {
-    let parsed = |der: &CertificateDer<'static>| {
-        let (_, certificate) = X509Certificate::from_der(der).ok()?;
-        let ends = (certificate.issuer(), certificate.subject());
-        Some((ends.0.as_raw().to_vec(), ends.1.as_raw().to_vec()))
-    };
-    let (issuer, subject) = parsed(chain.last()?)?;
-    let known = authorities.iter().filter_map(parsed);
-    let leads_to_one = issuer == subject || known.map(|(_, s)| s).any(|s| s == issuer);
-    (!authorities.is_empty() && !leads_to_one).then(|| {
-        "the certificates in tls.cert_file do not chain to a CA in tls.ca_file: clients that trust only that CA \
-         will refuse this broker; append the intermediate certificates to tls.cert_file"
-            .to_owned()
-    })
 }

@@ -1,11 +1,12 @@
 //! TLS: certificates as they are in their files now, who a certificate belongs to, and streams of either kind.
 //!
 //! Promise: a file that cannot be used stops a start and nothing later: then the certificate from before stays in use,
-//! loudly. The provider of the mathematics is named here and nowhere else.
-//! Not here: who is let in (`login`), and what anybody may do (`access`).
+//! loudly.
+//! Not here: file formats and algorithms (`logd_crypto`), who is let in (`login`), and what anybody may do (`access`).
 
 mod accept;
 mod ahead;
+mod contents;
 mod gathering;
 mod identity;
 mod live;
@@ -13,12 +14,14 @@ mod material;
 mod peer_check;
 mod stream;
 mod subject;
+mod warnings;
 
 pub use accept::{accept, encrypted, speaks_tls};
 pub use ahead::Ahead;
+pub use contents::TlsError;
 pub use identity::broker_names;
 pub use live::{Certificates, Keeper};
-pub use material::{Material, TlsError};
+pub use material::Material;
 pub use peer_check::{CertificateDefect, peer_defects};
 pub use stream::Stream;
 pub use subject::{Subject, subject};

@@ -3,10 +3,11 @@
 //! Not here: whether a defect stops a start or a reload (`node`).
 
 use super::identity::{broker_names, exact_patterns, single_label_pattern};
-use super::material::{Material, PROVIDER};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::pki_types::{ServerName, UnixTime};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use super::material::Material;
+use logd_crypto::{Rejection, provider};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::pki_types::UnixTime;
+use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error};
 
 /// A reason for other brokers to refuse a certificate.
@@ -39,9 +40,9 @@ pub enum CertificateDefect {
         names: Vec<String>,
         patterns: Vec<String>,
     },
-    #[error(
-        "it fails verification ({0}): issue a version 3 end-entity certificate, signed with RSA, P-256, P-384 or Ed25519"
-    )]
+    #[error("it {0}")]
+    Rejected(Rejection),
+    #[error("it fails verification ({0}): issue a version 3 end-entity certificate")]
     Invalid(String),
 }
 
@@ -65,11 +66,10 @@ impl CertificateDefect {
                 E::Expired | E::ExpiredContext { .. } => Self::Expired,
                 E::NotValidYet | E::NotValidYetContext { .. } => Self::NotYetValid,
                 E::UnknownIssuer | E::BadSignature => Self::UnknownIssuer,
-                E::UnsupportedSignatureAlgorithmContext { .. }
-                | E::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-                    Self::Invalid("unsupported signature algorithm".into())
-                }
-                other => Self::Invalid(other.to_string()),
+                other => match Rejection::of(&other) {
+                    Some(rejection) => Self::Rejected(rejection),
+                    None => Self::Invalid(other.to_string()),
+                },
             },
             other => Self::Invalid(other.to_string()),
         }
@@ -83,18 +83,18 @@ pub fn peer_defects(
     host: Option<&str>,
     now: UnixTime,
 ) -> Vec<CertificateDefect> {
-    let roots = &material.roots;
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), PROVIDER.clone());
     // Without a CA there is no TLS between brokers.
-    let (Ok(verifier), [leaf, intermediates @ ..]) = (verifier.build(), &material.chain[..]) else {
+    let (Some(trust), [leaf, intermediates @ ..]) = (&material.trust, &material.chain[..]) else {
         return Vec::new();
     };
     let parsed = match ParsedCertificate::try_from(leaf) {
         Ok(parsed) => parsed,
-        Err(error) => return vec![CertificateDefect::Invalid(error.to_string())],
+        Err(error) => return vec![CertificateDefect::from_error(error, "serverAuth")],
     };
-    let algorithms = PROVIDER.signature_verification_algorithms.all;
-    let as_client = verifier.verify_client_cert(leaf, intermediates, now);
+    let roots = trust.anchors_for(leaf);
+    let algorithms = provider().signature_verification_algorithms.all;
+    let verifier = trust.client_verifier(false);
+    let as_client = verifier.and_then(|v| v.verify_client_cert(leaf, intermediates, now));
     let as_server =
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, algorithms);
     let errors = [
@@ -107,8 +107,7 @@ pub fn peer_defects(
         .collect();
     defects.dedup();
     if let Some(host) = host
-        && !ServerName::try_from(host.trim_matches(['[', ']']))
-            .is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
+        && !material.is_valid_for(host)
     {
         defects.push(CertificateDefect::WrongHost(host.to_owned()));
     }

@@ -14,12 +14,14 @@ mod raw;
 mod resolve;
 mod security;
 mod services;
+mod tls_files;
 #[cfg(test)]
 mod written_tests;
 
 pub use error::ConfigError;
 pub use kafka_names::SECTION as KAFKA_NAMES;
 pub use layers::{Loaded, OverlayError, Overrides, load, load_all, overlay, texts};
+pub use logd_crypto::{Password, Secret};
 pub use mistakes::{Mistakes, mistakes};
 pub use origin::{LoadError, Origin};
 pub use ranges::range_of;
@@ -29,5 +31,6 @@ pub use resolve::{
     NodeConfig, ReplicaSelector, S3Config, StorageConfig, ZooKeeperConfig,
 };
 pub use security::{
-    Acls, AuthConfig, ClientCertificates, NOBODY_IS_ASKED, RpcSecurity, Terms, TlsFiles, TlsMode,
+    Acls, AuthConfig, ClientCertificates, NOBODY_IS_ASKED, RpcSecurity, Terms, TlsMode,
 };
+pub use tls_files::TlsFiles;

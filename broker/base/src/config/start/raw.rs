@@ -107,6 +107,17 @@ pub struct Listener {
     /// Largest request on this listener; 0: `limits.max_frame_bytes`, which is the most it can be.
     #[serde(default)]
     pub max_frame_bytes: usize,
+    /// In place of the files of `[tls]`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cert_file: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_file: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_password_file: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_password_file: Option<String>,
     /// In place of `tls.mode`, `tls.client_certificates`, `auth.mechanisms`, `auth.required` and `auth.session_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<String>,
@@ -124,12 +135,14 @@ pub struct Listener {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Tls {
-    /// PEM: the broker's certificate, then those between it and its authority.
+    /// PEM or PKCS#12: the broker's certificate, then those between it and its authority.
     pub cert_file: String,
-    /// PEM: the certificate's key.
+    /// PEM: the certificate's key, unless `cert_file` has it.
     pub key_file: String,
-    /// PEM: the authorities of the certificates that others show.
+    pub key_password_file: String,
+    /// PEM or PKCS#12: the authorities of the certificates that others show.
     pub ca_file: String,
+    pub ca_password_file: String,
     /// Whether clients of the Kafka listeners speak TLS: `on`, `optional` (both at one port) or `off`. `auto`: `on`
     /// with a certificate.
     pub mode: String,
@@ -142,7 +155,9 @@ impl Default for Tls {
         Self {
             cert_file: String::new(),
             key_file: String::new(),
+            key_password_file: String::new(),
             ca_file: String::new(),
+            ca_password_file: String::new(),
             mode: AUTO.into(),
             client_certificates: AUTO.into(),
         }

@@ -3,7 +3,8 @@
 use super::error::ConfigError;
 use super::ranges::check_ranges;
 use super::raw::{self, Listener, Raw, Topics};
-use super::security::{self, AuthConfig, RpcSecurity, Terms, TlsFiles, TlsMode};
+use super::security::{self, AuthConfig, RpcSecurity, Terms, TlsMode};
+use super::tls_files::{self, TlsFiles};
 use crate::config::address::split_host_port;
 use crate::config::group::ConsumerSettings;
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ pub struct Config {
     pub rpc_learner_bytes_per_second: u64,
     pub rpc: RpcSecurity,
     pub admin: AdminConfig,
-    /// Absent: nothing is encrypted.
+    /// For all ports but the listeners that have files of their own.
     pub tls: Option<TlsFiles>,
     pub auth: AuthConfig,
     pub group: GroupConfig,
@@ -75,6 +76,8 @@ pub struct ListenerConfig {
     /// Host and port that clients are told; `None`: what was bound.
     pub advertise: Option<(String, u16)>,
     pub max_frame_bytes: usize,
+    /// Absent: those of the broker.
+    pub tls: Option<TlsFiles>,
     pub terms: Terms,
 }
 
@@ -199,7 +202,7 @@ impl TryFrom<Raw> for Config {
         {
             return Err(ConfigError::NoRpcAdvertise(rpc_addr));
         }
-        let tls = security::files(&raw)?;
+        let tls = tls_files::of_broker(&raw)?;
         let listen = Some(&raw.zookeeper.listen).filter(|address| !address.is_empty());
         let listen = listen.map(|address| guarded("zookeeper.listen", address, true));
         let zookeeper = zookeeper(&raw, listen.transpose()?)?;
@@ -416,6 +419,7 @@ fn service_listener(
         addr,
         advertise: None,
         max_frame_bytes: raw.limits.max_frame_bytes,
+        tls: None,
         terms,
     })
 }
@@ -529,6 +533,7 @@ fn listeners(raw: &Raw, warnings: &mut Vec<String>) -> Result<Vec<ListenerConfig
         if !names.insert(l.name.clone()) {
             return Err(ConfigError::ListenerTwice(l.name.clone()));
         }
+        let tls = tls_files::of_listener(raw, l)?;
         let terms = security::terms(raw, Some(l))?;
         let safe = raw.node.insecure || terms.are_closed();
         let addr = guarded(&listener_key(raw, &l.name, "addr"), &l.addr, safe)?;
@@ -545,6 +550,7 @@ fn listeners(raw: &Raw, warnings: &mut Vec<String>) -> Result<Vec<ListenerConfig
             addr,
             advertise,
             max_frame_bytes: frame_limit(l, raw.limits.max_frame_bytes)?,
+            tls,
             terms,
         });
     }

@@ -6,9 +6,9 @@
 
 use super::error::ConfigError;
 use super::raw::{AUTO, Listener, Raw};
+use super::tls_files::FileNames;
 use crate::access::{CertificateRules, Policy};
 use logd_proto::scram::Mechanism;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// Whether ACLs count.
@@ -34,14 +34,6 @@ pub enum ClientCertificates {
     None,
     Requested,
     Required,
-}
-
-/// The files that TLS takes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsFiles {
-    pub cert: PathBuf,
-    pub key: PathBuf,
-    pub ca: Option<PathBuf>,
 }
 
 /// What a listener asks of its clients.
@@ -161,42 +153,14 @@ fn unsafe_if(wrong: bool, key: &'static str, why: &str) -> Result<(), ConfigErro
     }
 }
 
-/// # Errors
-/// If one of the files is missing that the others need.
-pub(super) fn files(raw: &Raw) -> Result<Option<TlsFiles>, ConfigError> {
-    let named = |file: &str| Some(PathBuf::from(file)).filter(|_| !file.is_empty());
-    let t = &raw.tls;
-    let (cert, key) = (named(&t.cert_file), named(&t.key_file));
-    let alone =
-        "both a certificate and its private key are required: set tls.cert_file and tls.key_file";
-    match (cert, key) {
-        (Some(cert), Some(key)) => {
-            let ca = named(&t.ca_file);
-            Ok(Some(TlsFiles { cert, key, ca }))
-        }
-        (None, None) => {
-            let why = "a CA file also needs tls.cert_file and tls.key_file";
-            unsafe_if(!t.ca_file.is_empty(), "tls.ca_file", why)?;
-            Ok(None)
-        }
-        (Some(_), None) => Err(ConfigError::Security {
-            key: "tls.cert_file",
-            why: alone.into(),
-        }),
-        (None, Some(_)) => Err(ConfigError::Security {
-            key: "tls.key_file",
-            why: alone.into(),
-        }),
-    }
-}
-
 /// What a listener asks of its clients: `own` settings count before those for all.
 ///
 /// # Errors
 /// Words that are none, and terms that could not be kept.
 pub(super) fn terms(raw: &Raw, own: Option<&Listener>) -> Result<Terms, ConfigError> {
     let (t, a) = (&raw.tls, &raw.auth);
-    let has_certificate = !t.cert_file.is_empty();
+    let files = FileNames::of(raw, own);
+    let has_certificate = !files.cert.is_empty();
     let mode = own.and_then(|l| l.tls.as_ref()).unwrap_or(&t.mode);
     let tls = tls_mode("tls.mode", mode, has_certificate)?;
     let needs = "TLS needs a certificate: set tls.cert_file and tls.key_file";
@@ -204,7 +168,7 @@ pub(super) fn terms(raw: &Raw, own: Option<&Listener>) -> Result<Terms, ConfigEr
 
     let asked = own.and_then(|l| l.client_certificates.as_ref());
     let asked = asked.unwrap_or(&t.client_certificates);
-    let may_ask = tls != TlsMode::Off && !t.ca_file.is_empty();
+    let may_ask = tls != TlsMode::Off && !files.ca.is_empty();
     let client_certificates = match asked.as_str() {
         AUTO if may_ask => ClientCertificates::Requested,
         AUTO => ClientCertificates::None,
@@ -401,7 +365,7 @@ mod tests {
     fn what_cannot_be_kept_is_refused() {
         let wrong = |change: fn(&mut Raw)| with(change).unwrap_err().to_string();
         assert!(wrong(|r| r.tls.mode = "on".into()).contains("tls.cert_file"));
-        assert!(wrong(|r| r.tls.cert_file = "x".into()).contains("its private key"));
+        assert!(wrong(|r| r.tls.key_file = "x".into()).contains("needs tls.cert_file"));
         assert!(wrong(|r| r.tls.ca_file = "x".into()).contains("needs tls.cert_file"));
         assert!(wrong(|r| r.tls.client_certificates = "required".into()).contains("tls.ca_file"));
         assert!(wrong(|r| r.auth.mechanisms = vec!["GSSAPI".into()]).contains("SCRAM-SHA-512"));
