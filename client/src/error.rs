@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use logd_crypto::Rejection;
 use logd_proto::ErrorCode;
 use logd_proto::api::{DecodeError, EncodeError};
 use logd_proto::pem::PemError;
@@ -138,14 +139,10 @@ pub enum TlsError {
     #[error("the broker's certificate is not valid yet, by this machine's clock")]
     NotValidYet,
     /// The certificate is X.509 version 1, which `openssl x509 -req` creates unless it is given extensions.
-    #[error(
-        "the broker's certificate is X.509 version 1: reissue it with extensions (openssl: -extfile)"
-    )]
+    #[error("the broker's certificate {}", Rejection::Version1)]
     Version1,
     /// The broker presented a self-signed CA certificate as its server certificate.
-    #[error(
-        "the broker presented a CA certificate: it needs a server certificate issued by that CA"
-    )]
+    #[error("the broker's certificate {}", Rejection::MarkedAsCa)]
     AuthorityItself,
     /// The broker rejected the client during the handshake.
     #[error("the broker rejected the client: {0}")]

@@ -2,27 +2,23 @@
 //!
 //! Promise: a broker's certificate must name the host that was dialled, and come from one of the authorities that the
 //! caller gave; there is no switch that turns that off. What is wrong is said in words ([`TlsError`]).
-//! Invariant: the cryptography is named here. rustls would panic if a program's crates brought two.
 //!
-//! Not here: passwords ([`crate::Login`]).
+//! Not here: file formats and algorithms (`logd_crypto`), and logins ([`crate::Login`]).
 
 use std::fmt;
-use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logd_proto::pem;
+use logd_crypto::{FormatError, Identity, IdentityError, Rejection, TrustStore};
+use logd_proto::pem::PemError;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
-use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{
-    AlertDescription, CertificateError, ClientConfig, Error, RootCertStore,
-};
+use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{AlertDescription, CertificateError, ClientConfig, Error};
 
 use crate::error::{RequestError, TlsError, TlsFileError};
 
@@ -44,7 +40,7 @@ const KEY: &str = "tls.key";
 /// ```
 #[derive(Clone)]
 pub struct Tls {
-    authorities: Arc<RootCertStore>,
+    authorities: Arc<TrustStore>,
     config: Arc<ClientConfig>,
     shows_certificate: bool,
 }
@@ -52,78 +48,92 @@ pub struct Tls {
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls")
-            .field("authorities", &self.authorities.len())
+            .field("authorities", &self.authorities.certificates().len())
             .field("shows_certificate", &self.shows_certificate)
             .finish_non_exhaustive()
     }
 }
 
-#[expect(
-    deprecated,
-    reason = "rustls would rather have the one with post-quantum exchanges, which brings a large C library"
-)]
-pub(crate) fn cryptography() -> CryptoProvider {
-    CryptoProvider {
-        // By default the slowest comes first, and the first is what brokers are offered.
-        kx_groups: vec![X25519, SECP256R1, SECP384R1],
-        ..ring::default_provider()
-    }
+pub(crate) fn cryptography() -> Arc<CryptoProvider> {
+    logd_crypto::provider()
 }
 
 impl Tls {
-    /// Loads a PEM file of CA certificates, or a directory as written by `logctl ca issue`: `ca.crt` and, for mTLS,
+    /// Loads a file of CA certificates, or a directory as written by `logctl ca issue`: `ca.crt` and, for mTLS,
     /// the client's `tls.crt` and `tls.key`.
     ///
     /// # Errors
     /// Fails with the path of the file that is missing or unusable.
     pub fn read(path: impl AsRef<Path>) -> Result<Tls, TlsFileError> {
+        Tls::read_with_passwords(path, None, None)
+    }
+
+    /// As [`Tls::read`], with the password of a PKCS#12 truststore and that of an encrypted `tls.key`.
+    ///
+    /// # Errors
+    /// Fails with the path of the file that is missing or unusable, or whose password is wrong.
+    pub fn read_with_passwords(
+        path: impl AsRef<Path>,
+        truststore_password: Option<&str>,
+        key_password: Option<&str>,
+    ) -> Result<Tls, TlsFileError> {
         let path = path.as_ref();
+        let trusting = |file: &Path| {
+            let tls = Tls::from_truststore(&contents(file)?, truststore_password);
+            tls.map_err(|error| error.of(file))
+        };
         if !path.is_dir() {
-            let tls = Tls::new(&contents(path)?);
-            return tls.map_err(|error| error.of(path));
+            return trusting(path);
         }
-        let authorities = path.join(AUTHORITIES);
-        let tls = Tls::new(&contents(&authorities)?).map_err(|error| error.of(&authorities))?;
+        let tls = trusting(&path.join(AUTHORITIES))?;
         let (certificate, key) = (path.join(CERTIFICATE), path.join(KEY));
         if !certificate.exists() && !key.exists() {
             return Ok(tls);
         }
-        let shown = (contents(&certificate)?, contents(&key)?);
-        let tls = tls.certificate(&shown.0, &shown.1);
-        tls.map_err(|error| match error {
-            TlsFileError::Key(_) => error.of(&key),
-            _ => error.of(&certificate),
-        })
+        let identity = Identity::parse(&contents(&certificate)?, &contents(&key)?, key_password);
+        let identity = identity.map_err(|error| match error {
+            IdentityError::Key(_) => identity_error(error).of(&key),
+            IdentityError::Certificate(_) => identity_error(error).of(&certificate),
+        })?;
+        Tls::with(tls.authorities, Some(identity))
     }
 
     /// Trusts these PEM-encoded certificate authorities (`ssl.truststore.certificates`).
-    /// `/etc/ssl/certs/ca-certificates.crt` holds the public ones.
     ///
     /// # Errors
     /// Fails if the input contains no certificate.
     pub fn new(authorities: &[u8]) -> Result<Tls, TlsFileError> {
-        let found = pem::certificates(authorities).map_err(TlsFileError::Certificate)?;
-        let mut trusted = RootCertStore::empty();
+        Tls::from_truststore(authorities, None)
+    }
+
+    /// Trusts the certificates of a PKCS#12 truststore or a PEM file, given its contents (`ssl.truststore.location`,
+    /// `ssl.truststore.password`).
+    ///
+    /// # Errors
+    /// Fails if the password is wrong or the input contains no certificate.
+    pub fn from_truststore(contents: &[u8], password: Option<&str>) -> Result<Tls, TlsFileError> {
+        let trusted = TrustStore::parse(contents, password);
+        let trusted = trusted.map_err(|error| format_error(error, TlsFileError::Certificate))?;
         // Bundles of an operating system may have a few that nobody can read any more.
-        let (usable, skipped) = trusted.add_parsable_certificates(found);
-        if usable == 0 {
-            return Err(TlsFileError::Unusable(
-                "no certificate in it can be read".to_owned(),
-            ));
-        }
-        if skipped > 0 {
+        if let skipped @ 1.. = trusted.skipped() {
+            let usable = trusted.certificates().len() - skipped;
             tracing::warn!(
                 skipped,
                 usable,
                 "some CA certificates cannot be parsed and are not trusted"
             );
         }
-        let authorities = Arc::new(trusted);
-        Ok(Tls {
-            config: Arc::new(config(&authorities, None)?),
-            authorities,
-            shows_certificate: false,
-        })
+        Tls::with(Arc::new(trusted), None)
+    }
+
+    /// Trusts the operating system's certificate authorities, as Kafka's clients do without a truststore.
+    ///
+    /// # Errors
+    /// Fails if the system has none.
+    pub fn from_system_roots() -> Result<Tls, TlsFileError> {
+        let trusted = TrustStore::system();
+        let trusted = trusted.map_err(|error| TlsFileError::Unusable(error.to_string()))?;
+        Tls::with(Arc::new(trusted), None)
     }
 
     /// Sets the client certificate and key for mTLS (`ssl.keystore.certificate.chain`, `ssl.keystore.key`). Both are
@@ -132,12 +142,31 @@ impl Tls {
     /// # Errors
     /// Fails if either cannot be parsed or the key does not match the certificate.
     pub fn certificate(self, certificate: &[u8], key: &[u8]) -> Result<Tls, TlsFileError> {
-        let chain = pem::certificates(certificate).map_err(TlsFileError::Certificate)?;
-        let key = pem::private_key(key).map_err(TlsFileError::Key)?;
+        let identity = Identity::parse(certificate, key, None).map_err(identity_error)?;
+        Tls::with(self.authorities, Some(identity))
+    }
+
+    /// Sets the client certificate and key for mTLS from the contents of a keystore (`ssl.keystore.location`): PKCS#12, or
+    /// PEM with the certificates and the key. `password` is that of the keystore or of an encrypted key.
+    ///
+    /// # Errors
+    /// Fails if the password is wrong, or the keystore has no usable key with its certificate.
+    pub fn keystore(self, contents: &[u8], password: Option<&str>) -> Result<Tls, TlsFileError> {
+        let identity = Identity::parse(contents, contents, password).map_err(identity_error)?;
+        Tls::with(self.authorities, Some(identity))
+    }
+
+    fn with(authorities: Arc<TrustStore>, identity: Option<Identity>) -> Result<Tls, TlsFileError> {
+        let builder = authorities.client_config();
+        let builder = builder.map_err(|error| TlsFileError::Unusable(error.to_string()))?;
+        let config = match &identity {
+            Some(identity) => builder.with_client_cert_resolver(identity.resolver()),
+            None => builder.with_no_client_auth(),
+        };
         Ok(Tls {
-            config: Arc::new(config(&self.authorities, Some((chain, key)))?),
-            shows_certificate: true,
-            ..self
+            authorities,
+            config: Arc::new(config),
+            shows_certificate: identity.is_some(),
         })
     }
 
@@ -146,11 +175,7 @@ impl Tls {
     /// # Errors
     /// If the TLS library rejects the configuration.
     pub fn without_certificate(&self) -> Result<Tls, TlsFileError> {
-        Ok(Tls {
-            config: Arc::new(config(&self.authorities, None)?),
-            authorities: Arc::clone(&self.authorities),
-            shows_certificate: false,
-        })
+        Tls::with(Arc::clone(&self.authorities), None)
     }
 
     /// Opens a TLS connection for another ALPN protocol, such as `h2` for gRPC.
@@ -171,26 +196,22 @@ impl Tls {
     }
 }
 
-/// A certificate with those behind it, and its key.
-type Shown = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+fn identity_error(error: IdentityError) -> TlsFileError {
+    match error {
+        IdentityError::Certificate(error) => format_error(error, TlsFileError::Certificate),
+        IdentityError::Key(error) => format_error(error, TlsFileError::Key),
+    }
+}
 
-fn config(
-    authorities: &Arc<RootCertStore>,
-    shown: Option<Shown>,
-) -> Result<ClientConfig, TlsFileError> {
-    let unusable = |error: Error| TlsFileError::Unusable(said(&error));
-    let config = ClientConfig::builder_with_provider(Arc::new(cryptography()))
-        .with_safe_default_protocol_versions()
-        .map_err(unusable)?
-        .with_root_certificates(Arc::clone(authorities));
-    match shown {
-        None => Ok(config.with_no_client_auth()),
-        Some((chain, key)) => config.with_client_auth_cert(chain, key).map_err(unusable),
+fn format_error(error: FormatError, of_pem: fn(PemError) -> TlsFileError) -> TlsFileError {
+    match error {
+        FormatError::Pem(error) => of_pem(error),
+        other => TlsFileError::Unusable(other.to_string()),
     }
 }
 
 fn contents(path: &Path) -> Result<Vec<u8>, TlsFileError> {
-    fs::read(path).map_err(|source| TlsFileError::Read {
+    logd_crypto::read_file(path).map_err(|source| TlsFileError::Read {
         path: path.to_owned(),
         source: Arc::new(source),
     })
@@ -275,7 +296,7 @@ pub(crate) fn why(error: &io::Error) -> Option<TlsError> {
         Error::InvalidMessage(_) => TlsError::NotSpoken,
         Error::InvalidCertificate(error) => of_certificate(error),
         Error::AlertReceived(alert) => of_alert(*alert),
-        other => TlsError::Other(said(other)),
+        other => TlsError::Other(other.to_string()),
     })
 }
 
@@ -299,15 +320,12 @@ fn of_certificate(error: &CertificateError) -> TlsError {
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             TlsError::NotValidYet
         }
-        other => {
-            let said = format!("{other:?}");
-            // What webpki calls two frequent mistakes with openssl.
-            match () {
-                () if said.contains("UnsupportedCertVersion") => TlsError::Version1,
-                () if said.contains("CaUsedAsEndEntity") => TlsError::AuthorityItself,
-                () => TlsError::Other(format!("its certificate cannot be used: {said}")),
-            }
-        }
+        other => match Rejection::of(other) {
+            Some(Rejection::Version1) => TlsError::Version1,
+            Some(Rejection::MarkedAsCa) => TlsError::AuthorityItself,
+            Some(rejection) => TlsError::Other(format!("the broker's certificate {rejection}")),
+            None => TlsError::Other(format!("its certificate cannot be used: {other:?}")),
+        },
     }
 }
 
@@ -344,13 +362,6 @@ fn of_alert(alert: AlertDescription) -> TlsError {
     })
 }
 
-fn said(error: &Error) -> String {
-    match error {
-        Error::InconsistentKeys(_) => "the key does not belong to the certificate".to_owned(),
-        other => other.to_string(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -378,7 +389,7 @@ mod tests {
         let missing = Tls::read(folder.path()).unwrap_err().to_string();
         assert!(missing.contains("ca.crt"), "{missing}");
         let file = folder.path().join("store.jks");
-        fs::write(&file, [0xfe, 0xed, 0xfe, 0xed, 0, 0, 0, 2]).unwrap();
+        std::fs::write(&file, [0xfe, 0xed, 0xfe, 0xed, 0, 0, 0, 2]).unwrap();
         let said = Tls::read(&file).unwrap_err().to_string();
         assert!(
             said.contains("store.jks: ") && said.contains("keytool"),

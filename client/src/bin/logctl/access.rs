@@ -21,7 +21,7 @@ pub const USER: &str = "access-user";
 /// What is said of it on the command line. The names in `id` are for clap alone: see [`USER`].
 #[derive(Clone, Debug, Default, Args)]
 pub struct Options {
-    /// Connect with TLS: a PEM file of CA certificates or, for mTLS, a directory with ca.crt, tls.crt and tls.key as
+    /// Connect with TLS: CA certificates in PEM or PKCS#12 or, for mTLS, a directory with ca.crt, tls.crt and tls.key as
     /// written by `logctl ca issue`
     #[arg(
         id = "access-tls",
@@ -31,6 +31,8 @@ pub struct Options {
         global = true
     )]
     tls: Option<PathBuf>,
+    #[command(flatten)]
+    keystores: crate::keystores::Options,
     /// User name for SASL/SCRAM authentication
     #[arg(id = USER, long = "user", value_name = "NAME", env = "LOGCTL_USER", global = true)]
     user: Option<String>,
@@ -95,14 +97,8 @@ impl Options {
 
     /// Reads the files, and asks for the password if no file has it.
     pub fn open(&self, profile: &Profile) -> Result<Access, Failure> {
-        let tls = match self.tls.as_ref().or(profile.tls.as_ref()) {
-            Some(path) => Some(Tls::read(path).map_err(|error| {
-                let hint =
-                    "check the path in --tls, LOGCTL_TLS or the profile; `logctl ca` creates certificates";
-                Failure::usage(format!("invalid TLS configuration: {error}")).hint(hint)
-            })?),
-            None => None,
-        };
+        let trusted = self.tls.as_deref().or(profile.tls.as_deref());
+        let tls = self.keystores.open(trusted)?;
         let login = match self.user.as_ref().or(profile.user.as_ref()) {
             Some(user) => Some(self.login(user, profile)?),
             None => None,

@@ -17,6 +17,7 @@ mod context;
 mod failover;
 mod failure;
 mod interrupt;
+mod keystores;
 mod lookup;
 mod output;
 mod password;

@@ -5,8 +5,10 @@
 //! refuse connections without TLS and without credentials.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use logd_client::Tls;
+use logd_client::error::{RequestError, TlsError};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
@@ -102,17 +104,45 @@ async fn shown(context: &Context, tls: &Tls, port: &api::Port) -> Result<i64, St
     let stream = tls
         .connect(&port.address, probe::protocol(port), context.timeout())
         .await;
-    let stream = stream.map_err(|error| error.to_string())?;
+    let stream = stream.map_err(|error| match error {
+        RequestError::Tls {
+            source: TlsError::UnknownAuthority,
+            ..
+        } if port.kind == "kafka" => {
+            format!("{error}; if this listener has its own CA, pass it with --listener-ca")
+        }
+        error => error.to_string(),
+    })?;
     let certificates = stream.get_ref().1.peer_certificates();
     let first = certificates.and_then(<[_]>::first);
     let first = first.ok_or("it presents no certificate")?;
     Ok(days_left(&Said::of(first)?))
 }
 
+/// Whether a Kafka listener's certificate comes from these CAs, whatever else may be wrong with it.
+async fn is_issued_by(context: &Context, authorities: &Tls, port: &api::Port) -> bool {
+    port.kind == "kafka"
+        && port.tls != "off"
+        && !matches!(
+            authorities
+                .connect(&port.address, probe::protocol(port), context.timeout())
+                .await,
+            Err(RequestError::Tls {
+                source: TlsError::UnknownAuthority,
+                ..
+            })
+        )
+}
+
 pub(super) async fn run(
     context: &Context,
     told: api::DescribeSecurityResponse,
+    listener_ca: Option<&Path>,
 ) -> Result<Exit, Failure> {
+    let listener_ca = listener_ca.map(|path| Tls::read(path)?.without_certificate());
+    let listener_ca = listener_ca.transpose();
+    let listener_ca =
+        listener_ca.map_err(|error| Failure::usage(format!("--listener-ca: {error}")))?;
     let tls = context.access.tls.as_ref();
     let anonymous = tls.map(Tls::without_certificate).transpose();
     let anonymous =
@@ -122,6 +152,10 @@ pub(super) async fn run(
         for port in broker.ports {
             let mut wrong = open(&port, &broker.acls);
             let reached = port.kind != "admin" || !is_local(&port.address);
+            let (tls, anonymous) = match &listener_ca {
+                Some(own) if is_issued_by(context, own, &port).await => (Some(own), Some(own)),
+                _ => (tls, anonymous.as_ref()),
+            };
             let mut left = None;
             if let Some(tls) = tls.filter(|_| port.tls != "off" && reached) {
                 match shown(context, tls, &port).await {
@@ -134,7 +168,7 @@ pub(super) async fn run(
                 }
             }
             if reached {
-                match probe::violations(&port, anonymous.as_ref(), context.timeout()).await {
+                match probe::violations(&port, anonymous, context.timeout()).await {
                     Ok(violations) => wrong.extend(violations),
                     // Firewalls often admit only monitoring to the admin port.
                     Err(error) if port.kind == "admin" => {

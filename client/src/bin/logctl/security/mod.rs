@@ -9,6 +9,8 @@ mod clients;
 mod denied;
 mod probe;
 
+use std::path::PathBuf;
+
 use clap::Subcommand;
 use logd_proto::rpc::admin as api;
 
@@ -21,7 +23,11 @@ pub use denied::quoted as shell_quoted;
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Check TLS, certificates and authentication on every port of every broker; exits with 6 if any is unsecured
-    Check,
+    Check {
+        /// CA certificates for Kafka listeners whose own certificate is not from a CA in --tls
+        #[arg(long, value_name = "FILE")]
+        listener_ca: Option<PathBuf>,
+    },
     /// List clients that connect without TLS or without authentication
     Clients {
         /// List all clients
@@ -48,7 +54,7 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
             .note(&format!("no answer from brokers {silent}"));
     }
     match action {
-        Action::Check => check::run(context, told).await,
+        Action::Check { listener_ca } => check::run(context, told, listener_ca.as_deref()).await,
         Action::Clients { all } => clients::run(context, told, all),
         Action::Denied => denied::run(context, told),
     }
