@@ -24,6 +24,12 @@ pub(crate) struct Options {
     /// The first line is the user's password
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// Send the password by PLAIN instead of SCRAM
+    #[arg(long, requires = "user")]
+    plain: bool,
+    /// Log in by OAUTHBEARER; the first line is a token that outlasts the run
+    #[arg(long, value_name = "FILE", conflicts_with = "user")]
+    token_file: Option<PathBuf>,
     /// Clients that come at a time
     #[arg(long, default_value_t = 8)]
     clients: usize,
@@ -98,12 +104,19 @@ async fn crowd(options: &Options, target: &Target) -> Result<(usize, f64)> {
 }
 
 fn login(options: &Options) -> Result<Option<Login>> {
+    let first_line = |file: &PathBuf| {
+        let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
+        anyhow::Ok(text.lines().next().unwrap_or_default().to_owned())
+    };
+    if let Some(file) = &options.token_file {
+        return Ok(Some(Login::token(&first_line(file)?)));
+    }
     let (Some(user), Some(file)) = (&options.user, &options.password_file) else {
         return Ok(None);
     };
-    let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
-    Ok(Some(Login::new(
-        user,
-        text.lines().next().unwrap_or_default(),
-    )))
+    let password = first_line(file)?;
+    Ok(Some(match options.plain {
+        true => Login::plain(user, password),
+        false => Login::new(user, password),
+    }))
 }

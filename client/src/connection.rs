@@ -88,14 +88,22 @@ impl Connection {
         login: &Login,
         mechanism: Mechanism,
     ) -> Result<Connection, RequestError> {
+        // Before connecting, because a broker gives a login only a few seconds.
+        let encrypted = settings.tls.is_some();
+        let cleartext = login.cleartext_message(encrypted, settings.request_timeout);
+        let cleartext = cleartext.await.map_err(|source| RequestError::Login {
+            addr: addr.into(),
+            source,
+        })?;
         let mut connection = Connection::begin(addr, settings).await?;
         let session = Session {
             link: Arc::clone(&connection.link),
             login: login.clone(),
             mechanism,
+            encrypted,
             timeout: settings.request_timeout,
         };
-        if let Some(lifetime) = session.begin(&connection.versions).await? {
+        if let Some(lifetime) = session.begin(&connection.versions, cleartext).await? {
             let renewing = tokio::spawn(session.renew(lifetime));
             connection.renewing = Some(renewing.abort_handle());
         }

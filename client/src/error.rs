@@ -76,6 +76,7 @@ impl RequestError {
             RequestError::Refused { code, .. } => code.is_retriable(),
             // A proxy whose broker is about to start does the same.
             RequestError::Tls { source, .. } => *source == TlsError::HungUp,
+            RequestError::Login { source, .. } => matches!(source, LoginError::TokenUnavailable(_)),
             _ => false,
         }
     }
@@ -194,15 +195,33 @@ pub enum LoginError {
     /// A local failure.
     #[error("{0}")]
     Here(&'static str),
+    /// The secret was not sent, because the connection is unencrypted. See [`crate::Login::cleartext_without_tls`].
+    #[error("{mechanism} sends the secret itself, so it needs TLS unless cleartext is allowed")]
+    TlsRequired { mechanism: &'static str },
+    /// The broker rejected the OAUTHBEARER token, with this error document.
+    #[error("the broker rejected the token: {0}")]
+    TokenRejected(String),
+    /// The token provider failed or timed out. Retriable.
+    #[error("no token is available: {0}")]
+    TokenUnavailable(String),
+    /// For a token provider to return if retrying is pointless, such as with a wrong client secret.
+    #[error("the identity provider denied a token: {0}")]
+    TokenDenied(String),
 }
 
 impl LoginError {
     fn kafka_code(&self) -> Option<ErrorCode> {
         match self {
-            LoginError::Refused { .. } => Some(ErrorCode::SaslAuthenticationFailed),
+            LoginError::Refused { .. } | LoginError::TokenRejected(_) => {
+                Some(ErrorCode::SaslAuthenticationFailed)
+            }
             LoginError::NotOffered { .. } => Some(ErrorCode::UnsupportedSaslMechanism),
             LoginError::NotWanted => Some(ErrorCode::IllegalSaslState),
-            LoginError::Scram(_) | LoginError::Here(_) => None,
+            LoginError::Scram(_)
+            | LoginError::Here(_)
+            | LoginError::TlsRequired { .. }
+            | LoginError::TokenUnavailable(_)
+            | LoginError::TokenDenied(_) => None,
         }
     }
 }

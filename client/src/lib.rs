@@ -41,7 +41,7 @@
 //!
 //! All futures are `Send` and can be passed to `tokio::spawn`.
 //!
-//! Use [`Tls`] for encryption and mTLS authentication, and [`Login`] for SASL/SCRAM. Builder methods state their
+//! Use [`Tls`] for encryption and mTLS authentication, and [`Login`] for SASL. Builder methods state their
 //! default and the equivalent Kafka client config, such as `linger.ms` or `auto.offset.reset`.
 //!
 //! Every wait has a deadline, except waiting for records. Every buffer is bounded, and no broker response can make the

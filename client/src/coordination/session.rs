@@ -69,6 +69,11 @@ impl SessionBuilder {
     /// # Errors
     /// Fails if no server grants a session in time, or if TLS or the login fails.
     pub async fn connect(mut self) -> Result<Session, Error> {
+        if self.login.as_ref().is_some_and(Login::is_token) {
+            let message =
+                "the ZooKeeper port takes a password or a client certificate, not a token";
+            return Err(Error::new(ErrorKind::AuthenticationFailed, message));
+        }
         let login = self.login.as_ref().map(Login::user_and_password);
         if let Some((user, password)) = login {
             if self.servers.tls.is_none() {

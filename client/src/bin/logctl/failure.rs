@@ -195,6 +195,12 @@ fn hint_of_login(error: &LoginError) -> Option<&'static str> {
             "check --user and --password-file; a user may have SCRAM credentials for only one --mechanism"
         }
         LoginError::NotOffered { .. } => "select another SASL mechanism with --mechanism",
+        LoginError::TlsRequired { .. } => {
+            "pass --tls or, for a SASL_PLAINTEXT listener, --cleartext-without-tls"
+        }
+        LoginError::TokenDenied(_) => {
+            "check --oauth-client-id, --oauth-client-secret-file and --oauth-scope"
+        }
         _ => return None,
     })
 }

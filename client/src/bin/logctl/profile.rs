@@ -8,6 +8,7 @@
 //! tls = "pki/admin"               # from this file's folder, or ~/..
 //! user = "ann"
 //! password_file = "~/.secrets/ann"
+//! mechanism = "PLAIN"             # seldom needed
 //! s3.endpoints = ["https://kafka-1:9000"]     # seldom needed
 //! s3.access_key_id = "..."
 //! s3.secret_key_file = "~/.secrets/ann-s3"
@@ -33,7 +34,21 @@ pub struct Profile {
     pub tls: Option<PathBuf>,
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,
+    pub mechanism: Option<String>,
+    pub cleartext_without_tls: bool,
+    pub token_file: Option<PathBuf>,
+    pub oauth: OAuthProfile,
     pub s3: S3Profile,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct OAuthProfile {
+    pub token_url: Option<String>,
+    pub client_id: Option<String>,
+    pub client_secret_file: Option<PathBuf>,
+    pub scope: Option<String>,
+    pub ca_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -89,6 +104,9 @@ false => format!("no profile {name:?}; available profiles: {}", known.join(", ")
         let paths = [
             &mut self.tls,
             &mut self.password_file,
+            &mut self.token_file,
+            &mut self.oauth.client_secret_file,
+            &mut self.oauth.ca_file,
             &mut self.s3.secret_key_file,
         ];
         for path in paths.into_iter().flatten() {

@@ -14,8 +14,8 @@ use super::show::report_written;
 use super::{
     AUTHORITY, AUTHORITY_DAYS, At, CERTIFICATE, KEY, create, days, read, write, write_key,
 };
-use crate::access::USER;
 use crate::context::Context;
+use crate::credentials::USER;
 use crate::failure::{Exit, Failure, Tally};
 
 /// Long enough to forget it; `logctl ca show` remembers.

@@ -3,7 +3,7 @@
 mod client;
 pub mod connect;
 mod etag;
-mod http;
+pub mod http;
 pub mod location;
 
 mod get;
