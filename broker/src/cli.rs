@@ -263,6 +263,8 @@ pub fn check(flags: &Flags) -> anyhow::Result<String> {
     let mut config = flags.resolve()?;
     let tls_warnings = crate::node::check_certificates(&config).context(UNUSABLE)?;
     config.warnings.extend(tls_warnings);
+    let login_warnings = crate::node::check_authentication(&config).context(UNUSABLE)?;
+    config.warnings.extend(login_warnings);
     let origins = flags.load()?.origins;
     let changed = origins.values().filter(|o| **o != Origin::Default).count();
     let warnings = config.warnings.iter().map(|w| format!("warning: {w}\n"));

@@ -4,6 +4,7 @@
 
 mod again;
 mod audit;
+mod authentication;
 mod certificate_check;
 mod certificates;
 mod coordinators;
@@ -36,6 +37,7 @@ mod vitals;
 mod wiring;
 mod zookeeper;
 
+pub use authentication::check_authentication;
 pub use certificate_check::check_certificates;
 pub use rescue::{RecoverError, recover_metadata};
 
@@ -89,6 +91,12 @@ pub enum StartError {
     S3NotBuilt,
     #[error("TLS cannot be used: {0}")]
     Tls(#[from] crate::tls::TlsError),
+    #[error(transparent)]
+    OAuth(#[from] crate::login::OAuthSetupError),
+    #[error(transparent)]
+    FirstUsers(#[from] crate::login::FirstUsersError),
+    #[error("the first users cannot be created: {0}")]
+    FirstUsersRefused(cluster::AlterAccessError),
     #[error("this broker cannot join its cluster: {0}")]
     Cluster(#[from] cluster::StartError),
     #[error("a coordinator service cannot start: {0}")]
@@ -108,6 +116,9 @@ impl StartError {
                 matches!(**source, logd_storage::OpenError::Locked { .. })
             }
             StartError::Cluster(_)
+            | StartError::OAuth(_)
+            | StartError::FirstUsers(_)
+            | StartError::FirstUsersRefused(_)
             | StartError::Service(_)
             | StartError::Task(_)
             | StartError::Token { .. }

@@ -10,7 +10,7 @@ use crate::api::{FetchSessionLimits, Services};
 use crate::cluster::Cluster;
 use crate::config::live::Keeper;
 use crate::config::start::{Config, ListenerConfig, TlsMode};
-use crate::login::Admission;
+use crate::login::{Admission, Verifiers};
 use crate::partition::CompactionSettings;
 use crate::raft::Throttle;
 use crate::server::{ConnectionLimits, Limits, Patience};
@@ -36,6 +36,7 @@ pub(super) struct Dials {
     /// One per listener, in the order of `Config::listeners`.
     connections: Vec<watch::Sender<ConnectionLimits>>,
     admissions: Vec<watch::Sender<Arc<Admission>>>,
+    verifiers: Verifiers,
 }
 
 impl Dials {
@@ -45,13 +46,15 @@ impl Dials {
         limits: Limits,
         services: Arc<Services>,
         rpc_mode: watch::Sender<TlsMode>,
+        verifiers: Verifiers,
     ) -> Self {
         let listeners = config.listeners();
         let connections = listeners
             .clone()
             .map(|l| watch::channel(connection_limits(config, l)).0);
         let users = services.cluster.view().users.clone();
-        let admissions = listeners.map(|l| watch::channel(admission(config, l, &users)).0);
+        let admissions =
+            listeners.map(|l| watch::channel(admission(config, l, &users, &verifiers)).0);
         let dials = Self {
             throttle,
             limits,
@@ -63,6 +66,7 @@ impl Dials {
             scrub_bytes_per_second: watch::channel(config.storage.scrub_bytes_per_second).0,
             connections: connections.collect(),
             admissions: admissions.collect(),
+            verifiers,
         };
         // `follow` reports later changes only.
         dials.turn(config);
@@ -107,7 +111,7 @@ impl Dials {
     /// Who is let in: settings decide it, and users, who are none.
     fn admit(&self, config: &Config, users: &Arc<Users>) {
         for (dial, listener) in self.admissions.iter().zip(config.listeners()) {
-            set(dial, admission(config, listener, users));
+            set(dial, admission(config, listener, users, &self.verifiers));
         }
     }
 
@@ -193,7 +197,12 @@ fn connection_limits(config: &Config, listener: &ListenerConfig) -> ConnectionLi
     }
 }
 
-fn admission(config: &Config, listener: &ListenerConfig, users: &Arc<Users>) -> Arc<Admission> {
+fn admission(
+    config: &Config,
+    listener: &ListenerConfig,
+    users: &Arc<Users>,
+    verifiers: &Verifiers,
+) -> Arc<Admission> {
     let auth = &config.auth;
     Arc::new(Admission {
         terms: listener.terms.clone(),
@@ -201,6 +210,7 @@ fn admission(config: &Config, listener: &ListenerConfig, users: &Arc<Users>) -> 
         failure_delay: auth.failure_delay,
         certificate_rules: auth.certificate_rules.clone(),
         users: users.clone(),
+        verifiers: verifiers.clone(),
     })
 }
 

@@ -12,8 +12,8 @@ use super::s3;
 use super::stored_config::initial_rpc_tls;
 use super::vitals::vitals;
 use super::{
-    Bound, Node, StartError, coordinators, doorkeeper, duties, gauges, kafka_ports, load_sampler,
-    seeds, wiring, zookeeper,
+    Bound, Node, StartError, authentication, coordinators, doorkeeper, duties, gauges, kafka_ports,
+    load_sampler, seeds, wiring, zookeeper,
 };
 use crate::admin::{AdminListener, Guard, Health, Phase, read_token};
 use crate::authorizer::Authorizer;
@@ -79,6 +79,7 @@ struct Owned {
 /// `health` says how far the start is.
 pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartError> {
     let mut tasks = JoinSet::new();
+    let verifiers = authentication::verifiers(&config, &mut tasks)?;
     let ports = bind_ports(&config, health, &mut tasks).await?;
     let storage = open_storage(&config, &ports.health).await?;
     let failed = storage.failed.clone();
@@ -109,6 +110,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     ))
     .await?;
     open_partitions(&member, owned.rounds, &mut tasks).await;
+    authentication::create_first_users(&member.config.first_users, &member.cluster).await?;
     load_sampler::start(&member, &mut tasks);
     let coordinators = coordinators::register(&member)?;
     let local_tree = zookeeper::register(&member, &coordinators, &owned.tunnels)?;
@@ -139,7 +141,14 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let doorkeeper = doorkeeper::doorkeeper(&services, &limits, &bound);
     owned.control.watch_doors(doorkeeper);
     let throttle = member.links.throttle.clone();
-    let dials = Dials::new(as_now, throttle, limits.clone(), services.clone(), rpc_mode);
+    let dials = Dials::new(
+        as_now,
+        throttle,
+        limits.clone(),
+        services.clone(),
+        rpc_mode,
+        verifiers,
+    );
     duties::of_a_disk(&member, &dials, &mut tasks);
     let mut server = kafka_ports::serve(kafka, &dials, services, &limits, &certificates)?;
     let shared = zookeeper::Shared {

@@ -4,7 +4,7 @@
 //! Bounds: requests in flight; bytes of large frames while they arrive and are worked on (by the
 //! broker's budget; small frames are bounded by their number); bytes waiting to be written (no more
 //! requests are read until they are written; `unread` bounds those of all connections); and time:
-//! idle, mid-frame, and with unread answers. What comes before a client is let in is for its [`Door`].
+//! idle, mid-frame, and with unread answers. What comes before a client is let in is for its [`Authenticator`].
 
 use super::deadlines::{Deadlines, Late, Patience, Situation};
 use super::inbox::Inbox;
@@ -15,7 +15,7 @@ use super::pipeline::{Depth, Pipeline, kind};
 use super::visitors::Visit;
 use crate::access::Principal;
 use crate::api::{Answer, Context, Handler};
-use crate::login::{self, Admission, Door, Failures, Judgement};
+use crate::login::{Admission, Attempt, AuthError, Authenticator, Disposition, Failures, Reply};
 use crate::metrics;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -81,7 +81,7 @@ enum Ended {
     #[error("a request of a kind that gets no answer failed")]
     Refused,
     #[error(transparent)]
-    Login(#[from] login::Ended),
+    Login(#[from] AuthError),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -128,7 +128,7 @@ pub struct Connection<S, H> {
     pub limits: Limits,
     /// Who is let in now, and who is here.
     pub admission: watch::Receiver<Arc<Admission>>,
-    pub door: Door,
+    pub authenticator: Authenticator,
     pub failures: Arc<Mutex<Failures>>,
     /// A change applies at once.
     pub bounds: watch::Receiver<ConnectionLimits>,
@@ -149,7 +149,11 @@ where
             metrics::connection_closed(reason);
         }
         match ended {
-            Ended::ByClient | Ended::Stopping | Ended::Late(Late::Idle) | Ended::Io(_) => {
+            Ended::ByClient
+            | Ended::Stopping
+            | Ended::Late(Late::Idle)
+            | Ended::Login(AuthError::TokenRejected)
+            | Ended::Io(_) => {
                 debug!(%peer, %listener, reason = %ended, "connection ended")
             }
             Ended::Encode(_) => warn!(%peer, %listener, reason = %ended, "connection closed"),
@@ -174,7 +178,7 @@ where
             handler,
             limits,
             mut admission,
-            mut door,
+            mut authenticator,
             failures,
             bounds: mut changing,
             stopping,
@@ -189,13 +193,13 @@ where
         let mut deadlines = Deadlines::new(bounds.patience, Instant::now());
         let mut reading = limits.watch_reading();
         let visitors = limits.visitors();
-        let mut visit = visitors.enter(peer.ip(), listener.clone(), door.is_encrypted());
+        let mut visit = visitors.enter(peer.ip(), listener.clone(), authenticator.is_encrypted());
         let mut held_back: Option<Instant> = None;
         let mut muted: Option<Instant> = None;
         // It has a quota and uses all of it: one request at a time, as several would come as a burst that others notice.
         let mut throttled = false;
         // Why the connection ends as soon as what is in flight is answered.
-        let mut parting: Option<login::Ended> = None;
+        let mut parting: Option<AuthError> = None;
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         // All connections share these channels. `SelectAll` touches one only when it has changed.
         let mut changes = select_all([
@@ -206,8 +210,8 @@ where
         loop {
             if admission.has_changed().unwrap_or(false) {
                 let now = admission.borrow_and_update().clone();
-                if !door.hear(now) {
-                    parting.get_or_insert(login::Ended::NotAnyMore);
+                if !authenticator.reconfigure(now) {
+                    parting.get_or_insert(AuthError::Revoked);
                 }
             }
             if changing.has_changed().unwrap_or(false) {
@@ -217,7 +221,10 @@ where
             let draining = *stopping.borrow() || parting.is_some();
             if draining && in_flight.is_empty() {
                 // Some clients forget an answer that comes together with the end.
-                let refused = matches!(parting, Some(login::Ended::Failed { .. }));
+                let refused = matches!(
+                    parting,
+                    Some(AuthError::Rejected(_) | AuthError::TokenRejected)
+                );
                 let lingers = refused.then(|| admission.borrow().failure_delay);
                 part(reader, writer, outbox, lingers.unwrap_or_default()).await;
                 return parting.map_or(Ended::Stopping, Ended::Login);
@@ -240,31 +247,26 @@ where
                 && pipeline.has_capacity(depth)
                 && outbox.bytes <= UNWRITTEN_BYTES_MAX;
             if takes && let Some((frame, held)) = pipeline.take_next(depth, &limits) {
-                match door.judge(kind(&frame), Instant::now()) {
-                    Judgement::Serve => {}
-                    Judgement::Refuse(why) => {
+                match authenticator.classify(kind(&frame), Instant::now()) {
+                    Disposition::Serve => {}
+                    Disposition::Close(why) => {
                         parting = Some(why);
                         continue;
                     }
-                    Judgement::Login => {
-                        let reply = door.login(frame, Instant::now(), &nonce());
-                        if let Some(tried) = &reply.outcome {
-                            metrics::logged_in(tried.mechanism.name(), tried.good);
-                        }
-                        if reply.ends.is_some() {
-                            let mut delay = admission.borrow().failure_delay;
-                            if reply.outcome.is_some_and(|tried| !tried.good) {
-                                let now = std::time::Instant::now();
-                                delay = failures.lock().note(peer.ip(), delay, now);
-                            }
+                    Disposition::Authenticate => {
+                        let (now, nonce) = (Instant::now(), nonce());
+                        let reply = authenticator.authenticate(frame, peer.ip(), now, &nonce);
+                        let reply = Box::pin(reply).await;
+                        let usual = admission.borrow().failure_delay;
+                        if let Some(delay) = record(&reply, peer, &listener, &failures, usual) {
                             tokio::time::sleep(delay).await;
                         }
                         outbox.push(reply.chunks);
-                        parting = parting.or(reply.ends);
+                        parting = parting.or(reply.closes);
                         continue;
                     }
                 }
-                let who = (door.principal(), peer, &mut visit);
+                let who = (authenticator.principal(), peer, &mut visit);
                 pipeline.started(&frame);
                 match take(&*handler, who, &listener, frame, held, &mut has_quota).await {
                     Ok(answer) => in_flight.push_back(answer),
@@ -274,11 +276,11 @@ where
             }
             let takes = takes && !pipeline.is_blocked();
             if takes {
-                match inbox.next_frame(door.frame_bytes_max(bounds.frame_bytes_max)) {
+                match inbox.next_frame(authenticator.frame_bytes_max(bounds.frame_bytes_max)) {
                     Ok(Some((frame, held))) => {
                         let now = Instant::now();
-                        if door.has_expired(kind(&frame), now) {
-                            parting.get_or_insert(login::Ended::Expired);
+                        if authenticator.has_expired(kind(&frame), now) {
+                            parting.get_or_insert(AuthError::SessionExpired);
                             continue;
                         }
                         deadlines.request(now, inbox.buffered().len());
@@ -302,8 +304,8 @@ where
                 unread: !outbox.is_done(),
             };
             let now = Instant::now();
-            if door.deadline().is_some_and(|at| at <= now) {
-                return login::Ended::Late.into();
+            if authenticator.deadline().is_some_and(|at| at <= now) {
+                return AuthError::TimedOut.into();
             }
             let deadline = deadlines.next(situation);
             if deadline.is_some_and(|at| at <= now)
@@ -314,7 +316,9 @@ where
             reading.waits(now, outbox.bytes);
             // One that is past was looked at just now, and moved on.
             let deadline = deadlines.next(situation).into_iter();
-            let deadline = deadline.chain(reading.next()).chain(door.deadline());
+            let deadline = deadline
+                .chain(reading.next())
+                .chain(authenticator.deadline());
             let deadline = deadline.chain(muted).min();
             // Most deadlines only move away, and waking too early is harmless.
             if let Some(at) = deadline
@@ -367,7 +371,7 @@ where
                     Ok(bytes) => {
                         let now = Instant::now();
                         deadlines.arrived(now, bytes);
-                        door.heard(now);
+                        authenticator.bytes_arrived(now);
                     }
                     Err(e) => return e.into(),
                 },
@@ -382,6 +386,31 @@ fn changes_of<T: Send + Sync + 'static>(channel: &watch::Receiver<T>) -> BoxStre
     Box::pin(unfold(channel.clone(), |mut channel| async {
         channel.changed().await.ok().map(|()| ((), channel))
     }))
+}
+
+/// Counts an authentication attempt. For a failure, returns how long its response is held back.
+fn record(
+    reply: &Reply,
+    peer: SocketAddr,
+    listener: &str,
+    failures: &Mutex<Failures>,
+    usual_delay: Duration,
+) -> Option<Duration> {
+    match &reply.attempt {
+        Some((mechanism, Attempt::Rejected(why))) => {
+            metrics::logged_in(mechanism.name(), false);
+            // A client may disconnect instead of acknowledging the rejection of its token.
+            if reply.closes.is_none() {
+                turned_away(peer, listener, &why.to_string());
+            }
+            let now = std::time::Instant::now();
+            return Some(failures.lock().note(peer.ip(), usual_delay, now));
+        }
+        Some((mechanism, Attempt::Succeeded)) => metrics::logged_in(mechanism.name(), true),
+        Some((mechanism, Attempt::Unavailable)) => metrics::login_unavailable(mechanism.name()),
+        None => {}
+    }
+    reply.closes.as_ref().map(|_| usual_delay)
 }
 
 /// What a broker adds to a client's random number in a login.

@@ -5,7 +5,7 @@ use super::entrance::{Entrance, Turned};
 use super::limits::{Full, Limits};
 use crate::access::AUDIT;
 use crate::api::Handler;
-use crate::login::{Door, Failures};
+use crate::login::{Authenticator, Failures};
 use crate::metrics;
 use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
@@ -273,7 +273,7 @@ impl<H: Handler> Protocol for Kafka<H> {
                 handler,
                 limits,
                 admission,
-                door: Door::new(now, entered.encrypted, entered.certified),
+                authenticator: Authenticator::new(now, entered.encrypted, entered.certified),
                 failures,
                 bounds,
                 stopping,

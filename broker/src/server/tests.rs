@@ -6,7 +6,7 @@ use super::limits::{FREE_BYTES, Limits};
 use crate::access::CertificateRules;
 use crate::api::{Answer, Answering, Context, Handler};
 use crate::config::start::Terms;
-use crate::login::{Admission, Door};
+use crate::login::{Admission, Authenticator};
 use logd_proto::api::encode_request;
 use logd_proto::api::served::{Request, Response};
 use logd_proto::message;
@@ -114,8 +114,9 @@ fn connect_within(bounds: ConnectionLimits, limits: Limits) -> Client {
         failure_delay: Duration::ZERO,
         certificate_rules: CertificateRules::parse("DEFAULT").expect("a rule"),
         users: Arc::default(),
+        verifiers: Default::default(),
     });
-    let door = Door::new(open.clone(), false, None);
+    let authenticator = Authenticator::new(open.clone(), false, None);
     let admission = watch::channel(open).1;
     let connection = Connection {
         socket,
@@ -124,7 +125,7 @@ fn connect_within(bounds: ConnectionLimits, limits: Limits) -> Client {
         handler: handler.clone(),
         limits,
         admission,
-        door,
+        authenticator,
         failures: Arc::default(),
         bounds: watch::channel(bounds).1,
         stopping,

@@ -7,18 +7,17 @@ use super::credentials::{Credentials, PasswordLogin, Proof};
 use crate::access::{AUDIT, Principal, shortened};
 use crate::cluster::View;
 use crate::config::start::{ClientCertificates, Terms, TlsMode};
-use crate::login::{Admission, Failures};
+use crate::login::{Admission, Failures, PasswordError};
 use crate::metrics;
 use crate::server::{Entrance, Turned, Visit, Visitors, turned_away};
 use crate::tls::{Stream, subject};
 use crate::tree::digest_id;
 use parking_lot::Mutex;
-use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 use tracing::debug;
 
 /// Names the port in the audit log and the metrics, and stands in for the client id, which the protocol lacks.
@@ -29,10 +28,7 @@ const BY_CERTIFICATE: &str = "zookeeper-x509";
 const BY_PASSWORD: &str = "zookeeper-digest";
 const BY_SASL: &str = "zookeeper-sasl";
 
-const LOGIN_REQUIRED: &str = "this port requires a login: a client certificate, or a password over TLS if auth.mechanisms is set";
-
-/// How long a password may wait for its turn to be checked.
-const PASSWORD_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+const LOGIN_REQUIRED: &str = "this port requires a login: a client certificate, or a password over TLS if auth.mechanisms has SCRAM or PLAIN";
 
 /// How many of a connection's `digest` packets are tried as a login.
 const ATTEMPTS_MAX: u8 = 4;
@@ -44,10 +40,6 @@ pub struct Authenticator {
     metadata: View,
     visitors: Visitors,
     failures: Arc<Mutex<Failures>>,
-    /// Hashing a password takes milliseconds. At most half of the processors do it at once.
-    password_checks: Arc<Semaphore>,
-    /// Each address has one place in the queue for `password_checks`, so a flood from one cannot delay the others.
-    places: Arc<Mutex<HashMap<IpAddr, Weak<Semaphore>>>>,
 }
 
 /// What the connection does with an auth packet.
@@ -79,14 +71,11 @@ pub struct ClientLogin {
 
 impl Authenticator {
     pub fn new(entrance: Entrance, metadata: View, visitors: Visitors) -> Self {
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             entrance,
             metadata,
             visitors,
             failures: Arc::default(),
-            places: Arc::default(),
-            password_checks: Arc::new(Semaphore::new(processors.div_ceil(2))),
         }
     }
 
@@ -142,45 +131,20 @@ impl Authenticator {
         Some((entered.stream, login))
     }
 
-    async fn wait_for_turn(&self, address: IpAddr) -> Option<OwnedSemaphorePermit> {
-        let place = {
-            let mut places = self.places.lock();
-            places
-                .get(&address)
-                .and_then(Weak::upgrade)
-                .unwrap_or_else(|| {
-                    places.retain(|_, place| place.strong_count() > 0);
-                    let place = Arc::new(Semaphore::new(1));
-                    places.insert(address, Arc::downgrade(&place));
-                    place
-                })
-        };
-        let _queued = place.acquire().await.ok()?;
-        self.password_checks.clone().acquire_owned().await.ok()
-    }
-
-    /// Checks `user:password` against the SCRAM users, on a blocking thread.
+    /// Checks `user:password` against the SCRAM users.
     async fn verify(
         &self,
-        terms: &Terms,
+        admission: &Admission,
         auth: &[u8],
-        turn: OwnedSemaphorePermit,
-    ) -> Result<(Principal, PasswordLogin), String> {
-        // Without a colon the text may be a bare password, so no part of it is logged.
-        let (user, password) =
-            split_digest(auth).ok_or("the digest is not of the form user:password")?;
-        let failed = |why: &str| format!("{:?} did not log in: {why}", shortened(user));
+        peer: IpAddr,
+    ) -> Result<(Principal, PasswordLogin), PasswordError> {
+        let (user, password) = split_digest(auth).ok_or(PasswordError::Wrong)?;
         let metadata = self.metadata.borrow().clone();
-        let (users, mechanisms) = (metadata.users.clone(), terms.mechanisms.clone());
-        let (name, password) = (user.to_owned(), password.to_vec());
-        let check = tokio::task::spawn_blocking(move || {
-            // Held by the thread, which goes on if the connection closes.
-            let _turn = turn;
-            users.verify_password(&name, &password, &mechanisms)
-        });
-        let mechanism = check.await.ok().flatten();
+        let mechanisms = admission.terms.password_mechanisms();
+        let passwords = &admission.verifiers.passwords;
+        let checked = passwords.verify(&metadata.users, user, password, &mechanisms, peer);
         let login = PasswordLogin {
-            mechanism: mechanism.ok_or_else(|| failed("user or password is wrong"))?,
+            mechanism: checked.await?,
             digest: digest_id(auth).id,
             metadata_index: metadata.applied,
         };
@@ -235,23 +199,23 @@ impl ClientLogin {
             _ => return AuthOutcome::Forward,
         };
         let admission = self.admission.borrow().clone();
-        let turn = self.authenticator.wait_for_turn(self.credentials.peer.ip());
-        let Ok(Some(turn)) = tokio::time::timeout(PASSWORD_QUEUE_TIMEOUT, turn).await else {
-            self.refuse("too many passwords are waiting to be checked");
-            return AuthOutcome::Overloaded;
-        };
-        let reason = match self
-            .authenticator
-            .verify(&admission.terms, auth, turn)
-            .await
-        {
+        let address = self.credentials.peer.ip();
+        let reason = match self.authenticator.verify(&admission, auth, address).await {
             Ok((principal, login)) => {
                 self.credentials.principal = principal;
                 self.credentials.proof = Proof::Password(login);
                 self.record_login(BY_PASSWORD);
                 return AuthOutcome::LoggedIn(self.credentials());
             }
-            Err(reason) => reason,
+            Err(error @ PasswordError::Overloaded) => {
+                self.refuse(&error.to_string());
+                return AuthOutcome::Overloaded;
+            }
+            Err(error) => match split_digest(auth) {
+                Some((user, _)) => format!("{:?} did not log in: {error}", shortened(user)),
+                // Without a colon the text may be a bare password, so no part of it is logged.
+                None => "the digest is not of the form user:password".to_owned(),
+            },
         };
         metrics::logged_in(BY_PASSWORD, false);
         self.failed_attempts += 1;
@@ -315,7 +279,10 @@ impl ClientLogin {
 }
 
 fn proof_without_certificate(terms: &Terms, encrypted: bool) -> Proof {
-    match (encrypted && !terms.mechanisms.is_empty(), terms.required) {
+    match (
+        encrypted && !terms.password_mechanisms().is_empty(),
+        terms.required,
+    ) {
         (true, true) => Proof::PasswordRequired,
         (true, false) => Proof::PasswordOptional,
         (false, true) => Proof::Impossible,
@@ -334,7 +301,7 @@ fn check_admission(terms: &Terms, encrypted: bool, proof: &Proof) -> Result<(), 
         }
         (Proof::Certificate { .. }, _) => Ok(()),
         (_, ClientCertificates::Required) => Err("this port requires a client certificate"),
-        (Proof::Password(login), _) if !terms.mechanisms.contains(&login.mechanism) => {
+        (Proof::Password(login), _) if !terms.password_mechanisms().contains(&login.mechanism) => {
             Err("the mechanism of the user's password is no longer in auth.mechanisms")
         }
         (Proof::Impossible, _) => Err(LOGIN_REQUIRED),
@@ -352,13 +319,15 @@ fn split_digest(auth: &[u8]) -> Option<(&str, &[u8])> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::start::SaslMechanism;
     use logd_proto::scram::Mechanism;
 
     fn secured() -> Terms {
         Terms {
             tls: TlsMode::Optional,
             client_certificates: ClientCertificates::Requested,
-            mechanisms: vec![Mechanism::Sha512],
+            mechanisms: vec![SaslMechanism::Scram(Mechanism::Sha512)],
+            cleartext_without_tls: false,
             required: true,
             session: None,
         }
@@ -386,6 +355,22 @@ mod tests {
             Proof::Anonymous
         );
         assert_eq!(check_admission(&optional, false, &Proof::Anonymous), Ok(()));
+    }
+
+    #[test]
+    fn plain_enables_passwords_only_over_tls_and_oauth_bearer_enables_nothing() {
+        for (mechanism, encrypted, proof) in [
+            (SaslMechanism::Plain, true, Proof::PasswordRequired),
+            (SaslMechanism::Plain, false, Proof::Impossible),
+            (SaslMechanism::OAuthBearer, true, Proof::Impossible),
+        ] {
+            let terms = Terms {
+                mechanisms: vec![mechanism],
+                cleartext_without_tls: true,
+                ..secured()
+            };
+            assert_eq!(proof_without_certificate(&terms, encrypted), proof);
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Promise: each key has a row, and each row says when a change of it applies. The tests fail for a
 //! key without a row. Not here: defaults, ranges and types (`config`).
 
+mod auth;
 mod balance;
 mod log;
 mod row;
@@ -270,72 +271,25 @@ pub const TABLE: &[Row] = &[
         "Client certificate authentication (mTLS): none, requested, required; auto: requested if \
          tls.ca_file is set. The certificate's subject becomes the principal.",
     ),
-    row(
-        "auth.mechanisms",
-        "sasl.enabled.mechanisms",
-        Kind::List,
-        Applies::AtOnce,
-        "Enabled SASL mechanisms: SCRAM-SHA-256, SCRAM-SHA-512.",
-    ),
-    row(
-        "auth.required",
-        "logd.auth.required",
-        Kind::Boolean,
-        Applies::AtOnce,
-        "Require authentication on listeners that offer SASL or mTLS; false: unauthenticated \
-         clients connect as User:ANONYMOUS.",
-    ),
-    row(
-        "auth.acls",
-        "logd.auth.acls",
-        Kind::String,
-        Applies::AtOnce,
-        "ACL authorization. on: enforced; log: denials are logged but not enforced; off; auto: on \
-         if any listener authenticates clients.",
-    ),
-    row(
-        "auth.super_users",
-        "super.users",
-        Kind::String,
-        Applies::AtRestart,
-        "Principals that bypass ACLs, separated by semicolons: User:ann;User:CN=admin.",
-    ),
-    row(
-        "auth.allow_if_no_acl",
-        "allow.everyone.if.no.acl.found",
-        Kind::Boolean,
-        Applies::AtOnce,
-        "Allow everyone access to resources that have no ACL.",
-    ),
-    row(
-        "auth.certificate_rules",
-        "ssl.principal.mapping.rules",
-        Kind::String,
-        Applies::AtRestart,
-        "Rules that map a certificate subject to a principal name: RULE:pattern/replacement/, or \
-         DEFAULT for the full subject.",
-    ),
-    row(
-        "auth.session_ms",
-        "connections.max.reauth.ms",
-        Kind::Long,
-        Applies::AtOnce,
-        "SASL session lifetime, within which a client must re-authenticate; 0: unlimited.",
-    ),
-    row(
-        "auth.failure_delay_ms",
-        "connection.failed.authentication.delay.ms",
-        Kind::Int,
-        Applies::AtOnce,
-        "Delay before the response to a failed authentication.",
-    ),
-    row(
-        "auth.frame_bytes_max",
-        "sasl.server.max.receive.size",
-        Kind::Int,
-        Applies::AtOnce,
-        "Maximum request size before authentication.",
-    ),
+    auth::MECHANISMS,
+    auth::CLEARTEXT_WITHOUT_TLS,
+    auth::FIRST_USER_FILE,
+    auth::REQUIRED,
+    auth::ACLS,
+    auth::SUPER_USERS,
+    auth::ALLOW_IF_NO_ACL,
+    auth::CERTIFICATE_RULES,
+    auth::SESSION_MS,
+    auth::FAILURE_DELAY_MS,
+    auth::FRAME_BYTES_MAX,
+    auth::OAUTH_JWKS,
+    auth::OAUTH_ISSUER,
+    auth::OAUTH_AUDIENCE,
+    auth::OAUTH_SUBJECT_CLAIM,
+    auth::OAUTH_SKEW_SECONDS,
+    auth::OAUTH_REFRESH_MS,
+    auth::OAUTH_CA_FILE,
+    auth::OAUTH_ALLOW_HTTP,
     row(
         "group.initial_rebalance_delay_ms",
         "group.initial.rebalance.delay.ms",

@@ -1,5 +1,6 @@
 //! What a listener asks of its clients now, and who can log in.
 
+use super::verifiers::Verifiers;
 use crate::access::{CertificateRules, Users};
 use crate::config::start::Terms;
 use std::sync::Arc;
@@ -14,4 +15,5 @@ pub struct Admission {
     pub failure_delay: Duration,
     pub certificate_rules: CertificateRules,
     pub users: Arc<Users>,
+    pub verifiers: Verifiers,
 }

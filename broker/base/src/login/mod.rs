@@ -1,16 +1,29 @@
-//! Who is on the other end of a connection: by certificate, by password, or nobody in particular.
+//! Authentication of clients: the SASL state machine, and the checks of passwords and tokens.
 //!
-//! Promise: before a client is let in, nothing of its requests is read but what a login takes. Whether a user exists
-//! cannot be told from how a login fails.
-//! Invariant: pure. Time and random numbers come from the caller.
-//! Not here: TLS, sockets, and what somebody may do.
+//! Promise: before a client has authenticated, only its SASL requests are decoded. A failure does not reveal whether a
+//! user exists, and no error contains a password or token.
+//! Invariant: [`Authenticator`] is pure. What takes time or I/O happens in [`Verifiers`].
+//! Not here: TLS, client sockets, and authorization.
 
 mod admission;
-mod door;
+mod authenticator;
 #[cfg(test)]
-mod door_tests;
+mod authenticator_tests;
+mod error;
 mod failures;
+mod first_users;
+mod messages;
+mod oauth;
+mod passwords;
+mod reply;
+mod verifiers;
 
 pub use admission::Admission;
-pub use door::{Door, Ended, Judgement, Outcome, Reply};
+pub use authenticator::{Authenticator, Disposition};
+pub use error::{AuthError, Rejection};
 pub use failures::Failures;
+pub use first_users::{FirstUserList, FirstUsersError};
+pub use oauth::{JwksRefresher, OAuthSetupError, TokenError, TokenVerifier};
+pub use passwords::{PasswordError, PasswordVerifier};
+pub use reply::{Attempt, Reply};
+pub use verifiers::Verifiers;

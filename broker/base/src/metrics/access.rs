@@ -33,6 +33,11 @@ pub fn logged_in(mechanism: &str, good: bool) {
     counter(&CORE.recorder, &LOGINS, &[mechanism, outcome]).increment(1);
 }
 
+/// Credentials could not be checked, so the client has to try again.
+pub fn login_unavailable(mechanism: &str) {
+    counter(&CORE.recorder, &LOGINS, &[mechanism, "unavailable"]).increment(1);
+}
+
 /// A connection did not get past its TLS handshake.
 pub fn tls_handshake_failed() {
     counter(&CORE.recorder, &TLS_HANDSHAKES_FAILED, &[]).increment(1);

@@ -19,7 +19,8 @@ mod transactions;
 mod zookeeper;
 
 pub use access::{
-    audit_lines_lost, denied, logged_in, tls_certificate_left, tls_handshake_failed, tls_reloaded,
+    audit_lines_lost, denied, logged_in, login_unavailable, tls_certificate_left,
+    tls_handshake_failed, tls_reloaded,
 };
 pub use balancer::{BalancerState, set_balancer_state};
 pub use objects::{ObjectStoreUsage, object_bytes_reclaimed, set_object_store_usage};

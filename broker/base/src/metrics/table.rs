@@ -135,7 +135,7 @@ pub const AUDIT_LINES_LOST: Metric = counter(
 pub const LOGINS: Metric = counter(
     "logd_logins_total",
     &["mechanism", "outcome"],
-    "client authentications: successful (good) or failed",
+    "client authentications: successful (good), failed, or not checked because of overload or missing signing keys (unavailable)",
 );
 pub const TLS_HANDSHAKES_FAILED: Metric = counter(
     "logd_tls_handshakes_failed_total",

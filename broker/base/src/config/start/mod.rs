@@ -12,6 +12,7 @@ mod origin;
 mod ranges;
 mod raw;
 mod resolve;
+mod sasl;
 mod security;
 mod services;
 mod tls_files;
@@ -30,6 +31,7 @@ pub use resolve::{
     AdminConfig, Config, GroupConfig, KafkaConfig, LimitsConfig, ListenerConfig, LogFormat,
     NodeConfig, ReplicaSelector, S3Config, StorageConfig, ZooKeeperConfig,
 };
+pub use sasl::{FirstUsers, JwksLocation, OAuthConfig, SaslMechanism};
 pub use security::{
     Acls, AuthConfig, ClientCertificates, NOBODY_IS_ASKED, RpcSecurity, Terms, TlsMode,
 };

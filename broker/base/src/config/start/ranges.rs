@@ -249,6 +249,8 @@ fn auth(raw: &Raw) -> Vec<Row> {
     let a = &raw.auth;
     vec![
         from_to("auth.session_ms", a.session_ms, 0, YEAR_MS),
+        from_to("oauth.skew_seconds", raw.oauth.skew_seconds, 0, 3_600),
+        from_to("oauth.refresh_ms", raw.oauth.refresh_ms, 1_000, YEAR_MS),
         from_to("auth.failure_delay_ms", a.failure_delay_ms, 0, 10_000),
         from_to(
             "auth.frame_bytes_max",

@@ -14,6 +14,7 @@ pub struct Raw {
     pub rpc: Rpc,
     pub tls: Tls,
     pub auth: Auth,
+    pub oauth: OAuth,
     pub group: Group,
     pub balance: Balance,
     pub transactions: Transactions,
@@ -129,6 +130,9 @@ pub struct Listener {
     pub required: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session_ms: Option<u64>,
+    /// In place of `auth.cleartext_without_tls`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cleartext_without_tls: Option<bool>,
 }
 
 /// Encryption. Settings name files; none holds a secret itself.
@@ -171,8 +175,10 @@ pub const AUTO: &str = "auto";
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Auth {
-    /// How users log in: `SCRAM-SHA-256`, `SCRAM-SHA-512`.
+    /// The enabled SASL mechanisms.
     pub mechanisms: Vec<String>,
+    pub cleartext_without_tls: bool,
+    pub first_user_file: String,
     /// Who can log in or show a certificate, must.
     pub required: bool,
     /// Whether ACLs count: `on`, `log` (nothing is refused, but what would be is logged) or `off`. `auto`: `on` where
@@ -196,6 +202,8 @@ impl Default for Auth {
     fn default() -> Self {
         Self {
             mechanisms: Vec::new(),
+            cleartext_without_tls: false,
+            first_user_file: String::new(),
             required: true,
             acls: AUTO.into(),
             super_users: String::new(),
@@ -204,6 +212,35 @@ impl Default for Auth {
             session_ms: 0,
             failure_delay_ms: 100,
             frame_bytes_max: 64 << 10,
+        }
+    }
+}
+
+/// How OAUTHBEARER tokens are validated.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct OAuth {
+    pub jwks: String,
+    pub issuer: String,
+    pub audience: Vec<String>,
+    pub subject_claim: String,
+    pub skew_seconds: u64,
+    pub refresh_ms: u64,
+    pub ca_file: String,
+    pub allow_http: bool,
+}
+
+impl Default for OAuth {
+    fn default() -> Self {
+        Self {
+            jwks: String::new(),
+            issuer: String::new(),
+            audience: Vec::new(),
+            subject_claim: "sub".into(),
+            skew_seconds: 30,
+            refresh_ms: 300_000,
+            ca_file: String::new(),
+            allow_http: false,
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::error::ConfigError;
 use super::ranges::check_ranges;
 use super::raw::{self, Listener, Raw, Topics};
+use super::sasl::{self, FirstUsers, OAuthConfig};
 use super::security::{self, AuthConfig, RpcSecurity, Terms, TlsMode};
 use super::tls_files::{self, TlsFiles};
 use crate::config::address::split_host_port;
@@ -28,6 +29,8 @@ pub struct Config {
     /// For all ports but the listeners that have files of their own.
     pub tls: Option<TlsFiles>,
     pub auth: AuthConfig,
+    pub oauth: Option<OAuthConfig>,
+    pub first_users: FirstUsers,
     pub group: GroupConfig,
     pub balance: raw::Balance,
     pub transactions: raw::Transactions,
@@ -223,6 +226,7 @@ impl TryFrom<Raw> for Config {
                 });
             }
         };
+        let (oauth, first_users) = (sasl::oauth(&raw)?, sasl::first_users(&raw));
         let written = raw.clone();
         let (n, s) = (raw.node, raw.storage);
         Ok(Self {
@@ -244,6 +248,8 @@ impl TryFrom<Raw> for Config {
             admin,
             tls,
             auth,
+            oauth,
+            first_users,
             group: group(&raw.group),
             balance: raw.balance.clone(),
             transactions: raw.transactions.clone(),
@@ -313,7 +319,8 @@ impl Config {
             let own = self.written.kafka.listeners.get(at);
             let terms = security::terms(raw, own)?;
             let key = listener_key(&self.written, &listener.name, "addr");
-            not_exposed(&key, listener.addr, raw.node.insecure || terms.are_closed())?;
+            let safe = security::may_be_exposed(&self.written, own, &terms)?;
+            not_exposed(&key, listener.addr, safe)?;
             let before = security::terms(&self.written, own)?;
             security::still_asks(&before, &terms, raw, own)?;
             asked |= before.asks();
@@ -535,8 +542,11 @@ fn listeners(raw: &Raw, warnings: &mut Vec<String>) -> Result<Vec<ListenerConfig
         }
         let tls = tls_files::of_listener(raw, l)?;
         let terms = security::terms(raw, Some(l))?;
-        let safe = raw.node.insecure || terms.are_closed();
+        let safe = security::may_be_exposed(raw, Some(l), &terms)?;
         let addr = guarded(&listener_key(raw, &l.name, "addr"), &l.addr, safe)?;
+        if !addr.ip().is_loopback() {
+            warnings.extend(security::plaintext_warning(&l.name, &terms));
+        }
         let advertise = Some(&l.advertise)
             .filter(|a| !a.is_empty())
             .map(|a| host_port(&listener_key(raw, &l.name, "advertise"), a))

@@ -6,6 +6,7 @@
 
 use super::error::ConfigError;
 use super::raw::{AUTO, Listener, Raw};
+use super::sasl::{self, SaslMechanism};
 use super::tls_files::FileNames;
 use crate::access::{CertificateRules, Policy};
 use logd_proto::scram::Mechanism;
@@ -42,7 +43,9 @@ pub struct Terms {
     pub tls: TlsMode,
     pub client_certificates: ClientCertificates,
     /// How users log in.
-    pub mechanisms: Vec<Mechanism>,
+    pub mechanisms: Vec<SaslMechanism>,
+    /// PLAIN and OAUTHBEARER are also offered on unencrypted connections.
+    pub cleartext_without_tls: bool,
     /// Nobody gets in without a login or a certificate.
     pub required: bool,
     /// A login is good for this long.
@@ -55,6 +58,7 @@ impl Terms {
         tls: TlsMode::Off,
         client_certificates: ClientCertificates::None,
         mechanisms: Vec::new(),
+        cleartext_without_tls: false,
         required: false,
         session: None,
     };
@@ -82,6 +86,20 @@ impl Terms {
     /// Whether anybody can say who they are.
     pub fn asks(&self) -> bool {
         !self.mechanisms.is_empty() || self.client_certificates != ClientCertificates::None
+    }
+
+    /// Whether a connection may authenticate with this mechanism.
+    pub fn offers(&self, mechanism: SaslMechanism, encrypted: bool) -> bool {
+        self.mechanisms.contains(&mechanism)
+            && (encrypted || self.cleartext_without_tls || !mechanism.is_cleartext())
+    }
+
+    /// The stored SCRAM credentials that a password may be checked against. PLAIN admits all of them.
+    pub fn password_mechanisms(&self) -> Vec<Mechanism> {
+        let enabled = |mechanism| self.mechanisms.contains(&mechanism);
+        let all = Mechanism::ALL.into_iter();
+        all.filter(|m| enabled(SaslMechanism::Plain) || enabled(SaslMechanism::Scram(*m)))
+            .collect()
     }
 
     /// Whether a listener beyond this machine may have them.
@@ -194,12 +212,7 @@ pub(super) fn terms(raw: &Raw, own: Option<&Listener>) -> Result<Terms, ConfigEr
         "plaintext clients cannot present a certificate: required needs tls.mode = \"on\"",
     )?;
 
-    let names = own.and_then(|l| l.mechanisms.as_ref());
-    let names = names.unwrap_or(&a.mechanisms).iter();
-    let mechanisms = names.map(|name| {
-        let known = Mechanism::ALL.map(|known| (known.name(), known));
-        word("auth.mechanisms", name, &known)
-    });
+    let cleartext = own.and_then(|l| l.cleartext_without_tls);
     let session_ms = own.and_then(|l| l.session_ms).unwrap_or(a.session_ms);
     if (1..SESSION_MS_MIN).contains(&session_ms) {
         return Err(ConfigError::Range {
@@ -213,7 +226,8 @@ pub(super) fn terms(raw: &Raw, own: Option<&Listener>) -> Result<Terms, ConfigEr
     let mut terms = Terms {
         tls,
         client_certificates,
-        mechanisms: mechanisms.collect::<Result<_, _>>()?,
+        mechanisms: sasl::mechanisms(raw, own)?,
+        cleartext_without_tls: cleartext.unwrap_or(a.cleartext_without_tls),
         required: false,
         session: (session_ms > 0).then(|| Duration::from_millis(session_ms)),
     };
@@ -221,6 +235,49 @@ pub(super) fn terms(raw: &Raw, own: Option<&Listener>) -> Result<Terms, ConfigEr
     let nobody = own.is_some_and(|l| l.required == Some(true)) && !terms.asks();
     unsafe_if(nobody, "kafka.listeners.required", NOBODY_IS_ASKED)?;
     Ok(terms)
+}
+
+/// Checks a Kafka listener's terms, and returns whether it may listen beyond loopback. Without TLS it may if it requires
+/// SASL and `started`, the static configuration, says "off": neither a default nor a dynamic change exposes plaintext.
+///
+/// # Errors
+/// If passwords or tokens would be sent unencrypted without the opt-in.
+pub(super) fn may_be_exposed(
+    started: &Raw,
+    own: Option<&Listener>,
+    terms: &Terms,
+) -> Result<bool, ConfigError> {
+    let encrypted = terms.tls != TlsMode::Off;
+    let mut mechanisms = terms.mechanisms.iter();
+    if let Some(unusable) = mechanisms.find(|m| !terms.offers(**m, encrypted)) {
+        return Err(ConfigError::Security {
+            key: "auth.mechanisms",
+            why: format!(
+                "{} sends the secret itself, and listener {} has no TLS. Enable TLS, use SCRAM, or set \
+                 auth.cleartext_without_tls = true (in a listener: cleartext_without_tls)",
+                unusable.name(),
+                own.map_or("default", |l| &l.name),
+            ),
+        });
+    }
+    let mode = own.and_then(|l| l.tls.as_ref());
+    let sasl_plaintext = mode.unwrap_or(&started.tls.mode) == "off"
+        && terms.required
+        && !terms.mechanisms.is_empty();
+    Ok(started.node.insecure || terms.are_closed() || sasl_plaintext)
+}
+
+/// The warning for a SASL_PLAINTEXT listener beyond loopback.
+pub(super) fn plaintext_warning(name: &str, terms: &Terms) -> Option<String> {
+    let secrets = match terms.mechanisms.iter().any(|m| m.is_cleartext()) {
+        true => "passwords and tokens",
+        false => "SCRAM exchanges, from which weak passwords can be guessed",
+    };
+    (terms.tls == TlsMode::Off && !terms.mechanisms.is_empty()).then(|| {
+        format!(
+            "listener {name} is unencrypted: anyone on its network can read records and {secrets}"
+        )
+    })
 }
 
 /// Whether a listener is to let in only those who say who they are.
@@ -476,7 +533,7 @@ mod tests {
         let listeners = config.unwrap().kafka.listeners;
         let [inside, outside] = [0, 1].map(|at: usize| listeners[at].terms.clone());
         assert!(!inside.asks() && !inside.required && inside.tls == TlsMode::Off);
-        assert_eq!(outside.mechanisms, [Mechanism::Sha256]);
+        assert_eq!(outside.password_mechanisms(), [Mechanism::Sha256]);
         assert!(outside.required);
     }
 }

@@ -15,6 +15,9 @@ const ALL_TAKEN: u32 = 3;
 /// From here on a partition with two replicas can continue on one.
 const TWO_REPLICAS: u32 = 9;
 
+/// From here on PLAIN and OAUTHBEARER are SASL mechanisms.
+const CLEARTEXT_MECHANISMS: u32 = 10;
+
 /// Builds below that level keep no larger batch.
 const BATCH_BYTES_MAX_BELOW: usize = 48 << 20;
 
@@ -27,6 +30,10 @@ const THROTTLED: &str = ".replication.throttled.rate";
 pub fn since(name: &str, value: &str) -> u32 {
     if [table::SINGLE_COPY, "logd.topics.single_copy"].contains(&name) {
         return TWO_REPLICAS;
+    }
+    let is_cleartext = |word: &str| matches!(word.trim(), "PLAIN" | "OAUTHBEARER");
+    if name == "sasl.enabled.mechanisms" && value.split(',').any(is_cleartext) {
+        return CLEARTEXT_MECHANISMS;
     }
     let is_it = |row: &&Row| row.name == name || row.broker_name == name;
     let row = table::TABLE.iter().find(is_it);
@@ -65,6 +72,9 @@ mod tests {
             ("retention.ms", " 007 ", 1),
             ("retention.ms", "soon", 1),
             ("no.such.key", "1", 1),
+            ("sasl.enabled.mechanisms", "SCRAM-SHA-256,SCRAM-SHA-512", 1),
+            ("sasl.enabled.mechanisms", "SCRAM-SHA-256, PLAIN", 10),
+            ("sasl.enabled.mechanisms", "OAUTHBEARER", 10),
             ("cleanup.policy", "compact, delete", 1),
             ("preallocate", " true ", 1),
             ("preallocate", "True", 3),

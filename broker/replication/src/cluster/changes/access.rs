@@ -9,7 +9,7 @@ use crate::cluster::handle::Cluster;
 use crate::cluster::metadata::command::{Answer, Command, Refusal};
 use crate::cluster::metadata::level::AboveLevel;
 use crate::cluster::metadata::state::ClusterState;
-use crate::raft::DiskId;
+use crate::raft::{DiskId, ProposeError};
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use std::sync::Arc;
@@ -85,6 +85,22 @@ impl ClusterState {
         Answer::Done
     }
 
+    /// Whether the cluster is new: it has never had a user, and has no topics but internal ones.
+    pub fn takes_first_users(&self) -> bool {
+        self.users.is_untouched() && self.topics.values().all(|topic| topic.internal)
+    }
+
+    pub(in crate::cluster) fn create_first_users(
+        &mut self,
+        changes: Vec<UserChange>,
+        secret: &str,
+    ) -> Answer {
+        match self.takes_first_users() {
+            true => self.alter_users(changes, secret),
+            false => Answer::Refused(Refusal::Founded(self.cluster.clone().unwrap_or_default())),
+        }
+    }
+
     pub(in crate::cluster) fn alter_access_keys(&mut self, change: AccessKeyChange) -> Answer {
         match Arc::make_mut(&mut self.access_keys).apply(change) {
             Ok(()) => Answer::Done,
@@ -129,6 +145,24 @@ impl Cluster {
             .await
     }
 
+    /// Creates users if the cluster is new. Returns whether it was.
+    ///
+    /// # Errors
+    /// As [`Cluster::alter_acls`].
+    pub async fn create_first_users(
+        &self,
+        changes: Vec<UserChange>,
+    ) -> Result<bool, AlterAccessError> {
+        let secret = format!("{:032x}", rand::random::<u128>());
+        match self
+            .propose(Command::CreateFirstUsers { changes, secret })
+            .await
+        {
+            Ok(Answer::Refused(Refusal::Founded(_))) => Ok(false),
+            answer => self.access_altered(answer).await.map(|()| true),
+        }
+    }
+
     /// Creates or deletes an access key of the S3 endpoint.
     ///
     /// # Errors
@@ -170,7 +204,14 @@ impl Cluster {
     }
 
     async fn alter_access(&self, command: Command) -> Result<(), AlterAccessError> {
-        match self.propose(command).await {
+        self.access_altered(self.propose(command).await).await
+    }
+
+    async fn access_altered(
+        &self,
+        answer: Result<Answer, ProposeError>,
+    ) -> Result<(), AlterAccessError> {
+        match answer {
             Ok(Answer::Done) => {
                 self.others_know().await;
                 Ok(())
@@ -262,6 +303,33 @@ mod tests {
         s.apply(password("ann", "SCRAM-SHA-512", false));
         let ids: Vec<_> = s.access_keys.iter().map(|(id, _)| id).collect();
         assert_eq!(ids, ["CN=BOB"]);
+    }
+
+    #[test]
+    fn first_users_are_created_once_and_never_again_after_their_deletion() {
+        let keys = r#"{"salt":"","iterations":1,"stored":"","server":""}"#;
+        let changes = |user: &str, set: bool| {
+            vec![UserChange {
+                user: user.into(),
+                mechanism: "SCRAM-SHA-256".into(),
+                keys: set.then(|| serde_json::from_str(keys).unwrap()),
+            }]
+        };
+        let first = |user: &str| Command::CreateFirstUsers {
+            changes: changes(user, true),
+            secret: "s".into(),
+        };
+        let mut s = ClusterState::default();
+        assert_eq!(s.apply(first("ann")), Answer::Done);
+        assert!(matches!(s.apply(first("bob")), Answer::Refused(_)));
+        assert!(s.users.has("ann") && !s.users.has("bob"));
+        s.apply(Command::AlterUsers {
+            changes: changes("ann", false),
+            secret: "t".into(),
+        });
+        let mut s = ClusterState::decode(&s.encode().unwrap()).unwrap();
+        assert!(matches!(s.apply(first("ann")), Answer::Refused(_)));
+        assert!(s.users.is_empty());
     }
 
     #[test]

@@ -46,6 +46,11 @@ pub enum Command {
         /// A new random number, for [`crate::access::Users`].
         secret: String,
     },
+    /// As `AlterUsers`, but refused unless the cluster is new.
+    CreateFirstUsers {
+        changes: Vec<UserChange>,
+        secret: String,
+    },
     AlterQuotas {
         changes: Vec<QuotaChange>,
     },

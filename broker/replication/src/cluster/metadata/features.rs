@@ -70,6 +70,7 @@ impl Command {
                 FeatureLevel::TWO_REPLICAS
             }
             Command::FailOver(_) | Command::EndFailovers { .. } => FeatureLevel::TWO_REPLICAS,
+            Command::CreateFirstUsers { .. } => FeatureLevel::FIRST_USERS,
             Command::AlterAccessKeys(_) => FeatureLevel::OBJECTS,
             Command::CreateTopic(topic) => taken_since(topic.overrides.iter()),
             Command::AlterConfig { alteration, .. } => alteration.since(),

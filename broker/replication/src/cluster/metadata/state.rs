@@ -189,6 +189,9 @@ impl ClusterState {
             Command::AlterGroup(wanted) => self.alter_group(wanted),
             Command::AlterAcls { add, remove } => self.alter_acls(add, &remove),
             Command::AlterUsers { changes, secret } => self.alter_users(changes, &secret),
+            Command::CreateFirstUsers { changes, secret } => {
+                self.create_first_users(changes, &secret)
+            }
             Command::AlterQuotas { changes } => self.alter_quotas(changes),
             Command::AlterAccessKeys(change) => self.alter_access_keys(change),
             Command::TrustBroker {

@@ -1,0 +1,73 @@
+//! Verifies the secrets of PLAIN and OAUTHBEARER, which may have to wait for a thread or for signing keys.
+
+use super::error::Rejection;
+use super::messages::Credentials;
+use super::oauth::{TokenError, TokenVerifier};
+use super::passwords::{PasswordError, PasswordVerifier};
+use crate::access::{Users, shortened};
+use logd_proto::scram::Mechanism;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Shared by all listeners of a broker, so that its limits apply to them together.
+#[derive(Debug, Clone, Default)]
+pub struct Verifiers {
+    pub passwords: Arc<PasswordVerifier>,
+    /// `None` without `oauth.jwks`.
+    pub tokens: Option<Arc<TokenVerifier>>,
+}
+
+/// Clones are equal.
+impl PartialEq for Verifiers {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.passwords, &other.passwords)
+    }
+}
+
+pub(super) enum Verdict {
+    Accepted {
+        user: String,
+        /// How long the credentials stay valid, if they expire.
+        lifetime: Option<Duration>,
+    },
+    Rejected(Rejection),
+    Unavailable(String),
+}
+
+impl Verifiers {
+    pub(super) async fn verify(
+        &self,
+        credentials: &Credentials,
+        users: &Arc<Users>,
+        peer: IpAddr,
+    ) -> Verdict {
+        match (credentials, &self.tokens) {
+            (Credentials::Password { user, password }, _) => {
+                let passwords = &self.passwords;
+                let checked = passwords.verify(users, user, password, &Mechanism::ALL, peer);
+                match checked.await {
+                    Ok(_) => Verdict::Accepted {
+                        user: user.clone(),
+                        lifetime: None,
+                    },
+                    Err(PasswordError::Wrong) => Verdict::Rejected(Rejection::Password {
+                        user: shortened(user).to_owned(),
+                    }),
+                    Err(error) => Verdict::Unavailable(error.to_string()),
+                }
+            }
+            (Credentials::Token(token), Some(tokens)) => match tokens.verify(token).await {
+                Ok(token) => Verdict::Accepted {
+                    user: token.subject,
+                    lifetime: Some(token.expires_in),
+                },
+                Err(error @ TokenError::KeysUnavailable(_)) => {
+                    Verdict::Unavailable(error.to_string())
+                }
+                Err(error) => Verdict::Rejected(Rejection::Token(error)),
+            },
+            (Credentials::Token(_), None) => Verdict::Unavailable("oauth.jwks is not set".into()),
+        }
+    }
+}

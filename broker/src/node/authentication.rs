@@ -1,0 +1,78 @@
+//! Startup steps of authentication: the verifiers that all listeners share, and the first users of a new cluster.
+
+use super::StartError;
+use crate::cluster::{AlterAccessError, Cluster};
+use crate::config::start::{Config, FirstUsers};
+use crate::login::{FirstUserList, FirstUsersError, TokenVerifier, Verifiers};
+use std::sync::Arc;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+/// Each attempt waits several seconds for the controller.
+const PROPOSAL_ATTEMPTS: usize = 3;
+
+pub(super) fn verifiers(config: &Config, tasks: &mut JoinSet<()>) -> Result<Verifiers, StartError> {
+    let tokens = config.oauth.as_ref().map(TokenVerifier::new).transpose()?;
+    let tokens = tokens.map(|(verifier, refresher)| {
+        tasks.spawn(refresher.run());
+        Arc::new(verifier)
+    });
+    Ok(Verifiers {
+        tokens,
+        ..Verifiers::default()
+    })
+}
+
+/// Every broker proposes its first users before it serves clients, and the metadata takes only the first proposal. So it
+/// does not matter which broker founded the cluster, or whether that one crashed afterwards.
+pub(super) async fn create_first_users(
+    config: &FirstUsers,
+    cluster: &Cluster,
+) -> Result<(), StartError> {
+    if config.is_empty() {
+        return Ok(());
+    }
+    // The file is not even read later on, so it can be deleted.
+    if cluster.view().takes_first_users() {
+        let config = config.clone();
+        let derive = move || {
+            let list = FirstUserList::read(&config)?;
+            Ok::<_, FirstUsersError>((list.names(), list.credentials()?))
+        };
+        let (users, credentials) = tokio::task::spawn_blocking(derive).await??;
+        for attempt in 1..=PROPOSAL_ATTEMPTS {
+            match cluster.create_first_users(credentials.clone()).await {
+                Ok(true) => {
+                    info!(?users, "created the cluster's first users");
+                    return Ok(());
+                }
+                Ok(false) => break,
+                Err(error @ AlterAccessError::Unavailable(_)) if attempt < PROPOSAL_ATTEMPTS => {
+                    warn!(%error, "the first users are not created yet; retrying");
+                }
+                Err(error) => return Err(StartError::FirstUsersRefused(error)),
+            }
+        }
+    }
+    let source = match config.file {
+        Some(_) => "auth.first_user_file",
+        None => "the users in Kafka's settings",
+    };
+    info!("ignoring {source}: the cluster is not new; manage its users with `logctl user`");
+    Ok(())
+}
+
+/// Checks the files that authentication needs, for `config check`. Returns warnings.
+///
+/// # Errors
+/// If a file would stop the start.
+pub fn check_authentication(config: &Config) -> Result<Vec<String>, StartError> {
+    config.oauth.as_ref().map(TokenVerifier::new).transpose()?;
+    match FirstUserList::read(&config.first_users) {
+        Ok(_) => Ok(Vec::new()),
+        Err(error @ FirstUsersError::Read { .. }) => {
+            Ok(vec![format!("{error}; a new cluster would not start")])
+        }
+        Err(error) => Err(error.into()),
+    }
+}
