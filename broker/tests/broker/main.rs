@@ -52,6 +52,7 @@ mod real_client;
 mod retention;
 #[cfg(feature = "s3")]
 mod s3;
+mod sasl;
 mod secure_cluster;
 mod secure_files;
 mod secure_peer_certificates;

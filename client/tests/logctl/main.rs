@@ -35,6 +35,7 @@ mod operate;
 mod records;
 mod records_read;
 mod replication_factor;
+mod sasl;
 mod secure;
 mod time_lag;
 mod top;

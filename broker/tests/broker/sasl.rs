@@ -1,0 +1,213 @@
+//! First users, PLAIN and OAUTHBEARER, with broker processes and logd's client.
+
+use crate::common::members::{Member, place, until, until_seen};
+use crate::common::pki::Pki;
+use crate::common::{LOG, PATIENCE};
+use crate::secure_cluster::seeds;
+use axum::http::StatusCode;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use logd_client::error::{LoginError, RequestError};
+use logd_client::{Client, ClientBuilder, Login, NewTopic, RetryPolicy, Tls};
+use ring::signature::{Ed25519KeyPair, KeyPair};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
+use tokio::sync::watch;
+
+const PASSWORD: &str = "correct: horse";
+
+/// A SASL_PLAINTEXT broker whose first user is admin.
+fn settings(pki: &Pki, mechanisms: &str) -> Vec<(&'static str, String)> {
+    let first = pki.path("first").display().to_string();
+    vec![
+        ("LOGD_AUTH__MECHANISMS", mechanisms.into()),
+        ("LOGD_AUTH__CLEARTEXT_WITHOUT_TLS", "true".into()),
+        ("LOGD_AUTH__FIRST_USER_FILE", first),
+        ("LOGD_AUTH__SUPER_USERS", "User:admin".into()),
+        (LOG, pki.log().display().to_string()),
+    ]
+}
+
+fn write_first_users(pki: &Pki, more: &str) {
+    std::fs::write(pki.path("first"), format!("admin:{PASSWORD}\n{more}")).expect("written");
+}
+
+fn client(member: &Member, login: Login) -> ClientBuilder {
+    let client = Client::builder([member.kafka.to_string()]);
+    let client = client.retry(RetryPolicy::until(PATIENCE));
+    client.login(login.cleartext_without_tls(true))
+}
+
+async fn failure(client: ClientBuilder) -> LoginError {
+    match client.connect().await {
+        Err(RequestError::Login { source, .. }) => source,
+        other => panic!("not a failed login: {other:?}"),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_brokers_create_the_first_users_once_and_a_deleted_one_stays_deleted() {
+    let (pki, places) = (Pki::new(), [place(), place(), place()]);
+    write_first_users(&pki, "ann:hers");
+    let settings = settings(&pki, "SCRAM-SHA-256,PLAIN");
+    let mut members = places.map(|at| Member::begin_set(at, &seeds(&places), "", &settings));
+    for member in &members {
+        member.wait();
+        for login in [Login::new("ann", "hers"), Login::plain("ann", "hers")] {
+            client(member, login).connect().await.expect("logged in");
+        }
+    }
+    let log = std::fs::read_to_string(pki.log()).expect("a log");
+    assert!(log.matches("created the cluster's first users").count() <= 1);
+    pki.until_said("ignoring auth.first_user_file");
+
+    let admin = client(&members[0], Login::plain("admin", PASSWORD)).build();
+    admin.admin().delete_user("ann").await.expect("deleted");
+    members[0].kill();
+    members[0].restart();
+    let refused = failure(client(&members[0], Login::plain("ann", "hers"))).await;
+    assert!(matches!(refused, LoginError::Refused { .. }), "{refused}");
+    let users = admin.admin().users().await.expect("listed");
+    assert_eq!(users.len(), 1);
+    assert!(!pki.was_said(PASSWORD) && !pki.was_said("hers\""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_founder_that_ends_before_creating_the_first_users_does_so_at_its_next_start() {
+    let pki = Pki::new();
+    let mut member = Member::begin_set(place(), "", "", &settings(&pki, "PLAIN"));
+    until("the start fails without the file", || !member.is_running());
+    assert!(pki.was_said("cluster bootstrapped") && pki.was_said("auth.first_user_file"));
+    write_first_users(&pki, "");
+    member.restart();
+    let admin = || Login::plain("admin", PASSWORD);
+    client(&member, admin()).connect().await.expect("logged in");
+
+    std::fs::remove_file(pki.path("first")).expect("removed");
+    member.kill();
+    member.restart();
+    client(&member, admin()).connect().await.expect("logged in");
+    let careful = Client::builder([member.kafka.to_string()]).login(admin());
+    let mechanism = "PLAIN";
+    assert_eq!(
+        failure(careful).await,
+        LoginError::TlsRequired { mechanism }
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn at_level_9_plain_is_not_stored_and_a_cluster_in_use_takes_no_first_users() {
+    let pki = Pki::new();
+    let mut settings = settings(&pki, "SCRAM-SHA-256");
+    settings.extend([
+        ("LOGD_AUTH__FIRST_USER_FILE", String::new()),
+        ("LOGD_AUTH__REQUIRED", "false".into()),
+        ("LOGD_AUTH__SUPER_USERS", "User:ANONYMOUS".into()),
+        ("LOGD_NODE__FEATURE_LEVEL_MAX", "9".into()),
+    ]);
+    let mut member = Member::begin_set(place(), "", "", &settings);
+    member.wait();
+    let admin = crate::secure_cluster::client(&[member.kafka], None).admin();
+    let plain = BTreeMap::from([("auth.mechanisms".to_owned(), Some("PLAIN".to_owned()))]);
+    let refused = admin.alter_broker_settings(None, &plain, false).await;
+    let refused = refused.expect_err("too new").to_string();
+    assert!(refused.contains("feature level 10"), "{refused}");
+    let topic = NewTopic::new("orders");
+    admin.create_topic(&topic).await.expect("created");
+
+    write_first_users(&pki, "");
+    let first = pki.path("first").display().to_string();
+    member.set(&[
+        ("LOGD_NODE__FEATURE_LEVEL_MAX", "0"),
+        ("LOGD_AUTH__FIRST_USER_FILE", &first),
+    ]);
+    member.kill();
+    member.restart();
+    assert!(pki.was_said("ignoring auth.first_user_file"));
+    let enable = async || {
+        admin
+            .alter_broker_settings(None, &plain, false)
+            .await
+            .is_ok()
+    };
+    until_seen("PLAIN is enabled", enable, |done| *done).await;
+    let refused = failure(client(&member, Login::plain("admin", PASSWORD))).await;
+    assert!(matches!(refused, LoginError::Refused { .. }), "{refused}");
+}
+
+fn signing_key(id: u8) -> Ed25519KeyPair {
+    Ed25519KeyPair::from_seed_unchecked(&[id; 32]).expect("a key")
+}
+
+fn token(key_id: u8, expires_in: i64) -> String {
+    let now = UNIX_EPOCH.elapsed().expect("a clock").as_secs();
+    let exp = now.saturating_add_signed(expires_in);
+    let header = json!({"alg": "EdDSA", "kid": key_id.to_string()});
+    let claims = json!({"iss": "idp", "aud": "kafka", "sub": "1", "name": "admin", "exp": exp});
+    let message = [header, claims].map(|part| BASE64.encode(part.to_string()));
+    let message = message.join(".");
+    let signature = signing_key(key_id).sign(message.as_bytes());
+    format!("{message}.{}", BASE64.encode(signature))
+}
+
+/// Serves the key with the id in `published`, or an error while there is none. Returns the URL.
+async fn provider(published: watch::Receiver<Option<u8>>) -> String {
+    let keys = move || {
+        let id = (*published.borrow()).ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+        let x = BASE64.encode(signing_key(id).public_key());
+        let key = json!({"kty": "OKP", "crv": "Ed25519", "kid": id.to_string(), "x": x});
+        Ok::<_, StatusCode>(json!({"keys": [key]}).to_string())
+    };
+    let routes = axum::Router::new().fallback(move || std::future::ready(keys()));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a port");
+    let url = format!("http://{}/keys", listener.local_addr().expect("bound"));
+    tokio::spawn(axum::serve(listener, routes).into_future());
+    url
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_work_over_tls_across_an_outage_of_the_provider_and_are_renewed() {
+    let (pki, (publish, published)) = (Pki::new(), watch::channel(None));
+    let folder = pki.broker("kafka-1");
+    let mut settings = pki.closed(&folder);
+    settings.extend([
+        ("LOGD_AUTH__MECHANISMS", "OAUTHBEARER".into()),
+        ("LOGD_AUTH__SUPER_USERS", "User:admin".into()),
+        ("LOGD_OAUTH__JWKS", provider(published).await),
+        ("LOGD_OAUTH__ISSUER", "idp".into()),
+        ("LOGD_OAUTH__AUDIENCE", "kafka".into()),
+        ("LOGD_OAUTH__SUBJECT_CLAIM", "name".into()),
+    ]);
+    let member = Member::begin_set(place(), "", "", &settings);
+    member.wait();
+    pki.until_said("HTTP 503");
+    publish.send_replace(Some(1));
+
+    let tls = Tls::read(folder.join("ca.crt")).expect("the authority");
+    let (calls, mut called) = watch::channel(0);
+    let short_lived = Login::token_provider(move || {
+        calls.send_modify(|calls| *calls += 1);
+        std::future::ready(Ok::<_, LoginError>(token(1, 1)))
+    });
+    let admin = client(&member, short_lived)
+        .tls(tls.clone())
+        .build()
+        .admin();
+    let topic = NewTopic::new("orders");
+    admin.create_topic(&topic).await.expect("created");
+
+    // The idle client asks its provider again, and the broker needs no provider for a key that it has.
+    publish.send_replace(None);
+    called.mark_unchanged();
+    let renewed = tokio::time::timeout(PATIENCE, called.changed());
+    renewed.await.expect("in time").expect("asked again");
+    admin.delete_topic("orders").await.expect("deleted");
+
+    let expired = token(1, -3_600);
+    let refused = failure(client(&member, Login::token(&expired)).tls(tls)).await;
+    assert!(matches!(&refused, LoginError::TokenRejected(why) if why.contains("expired")));
+    pki.until_said("the token expired");
+    assert!(!pki.was_said(&expired[..20]));
+}
