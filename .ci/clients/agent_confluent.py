@@ -56,7 +56,9 @@ def serve_mode(bootstrap):
                 extra["timestamp"] = r["ts"]
             headers = [(name, unb64(v)) for name, v in r.get("h", [])]
             producer.produce(topic, unb64(r["v"]), unb64(r["k"]), headers=headers, on_delivery=delivered(index), **extra)
-            producer.poll(pause_after(index, pace))
+            if pause := pause_after(index, pace):
+                time.sleep(pause)  # poll() would return at the first delivery report
+            producer.poll(0)
         deadline = time.monotonic() + 60
         while producer.flush(1) and time.monotonic() < deadline:  # what `not_let_in` raises comes between two
             pass

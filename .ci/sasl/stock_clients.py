@@ -16,7 +16,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
-from closed.cluster import Authority, Closed
+from closed.cluster import Authority
 from harness import broker as brokers
 from harness.agents import Agent, Tools, b64, refused
 from harness.report import DEADLINE, Report, until
@@ -50,16 +50,25 @@ class Deployment:
         cleanup.callback(self.provider.stop)
         self.password = f"pw-{secrets.token_hex(12)}"
         self.password_file = self.secret_file("password", self.password)
-        self.cluster = brokers.Cluster(options.logd, options.scratch, size=options.brokers, auto_create=False, tls=Closed.context({"ca": self.ca}))
+        self.cluster = brokers.Cluster(options.logd, options.scratch, size=options.brokers, auto_create=False)
         cleanup.callback(self.cluster.stop)
         self.plaintext_ports = [brokers.free_port() for _ in self.cluster.brokers]
         for broker, port in zip(self.cluster.brokers, self.plaintext_ports, strict=True):
             self.configure(broker, port)
-        self.cluster.start()
+        self.start()
         for name in CLIENTS:
             self.admin("user", "set", name, "--new-password-file", self.password_file)
             self.admin("acl", "allow", f"User:{name}", "--produce", f"{name}*", "--consume", f"{name}*", "--group", f"{name}*")
         self.admin("topic", "create", "forbidden")
+
+    def start(self) -> None:
+        for broker in self.cluster.brokers:
+            broker.start(wait=False)
+        until(DEADLINE, lambda: f"the brokers are ready:\n{self.cluster.log_tail(5)}", self.is_ready, pause=0.5)
+
+    def is_ready(self) -> bool:
+        printed_banners = all(broker.log_text().count("\n  durability ") == broker.starts for broker in self.cluster.brokers)
+        return printed_banners and self.as_admin("topic", "list").returncode == 0
 
     def secret_file(self, name: str, text: str) -> str:
         path = self.home / name
@@ -73,12 +82,18 @@ class Deployment:
             node.data_dir = "{broker.data}"
             node.seeds = {json.dumps([f"{brokers.HOST}:{seed}" for seed in broker.seeds or []])}
             rpc.addr = "{brokers.HOST}:{broker.rpc}"
+            log.audit_file = "{broker.home}/audit.log"
             admin.addr = "{brokers.HOST}:0"
             tls = {{ cert_file = "{self.pki}/localhost/tls.crt", key_file = "{self.pki}/localhost/tls.key", ca_file = "{self.ca}" }}
-            oauth = {{ jwks = "{self.provider.issuer}/jwks", issuer = "{self.provider.issuer}", audience = ["{AUDIENCE}"], ca_file = "{self.ca}" }}
+            [oauth]
+            jwks = "{self.provider.issuer}/jwks"
+            issuer = "{self.provider.issuer}"
+            audience = ["{AUDIENCE}"]
+            ca_file = "{self.ca}"
+            refresh_ms = 5000
             [auth]
             mechanisms = ["SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"]
-            super_users = ["User:admin"]
+            super_users = "User:admin"
             first_user_file = "{self.secret_file("first-user", f"admin:{self.password}")}"
             [[kafka.listeners]]
             name = "external"
@@ -96,8 +111,11 @@ class Deployment:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("LOGCTL_")}
         return subprocess.run(command, input=records, env=environment, capture_output=True, text=True, timeout=DEADLINE)
 
+    def as_admin(self, *words: str) -> subprocess.CompletedProcess[str]:
+        return self.logctl("--user", "admin", "--password-file", self.password_file, *words)
+
     def admin(self, *words: str) -> None:
-        done = self.logctl("--user", "admin", "--password-file", self.password_file, *words)
+        done = self.as_admin(*words)
         assert done.returncode == 0, done.stderr
 
     def agent(self, name: str, mechanism: str, **overrides: str) -> closing[Agent]:
@@ -122,7 +140,7 @@ class Deployment:
         return self.logctl("--token-file", token_file, "topic", "list").returncode == 0
 
     def logs(self) -> str:
-        return "".join(broker.log_text() for broker in self.cluster.brokers)
+        return "".join(broker.log_text() + (broker.home / "audit.log").read_text() for broker in self.cluster.brokers)
 
 
 def records(count: int) -> list[dict[str, object]]:
@@ -148,7 +166,9 @@ def is_refused(deployment: Deployment, name: str, mechanism: str, **overrides: s
     with deployment.agent(name, mechanism, **overrides) as client:
         # librdkafka reports the cause only to a producer.
         error = refused(lambda: client.produce(name, "none", records(1)) if name == "confluent-kafka" else client.topics(), "the login")
-        assert AUTHENTICATION_FAILED.search(error), error
+        # kafkajs takes the first step of OAUTHBEARER's failure for a success, and is disconnected at its next request.
+        ignores_failure = (name, mechanism) == ("kafkajs", "OAUTHBEARER")
+        assert "Closed connection" in error if ignores_failure else AUTHENTICATION_FAILED.search(error), error
 
 
 def outlives_its_tokens(deployment: Deployment, name: str) -> None:
@@ -184,7 +204,7 @@ def survives_an_outage_of_the_provider(deployment: Deployment) -> None:
         assert deployment.accepts(token), "cached keys must still be used"
     # Brokers start without the provider, serve passwords, and get the keys when it is back.
     deployment.cluster.stop()
-    deployment.cluster.start()
+    deployment.start()
     with deployment.agent("franz-go", "PLAIN") as client:
         round_trip(deployment, client, "franz-go.during")
     assert not deployment.accepts(token)
