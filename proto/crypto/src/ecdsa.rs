@@ -1,6 +1,6 @@
 //! The ECDSA that ring lacks, from RustCrypto: P-521, SHA-512 on any curve, and keys without their public half.
 
-use crate::provider::{Algorithm, ring_key};
+use crate::ring_provider::{Algorithm, ring_key};
 use p521::ecdsa::signature::Signer as _;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use pkcs8::EncodePrivateKey;

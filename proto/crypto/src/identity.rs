@@ -27,6 +27,10 @@ impl Identity {
         let (chain, key) = match pkcs12::is_pkcs12(certificate) {
             true if key != certificate => return Err(Key(FormatError::SeparateKey)),
             true => pkcs12::key_entry(certificate, password).map_err(Key)?,
+            // Such a key makes the whole file unreadable, including its certificates.
+            false if has_traditional_encryption(certificate) => {
+                return Err(Certificate(FormatError::TraditionalEncryption));
+            }
             false => (
                 pem::certificates(certificate).map_err(|error| Certificate(error.into()))?,
                 pem_key(key, password).map_err(Key)?,
@@ -65,17 +69,21 @@ fn is_key_of(certificate: &X509Certificate<'_>, key: &dyn SigningKey) -> bool {
     })
 }
 
+fn has_traditional_encryption(pem: &[u8]) -> bool {
+    String::from_utf8_lossy(pem).contains("Proc-Type: 4,ENCRYPTED")
+}
+
 fn pem_key(contents: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, FormatError> {
     match pem::private_key(contents) {
         Err(PemError::EncryptedKey) => {}
         other => return Ok(other?),
     }
-    let text = String::from_utf8_lossy(contents);
-    if text.contains("Proc-Type: 4,ENCRYPTED") {
+    if has_traditional_encryption(contents) {
         return Err(FormatError::TraditionalEncryption);
     }
     // The PEM parser does not know this label, and does not look inside a section.
-    let relabelled = text.replace("ENCRYPTED PRIVATE KEY", "PRIVATE KEY");
+    let relabelled =
+        String::from_utf8_lossy(contents).replace("ENCRYPTED PRIVATE KEY", "PRIVATE KEY");
     let encrypted = pem::private_key(relabelled.as_bytes())?;
     pkcs12::decrypt_key(encrypted.secret_der(), password)
 }

@@ -14,6 +14,7 @@ mod pkcs12;
 mod provider;
 mod pss;
 mod rejection;
+mod ring_provider;
 mod secret;
 mod trust;
 

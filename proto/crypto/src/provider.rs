@@ -3,21 +3,14 @@
 //! rustls' other provider has most of these algorithms. But if a program's crates enable both provider features, rustls
 //! panics wherever that program does not name one.
 
+use crate::ring_provider::{Algorithm, RING, ring_key};
 use crate::{ecdsa, pss};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, KeyProvider, WebPkiSupportedAlgorithms};
-use rustls::pki_types::{PrivateKeyDer, SignatureVerificationAlgorithm};
+use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::SigningKey;
 use rustls::{Error, SignatureScheme};
 use std::sync::{Arc, LazyLock};
-
-pub(crate) type Algorithm = &'static dyn SignatureVerificationAlgorithm;
-
-#[expect(
-    deprecated,
-    reason = "rustls prefers its provider with post-quantum key exchange, which brings a large C library"
-)]
-static RING: LazyLock<CryptoProvider> = LazyLock::new(rustls::crypto::ring::default_provider);
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     Arc::new(CryptoProvider {
@@ -53,11 +46,6 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
         all: all.leak(),
         mapping: mapping.collect::<Vec<_>>().leak(),
     }
-}
-
-/// Loads a key that ring supports as it is.
-pub(crate) fn ring_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
-    RING.key_provider.load_private_key(key)
 }
 
 #[derive(Debug)]

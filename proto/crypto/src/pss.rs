@@ -1,7 +1,7 @@
 //! The encodings of RSA-PSS that rustls does not know: keys of type RSASSA-PSS, and hash identifiers without NULL
 //! parameters (RFC 4055). ring does the arithmetic, and requires a salt as long as the hash.
 
-use crate::provider::{Algorithm, ring_key};
+use crate::ring_provider::{Algorithm, ring_key};
 use pkcs8::der::Encode;
 use pkcs8::{ObjectIdentifier, PrivateKeyInfoRef, SubjectPublicKeyInfoRef};
 use ring::signature::{self, RsaParameters, UnparsedPublicKey};

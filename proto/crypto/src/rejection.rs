@@ -4,13 +4,18 @@ use crate::pss;
 use rustls::{CertificateError, Error};
 use std::io;
 
+/// Keeps the subject, the key and the extensions.
+const SIGN_AGAIN: &str = "openssl x509 -x509toreq -copy_extensions copy -in FILE -signkey KEY | openssl x509 -req \
+                          -copy_extensions copy -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 -out FILE.new";
+
 /// A reason to reject a peer's certificate. The text follows the words "the certificate".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Rejection {
     #[error(
-        "has version 1: sign it with extensions, as in `echo subjectAltName=DNS:NAME | openssl x509 -in FILE -CA ca.crt \
-         -CAkey ca.key -CAcreateserial -days 365 -extfile /dev/stdin -out FILE.new`"
+        "has version 1: sign it with extensions, as in `openssl x509 -x509toreq -in FILE -signkey KEY -out FILE.csr && echo \
+         subjectAltName=DNS:NAME | openssl x509 -req -in FILE.csr -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 \
+         -extfile /dev/stdin -out FILE.new`"
     )]
     Version1,
     #[error(
@@ -20,14 +25,13 @@ pub enum Rejection {
     )]
     MarkedAsCa,
     #[error(
-        "has an RSA-PSS signature whose salt is not as long as its SHA-2 hash: `openssl x509 -in FILE -CA ca.crt -CAkey \
-         ca.key -CAcreateserial -days 365 -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest -out FILE.new` signs \
-         it again"
+        "has an RSA-PSS signature whose salt is not as long as its SHA-2 hash: `{SIGN_AGAIN} -sigopt rsa_padding_mode:pss \
+         -sigopt rsa_pss_saltlen:digest` signs it again"
     )]
     PssParameters,
     #[error(
-        "is signed with an unsupported algorithm, such as SHA-1 or DSA: with an RSA or ECDSA authority, `openssl x509 -in \
-         FILE -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 -sha256 -out FILE.new` signs it again"
+        "is signed with an unsupported algorithm, such as SHA-1 or DSA: with an RSA or ECDSA authority, `{SIGN_AGAIN} \
+         -sha256` signs it again"
     )]
     SignatureAlgorithm,
     #[error(
