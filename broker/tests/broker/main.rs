@@ -55,6 +55,7 @@ mod s3;
 mod sasl;
 mod secure_cluster;
 mod secure_files;
+mod secure_listeners;
 mod secure_peer_certificates;
 mod secure_principals;
 mod secure_traps;
