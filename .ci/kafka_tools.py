@@ -266,13 +266,18 @@ def elect(line):
         assert "already elected for partitions preferred-0" in line.run("elect", "--election-type", kind, "--path-to-json-file", wanted)
 
 
-def what_is_not_there(line):
-    """On an open cluster no ACLs and no users, and nowhere a quota but of bytes: the tools say so, or have nothing to say."""
+def acls_and_quotas(line):
+    """An open cluster has no ACLs and no users. It has the quotas that are set."""
     assert "SecurityDisabledException" in line.run("acls", "--list", refused=True)
-    for kind in ("users", "clients"):
+    for kind in ("users", "clients", "ips"):
         assert line.run("configs", "--entity-type", kind, "--describe").strip() == ""
-    told = line.run("configs", "--entity-type", "clients", "--entity-name", "a", "--alter", "--add-config", "request_percentage=50", refused=True)
-    assert "InvalidRequestException" in told, told
+    for kind, name, limits in [("clients", "a", ["request_percentage=12.5", "controller_mutation_rate=0.5"]), ("ips", "127.0.0.7", ["connection_creation_rate=5"])]:
+        about = ("--entity-type", kind, "--entity-name", name)
+        line.run("configs", *about, "--alter", "--add-config", ",".join(limits))
+        told = line.run("configs", *about, "--describe")
+        assert all(limit in told for limit in limits), told
+        line.run("configs", *about, "--alter", "--delete-config", ",".join(limit.split("=")[0] for limit in limits))
+        assert line.run("configs", "--entity-type", kind, "--describe").strip() == ""
 
 
 def reading_and_writing(line):
@@ -349,7 +354,7 @@ def transactions(line):
 
 
 JOBS = [topics, configs_of_topics, configs_of_brokers, configs_of_groups, offsets, delete_records, groups, log_dirs, reassign, throttled_move, quorum, cluster, elect,
-        what_is_not_there, reading_and_writing, one_broker_down, transactions]
+        acls_and_quotas, reading_and_writing, one_broker_down, transactions]
 
 
 def main():

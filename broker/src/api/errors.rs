@@ -134,6 +134,7 @@ pub fn create_topic(error: &CreateTopicError) -> ErrorCode {
         CreateTopicError::InvalidConfig(_) => ErrorCode::InvalidConfig,
         CreateTopicError::InvalidRequest(_) => ErrorCode::InvalidRequest,
         CreateTopicError::TooMuchAtOnce(_) => ErrorCode::PolicyViolation,
+        CreateTopicError::Quota(_) => ErrorCode::ThrottlingQuotaExceeded,
         CreateTopicError::AboveLevel(_) => ErrorCode::UnsupportedVersion,
         CreateTopicError::TimedOut => ErrorCode::RequestTimedOut,
         CreateTopicError::Unavailable(_) => ErrorCode::NotController,
@@ -236,6 +237,7 @@ pub fn create_partitions(error: &CreatePartitionsError) -> ErrorCode {
         CreatePartitionsError::InvalidReplication(_) => ErrorCode::InvalidReplicationFactor,
         CreatePartitionsError::Twice(_) => ErrorCode::InvalidRequest,
         CreatePartitionsError::TooMuchAtOnce(_) => ErrorCode::PolicyViolation,
+        CreatePartitionsError::Quota(_) => ErrorCode::ThrottlingQuotaExceeded,
         CreatePartitionsError::TimedOut => ErrorCode::RequestTimedOut,
         CreatePartitionsError::Unavailable(_) => ErrorCode::NotController,
     }

@@ -59,7 +59,7 @@ pub async fn answer(
                 }
             }
         }
-        topics.extend(create(&services, missing, &away).await);
+        topics.extend(create(&services, &context, missing, &away).await);
     }
     let asked = request.include_topic_authorized_operations;
     for topic in topics.iter_mut().filter(|topic| topic.error_code == 0) {
@@ -204,6 +204,7 @@ fn one(
 /// Creates topics together, and describes them. Those that take too long are for the client's next request.
 async fn create(
     services: &Services,
+    context: &Context,
     names: Vec<StrBytes>,
     away: &BTreeSet<i32>,
 ) -> Vec<MetadataResponseTopic> {
@@ -215,10 +216,11 @@ async fn create(
             ..NewTopic::default()
         },
     };
-    let creating =
-        services
-            .cluster
-            .create_topics(names.iter().map(new).collect(), false, SERVE_DEADLINE);
+    let admit = |partitions| services.mutation_quota(context).admit(partitions);
+    let wanted = names.iter().map(new).collect();
+    let creating = services
+        .cluster
+        .create_topics_within(&admit, wanted, false, SERVE_DEADLINE);
     // While nobody leads the metadata, this takes longer than any client waits.
     let created = tokio::time::timeout(AUTO_CREATE_DEADLINE, creating).await;
     let mut created = created.unwrap_or_default().into_iter();
@@ -234,6 +236,7 @@ async fn create(
             | Some(Err(
                 CreateTopicError::TimedOut
                 | CreateTopicError::Unavailable(_)
+                | CreateTopicError::Quota(_)
                 | CreateTopicError::TooMuchAtOnce(_),
             )) => ErrorCode::LeaderNotAvailable,
             Some(Err(error)) => errors::create_topic(&error),

@@ -32,6 +32,7 @@ mod quorum;
 mod quotas;
 mod reassign;
 mod repacking;
+mod request_time;
 mod throttle;
 mod topic_partitions;
 mod topics;
@@ -42,6 +43,7 @@ mod versions;
 
 pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
 pub use repacking::Repacking;
+pub use request_time::RequestTimer;
 pub use throttle::Throttles;
 
 use crate::access::Principal;
@@ -57,7 +59,7 @@ use logd_storage::Disk;
 use orders::Order;
 use std::collections::BTreeSet;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -100,6 +102,16 @@ pub trait Handler: Send + Sync + 'static {
     /// Whether a produce quota applies to the client.
     fn has_produce_quota(&self, _context: &Context) -> bool {
         false
+    }
+
+    /// The timer for a request, which measures only if its client has a quota on request time.
+    fn request_timer(&self, _context: &Context) -> RequestTimer {
+        RequestTimer::default()
+    }
+
+    /// Charges a new connection to its address's quota. Unless the wait is zero, the connection must be closed.
+    fn charge_connection(&self, _client: IpAddr) -> Duration {
+        Duration::ZERO
     }
 }
 
@@ -151,6 +163,14 @@ fn later<R: Into<Response>>(future: impl Future<Output = R> + Send + 'static) ->
 impl Handler for Api {
     fn has_produce_quota(&self, context: &Context) -> bool {
         self.0.has_produce_quota(context)
+    }
+
+    fn request_timer(&self, context: &Context) -> RequestTimer {
+        RequestTimer::new(&self.0, context)
+    }
+
+    fn charge_connection(&self, client: IpAddr) -> Duration {
+        self.0.connected(client)
     }
 
     async fn take(&self, context: Context, request: Request) -> Answering {

@@ -22,9 +22,10 @@ pub async fn create(
     let allowed = request.topics.into_iter().zip(&names);
     let allowed = allowed.filter(|(_, (allowed, _))| allowed.is_ok());
     let wanted = allowed.map(|(topic, _)| wish(topic)).collect();
+    let quota = services.mutation_quota(&context);
     let created = services
         .cluster
-        .create_partitions(wanted, request.validate_only, deadline)
+        .create_partitions(&|n| quota.admit(n), wanted, request.validate_only, deadline)
         .await;
     let mut created = created.into_iter();
     let results = names.into_iter().filter_map(|(allowed, name)| {
@@ -34,7 +35,8 @@ pub async fn create(
         })
     });
     message!(CreatePartitionsResponse {
-        results: results.collect()
+        results: results.collect(),
+        throttle_time_ms: quota.throttle_time_ms(),
     })
 }
 

@@ -1,10 +1,14 @@
-//! DescribeClientQuotas and AlterClientQuotas: who may produce and consume how much.
+//! DescribeClientQuotas and AlterClientQuotas.
 //!
-//! Invariant: setting an unsupported quota is refused. Removing or listing one succeeds, since none is ever stored.
-//! Not here: keeping to them ([`super::throttle`]).
+//! Invariant: only limits that [`change`] has checked are stored. Removing a quota that cannot exist succeeds.
+//! Not here: enforcing quotas ([`super::throttle`], [`super::request_time`]).
 
 use super::{Context, Services, errors};
-use crate::access::{CONSUMED, Entity, Operation, PRODUCED, QuotaChange, Resource, Who};
+use crate::access::{
+    CONNECTION_RATE, CONSUMED, Entity, MUTATION_RATE, Operation, PRODUCED, QuotaChange,
+    REQUEST_PERCENTAGE, Resource, Who,
+};
+use crate::cluster::{ClusterState, Command, FeatureLevel};
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use logd_proto::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
@@ -18,14 +22,7 @@ const USER: &str = "user";
 const CLIENT: &str = "client-id";
 const IP: &str = "ip";
 
-/// Kafka's other quotas.
-const NOT_KEPT: [&str; 3] = [
-    "request_percentage",
-    "controller_mutation_rate",
-    "connection_creation_rate",
-];
-
-/// A fraction of a byte is no limit, and beyond this a double does not count single bytes.
+/// Beyond this a double does not hold every whole number.
 const LIMIT_MAX: f64 = 9e15;
 
 pub fn describe(
@@ -53,14 +50,14 @@ pub fn describe(
     };
     let quotas = &services.cluster.view().quotas;
     let found = quotas.iter().filter(|(entity, _)| {
-        let named = usize::from(entity.user.is_some()) + usize::from(entity.client.is_some());
+        let named = parts(entity).count();
         filters.iter().all(|f| f.fits(entity)) && (!request.strict || named == filters.len())
     });
     let entries = found.map(|(entity, values)| {
         let values = values.iter().map(|(key, value)| {
             message!(described::ValueData {
                 key: key.as_str().into(),
-                value: *value as f64,
+                value: *value,
             })
         });
         let parts = parts(entity).map(|(entity_type, entity_name)| {
@@ -82,8 +79,12 @@ pub fn describe(
 
 /// An entity's kinds and names; no name stands for all.
 fn parts(entity: &Entity) -> impl Iterator<Item = (StrBytes, Option<StrBytes>)> {
-    let both = [(USER, &entity.user), (CLIENT, &entity.client)];
-    both.into_iter().filter_map(|(kind, who)| {
+    let all = [
+        (USER, &entity.user),
+        (CLIENT, &entity.client),
+        (IP, &entity.ip),
+    ];
+    all.into_iter().filter_map(|(kind, who)| {
         let name = match who.as_ref()? {
             Who::Any => None,
             Who::Named(name) => Some(name.as_str().into()),
@@ -111,7 +112,7 @@ impl Filter {
         let own = match self.entity_type {
             EntityType::User => &entity.user,
             EntityType::Client => &entity.client,
-            EntityType::Ip => return false,
+            EntityType::Ip => &entity.ip,
         };
         match &self.who {
             Some(who) => own.as_ref() == Some(who),
@@ -141,7 +142,10 @@ fn filter(component: &asked::ComponentData) -> Result<Filter, String> {
         other => return Err(unknown_entity(other)),
     };
     let who = match (component.match_type, &component.match_) {
-        (EXACT, Some(name)) => Some(Who::Named(name.to_string())),
+        (EXACT, Some(name)) => Some(match (entity_type, name.parse()) {
+            (EntityType::Ip, Ok(ip)) => Who::address(ip),
+            _ => Who::Named(name.to_string()),
+        }),
         (DEFAULT, None) => Some(Who::Any),
         (ANY, None) => None,
         _ => return Err("a filter must match an exact name, the default, or any name".to_owned()),
@@ -150,10 +154,7 @@ fn filter(component: &asked::ComponentData) -> Result<Filter, String> {
 }
 
 fn unknown_entity(kind: &str) -> String {
-    match kind {
-        IP => "IP quotas are not supported".to_owned(),
-        kind => format!("{kind:?} has no quotas; {USER} and {CLIENT} have"),
-    }
+    format!("{kind:?} has no quotas; {USER}, {CLIENT} and {IP} have")
 }
 
 /// The good entries are changed together, whatever the others are.
@@ -163,8 +164,9 @@ pub async fn alter(
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let allowed = services.may(&context, Operation::AlterConfigs, Resource::CLUSTER);
+    let view = services.cluster.view();
     let asked = request.entries.iter().map(|entry| match allowed {
-        true => changes(entry).map_err(|why| (ErrorCode::InvalidRequest, why)),
+        true => storable_changes(&view, entry),
         false => {
             let why = errors::needed_on_cluster(Operation::AlterConfigs);
             Err((ErrorCode::ClusterAuthorizationFailed, why))
@@ -216,20 +218,37 @@ fn told(change: &QuotaChange) -> String {
     });
     let whose: Vec<String> = whose.collect();
     let (key, whose) = (&change.key, whose.join(" with "));
-    match change.bytes_per_second {
-        Some(bytes) => format!("set {key} of {whose} to {bytes}"),
+    match change.limit {
+        Some(limit) => format!("set {key} of {whose} to {limit}"),
         None => format!("deleted {key} of {whose}"),
     }
 }
 
-fn changes(entry: &EntryData) -> Result<Vec<QuotaChange>, String> {
-    let is_ip = matches!(&entry.entity[..], [only] if only.entity_type.as_str() == IP);
-    if is_ip && entry.ops.iter().all(|op| op.remove) {
-        return Ok(Vec::new());
+/// An entry's changes, if the cluster's feature level permits them.
+fn storable_changes(
+    view: &ClusterState,
+    entry: &EntryData,
+) -> Result<Vec<QuotaChange>, (ErrorCode, String)> {
+    let mut changes = changes(entry).map_err(|why| (ErrorCode::InvalidRequest, why))?;
+    if view.features >= FeatureLevel::ALL_QUOTAS {
+        return Ok(changes);
     }
+    // No newer quota exists at this level, so there is none to remove.
+    changes.retain(|change| change.is_byte_rate() || change.limit.is_some());
+    if !changes.iter().all(QuotaChange::is_byte_rate) {
+        let command = Command::AlterQuotas {
+            changes: changes.clone(),
+        };
+        let admitted = view.admits(&command);
+        admitted.map_err(|why| (ErrorCode::UnsupportedVersion, why.to_string()))?;
+    }
+    Ok(changes)
+}
+
+fn changes(entry: &EntryData) -> Result<Vec<QuotaChange>, String> {
     let entity = entity(&entry.entity)?;
     // Declarative tools such as Strimzi remove every quota that their resource does not set.
-    let has_effect = |op: &&OpData| !op.remove || [PRODUCED, CONSUMED].contains(&op.key.as_str());
+    let has_effect = |op: &&OpData| !op.remove || keys_of(&entity).contains(&op.key.as_str());
     entry
         .ops
         .iter()
@@ -238,54 +257,66 @@ fn changes(entry: &EntryData) -> Result<Vec<QuotaChange>, String> {
         .collect()
 }
 
+fn keys_of(entity: &Entity) -> &'static [&'static str] {
+    match entity.ip {
+        Some(_) => &[CONNECTION_RATE],
+        None => &[PRODUCED, CONSUMED, REQUEST_PERCENTAGE, MUTATION_RATE],
+    }
+}
+
 fn entity(parts: &[EntityData]) -> Result<Entity, String> {
-    let mut entity = Entity {
-        user: None,
-        client: None,
-    };
+    let mut entity = Entity::default();
     for part in parts {
-        let who = match &part.entity_name {
-            Some(name) if name.is_empty() => return Err("a name is empty".to_owned()),
-            Some(name) => Who::Named(name.to_string()),
+        let kind = part.entity_type.as_str();
+        let who = match part.entity_name.as_deref() {
+            Some("") => return Err("a name is empty".to_owned()),
+            Some(name) if kind == IP => Who::address(name.parse().map_err(|_| {
+                format!("{name:?} is not an IP address; host names and ranges cannot have quotas")
+            })?),
+            Some(name) => Who::Named(name.to_owned()),
             None => Who::Any,
         };
-        let place = match part.entity_type.as_str() {
+        let place = match kind {
             USER => &mut entity.user,
             CLIENT => &mut entity.client,
+            IP => &mut entity.ip,
             other => return Err(unknown_entity(other)),
         };
         if place.replace(who).is_some() {
-            return Err(format!("{:?} is named twice", part.entity_type.as_str()));
+            return Err(format!("{kind:?} is named twice"));
         }
     }
-    match (&entity.user, &entity.client) {
-        (None, None) => Err("the quota entity is empty".to_owned()),
+    match parts.len() {
+        0 => Err("the quota entity is empty".to_owned()),
+        2.. if entity.ip.is_some() => Err(format!(
+            "an {IP} cannot be combined with a {USER} or a {CLIENT}"
+        )),
         _ => Ok(entity),
     }
 }
 
 fn change(entity: &Entity, op: &OpData) -> Result<QuotaChange, String> {
-    let key = op.key.as_str();
-    if NOT_KEPT.contains(&key) {
-        return Err(format!(
-            "{key} is not supported; only {PRODUCED} and {CONSUMED} are"
-        ));
+    let (key, keys) = (op.key.as_str(), keys_of(entity));
+    if !keys.contains(&key) {
+        let keys = keys.join(", ");
+        return Err(format!("this entity has no quota {key:?}; it has {keys}"));
     }
-    if key != PRODUCED && key != CONSUMED {
-        return Err(format!(
-            "there is no quota {key:?}; there are {PRODUCED} and {CONSUMED}"
-        ));
-    }
-    let is_possible = op.value >= 1.0 && op.value <= LIMIT_MAX && op.value.fract() == 0.0;
+    let (is_whole, max) = match key {
+        REQUEST_PERCENTAGE | MUTATION_RATE => (false, LIMIT_MAX),
+        CONNECTION_RATE => (true, f64::from(i32::MAX)),
+        _ => (true, LIMIT_MAX),
+    };
+    let value = op.value;
+    let is_possible = value > 0.0 && value <= max && (!is_whole || value.fract() == 0.0);
     if !op.remove && !is_possible {
+        let number = if is_whole { "whole number" } else { "number" };
         return Err(format!(
-            "{key} cannot be {}: it is a whole number of bytes per second, at least 1",
-            op.value
+            "{key} cannot be {value}: it must be a {number} above 0 and at most {max}"
         ));
     }
     Ok(QuotaChange {
         entity: entity.clone(),
         key: key.to_owned(),
-        bytes_per_second: (!op.remove).then_some(op.value as u64),
+        limit: (!op.remove).then_some(value),
     })
 }

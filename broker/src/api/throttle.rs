@@ -1,13 +1,20 @@
-//! Holds clients to their quotas.
+//! Holds clients to their quotas on bytes, partition mutations and connections.
 //!
 //! Promise: a client is answered at once and told how long to wait, and for that time nothing is read from its connection
 //! (KIP-219). What it sent is stored; what it asked for comes with a later answer.
 //! Invariant: the number of meters is bounded. Each broker counts for itself, as in Kafka.
+//! Not here: measuring request time ([`super::request_time`]).
 
 use super::{Context, Services};
-use crate::access::{CONSUMED, Meter, PRODUCED, Principal, Quotas, Sharers};
+use crate::access::{
+    Allowance, CONNECTION_RATE, CONSUMED, MUTATION_RATE, Meter, PRODUCED, Principal, Quotas,
+    Sharers,
+};
+use crate::metrics;
+use logd_proto::api::served::ApiKey;
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// Beyond it, those that were quiet for a while make room.
@@ -17,7 +24,7 @@ const METERS_MAX: usize = 100_000;
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// How many seconds' worth one fetch may bring, unless its first batch is larger.
-const SECONDS_AT_ONCE: u64 = 10;
+const SECONDS_AT_ONCE: f64 = 10.0;
 
 #[derive(Debug, Default)]
 pub struct Throttles(Mutex<Meters>);
@@ -59,15 +66,80 @@ impl Throttles {
         let Some((limit, sharers)) = quotas.limit(user, client, quota) else {
             return Duration::ZERO;
         };
+        self.meter(quota, sharers, |meter, now| {
+            meter.add(bytes as f64, limit, now)
+        })
+    }
+
+    /// Lets `count` use a meter, and passes on the wait that it returns.
+    pub(super) fn meter(
+        &self,
+        quota: &'static str,
+        sharers: Sharers,
+        count: impl FnOnce(&mut Meter, Instant) -> Duration,
+    ) -> Duration {
         let now = Instant::now();
-        self.0
-            .lock()
-            .of((quota, sharers), now)
-            .add(bytes, limit, now)
+        let wait = count(self.0.lock().of((quota, sharers), now), now);
+        if !wait.is_zero() {
+            metrics::quota_exceeded(quota);
+        }
+        wait
     }
 }
 
-fn names(context: &Context) -> (&Principal, &str) {
+/// Whether this version of a request is refused with THROTTLING_QUOTA_EXCEEDED when its client has used up its
+/// `controller_mutation_rate` (KIP-599). Older versions are served, and their connection is muted afterwards.
+pub(super) fn refuses_mutations(api: ApiKey, version: i16) -> bool {
+    match api {
+        ApiKey::CreateTopics => version >= 6,
+        ApiKey::DeleteTopics => version >= 5,
+        ApiKey::CreatePartitions => version >= 3,
+        // The client is told that the topic has no leader yet, and asks again.
+        ApiKey::Metadata => true,
+        _ => false,
+    }
+}
+
+/// One request's use of its client's `controller_mutation_rate`.
+pub(super) struct MutationQuota<'a> {
+    throttles: &'a Throttles,
+    limit: Option<(f64, Sharers)>,
+    refuses: bool,
+    throttled_until: Mutex<Option<Instant>>,
+}
+
+impl MutationQuota<'_> {
+    /// Charges partitions that are about to be created or deleted; false if they must not be. A client that is not in
+    /// debt is admitted with any number, so that a large topic is slow and not impossible.
+    pub fn admit(&self, partitions: i32) -> bool {
+        let Some((limit, sharers)) = self.limit.clone() else {
+            return true;
+        };
+        let wait = self.throttles.meter(MUTATION_RATE, sharers, |meter, now| {
+            let mut add = |amount| meter.add_within(Allowance::MUTATIONS, amount, limit, now);
+            if !self.refuses {
+                return add(partitions.into());
+            }
+            let debt = add(0.0);
+            if debt.is_zero() {
+                add(partitions.into());
+            }
+            debt
+        });
+        if !wait.is_zero() {
+            *self.throttled_until.lock() = Some(Instant::now() + wait);
+        }
+        wait.is_zero() || !self.refuses
+    }
+
+    /// What is left of the wait when the response is ready.
+    pub fn throttle_time_ms(&self) -> i32 {
+        let until = *self.throttled_until.lock();
+        until.map_or(0, |at| told(at.saturating_duration_since(Instant::now())))
+    }
+}
+
+pub(super) fn names(context: &Context) -> (&Principal, &str) {
     let client = context.client_id.as_deref().unwrap_or_default();
     (&context.principal, client)
 }
@@ -104,31 +176,61 @@ impl Services {
         let Some((limit, sharers)) = view.quotas.limit(user, client, CONSUMED) else {
             return Duration::ZERO;
         };
-        let now = Instant::now();
-        let mut meters = self.throttles.0.lock();
-        send(meters.of((CONSUMED, sharers), now), bytes, limit, now)
+        self.throttles.meter(CONSUMED, sharers, |meter, now| {
+            send(meter, bytes, limit, now)
+        })
+    }
+
+    pub(super) fn mutation_quota(&self, context: &Context) -> MutationQuota<'_> {
+        let (user, client) = names(context);
+        MutationQuota {
+            throttles: &self.throttles,
+            limit: self
+                .cluster
+                .view()
+                .quotas
+                .limit(user, client, MUTATION_RATE),
+            refuses: refuses_mutations(context.api, context.version),
+            throttled_until: Mutex::default(),
+        }
+    }
+
+    /// Counts a connection from an address. If that is one too many, it is not counted, and the wait is not zero.
+    pub(super) fn connected(&self, ip: IpAddr) -> Duration {
+        let Some((limit, sharers)) = self.cluster.view().quotas.connection_rate(ip) else {
+            return Duration::ZERO;
+        };
+        self.throttles
+            .meter(CONNECTION_RATE, sharers, |meter, now| {
+                add_if_free(meter, 1.0, limit, now)
+            })
     }
 }
 
 /// The most bytes that one fetch may bring.
-fn at_once(limit: u64) -> usize {
-    usize::try_from(limit.saturating_mul(SECONDS_AT_ONCE)).unwrap_or(usize::MAX)
+fn at_once(limit: f64) -> usize {
+    (limit * SECONDS_AT_ONCE) as usize
 }
 
 /// Counts bytes unless it is too early for them; then says how long to wait.
-fn send(meter: &mut Meter, bytes: usize, limit: u64, now: Instant) -> Duration {
+fn send(meter: &mut Meter, bytes: usize, limit: f64, now: Instant) -> Duration {
     if bytes > at_once(limit) {
         // A single batch, for which it would always be too early: it is sent as soon as no wait is left, and waited for
         // afterwards.
-        let wait = meter.add(0, limit, now);
+        let wait = meter.add(0.0, limit, now);
         if wait.is_zero() {
-            meter.add(bytes, limit, now);
+            meter.add(bytes as f64, limit, now);
         }
         return wait;
     }
-    let wait = meter.add(bytes, limit, now);
+    add_if_free(meter, bytes as f64, limit, now)
+}
+
+/// Counts an amount only if it needs no wait; returns the wait.
+fn add_if_free(meter: &mut Meter, amount: f64, limit: f64, now: Instant) -> Duration {
+    let wait = meter.add(amount, limit, now);
     if !wait.is_zero() {
-        meter.take_back(bytes, limit);
+        meter.take_back(amount);
     }
     wait
 }
@@ -145,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_batch_of_more_than_ever_goes_at_once_is_slow_and_not_stuck() {
-        const LIMIT: u64 = 1_000;
+        const LIMIT: f64 = 1_000.0;
         let (mut meter, begun) = (Meter::default(), Instant::now());
         let (mut now, mut sent) = (begun, 0);
         while sent < 10 {
@@ -163,11 +265,11 @@ mod tests {
     fn whoever_changes_names_all_the_time_gets_no_more_meters() {
         let each_client = QuotaChange {
             entity: Entity {
-                user: None,
                 client: Some(Who::Any),
+                ..Entity::default()
             },
             key: PRODUCED.into(),
-            bytes_per_second: Some(1),
+            limit: Some(1.0),
         };
         let quotas = Quotas::from(vec![each_client]);
         let (mut meters, begun) = (Meters::default(), Instant::now());
@@ -175,7 +277,7 @@ mod tests {
             let (_, sharers) = quotas
                 .limit(&Principal::user("ann"), &name.to_string(), PRODUCED)
                 .unwrap();
-            meters.of((PRODUCED, sharers), now).add(1, 100, now);
+            meters.of((PRODUCED, sharers), now).add(1.0, 100.0, now);
             meters.all.len()
         };
         for name in 0..METERS_MAX + 100 {

@@ -1,9 +1,10 @@
 //! CreateTopics and DeleteTopics.
 
 use super::permission::Question;
+use super::throttle::MutationQuota;
 use super::{Context, Services, configs, errors};
 use crate::access::{Kind, Operation, Resource};
-use crate::cluster::{CreatedTopic, NewTopic, Topic};
+use crate::cluster::{CreatedTopic, MutationQuotaExceeded, NewTopic, Topic};
 use crate::config::topic::TopicDefaults;
 use logd_proto::messages::create_topics_request::CreatableTopic;
 use logd_proto::messages::create_topics_response::CreatableTopicResult;
@@ -42,9 +43,10 @@ pub async fn create(
     let wanted = allowed
         .map(|(topic, _)| new_topic(&services, topic))
         .collect();
+    let quota = services.mutation_quota(&context);
     let created = services
         .cluster
-        .create_topics(wanted, request.validate_only, deadline)
+        .create_topics_within(&|n| quota.admit(n), wanted, request.validate_only, deadline)
         .await;
     let mut created = created.into_iter();
     let defaults = services.settings.now().topics.clone();
@@ -61,7 +63,10 @@ pub async fn create(
         })
     });
     let topics = topics.collect();
-    message!(CreateTopicsResponse { topics })
+    message!(CreateTopicsResponse {
+        topics,
+        throttle_time_ms: quota.throttle_time_ms(),
+    })
 }
 
 fn check_creatable(
@@ -155,16 +160,21 @@ pub async fn delete(
             .map(|name| message!(DeleteTopicState { name: Some(name) }))
             .collect()
     };
+    let quota = services.mutation_quota(&context);
     let mut responses = Vec::with_capacity(wanted.len());
     for topic in wanted {
-        responses.push(delete_one(&services, &context, topic).await);
+        responses.push(delete_one(&services, &context, &quota, topic).await);
     }
-    message!(DeleteTopicsResponse { responses })
+    message!(DeleteTopicsResponse {
+        responses,
+        throttle_time_ms: quota.throttle_time_ms(),
+    })
 }
 
 async fn delete_one(
     services: &Services,
     context: &Context,
+    quota: &MutationQuota<'_>,
     wanted: DeleteTopicState,
 ) -> DeletableTopicResult {
     let topic = match find_deletable(services, context, &wanted) {
@@ -178,6 +188,14 @@ async fn delete_one(
             });
         }
     };
+    if !quota.admit(topic.partitions.len() as i32) {
+        return message!(DeletableTopicResult {
+            name: Some(topic.name.as_str().into()),
+            topic_id: topic.id,
+            error_code: errors::told(ErrorCode::ThrottlingQuotaExceeded),
+            error_message: Some(MutationQuotaExceeded.to_string().into()),
+        });
+    }
     let result = services
         .cluster
         .delete_topics(vec![topic.id])

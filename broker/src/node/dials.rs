@@ -136,6 +136,8 @@ impl Dials {
         self.limits
             .set_places(l.max_connections, l.max_connections_per_address);
         self.limits.set_unread_bytes(l.unread_bytes);
+        let accept_rate = self.limits.accept_rate();
+        accept_rate.set(config.kafka.connection_rate_max);
         self.services
             .fetch_sessions
             .set_limits(fetch_session_limits(config));

@@ -28,7 +28,7 @@ pub(super) fn bind(
     let mut listeners = Vec::with_capacity(wanted.len());
     let mut bound = Vec::with_capacity(wanted.len());
     for l in wanted {
-        let listener = Listener::bind(&l.name, l.addr)?;
+        let listener = Listener::bind(&l.name, l.addr)?.accepting(l.accept.clone());
         let address = listener.address();
         // An advertised port 0 means the port that was bound.
         let certified = certificates.of(l).filter(|_| l.terms.tls != TlsMode::Off);

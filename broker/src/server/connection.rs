@@ -6,12 +6,13 @@
 //! requests are read until they are written; `unread` bounds those of all connections); and time:
 //! idle, mid-frame, and with unread answers. What comes before a client is let in is for its [`Authenticator`].
 
+use super::close_log::{strangers, turned_away};
 use super::deadlines::{Deadlines, Late, Patience, Situation};
 use super::inbox::Inbox;
 use super::limits::{Held, Limits};
-use super::listener::turned_away;
 use super::outbox::Outbox;
 use super::pipeline::{Depth, Pipeline, kind};
+use super::proxy;
 use super::visitors::Visit;
 use crate::access::Principal;
 use crate::api::{Answer, Context, Handler};
@@ -20,9 +21,7 @@ use crate::metrics;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, FuturesOrdered, StreamExt, select_all, unfold};
-use logd_proto::api::served::{
-    ApiKey, HeaderError, Request, RequestHeader, Response, split_request,
-};
+use logd_proto::api::served::{ApiKey, HeaderError, Request, RequestHeader, split_request};
 use logd_proto::api::unsupported_api_versions;
 use logd_proto::frame::{FrameError, SIZE_BYTES};
 use parking_lot::Mutex;
@@ -159,11 +158,14 @@ where
             Ended::Encode(_) => warn!(%peer, %listener, reason = %ended, "connection closed"),
             Ended::Login(why) => turned_away(peer, &listener, &why.to_string()),
             _ => {
-                let strangers = crate::server::listener::strangers();
+                let strangers = strangers();
                 let mut reason = ended.to_string();
                 if matches!(ended, Ended::Frame(FrameError::Tls)) {
                     strangers.spoke_tls(peer);
                     reason += WITHOUT_TLS;
+                }
+                if matches!(ended, Ended::Frame(error) if proxy::is_header(error)) {
+                    reason = proxy::ProxyError::Untrusted.to_string();
                 }
                 strangers.note(peer, &listener, &reason);
             }
@@ -446,16 +448,6 @@ async fn part(
     let _ = tokio::time::timeout(PARTING, until_the_end).await;
 }
 
-/// How long a response tells its client to wait.
-fn wait_of(response: &Response) -> Duration {
-    let ms = match response {
-        Response::Produce(produced) => produced.throttle_time_ms,
-        Response::Fetch(fetched) => fetched.throttle_time_ms,
-        _ => 0,
-    };
-    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
-}
-
 /// Decodes a frame and hands the request over.
 async fn take<H: Handler>(
     handler: &H,
@@ -491,7 +483,6 @@ async fn take<H: Handler>(
     if api != ApiKey::ApiVersions {
         visit.says(principal, client_id.as_deref().unwrap_or_default());
     }
-    let request = Request::decode(api, version, body)?;
     let context = Context {
         client_id,
         principal: principal.clone(),
@@ -501,24 +492,34 @@ async fn take<H: Handler>(
         version,
         request_bytes,
     };
+    let mut timer = handler.request_timer(&context);
+    let request = timer.measure(|| Request::decode(api, version, body))?;
     if api == ApiKey::Produce {
-        *has_quota = handler.has_produce_quota(&context);
+        *has_quota = timer.has_quota() || handler.has_produce_quota(&context);
     }
     let begun = Instant::now();
-    let answer = handler.take(context, request).await;
+    let taking = pin!(handler.take(context, request));
+    let mut answer = timer.measure_polls(taking).await;
     Ok(Box::pin(async move {
-        let answer = answer.await;
+        let answer = timer.measure_polls(answer.as_mut()).await;
         if api != ApiKey::Fetch {
             // A fetch measures its own time: it may have been parked for most of it.
             metrics::request_answered(api, begun.elapsed());
         }
         drop(held);
         match answer {
-            Answer::Respond(response) => Ok(Ready {
-                settled: (api == ApiKey::Produce).then(Instant::now),
-                muted: wait_of(&response),
-                chunks: response.encode(version, correlation_id)?.into_chunks(),
-            }),
+            Answer::Respond(mut response) => {
+                let settled = (api == ApiKey::Produce).then(Instant::now);
+                let muted = timer.throttle(&mut response, version);
+                let encoded = timer.measure(|| response.encode(version, correlation_id))?;
+                timer.finish();
+                Ok(Ready {
+                    chunks: encoded.into_chunks(),
+                    muted,
+                    settled,
+                })
+            }
+            // As in Kafka, the time of a request without a response is not charged.
             Answer::Nothing(muted) => Ok(Ready {
                 settled: None,
                 muted,

@@ -1,6 +1,7 @@
 //! What all connections share: how many there may be, and how many bytes of requests, and of unread answers, they
 //! may hold.
 
+use super::accept_rate::AcceptRate;
 use super::unread::{Reading, Unread};
 use super::visitors::Visitors;
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ struct Shared {
     resizing: tokio::sync::Mutex<()>,
     /// One connection at a time may finish its frame beyond the budget.
     finisher: Arc<Semaphore>,
+    accept_rate: AcceptRate,
     unread: Unread,
     visitors: Visitors,
 }
@@ -65,7 +67,10 @@ pub struct Limits(Arc<Shared>);
 #[derive(Debug)]
 pub struct Place {
     limits: Limits,
-    address: IpAddr,
+    /// Whether it counts towards the total.
+    in_total: bool,
+    /// The address that it counts towards.
+    address: Option<IpAddr>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -101,6 +106,7 @@ impl Limits {
             bytes_max: AtomicUsize::new(units * UNIT_BYTES),
             resizing: tokio::sync::Mutex::default(),
             finisher: Arc::new(Semaphore::new(1)),
+            accept_rate: AcceptRate::default(),
             unread: Unread::default(),
             visitors: Visitors::default(),
         }))
@@ -111,20 +117,42 @@ impl Limits {
     /// # Errors
     /// Which limit is reached.
     pub fn enter(&self, address: IpAddr) -> Result<Place, Full> {
+        self.take_place(true, Some(address))
+    }
+
+    /// Takes a place for a connection from a proxy, whose client is not known yet.
+    pub(super) fn enter_proxy(&self) -> Result<Place, Full> {
+        self.take_place(true, None)
+    }
+
+    /// Counts a connection that has a place from [`Limits::enter_proxy`] towards its client's address.
+    pub(super) fn enter_proxied(&self, client: IpAddr) -> Result<Place, Full> {
+        self.take_place(false, Some(client))
+    }
+
+    fn take_place(&self, in_total: bool, address: Option<IpAddr>) -> Result<Place, Full> {
         let mut places = self.0.places.lock();
-        if places.taken >= places.max {
+        if in_total && places.taken >= places.max {
             return Err(Full::Total);
         }
-        let here = places.per_address.get(&address).copied().unwrap_or(0);
-        if here >= places.per_address_max {
-            return Err(Full::PerAddress);
+        if let Some(address) = address {
+            let here = places.per_address.get(&address).copied().unwrap_or(0);
+            if here >= places.per_address_max {
+                return Err(Full::PerAddress);
+            }
+            places.per_address.insert(address, here + 1);
         }
-        places.taken += 1;
-        places.per_address.insert(address, here + 1);
+        places.taken += usize::from(in_total);
         Ok(Place {
             limits: self.clone(),
+            in_total,
             address,
         })
+    }
+
+    /// The connection rate of all Kafka listeners together.
+    pub fn accept_rate(&self) -> &AcceptRate {
+        &self.0.accept_rate
     }
 
     /// Sets other limits for new connections. Existing connections stay.
@@ -230,11 +258,13 @@ impl Limits {
 impl Drop for Place {
     fn drop(&mut self) {
         let mut places = self.limits.0.places.lock();
-        places.taken -= 1;
-        if let Some(count) = places.per_address.get_mut(&self.address) {
+        places.taken -= usize::from(self.in_total);
+        if let Some(address) = &self.address
+            && let Some(count) = places.per_address.get_mut(address)
+        {
             *count -= 1;
             if *count == 0 {
-                places.per_address.remove(&self.address);
+                places.per_address.remove(address);
             }
         }
     }

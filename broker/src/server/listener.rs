@@ -1,10 +1,12 @@
 //! Listening sockets, and the tasks that serve the connections they accept.
 
+use super::arrival::ArrivalChecks;
+use super::close_log::{log_closed, turned_away};
 use super::connection::{Connection, ConnectionLimits};
 use super::entrance::{Entrance, Turned};
 use super::limits::{Full, Limits};
-use crate::access::AUDIT;
 use crate::api::Handler;
+use crate::config::start::AcceptConfig;
 use crate::login::{Authenticator, Failures};
 use crate::metrics;
 use parking_lot::Mutex;
@@ -12,12 +14,13 @@ use socket2::{Domain, Socket, Type};
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tracing::{debug, error, info, warn};
+use tracing::{error, warn};
 
 /// Connections the kernel keeps for us while we are busy accepting.
 const BACKLOG: i32 = 1024;
@@ -36,6 +39,7 @@ pub struct Listener {
     name: Arc<str>,
     socket: Socket,
     address: SocketAddr,
+    accept: AcceptConfig,
 }
 
 impl Listener {
@@ -67,7 +71,14 @@ impl Listener {
             name: name.into(),
             socket,
             address,
+            accept: AcceptConfig::default(),
         })
+    }
+
+    /// Sets the trusted proxies and the connection rate of a Kafka listener.
+    #[must_use]
+    pub fn accepting(self, accept: AcceptConfig) -> Self {
+        Self { accept, ..self }
     }
 
     fn listen(self) -> Result<Listening, BindError> {
@@ -126,7 +137,9 @@ impl Server {
         };
         let failures = Arc::default();
         for (listener, bounds, entrance) in listeners {
+            let (name, accept) = (listener.name.clone(), listener.accept.clone());
             let kafka = Kafka {
+                arrival: Arc::new(ArrivalChecks::new(name, accept, limits.clone())),
                 listener: listener.name.clone(),
                 handler: handler.clone(),
                 limits: limits.clone(),
@@ -174,6 +187,16 @@ pub(crate) trait Protocol: Send + 'static {
 
     /// Counts a connection that a limit has refused.
     fn refused(&self, limit: Full);
+
+    /// Whether `peer` is a trusted proxy. [`Protocol::serve`] then applies the per-address limit, to the proxy's client.
+    fn is_proxy(&self, _peer: IpAddr) -> bool {
+        false
+    }
+
+    /// Counts a connection that is about to be served. Returns how long to accept no other.
+    fn pause(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 async fn accept(
@@ -183,18 +206,29 @@ async fn accept(
     mut stopping: watch::Receiver<bool>,
 ) {
     let mut connections = JoinSet::new();
+    let enter = |peer: IpAddr, is_proxy| match is_proxy {
+        true => limits.enter_proxy(),
+        false => limits.enter(peer.to_canonical()),
+    };
+    let (mut paused, mut pause) = (false, pin!(tokio::time::sleep(Duration::ZERO)));
     loop {
         tokio::select! {
             _ = stopping.changed() => break,
             Some(ended) = connections.join_next(), if !connections.is_empty() => if let Err(error) = ended {
                 error!(%error, "a connection's task panicked; the connection is gone, the broker goes on");
             },
-            accepted = listener.socket.accept() => match accepted {
-                Ok((socket, peer)) => match limits.enter(peer.ip().to_canonical()) {
+            () = &mut pause, if paused => paused = false,
+            accepted = listener.socket.accept(), if !paused => match accepted {
+                Ok((socket, peer)) => match enter(peer.ip(), protocol.is_proxy(peer.ip())) {
                     Ok(place) => {
                         // Answers are written whole; waiting for more to send only delays them.
                         if let Err(error) = socket.set_nodelay(true) {
                             warn!(%peer, %error, "TCP_NODELAY refused");
+                        }
+                        let wait = protocol.pause();
+                        paused = !wait.is_zero();
+                        if paused {
+                            pause.set(tokio::time::sleep(wait));
                         }
                         let served = protocol.serve(socket, peer, stopping.clone());
                         connections.spawn(async move {
@@ -221,6 +255,7 @@ async fn accept(
 
 /// What the connections of a Kafka listener share.
 struct Kafka<H> {
+    arrival: Arc<ArrivalChecks>,
     listener: Arc<str>,
     handler: Arc<H>,
     limits: Limits,
@@ -232,7 +267,7 @@ struct Kafka<H> {
 impl<H: Handler> Protocol for Kafka<H> {
     fn serve(
         &self,
-        socket: TcpStream,
+        mut socket: TcpStream,
         peer: SocketAddr,
         mut stopping: watch::Receiver<bool>,
     ) -> impl Future<Output = ()> + Send + use<H> {
@@ -246,10 +281,18 @@ impl<H: Handler> Protocol for Kafka<H> {
             self.entrance.clone(),
             self.failures.clone(),
         );
+        let arrival = self.arrival.clone();
         let open = metrics::connection_opened();
         async move {
             let _open = open;
             let patience = bounds.borrow().patience.handshake;
+            let admitted = tokio::select! {
+                admitted = arrival.admit(&mut socket, peer, &*handler, patience) => admitted,
+                _ = stopping.wait_for(|stop| *stop) => return,
+            };
+            let Some((peer, _place)) = admitted else {
+                return;
+            };
             let entered = tokio::select! {
                 entered = entrance.enter(socket, patience) => entered,
                 _ = stopping.wait_for(|stop| *stop) => return,
@@ -285,58 +328,12 @@ impl<H: Handler> Protocol for Kafka<H> {
     fn refused(&self, limit: Full) {
         metrics::connection_refused(limit.label());
     }
-}
 
-/// Logs why the broker closed a connection, unless it has just logged another.
-pub(crate) fn log_closed(peer: SocketAddr, listener: &str, reason: &str) {
-    strangers().note(peer, listener, reason);
-}
-
-/// Logs connections that the broker closed, at most once a second: a scanner must not fill the log.
-#[derive(Debug, Default)]
-pub(super) struct Strangers {
-    last: Mutex<Option<(Instant, u64)>>,
-    spoke_tls: Mutex<Option<(Instant, IpAddr)>>,
-}
-
-/// How long a client that spoke TLS is remembered: its owner is looking for the mistake meanwhile.
-const TLS_REMEMBERED: Duration = Duration::from_secs(600);
-
-/// The last client that spoke TLS to a port that has none, if that was lately.
-pub fn tls_client() -> Option<IpAddr> {
-    let last = *strangers().spoke_tls.lock();
-    last.filter(|(at, _)| at.elapsed() < TLS_REMEMBERED)
-        .map(|(_, client)| client)
-}
-
-/// Says that somebody was not let in: in the audit log each time.
-pub(crate) fn turned_away(peer: SocketAddr, listener: &str, reason: &str) {
-    debug!(target: AUDIT, %peer, listener, reason, "not let in");
-    strangers().note(peer, listener, reason);
-}
-
-pub(super) fn strangers() -> &'static Strangers {
-    static STRANGERS: OnceLock<Strangers> = OnceLock::new();
-    STRANGERS.get_or_init(Strangers::default)
-}
-
-impl Strangers {
-    pub fn spoke_tls(&self, peer: SocketAddr) {
-        *self.spoke_tls.lock() = Some((Instant::now(), peer.ip()));
+    fn is_proxy(&self, peer: IpAddr) -> bool {
+        self.arrival.is_proxy(peer)
     }
 
-    pub fn note(&self, peer: SocketAddr, listener: &str, reason: &str) {
-        let mut last = self.last.lock();
-        let unsaid = match &mut *last {
-            Some((at, unsaid)) if at.elapsed() < Duration::from_secs(1) => {
-                *unsaid += 1;
-                return;
-            }
-            Some((_, unsaid)) => *unsaid,
-            None => 0,
-        };
-        *last = Some((Instant::now(), 0));
-        drop(last);
-        info!(%peer, listener, reason, others_unsaid = unsaid, "connection closed by the broker");
+    fn pause(&self) -> Duration {
+        self.arrival.pause()
     }
 }

@@ -46,6 +46,7 @@ mod permission_traps;
 mod permissions;
 mod produce_rules;
 mod protocol_traps;
+mod proxy_protocol;
 mod quota_requests;
 mod racks;
 mod real_client;

@@ -244,7 +244,7 @@ async fn what_cannot_be_set_is_refused_with_the_reason_and_nothing_of_its_reques
         (ALL, "connections.max.idle.ms", "1", "at least 1000"),
         (ALL, "num.io.threads", "many", "a whole number from 1"),
         (ALL, "num.io.thread", "8", "Unknown"),
-        (ALL, "max.connection.creation.rate", "8", "Unknown"),
+        (ALL, "max.connections.per.ip.overrides", "a:8", "Unknown"),
         (ALL, "num.partitions", "many", "an integer"),
         (ALL, "message.max.bytes", "-1", "from 0 to"),
         (ALL, "default.replication.factor", "33", "from 0 to 32"),

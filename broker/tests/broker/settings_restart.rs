@@ -79,6 +79,7 @@ fn other_value(key: &str, current: &str) -> String {
         ("kafka.replica_selector", _) => "leader",
         ("node.feature_level_max", _) => return logd::cluster::BUILD.to_string(),
         ("group.consumer_migration_policy", _) => "upgrade",
+        ("kafka.connection_rate_max", _) => "1000",
         ("limits.max_connections", _) => "100",
         ("topics.retention_bytes", _) => "1000000000",
         ("log.level", _) => "info,openraft=off,logd::server=debug",

@@ -247,7 +247,6 @@ const CIRCLES: &[(&str, usize)] = &[
     ("broker/src/consumer_groups", 3),
     ("broker/src/consumer_groups", 3),
     ("broker/src/node", 2),
-    ("broker/src/server", 2),
     ("client/src/producer", 3),
     ("client/src/bin/logctl/consume", 5),
     ("client/src/bin/logctl/ca", 2),

@@ -31,6 +31,9 @@ pub use access_keys::{AccessKey, AccessKeyChange, AccessKeyError, AccessKeys, Ma
 pub use acl::{Acl, AclFilter, AclMistake, Host, Kind, NameFilter, Operation, Pattern, Permission};
 pub use certificate_rules::{CertificateRules, RuleMistake};
 pub use principal::{ANONYMOUS, Principal};
-pub use quotas::{CONSUMED, Entity, Meter, PRODUCED, QuotaChange, Quotas, Sharers, Who};
+pub use quotas::{
+    Allowance, CONNECTION_RATE, CONSUMED, Entity, MUTATION_RATE, Meter, PRODUCED, QuotaChange,
+    Quotas, REQUEST_PERCENTAGE, Sharers, Who,
+};
 pub use rules::{Asker, Decision, Namespace, Policy, Resource, Rules, Why};
 pub use users::{StoredKeys, UserChange, Users};

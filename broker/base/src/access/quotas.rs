@@ -1,4 +1,4 @@
-//! How many bytes per second somebody may produce and consume, and how long they wait if it was more.
+//! Client quotas: their limits, and how long a client that exceeds one has to wait.
 //!
 //! Promise: limits are chosen, and throttles computed, as Kafka does. Each broker counts for itself, as there.
 //! Invariant: [`Quotas`] is a format, as [`super::Acl`] is one.
@@ -6,11 +6,16 @@
 use super::principal::Principal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::num::ParseFloatError;
 use std::time::{Duration, Instant};
 
 /// A quota's key, as Kafka calls it.
 pub const PRODUCED: &str = "producer_byte_rate";
 pub const CONSUMED: &str = "consumer_byte_rate";
+pub const REQUEST_PERCENTAGE: &str = "request_percentage";
+pub const MUTATION_RATE: &str = "controller_mutation_rate";
+pub const CONNECTION_RATE: &str = "connection_creation_rate";
 
 /// Everybody without a quota of their own, or one of a name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -24,25 +29,82 @@ impl Who {
     fn named(name: &str) -> Self {
         Self::Named(name.to_owned())
     }
+
+    /// The one spelling under which an address has its quota.
+    pub fn address(ip: IpAddr) -> Self {
+        Self::Named(ip.to_canonical().to_string())
+    }
 }
 
-/// Whose quota it is: a user's, a client id's, or that of a user with a client id.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// Whose quota it is: a user's, a client id's, that of a user with a client id, or an address's.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Entity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<Who>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<Who>,
+    /// Written by [`Who::address`]. Excludes the other two.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip: Option<Who>,
 }
 
 /// A change of one quota.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(try_from = "StoredChange", into = "StoredChange")]
 pub struct QuotaChange {
     pub entity: Entity,
     pub key: String,
-    /// Absent: there is no such quota any more.
+    /// Positive and finite, and whole for a byte rate. `None` removes the quota.
+    pub limit: Option<f64>,
+}
+
+/// A limit is never NaN.
+impl Eq for QuotaChange {}
+
+impl QuotaChange {
+    pub fn is_byte_rate(&self) -> bool {
+        [PRODUCED, CONSUMED].contains(&self.key.as_str())
+    }
+}
+
+/// The form of a [`QuotaChange`] in the metadata log and in snapshots.
+#[derive(Serialize, Deserialize)]
+struct StoredChange {
+    entity: Entity,
+    key: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bytes_per_second: Option<u64>,
+    bytes_per_second: Option<u64>,
+    /// The limit of any other quota. It is text because the JSON parser may round a fraction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    limit: Option<String>,
+}
+
+impl From<QuotaChange> for StoredChange {
+    fn from(change: QuotaChange) -> Self {
+        let (bytes_per_second, limit) = match change.is_byte_rate() {
+            true => (change.limit.map(|limit| limit as u64), None),
+            false => (None, change.limit.map(|limit| limit.to_string())),
+        };
+        Self {
+            entity: change.entity,
+            key: change.key,
+            bytes_per_second,
+            limit,
+        }
+    }
+}
+
+impl TryFrom<StoredChange> for QuotaChange {
+    type Error = ParseFloatError;
+
+    fn try_from(stored: StoredChange) -> Result<Self, ParseFloatError> {
+        let limit = stored.limit.map(|text| text.parse()).transpose()?;
+        Ok(Self {
+            entity: stored.entity,
+            key: stored.key,
+            limit: limit.or(stored.bytes_per_second.map(|bytes| bytes as f64)),
+        })
+    }
 }
 
 /// Who shares a limit: the names that a quota distinguishes. The default is nobody's.
@@ -50,12 +112,20 @@ pub struct QuotaChange {
 pub struct Sharers {
     user: Option<String>,
     client: Option<String>,
+    ip: Option<IpAddr>,
 }
 
 /// All quotas.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Vec<QuotaChange>", into = "Vec<QuotaChange>")]
-pub struct Quotas(BTreeMap<Entity, BTreeMap<String, u64>>);
+pub struct Quotas {
+    limits: BTreeMap<Entity, BTreeMap<String, f64>>,
+    /// How many entities have each key, so that a kind of quota that nobody has needs no search.
+    in_use: BTreeMap<String, usize>,
+}
+
+/// A limit is never NaN.
+impl Eq for Quotas {}
 
 impl From<Vec<QuotaChange>> for Quotas {
     fn from(all: Vec<QuotaChange>) -> Self {
@@ -69,11 +139,11 @@ impl From<Vec<QuotaChange>> for Quotas {
 
 impl From<Quotas> for Vec<QuotaChange> {
     fn from(quotas: Quotas) -> Self {
-        let each = quotas.0.into_iter().flat_map(|(entity, values)| {
+        let each = quotas.limits.into_iter().flat_map(|(entity, values)| {
             values.into_iter().map(move |(key, value)| QuotaChange {
                 entity: entity.clone(),
                 key,
-                bytes_per_second: Some(value),
+                limit: Some(value),
             })
         });
         each.collect()
@@ -82,35 +152,59 @@ impl From<Quotas> for Vec<QuotaChange> {
 
 impl Quotas {
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.limits.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.limits.is_empty()
     }
 
     pub fn has(&self, entity: &Entity) -> bool {
-        self.0.contains_key(entity)
+        self.limits.contains_key(entity)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Entity, &BTreeMap<String, u64>)> {
-        self.0.iter()
+    pub fn iter(&self) -> impl Iterator<Item = (&Entity, &BTreeMap<String, f64>)> {
+        self.limits.iter()
     }
 
-    pub fn change(&mut self, change: QuotaChange) {
-        let values = self.0.entry(change.entity.clone()).or_default();
-        match change.bytes_per_second {
-            Some(value) => drop(values.insert(change.key, value)),
-            None => drop(values.remove(&change.key)),
-        }
+    pub fn change(&mut self, QuotaChange { entity, key, limit }: QuotaChange) {
+        let values = self.limits.entry(entity.clone()).or_default();
+        let old = match limit {
+            Some(limit) => values.insert(key.clone(), limit),
+            None => values.remove(&key),
+        };
         if values.is_empty() {
-            self.0.remove(&change.entity);
+            self.limits.remove(&entity);
         }
+        let others = self.in_use.remove(&key).unwrap_or(0) - usize::from(old.is_some());
+        let count = others + usize::from(limit.is_some());
+        if count > 0 {
+            self.in_use.insert(key, count);
+        }
+    }
+
+    /// The connections per second that an address may open. The default quota is one for each address.
+    pub fn connection_rate(&self, ip: IpAddr) -> Option<(f64, Sharers)> {
+        if !self.in_use.contains_key(CONNECTION_RATE) {
+            return None;
+        }
+        let limit = [Who::address(ip), Who::Any].into_iter().find_map(|who| {
+            let entity = Entity {
+                ip: Some(who),
+                ..Entity::default()
+            };
+            self.limits.get(&entity)?.get(CONNECTION_RATE)
+        })?;
+        let sharers = Sharers {
+            ip: Some(ip.to_canonical()),
+            ..Sharers::default()
+        };
+        Some((*limit, sharers))
     }
 
     /// The most specific quota that somebody has, and whom they share it with.
-    pub fn limit(&self, user: &Principal, client: &str, key: &str) -> Option<(u64, Sharers)> {
-        if self.0.is_empty() {
+    pub fn limit(&self, user: &Principal, client: &str, key: &str) -> Option<(f64, Sharers)> {
+        if !self.in_use.contains_key(key) {
             return None;
         }
         let found = user
@@ -121,7 +215,7 @@ impl Quotas {
     }
 
     /// The quota for one spelling of a user's name, preceded by its rank; 0 is the most specific.
-    fn ranked_limit(&self, user: &str, client: &str, key: &str) -> Option<(usize, u64, Sharers)> {
+    fn ranked_limit(&self, user: &str, client: &str, key: &str) -> Option<(usize, f64, Sharers)> {
         let (user, client) = (Who::named(user), Who::named(client));
         let levels = [
             (Some(&user), Some(&client)),
@@ -137,8 +231,9 @@ impl Quotas {
             let entity = Entity {
                 user: level.0.cloned(),
                 client: level.1.cloned(),
+                ip: None,
             };
-            let limit = *self.0.get(&entity)?.get(key)?;
+            let limit = *self.limits.get(&entity)?.get(key)?;
             // A quota for any user is one for each of them.
             let own = |level: Option<&Who>, who: &Who| match (level, who) {
                 (Some(_), Who::Named(name)) => Some(name.clone()),
@@ -147,26 +242,49 @@ impl Quotas {
             let sharers = Sharers {
                 user: own(level.0, &user),
                 client: own(level.1, &client),
+                ip: None,
             };
             Some((rank, limit, sharers))
         })
     }
 }
 
-/// Whoever was quiet may send so many seconds' worth at once, as in Kafka: a burst is no offence.
-const FREE_SECONDS: f64 = 10.0;
+/// How much of a limit may be used ahead of time, in seconds at the limit.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Allowance {
+    /// What an idle client may use at once without waiting.
+    burst_seconds: f64,
+    /// The longest wait. Use beyond it is forgotten.
+    wait_seconds_max: f64,
+}
 
-/// The longest wait: some clients do not wait by themselves, and give their requests up after a while. What would take
-/// longer is forgotten, as Kafka forgets what is older than its samples.
-const WAIT_SECONDS_MAX: f64 = 30.0;
+impl Allowance {
+    /// For bytes, request time and connections. Kafka averages these over ten seconds and forgets what is older. Some
+    /// clients do not wait by themselves, and would time out behind a longer wait.
+    pub const RATE: Self = Self {
+        burst_seconds: 10.0,
+        wait_seconds_max: 30.0,
+    };
+
+    /// For partition mutations: Kafka's token bucket, which it forgets after an idle hour.
+    pub const MUTATIONS: Self = Self {
+        burst_seconds: 11.0,
+        wait_seconds_max: 3_600.0,
+    };
+
+    fn remembered(self, used: f64) -> f64 {
+        used.min(self.burst_seconds + self.wait_seconds_max)
+    }
+}
 
 /// What somebody has used of a quota, in seconds: so long it takes at the limit.
 #[derive(Debug, Default)]
 pub struct Meter {
     used: f64,
     since: Option<Instant>,
-    /// The limit at which it was used.
-    bytes_per_second: u64,
+    /// The limit at which it was used, per second.
+    limit: f64,
+    allowance: Allowance,
 }
 
 impl Meter {
@@ -177,39 +295,47 @@ impl Meter {
 
     fn used_now(&self, now: Instant) -> f64 {
         let elapsed = self.since.map(|s| now.saturating_duration_since(s));
-        remembered(self.used) - elapsed.unwrap_or_default().as_secs_f64()
+        self.allowance.remembered(self.used) - elapsed.unwrap_or_default().as_secs_f64()
     }
 
-    /// Counts bytes; returns how long to wait.
-    pub fn add(&mut self, bytes: usize, bytes_per_second: u64, now: Instant) -> Duration {
-        // The same bytes at another limit.
-        let limits = [self.bytes_per_second, bytes_per_second].map(|limit| limit.max(1) as f64);
-        let before = self.used_now(now).max(0.0) * limits[0] / limits[1];
-        self.used = remembered(before) + seconds(bytes, bytes_per_second);
-        (self.since, self.bytes_per_second) = (Some(now), bytes_per_second);
-        let wait = self.used - FREE_SECONDS;
-        Duration::from_secs_f64(wait.clamp(0.0, WAIT_SECONDS_MAX))
+    /// Counts an amount against a positive limit per second; returns how long to wait.
+    pub fn add(&mut self, amount: f64, limit: f64, now: Instant) -> Duration {
+        self.add_within(Allowance::RATE, amount, limit, now)
     }
 
-    /// Takes back what was not sent after all.
-    pub fn take_back(&mut self, bytes: usize, bytes_per_second: u64) {
-        self.used -= seconds(bytes, bytes_per_second);
+    /// As [`Meter::add`], with another allowance than [`Allowance::RATE`].
+    pub fn add_within(
+        &mut self,
+        allowance: Allowance,
+        amount: f64,
+        limit: f64,
+        now: Instant,
+    ) -> Duration {
+        // The same amount at another limit.
+        let before = self.used_now(now).max(0.0) * self.limit / limit;
+        *self = Self {
+            used: allowance.remembered(before) + amount / limit,
+            since: Some(now),
+            limit,
+            allowance,
+        };
+        let wait = self.used - allowance.burst_seconds;
+        Duration::from_secs_f64(wait.clamp(0.0, allowance.wait_seconds_max))
     }
-}
 
-fn remembered(used: f64) -> f64 {
-    used.min(FREE_SECONDS + WAIT_SECONDS_MAX)
-}
-
-fn seconds(bytes: usize, bytes_per_second: u64) -> f64 {
-    bytes as f64 / bytes_per_second.max(1) as f64
+    /// Takes back what was added and then not used after all.
+    pub fn take_back(&mut self, amount: f64) {
+        if self.since.is_some() {
+            self.used -= amount / self.limit;
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn quota(user: Option<&str>, client: Option<&str>, value: u64) -> QuotaChange {
+    fn quota(user: Option<&str>, client: Option<&str>, value: u32) -> QuotaChange {
         let who = |name: &str| match name {
             "*" => Who::Any,
             name => Who::named(name),
@@ -218,9 +344,10 @@ mod tests {
             entity: Entity {
                 user: user.map(who),
                 client: client.map(who),
+                ip: None,
             },
             key: PRODUCED.into(),
-            bytes_per_second: Some(value),
+            limit: Some(value.into()),
         }
     }
 
@@ -241,10 +368,10 @@ mod tests {
                 .unwrap()
                 .0
         };
-        assert_eq!([limit("ann", "shop"), limit("ann", "x")], [1, 2]);
+        assert_eq!([limit("ann", "shop"), limit("ann", "x")], [1.0, 2.0]);
         assert_eq!(
             [limit("bob", "x"), limit("eve", "shop"), limit("eve", "x")],
-            [3, 4, 6]
+            [3.0, 4.0, 6.0]
         );
         let sharers = |user, client| {
             quotas
@@ -275,19 +402,19 @@ mod tests {
         let mut quotas = Quotas::default();
         quotas.change(quota(None, Some("shop"), 1));
         quotas.change(QuotaChange {
-            bytes_per_second: None,
+            limit: None,
             ..quota(None, Some("shop"), 1)
         });
-        assert!(quotas.is_empty());
+        assert_eq!(quotas, Quotas::default());
     }
 
     #[test]
     fn twenty_seconds_worth_at_once_are_waited_for_ten_seconds() {
         let (mut meter, now) = (Meter::default(), Instant::now());
         assert!(meter.is_idle(now));
-        assert_eq!(meter.add(20_000, 1_000, now), Duration::from_secs(10));
-        meter.take_back(10_000, 1_000);
-        assert_eq!(meter.add(0, 1_000, now), Duration::ZERO);
+        assert_eq!(meter.add(20_000.0, 1_000.0, now), Duration::from_secs(10));
+        meter.take_back(10_000.0);
+        assert_eq!(meter.add(0.0, 1_000.0, now), Duration::ZERO);
         assert!(!meter.is_idle(now + Duration::from_secs(9)));
         assert!(meter.is_idle(now + Duration::from_secs(10)));
     }
@@ -296,21 +423,21 @@ mod tests {
     fn however_much_was_sent_is_forgotten_soon() {
         let (mut meter, mut now) = (Meter::default(), Instant::now());
         for _ in 0..100 {
-            let wait = meter.add(1_000_000, 10_000, now);
+            let wait = meter.add(1_000_000.0, 10_000.0, now);
             assert_eq!(wait, Duration::from_secs(30));
             now += wait;
         }
-        assert_eq!(meter.add(0, 10_000, now), Duration::ZERO);
+        assert_eq!(meter.add(0.0, 10_000.0, now), Duration::ZERO);
         assert!(meter.is_idle(now + Duration::from_secs(10)));
     }
 
     #[test]
     fn what_was_sent_counts_for_less_at_a_higher_limit() {
         let (mut meter, now) = (Meter::default(), Instant::now());
-        assert_eq!(meter.add(30_000, 1_000, now), Duration::from_secs(20));
-        assert_eq!(meter.add(0, 2_000, now), Duration::from_secs(5));
-        assert_eq!(meter.add(0, 1_000_000, now), Duration::ZERO);
-        assert_eq!(meter.add(0, 1, now), Duration::from_secs(30));
+        assert_eq!(meter.add(30_000.0, 1_000.0, now), Duration::from_secs(20));
+        assert_eq!(meter.add(0.0, 2_000.0, now), Duration::from_secs(5));
+        assert_eq!(meter.add(0.0, 1_000_000.0, now), Duration::ZERO);
+        assert_eq!(meter.add(0.0, 1.0, now), Duration::from_secs(30));
     }
 
     #[test]
@@ -318,7 +445,11 @@ mod tests {
         let (mut meter, begun) = (Meter::default(), Instant::now());
         for step in 0..600 {
             let now = begun + Duration::from_millis(step * 100);
-            assert_eq!(meter.add(100_000, 1_000_000, now), Duration::ZERO, "{step}");
+            assert_eq!(
+                meter.add(100_000.0, 1_000_000.0, now),
+                Duration::ZERO,
+                "{step}"
+            );
         }
     }
 
@@ -331,7 +462,7 @@ mod tests {
                 if now >= begun + Duration::from_secs(20) {
                     sent += bytes;
                 }
-                now += meter.add(bytes, 10_000_000, now) + Duration::from_millis(3);
+                now += meter.add(f64::from(bytes), 1e7, now) + Duration::from_millis(3);
             }
             assert!(
                 (590_000_000..=610_000_000).contains(&sent),
@@ -351,7 +482,46 @@ mod tests {
         ];
         for ((name, client), value) in ascending.into_iter().zip(1..) {
             quotas.change(quota(Some(name), client, value));
-            assert_eq!(quotas.limit(&user, "shop", PRODUCED).unwrap().0, value);
+            assert_eq!(
+                quotas.limit(&user, "shop", PRODUCED).unwrap().0,
+                f64::from(value)
+            );
+        }
+    }
+
+    #[test]
+    fn byte_rates_keep_their_stored_form_and_fractions_are_exact() {
+        let fraction = QuotaChange {
+            key: MUTATION_RATE.into(),
+            limit: Some(0.1 + 0.2),
+            ..quota(Some("ann"), None, 1)
+        };
+        let quotas = Quotas::from(vec![quota(Some("ann"), None, 7), fraction]);
+        let text = serde_json::to_string(&quotas).unwrap();
+        assert_eq!(
+            text,
+            r#"[{"entity":{"user":{"named":"ann"}},"key":"controller_mutation_rate","limit":"0.30000000000000004"},{"entity":{"user":{"named":"ann"}},"key":"producer_byte_rate","bytes_per_second":7}]"#
+        );
+        assert_eq!(serde_json::from_str::<Quotas>(&text).unwrap(), quotas);
+    }
+
+    #[test]
+    fn a_debt_of_mutations_is_paid_off_in_full() {
+        let (mut meter, now) = (Meter::default(), Instant::now());
+        let mut add = |partitions, after| {
+            let now = now + Duration::from_secs(after);
+            let wait = meter.add_within(Allowance::MUTATIONS, partitions, 0.5, now);
+            wait.as_secs()
+        };
+        assert_eq!([add(5.5, 0), add(100.0, 0)], [0, 200]);
+        assert_eq!([add(0.0, 150), add(0.0, 200)], [50, 0]);
+    }
+
+    #[test]
+    fn extreme_limits_give_bounded_waits() {
+        let (mut meter, now) = (Meter::default(), Instant::now());
+        for (limit, wait) in [(5e-324, 30), (9e15, 0), (5e-324, 30), (5e-324, 30)] {
+            assert_eq!(meter.add(1.0, limit, now).as_secs(), wait);
         }
     }
 }

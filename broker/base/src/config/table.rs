@@ -3,6 +3,7 @@
 //! Promise: each key has a row, and each row says when a change of it applies. The tests fail for a
 //! key without a row. Not here: defaults, ranges and types (`config`).
 
+mod accept;
 mod auth;
 mod balance;
 mod log;
@@ -89,6 +90,8 @@ pub const TABLE: &[Row] = &[
         Applies::AtRestart,
         "Named listeners, which replace the single default listener.",
     ),
+    accept::PROXY_PROTOCOL_FROM,
+    accept::CONNECTION_RATE_MAX,
     row(
         "kafka.fetch_max_bytes",
         "fetch.max.bytes",

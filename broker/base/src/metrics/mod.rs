@@ -12,6 +12,7 @@ mod histograms;
 mod lags;
 mod objects;
 mod process;
+mod quotas;
 mod s3;
 mod table;
 mod topics;
@@ -24,6 +25,7 @@ pub use access::{
 };
 pub use balancer::{BalancerState, set_balancer_state};
 pub use objects::{ObjectStoreUsage, object_bytes_reclaimed, set_object_store_usage};
+pub use quotas::quota_exceeded;
 pub use s3::S3Metrics;
 pub use table::{Kind, Metric, TABLE};
 pub use topics::TopicTraffic;
@@ -137,6 +139,7 @@ impl Core {
         let recorder = PrometheusBuilder::new().build_recorder();
         describe(&recorder);
         access::register(&recorder);
+        quotas::register(&recorder);
         let histograms = Histograms::default();
         Self {
             exporter: recorder.handle(),

@@ -4,56 +4,10 @@
 //! unit; counters end in `_total`.
 //! Not here: values.
 
-/// The type of a metric.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Counter,
-    Gauge,
-    Histogram,
-}
+mod row;
 
-#[derive(Debug, Clone, Copy)]
-pub struct Metric {
-    pub name: &'static str,
-    pub kind: Kind,
-    pub labels: &'static [&'static str],
-    pub help: &'static str,
-}
-
-const fn counter(
-    name: &'static str,
-    labels: &'static [&'static str],
-    help: &'static str,
-) -> Metric {
-    Metric {
-        name,
-        kind: Kind::Counter,
-        labels,
-        help,
-    }
-}
-
-const fn gauge(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Metric {
-    Metric {
-        name,
-        kind: Kind::Gauge,
-        labels,
-        help,
-    }
-}
-
-const fn histogram(
-    name: &'static str,
-    labels: &'static [&'static str],
-    help: &'static str,
-) -> Metric {
-    Metric {
-        name,
-        kind: Kind::Histogram,
-        labels,
-        help,
-    }
-}
+pub use row::{Kind, Metric};
+use row::{counter, gauge, histogram};
 
 // Requests.
 pub const REQUESTS: Metric = counter(
@@ -121,6 +75,11 @@ pub const CONNECTIONS_CLOSED: Metric = counter(
     "logd_kafka_connections_closed_total",
     &["reason"],
     "client connections closed by the broker: timeout, slow client or invalid request",
+);
+pub const QUOTA_THROTTLES: Metric = counter(
+    "logd_quota_throttles_total",
+    &["quota"],
+    "requests and connections that a quota delayed or refused",
 );
 pub const ACCESS_DENIED: Metric = counter(
     "logd_access_denied_total",
@@ -597,6 +556,7 @@ pub const TABLE: &[Metric] = &[
     CONNECTIONS_OPENED,
     CONNECTIONS_REFUSED,
     CONNECTIONS_CLOSED,
+    QUOTA_THROTTLES,
     ACCESS_DENIED,
     AUDIT_LINES_LOST,
     LOGINS,

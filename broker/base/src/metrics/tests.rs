@@ -12,6 +12,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     bytes_sent(20);
     connection_refused("total");
     connection_closed("idle");
+    quota_exceeded("request_percentage");
     set_request_bytes(1, 2);
     for (stage, _) in Stage::ALL {
         produce_stage(stage, Duration::from_micros(50));

@@ -29,7 +29,9 @@ pub use changes::operate::{ElectError, MemberState, MoveError, QuorumState};
 pub use changes::replication_factor::ReplicationFactorError;
 pub use changes::settings::AlterBrokerError;
 pub use changes::topic_configs::AlterTopicError;
-pub use changes::topics::{CreateTopicError, CreatedTopic, DeleteTopicError, NewTopic};
+pub use changes::topics::{
+    CreateTopicError, CreatedTopic, DeleteTopicError, MutationQuotaExceeded, NewTopic,
+};
 pub use failover::{
     FailoverHost, FailoverStatus, FailoverTask, replace_dead_controller, replica_statuses,
 };

@@ -65,6 +65,9 @@ fn mend(raw: &mut Raw, error: &ConfigError) {
             if key == "kafka.listeners.max_frame_bytes" {
                 let listeners = raw.kafka.listeners.iter_mut();
                 listeners.for_each(|l| l.max_frame_bytes = 0);
+            } else if key == super::accept::LISTENER_PROXIES {
+                let listeners = raw.kafka.listeners.iter_mut();
+                listeners.for_each(|l| l.proxy_protocol_from = None);
             } else {
                 reset(raw, key);
             }

@@ -3,6 +3,7 @@
 //! Promise: a key nobody knows is an error with a suggestion, a value that cannot work says why and what
 //! to do, and every value knows where it came from. Nothing else in the broker reads the environment.
 
+mod accept;
 mod error;
 mod kafka_names;
 mod layers;
@@ -19,6 +20,7 @@ mod tls_files;
 #[cfg(test)]
 mod written_tests;
 
+pub use accept::AcceptConfig;
 pub use error::ConfigError;
 pub use kafka_names::SECTION as KAFKA_NAMES;
 pub use layers::{Loaded, OverlayError, Overrides, load, load_all, overlay, texts};

@@ -152,6 +152,12 @@ fn broker(raw: &Raw) -> Vec<Row> {
             YEAR_MS,
         ),
         from_to(
+            "kafka.connection_rate_max",
+            i128::from(k.connection_rate_max),
+            0,
+            i32::MAX.into(),
+        ),
+        from_to(
             "kafka.fetch_max_bytes",
             k.fetch_max_bytes as i128,
             1024,

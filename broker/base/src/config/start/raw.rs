@@ -74,6 +74,10 @@ pub struct Kafka {
     /// The long form, `[[kafka.listeners]]`: several listeners with names. Replaces `addr` and `advertise`.
     /// In the environment: `inside=0.0.0.0:9092/kafka-1:9092,outside=0.0.0.0:19092/localhost:19092`.
     pub listeners: Vec<Listener>,
+    /// Addresses and CIDR ranges of proxies that send a PROXY protocol header.
+    pub proxy_protocol_from: Vec<String>,
+    /// Connections per second on all listeners together; 0: no limit.
+    pub connection_rate_max: u32,
     /// Most record bytes in one Fetch response.
     pub fetch_max_bytes: usize,
     /// Whom consumers read from. `rack`: a follower in their own rack, if they name it and one
@@ -90,6 +94,8 @@ impl Default for Kafka {
             addr: "127.0.0.1:9092".into(),
             advertise: String::new(),
             listeners: Vec::new(),
+            proxy_protocol_from: Vec::new(),
+            connection_rate_max: 0,
             fetch_max_bytes: 55 << 20,
             // It redirects only consumers that name a rack, and only to brokers that have one.
             replica_selector: "rack".into(),
@@ -119,6 +125,12 @@ pub struct Listener {
     pub ca_file: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca_password_file: Option<String>,
+    /// In place of `kafka.proxy_protocol_from`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy_protocol_from: Option<Vec<String>>,
+    /// Connections per second on this listener, within `kafka.connection_rate_max`; 0: no limit of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub connection_rate_max: Option<u32>,
     /// In place of `tls.mode`, `tls.client_certificates`, `auth.mechanisms`, `auth.required` and `auth.session_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<String>,

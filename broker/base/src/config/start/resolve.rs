@@ -1,5 +1,6 @@
 //! Turns the settings as written into plain values, checked against each other.
 
+use super::accept::AcceptConfig;
 use super::error::ConfigError;
 use super::ranges::check_ranges;
 use super::raw::{self, Listener, Raw, Topics};
@@ -78,6 +79,7 @@ pub struct ListenerConfig {
     pub addr: SocketAddr,
     /// Host and port that clients are told; `None`: what was bound.
     pub advertise: Option<(String, u16)>,
+    pub accept: AcceptConfig,
     pub max_frame_bytes: usize,
     /// Absent: those of the broker.
     pub tls: Option<TlsFiles>,
@@ -87,6 +89,8 @@ pub struct ListenerConfig {
 #[derive(Debug, Clone)]
 pub struct KafkaConfig {
     pub listeners: Vec<ListenerConfig>,
+    /// Connections per second on all listeners together; 0: no limit.
+    pub connection_rate_max: u32,
     pub fetch_max_bytes: usize,
     pub replica_selector: ReplicaSelector,
     pub producer_id_expiration_ms: i64,
@@ -406,6 +410,7 @@ fn kafka(k: &raw::Kafka, listeners: Vec<ListenerConfig>) -> Result<KafkaConfig, 
     };
     Ok(KafkaConfig {
         listeners,
+        connection_rate_max: k.connection_rate_max,
         fetch_max_bytes: k.fetch_max_bytes,
         replica_selector,
         producer_id_expiration_ms: k.producer_id_expiration_ms,
@@ -425,6 +430,7 @@ fn service_listener(
         name: name.into(),
         addr,
         advertise: None,
+        accept: AcceptConfig::default(),
         max_frame_bytes: raw.limits.max_frame_bytes,
         tls: None,
         terms,
@@ -559,6 +565,7 @@ fn listeners(raw: &Raw, warnings: &mut Vec<String>) -> Result<Vec<ListenerConfig
             name: l.name.clone(),
             addr,
             advertise,
+            accept: AcceptConfig::resolve(raw, l, warnings)?,
             max_frame_bytes: frame_limit(l, raw.limits.max_frame_bytes)?,
             tls,
             terms,

@@ -34,7 +34,7 @@ pub enum AlterAccessError {
     #[error("there would be more than {USERS_MAX} users")]
     TooManyUsers,
     #[error(
-        "more than {QUOTAS_MAX} users and clients would have quotas; use a default quota instead"
+        "more than {QUOTAS_MAX} users, clients and addresses would have quotas; use a default quota instead"
     )]
     TooManyQuotas,
     #[error(transparent)]
@@ -110,7 +110,7 @@ impl ClusterState {
 
     pub(in crate::cluster) fn alter_quotas(&mut self, changes: Vec<QuotaChange>) -> Answer {
         let new = changes.iter().filter(|c| !self.quotas.has(&c.entity));
-        let new = new.filter(|c| c.bytes_per_second.is_some()).count();
+        let new = new.filter(|c| c.limit.is_some()).count();
         if new > 0 && self.quotas.len() + new > QUOTAS_MAX {
             return Answer::Refused(Refusal::TooManyQuotas);
         }

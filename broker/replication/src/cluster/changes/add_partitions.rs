@@ -5,7 +5,10 @@
 //! leader has when it is added, whatever that broker's disk was when the topic was created.
 //! Not here: the rule by which replicas are spread (`placement`).
 
-use super::topics::{PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX, disks};
+use super::topics::{
+    MutationQuotaExceeded, PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX, PartitionQuota,
+    disks,
+};
 use crate::cluster::handle::Cluster;
 use crate::cluster::metadata::command::{Addition, Answer, Command, Duty, Refusal, TopicId};
 use crate::cluster::metadata::headroom::Headroom;
@@ -40,6 +43,8 @@ pub enum CreatePartitionsError {
     Twice(String),
     #[error("Excessively large number of partitions per request: at most {0}. Split the request.")]
     TooMuchAtOnce(i32),
+    #[error(transparent)]
+    Quota(#[from] MutationQuotaExceeded),
     #[error("the partitions were added, but are not online yet")]
     TimedOut,
     #[error("{0}")]
@@ -184,6 +189,7 @@ impl Cluster {
     /// Adds partitions to topics; an answer comes once they serve, or at the deadline.
     pub async fn create_partitions(
         &self,
+        quota: PartitionQuota<'_>,
         wanted: Vec<NewPartitions>,
         validate_only: bool,
         deadline: Duration,
@@ -201,7 +207,7 @@ impl Cluster {
             answers.push(if twice.contains(&one.topic) {
                 Err(CreatePartitionsError::Twice(one.topic))
             } else {
-                self.grow(&one, validate_only, &mut room).await
+                self.grow(&one, validate_only, &mut room, quota).await
             });
         }
         let mut served = Vec::with_capacity(answers.len());
@@ -221,6 +227,7 @@ impl Cluster {
         wanted: &NewPartitions,
         validate_only: bool,
         room: &mut i32,
+        quota: PartitionQuota<'_>,
     ) -> Result<Option<Addition>, CreatePartitionsError> {
         let state = self.view();
         let added = plan(
@@ -234,6 +241,9 @@ impl Cluster {
             return Err(CreatePartitionsError::TooMuchAtOnce(
                 PARTITIONS_PER_REQUEST_MAX,
             ));
+        }
+        if !validate_only && !quota(more) {
+            return Err(MutationQuotaExceeded.into());
         }
         *room -= more;
         if validate_only {

@@ -26,6 +26,14 @@ pub(super) const PARTITIONS_PER_TOPIC_MAX: i32 = 10_000;
 /// Partitions that one request may create, as in Kafka: each is a group with its tasks and files.
 pub(super) const PARTITIONS_PER_REQUEST_MAX: i32 = 10_000;
 
+/// Charges a number of partitions to the client that wants them; false if its quota does not admit them.
+pub type PartitionQuota<'a> = &'a (dyn Fn(i32) -> bool + Sync);
+
+/// A client's `controller_mutation_rate` does not admit a change now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the quota on creating and deleting partitions (controller_mutation_rate) is exceeded")]
+pub struct MutationQuotaExceeded;
+
 /// A topic to be created, as a client asks for it.
 #[derive(Debug, Clone, Default)]
 pub struct NewTopic {
@@ -67,6 +75,8 @@ pub enum CreateTopicError {
     InvalidRequest(String),
     #[error("Excessively large number of partitions per request: at most {0}. Split the request.")]
     TooMuchAtOnce(i32),
+    #[error(transparent)]
+    Quota(#[from] MutationQuotaExceeded),
     #[error(transparent)]
     AboveLevel(#[from] AboveLevel),
     #[error("the topic was created, but its partitions are not online yet")]
@@ -332,6 +342,18 @@ impl Cluster {
         validate_only: bool,
         deadline: Duration,
     ) -> Vec<Result<CreatedTopic, CreateTopicError>> {
+        self.create_topics_within(&|_| true, topics, validate_only, deadline)
+            .await
+    }
+
+    /// As [`Cluster::create_topics`]. Each valid topic is charged to `quota` before it is proposed.
+    pub async fn create_topics_within(
+        &self,
+        quota: PartitionQuota<'_>,
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+        deadline: Duration,
+    ) -> Vec<Result<CreatedTopic, CreateTopicError>> {
         let mut names = HashSet::new();
         let twice: HashSet<String> = topics
             .iter()
@@ -347,7 +369,8 @@ impl Cluster {
                     topic.name
                 )))
             } else {
-                self.create_topic(topic, validate_only, &mut room).await
+                self.create_topic(topic, validate_only, &mut room, quota)
+                    .await
             });
         }
         if !validate_only {
@@ -361,6 +384,7 @@ impl Cluster {
         topic: NewTopic,
         validate_only: bool,
         room: &mut i32,
+        quota: PartitionQuota<'_>,
     ) -> Result<CreatedTopic, CreateTopicError> {
         let state = self.view();
         let (mut record, mut created) = plan(
@@ -378,6 +402,9 @@ impl Cluster {
             .map_err(|e| CreateTopicError::InvalidConfig(e.to_string()))?;
         if created.partitions > *room {
             return Err(CreateTopicError::TooMuchAtOnce(PARTITIONS_PER_REQUEST_MAX));
+        }
+        if !validate_only && !quota(created.partitions) {
+            return Err(MutationQuotaExceeded.into());
         }
         *room -= created.partitions;
         if validate_only {

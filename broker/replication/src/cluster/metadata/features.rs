@@ -61,6 +61,9 @@ impl Command {
             | Command::SetDuty { .. }
             | Command::RemoveBroker { .. } => FeatureLevel::FIRST,
             Command::RaiseFeatureLevel { .. } | Command::AlterGroup(_) => FeatureLevel::new(2),
+            Command::AlterQuotas { changes } if !changes.iter().all(|c| c.is_byte_rate()) => {
+                FeatureLevel::ALL_QUOTAS
+            }
             Command::DeleteTopic { .. }
             | Command::AlterAcls { .. }
             | Command::AlterUsers { .. }
@@ -76,6 +79,9 @@ impl Command {
             Command::AlterConfig { alteration, .. } => alteration.since(),
             Command::AlterBrokers(wanted) => {
                 let mut names = wanted.alteration.changes.keys();
+                if names.clone().any(|name| name == "max.connection.creation.rate") {
+                    return FeatureLevel::ALL_QUOTAS;
+                }
                 if names.clone().any(|name| name.starts_with("logd.balance.")) {
                     return FeatureLevel::GOSSIP;
                 }
