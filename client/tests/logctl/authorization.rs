@@ -203,6 +203,35 @@ fn quota_set_warns_about_a_removed_limit_and_merge_keeps_it() {
 }
 
 #[test]
+fn quotas_on_requests_mutations_and_connections_are_set_listed_and_enforced() {
+    let broker = SecuredBroker::start();
+    let address = broker.admin("quota set --of-ip ::ffff:127.0.0.9 --connection-rate 5");
+    assert_eq!(address["ip"], "127.0.0.9");
+    broker.admin("quota set --of-user CN=admin --request-percentage 250.5");
+    let user = broker.admin("quota set --of-user CN=admin --mutation-rate 0.0001 --merge");
+    assert_eq!(user["request_percentage"], 250.5);
+    assert_eq!(broker.admin("quota list"), json!([address, user]));
+    for misuse in [
+        "--of-ip 127.0.0.9 --produce 1",
+        "--of-ip proxy --connection-rate 1",
+        "--of-user ann --connection-rate 1",
+        "--of-user ann --mutation-rate NaN",
+        "--of-user ann",
+    ] {
+        broker.run(ADMIN, &format!("quota set {misuse}")).code(2);
+    }
+
+    broker.admin("topic create first");
+    let refused = broker.run(ADMIN, "topic create second --timeout 3s");
+    refused.code(1).says("controller_mutation_rate");
+    let replaced = broker.run(ADMIN, "quota set --of-user CN=admin --produce 1000");
+    replaced.code(0).says("removed the --mutation-rate limit");
+    broker.admin("topic create second");
+    broker.admin("quota delete --of-ip 127.0.0.9");
+    assert_eq!(broker.admin("quota list"), json!([replaced.json()]));
+}
+
+#[test]
 fn lag_in_seconds_is_unknown_without_read_permission() {
     let broker = SecuredBroker::start();
     broker.admin("topic create orders");

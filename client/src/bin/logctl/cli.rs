@@ -136,7 +136,7 @@ pub enum Command {
         #[command(subcommand)]
         action: user::Action,
     },
-    /// Manage produce and consume quotas for users and client ids
+    /// Manage quotas for users, client ids and IP addresses
     Quota {
         #[command(subcommand)]
         action: quota::Action,

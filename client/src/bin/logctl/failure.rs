@@ -163,6 +163,9 @@ fn hint_of(code: ErrorCode) -> Option<&'static str> {
             "`logctl topic describe` shows each partition's start and end offsets"
         }
         ErrorCode::RequestTimedOut => "increase --timeout to wait longer",
+        ErrorCode::ThrottlingQuotaExceeded => {
+            "increase --timeout to wait for the quota; `logctl quota list` shows it"
+        }
         ErrorCode::KafkaStorageError => {
             "the partition's files are corrupt or its disk is failing: run `logctl cluster health` for details"
         }
