@@ -62,7 +62,7 @@ class Scenario:
         self.live = set(brokers)
         self.replicas: dict[Partition, list[ScrapedBroker]] = {}
         self.high_watermarks = {(topic, n): 0 for topic in REPLICATION_FACTORS for n in range(PARTITIONS)}
-        panels = dashboards()["overview.json"]["panels"]
+        panels = [panel for dashboard in dashboards().values() for panel in dashboard["panels"]]
         self.queries = {p["title"]: with_values(p["targets"][0]["expr"]) for p in panels if "targets" in p}
 
     def on_any_broker(self, what: str, request: Callable[[Connection], bool]) -> None:

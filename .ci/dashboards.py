@@ -64,11 +64,19 @@ def unit_of(expression):
 
 def check_units(dashboard):
     for panel in dashboard["panels"]:
-        overrides = panel.get("fieldConfig", {}).get("overrides", [])
-        right = {o["matcher"]["options"] for o in overrides if {"id": "custom.axisPlacement", "value": "right"} in o["properties"]}
-        for on_right in (False, True):
-            units = {unit_of(t["expr"]) for t in panel.get("targets", []) if bool(right & {t["refId"], t["legendFormat"]}) == on_right}
-            assert len(units) <= 1, f"{panel['title']!r} has {sorted(units)} on one axis"
+        units = {unit_of(target["expr"]) for target in panel.get("targets", [])}
+        assert len(units) <= 1, f"{panel['title']!r} has {sorted(units)} on one axis"
+
+
+def check_links(dashboard):
+    """Grafana links to the dashboards that have all the tags of a link, and fills in only the variables that a dashboard defines."""
+    [link] = dashboard["links"]
+    assert all(set(link["tags"]) <= set(other["tags"]) for other in dashboards().values()), "a dashboard is not linked"
+    assert sum(other["uid"] == dashboard["uid"] for other in dashboards().values()) == 1, "two dashboards have one uid"
+    defined = {variable["name"] for variable in dashboard["templating"]["list"]} - {"datasource"}
+    expressions = " ".join(target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", []))
+    used = set(re.findall(r"\$([a-z]\w*)", expressions))
+    assert used == defined, f"it defines {sorted(defined)} and uses {sorted(used)}"
 
 
 def check_shown(prometheus):
@@ -230,6 +238,8 @@ def main():
             check_layout(dashboard)
         with report.test(f"dashboards/units/{file}"):
             check_units(dashboard)
+        with report.test(f"dashboards/links/{file}"):
+            check_links(dashboard)
     # It has a certificate, which an alert is about; its clients speak without TLS all the same.
     authority = Authority(pathlib.Path(options.logd).parent / "logctl", pathlib.Path(options.scratch) / "dashboards-pki")
     authority.run("issue", "--broker", "localhost")
