@@ -1,1 +1,24 @@
 //! The web console of the logd broker.
+//!
+//! The console acts as an ordinary Kafka client with its viewer's principal, so the broker's authorizer, quotas and audit
+//! log apply to every page and action. What only the operator service knows comes from a [`Backend`].
+
+mod access;
+mod assets;
+mod backend;
+mod cache;
+mod history;
+mod pages;
+mod render;
+mod session;
+mod state;
+mod viewer;
+
+pub use access::{Console, Peer, Settings};
+pub use backend::{
+    Account, Backend, BackendError, Features, Gateway, ObjectEntry, ObjectPage, ObjectQuery, Reply,
+};
+pub use history::Totals;
+
+pub(crate) use cache::Fetched;
+pub(crate) use viewer::Viewer;
