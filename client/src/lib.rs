@@ -51,6 +51,9 @@
 //! metadata and retries requests for all other modules. The `logctl` command uses only the public interface.
 
 pub mod coordination;
+#[cfg(feature = "display")]
+#[doc(hidden)]
+pub mod display;
 pub mod error;
 
 mod connection;

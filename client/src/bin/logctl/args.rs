@@ -4,8 +4,9 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use jiff::{Span, SpanRound, Unit};
 use logd_client::Compression;
+pub use logd_client::display::byte_count;
+use logd_client::display::config_value;
 
 /// Who is asked if the user names nobody.
 pub const BROKER: &str = "127.0.0.1:9092";
@@ -104,42 +105,11 @@ pub fn size(text: &str) -> Result<usize, String> {
     bytes.ok_or_else(|| EXPECTED.to_owned())
 }
 
-/// A positive size with an optional binary unit.
-pub fn byte_count(text: &str) -> Option<i64> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "kib" => 10,
-        "mib" => 20,
-        "gib" => 30,
-        "tib" => 40,
-        _ => return None,
-    };
-    let count: i64 = digits.parse().ok()?;
-    count.checked_mul(1 << shift).filter(|bytes| *bytes > 0)
-}
-
-/// The milliseconds of a span such as `7d`, which brokers do not understand.
-fn milliseconds(text: &str) -> Option<i64> {
-    let span: Span = text.parse().ok()?;
-    let days = SpanRound::new()
-        .largest(Unit::Millisecond)
-        .days_are_24_hours();
-    let span = span.round(days).ok()?;
-    Some(span.get_milliseconds()).filter(|ms| *ms > 0)
-}
-
 /// A topic's setting. Brokers take whole numbers of milliseconds and bytes; people write `7d` and `5MiB`.
 pub fn topic_setting(text: &str) -> Result<(String, String), String> {
     let (name, value) = key_value(text)?;
-    let meant = match name.rsplit('.').next() {
-        _ if value.parse::<i64>().is_ok() => None,
-        Some("ms") => milliseconds(&value).map(|ms| ms.to_string()),
-        Some("bytes") => byte_count(&value).map(|bytes| bytes.to_string()),
-        _ => None,
-    };
-    // What is neither is for the broker to refuse: it says what it takes.
-    Ok((name, meant.unwrap_or(value)))
+    let value = config_value(&name, &value);
+    Ok((name, value))
 }
 
 /// `topic/partition`, as logctl prints it.
@@ -269,16 +239,6 @@ mod tests {
             "5MB",
         ] {
             assert!(size(wrong).is_err(), "{wrong:?}");
-        }
-    }
-
-    #[test]
-    fn spans_that_brokers_do_not_take_are_turned_into_milliseconds() {
-        assert_eq!(milliseconds("7d"), Some(604_800_000));
-        assert_eq!(milliseconds("90 minutes"), Some(5_400_000));
-        assert_eq!(milliseconds("1w"), Some(604_800_000));
-        for wrong in ["", "-7d", "soon", "5", "1 month"] {
-            assert_eq!(milliseconds(wrong), None, "{wrong:?}");
         }
     }
 

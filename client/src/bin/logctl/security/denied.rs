@@ -6,6 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use logd_client::display::shell_word;
 use logd_client::{Operation, ResourceKind};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
@@ -59,15 +60,6 @@ impl Shown for List {
     }
 }
 
-/// As one word of a shell.
-pub fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._:=,@%+/-".contains(c);
-    match !word.is_empty() && !word.starts_with('-') && word.chars().all(is_plain) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', "'\\''")),
-    }
-}
-
 fn command(
     principal: &str,
     operation: Operation,
@@ -95,7 +87,7 @@ fn command(
         (_, ResourceKind::Group) => format!("--operation {} --on-group=", operation.name()),
         (_, ResourceKind::Cluster) => {
             let operation = operation.name();
-            let principal = quoted(principal);
+            let principal = shell_word(principal);
             return Some(format!(
                 "logctl acl allow {principal} --operation {operation} --on-cluster"
             ));
@@ -106,7 +98,7 @@ fn command(
     if name.ends_with('*') {
         return None;
     }
-    let (principal, name) = (quoted(principal), quoted(name));
+    let (principal, name) = (shell_word(principal), shell_word(name));
     Some(format!("logctl acl allow {principal} {what}{name}"))
 }
 

@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::operator::{Operator, Rpc};
 
-pub use denied::quoted as shell_quoted;
+pub use logd_client::display::shell_word as shell_quoted;
 
 #[derive(Debug, Subcommand)]
 pub enum Action {

@@ -1,0 +1,89 @@
+//! Values as people read and write them, shared by `logctl` and the web console. Not a stable interface.
+
+use jiff::fmt::friendly::{Designator, Spacing, SpanPrinter};
+use jiff::{Span, SpanRound, Unit};
+
+/// The text as one word of a shell command.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._:=,@%+/-".contains(c);
+    match !word.is_empty() && !word.starts_with('-') && word.chars().all(is_plain) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', "'\\''")),
+    }
+}
+
+/// A positive size with an optional binary unit.
+pub fn byte_count(text: &str) -> Option<i64> {
+    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
+        "" | "b" => 0,
+        "kib" => 10,
+        "mib" => 20,
+        "gib" => 30,
+        "tib" => 40,
+        _ => return None,
+    };
+    let count: i64 = digits.parse().ok()?;
+    count.checked_mul(1 << shift).filter(|bytes| *bytes > 0)
+}
+
+/// The milliseconds of a span such as `7d`, which brokers do not understand.
+fn milliseconds(text: &str) -> Option<i64> {
+    let span: Span = text.parse().ok()?;
+    let days = SpanRound::new()
+        .largest(Unit::Millisecond)
+        .days_are_24_hours();
+    let span = span.round(days).ok()?;
+    Some(span.get_milliseconds()).filter(|ms| *ms > 0)
+}
+
+/// A topic config as brokers take it: `7d` becomes milliseconds and `5MiB` becomes bytes. Any other value is unchanged,
+/// so that the broker can say what it expects.
+pub fn config_value(name: &str, value: &str) -> String {
+    let number = match name.rsplit('.').next() {
+        _ if value.parse::<i64>().is_ok() => None,
+        Some("ms") => milliseconds(value),
+        Some("bytes") => byte_count(value),
+        _ => None,
+    };
+    number.map_or_else(|| value.to_owned(), |number| number.to_string())
+}
+
+/// What a topic config's value means where that is not obvious, such as `7 days`. `bytes` formats a size.
+pub fn config_meaning(name: &str, value: &str, bytes: fn(u64) -> String) -> Option<String> {
+    let number: i64 = value.parse().ok()?;
+    match name {
+        "retention.ms" | "retention.bytes" if number < 0 => Some("no limit".to_owned()),
+        _ if number < 1000 => None,
+        _ if name.ends_with(".ms") => Some(span(number)),
+        _ if name.ends_with(".bytes") => Some(bytes(number.unsigned_abs())),
+        _ => None,
+    }
+}
+
+/// Milliseconds in words. What is longer than calendars go has no end.
+fn span(milliseconds: i64) -> String {
+    let to_days = SpanRound::new().largest(Unit::Day).days_are_24_hours();
+    let span = Span::new().try_milliseconds(milliseconds);
+    let Ok(span) = span.and_then(|span| span.round(to_days)) else {
+        return "no limit".to_owned();
+    };
+    let words = SpanPrinter::new().designator(Designator::Verbose);
+    let words = words.spacing(Spacing::BetweenUnitsAndDesignators);
+    words.span_to_string(&span)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spans_that_brokers_do_not_take_are_turned_into_milliseconds() {
+        assert_eq!(milliseconds("7d"), Some(604_800_000));
+        assert_eq!(milliseconds("90 minutes"), Some(5_400_000));
+        assert_eq!(milliseconds("1w"), Some(604_800_000));
+        for wrong in ["", "-7d", "soon", "5", "1 month"] {
+            assert_eq!(milliseconds(wrong), None, "{wrong:?}");
+        }
+    }
+}
