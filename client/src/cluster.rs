@@ -637,6 +637,7 @@ mod tests {
             request_timeout: Duration::from_millis(100),
             tls: None,
             login: None,
+            dialer: None,
         };
         Cluster::new(vec![], settings, RetryPolicy::default(), false)
     }

@@ -15,6 +15,7 @@ use logd_proto::scram::Mechanism;
 use logd_proto::{ErrorCode, message};
 use tokio::task::AbortHandle;
 
+use crate::dialer::Dialer;
 use crate::error::{LoginError, RequestError};
 use crate::link::Link;
 pub(crate) use crate::link::Reply;
@@ -29,6 +30,7 @@ pub(crate) struct Settings {
     pub request_timeout: Duration,
     pub tls: Option<Tls>,
     pub login: Option<Login>,
+    pub dialer: Option<Dialer>,
 }
 
 /// An open connection. Dropping it closes the socket.
@@ -69,7 +71,10 @@ impl Connection {
     }
 
     async fn begin(addr: &str, settings: &Settings) -> Result<Connection, RequestError> {
-        let stream = tls::open(addr, settings.tls.as_ref(), settings.connect_timeout).await?;
+        let stream = match &settings.dialer {
+            Some(dialer) => tls::open_in_process(addr, dialer, settings.connect_timeout).await?,
+            None => tls::open(addr, settings.tls.as_ref(), settings.connect_timeout).await?,
+        };
         let client_id = Arc::clone(&settings.client_id);
         let link = Link::new(addr.into(), client_id, stream, settings.login.is_some());
         let mut connection = Connection {
@@ -238,6 +243,7 @@ mod tests {
             request_timeout: Duration::from_millis(300),
             tls: None,
             login: None,
+            dialer: None,
         }
     }
 

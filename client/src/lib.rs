@@ -57,6 +57,7 @@ pub mod display;
 pub mod error;
 
 mod connection;
+mod dialer;
 mod link;
 mod login;
 mod telemetry;
@@ -94,6 +95,8 @@ pub use consumer::ack::{
 };
 pub use consumer::group::{GroupConsumer, GroupConsumerBuilder, GroupEvent, GroupProtocol};
 pub use consumer::{Consumer, ConsumerBuilder, StartAt};
+#[doc(hidden)]
+pub use dialer::Dialer;
 pub use logd_proto::ErrorCode;
 pub use logd_proto::record_batch::Compression;
 pub use logd_proto::scram::Mechanism;
@@ -132,6 +135,7 @@ pub struct ClientBuilder {
     metadata_age_max: Duration,
     tls: Option<Tls>,
     login: Option<Login>,
+    dialer: Option<Dialer>,
 }
 
 impl ClientBuilder {
@@ -191,6 +195,12 @@ impl ClientBuilder {
         self
     }
 
+    #[doc(hidden)]
+    pub fn dialer(mut self, dialer: Dialer) -> Self {
+        self.dialer = Some(dialer);
+        self
+    }
+
     /// Connects to the first bootstrap server that responds.
     ///
     /// # Errors
@@ -211,6 +221,7 @@ impl ClientBuilder {
             request_timeout: bounded(self.request_timeout),
             tls: self.tls,
             login: self.login,
+            dialer: self.dialer,
         };
         let mut cluster = Cluster::new(
             self.bootstrap,
@@ -239,6 +250,7 @@ impl Client {
             metadata_age_max: cluster::METADATA_AGE_MAX,
             tls: None,
             login: None,
+            dialer: None,
         }
     }
 

@@ -158,6 +158,10 @@ impl Link {
                 let (reader, writer) = stream.into_split();
                 run(reader, writer, queue, &shared)
             }
+            Stream::InProcess(stream) => {
+                let (reader, writer) = tokio::io::split(stream);
+                run(reader, writer, queue, &shared)
+            }
             Stream::Tls(stream) => {
                 let (reader, writer) = tokio::io::split(stream);
                 run(reader, writer, queue, &shared)

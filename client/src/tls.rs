@@ -24,6 +24,7 @@ use tokio_rustls::rustls::{
     AlertDescription, CertificateError, ClientConfig, Error, RootCertStore,
 };
 
+use crate::dialer::Dialer;
 use crate::error::{RequestError, TlsError, TlsFileError};
 
 /// Names of the files in a folder that `logctl ca issue` has made.
@@ -200,6 +201,7 @@ fn contents(path: &Path) -> Result<Vec<u8>, TlsFileError> {
 pub(crate) enum Stream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
+    InProcess(tokio::io::DuplexStream),
 }
 
 /// Connects to a broker, with TLS if the client was given any.
@@ -217,6 +219,15 @@ pub(crate) async fn open(
         Ok(Stream::Tls(Box::new(stream)))
     };
     within(timeout, addr, opening).await
+}
+
+pub(crate) async fn open_in_process(
+    addr: &str,
+    dialer: &Dialer,
+    timeout: Duration,
+) -> Result<Stream, RequestError> {
+    let opening = async { (dialer.0)(addr).await.map_err(|e| unreachable(addr, e)) };
+    within(timeout, addr, opening).await.map(Stream::InProcess)
 }
 
 async fn within<T>(

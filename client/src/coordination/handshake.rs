@@ -11,6 +11,7 @@ use logd_proto::zookeeper::{
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::error::{Error, ErrorKind};
+use crate::dialer::Dialer;
 use crate::error::{RequestError, TlsError};
 use crate::tls::{self, Stream, Tls};
 
@@ -44,6 +45,7 @@ impl fmt::Debug for Credentials {
 pub(super) struct Servers {
     pub addresses: Vec<String>,
     pub tls: Option<Tls>,
+    pub dialer: Option<Dialer>,
     /// Sent in this order on every connection.
     pub credentials: Vec<Credentials>,
 }
@@ -71,7 +73,12 @@ impl Servers {
         request: &ConnectRequest,
         timeout: Duration,
     ) -> Result<(Connection, ConnectResponse), HandshakeError> {
-        let socket: Box<dyn Socket> = match tls::open(address, self.tls.as_ref(), timeout).await {
+        let opened = match &self.dialer {
+            Some(dialer) => tls::open_in_process(address, dialer, timeout).await,
+            None => tls::open(address, self.tls.as_ref(), timeout).await,
+        };
+        let socket: Box<dyn Socket> = match opened {
+            Ok(Stream::InProcess(stream)) => Box::new(stream),
             Ok(Stream::Plain(stream)) => Box::new(stream),
             Ok(Stream::Tls(stream)) => stream,
             Err(error) => return Err(HandshakeError::Unreachable(error.into())),

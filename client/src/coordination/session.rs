@@ -15,7 +15,7 @@ use super::handshake::{Credentials, Servers};
 use super::lease::Lease;
 use super::watch::{Guard, Sink, WatchKind};
 use crate::retry::bounded;
-use crate::{Login, Tls};
+use crate::{Dialer, Login, Tls};
 
 /// Builds a [`Session`].
 #[derive(Clone, Debug)]
@@ -61,6 +61,12 @@ impl SessionBuilder {
         self.servers
             .credentials
             .push(Credentials::new(user, password.as_ref()));
+        self
+    }
+
+    #[doc(hidden)]
+    pub fn dialer(mut self, dialer: Dialer) -> Self {
+        self.servers.dialer = Some(dialer);
         self
     }
 
@@ -119,6 +125,7 @@ impl Session {
             servers: Servers {
                 addresses: addresses.into_iter().map(Into::into).collect(),
                 tls: None,
+                dialer: None,
                 credentials: Vec::new(),
             },
             login: None,

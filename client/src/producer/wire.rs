@@ -224,6 +224,7 @@ mod tests {
             request_timeout: Duration::ZERO,
             tls: None,
             login: None,
+            dialer: None,
         };
         // It knows no broker.
         let cluster = Cluster::new(vec![], settings, RetryPolicy::default(), false);
