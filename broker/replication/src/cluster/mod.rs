@@ -49,6 +49,7 @@ pub use load::spread::spread_load;
 pub use load::table::LoadTable;
 pub use membership::card::{Card, CardError, Unfinished};
 pub use membership::certificates::TrustError;
+pub use membership::cluster_id::was_created_at_level_10;
 pub use membership::identity::Identity;
 pub use membership::introductions::StartError;
 pub use membership::keep::{follow_brokers, hand_over_all, keep_metadata_members};

@@ -5,6 +5,7 @@
 pub(super) mod announce;
 pub(super) mod card;
 pub(super) mod certificates;
+pub(super) mod cluster_id;
 pub(super) mod formation;
 pub(super) mod identity;
 pub(super) mod introductions;

@@ -6,6 +6,7 @@
 
 use super::announce::announce_address;
 use super::card::Card;
+use super::cluster_id;
 use super::formation::{Answers, Own, Party, Search, Verdict, decide, known, older, party};
 use super::introductions::{
     ASK_EVERY, SAY_EVERY, SEED_PATIENCE, StartError, Unjoined, Way, ask_all, join, open_log, say,
@@ -17,6 +18,7 @@ use super::rejoin::back;
 use super::surroundings::{BrokerSpec, Surroundings};
 use crate::cluster::handle::{ANSWER_DEADLINE, Cluster};
 use crate::cluster::metadata::command::{Answer, BrokerInfo, Command, Refusal, UNASSIGNED};
+use crate::cluster::metadata::level::FeatureLevel;
 use crate::cluster::metadata::machine::{Metadata, View};
 use crate::cluster::replicas::acknowledged::tell_acknowledged;
 use crate::peers::{Address, Client, Connector, Standing};
@@ -104,7 +106,12 @@ pub async fn start(
     let group = Group::open(group, log, metadata).await?;
     let id = match &way {
         Way::Joined { card, .. } | Way::Back(card) => card.cluster_id.clone(),
-        Way::Found { .. } | Way::FoundedBefore => founded(&group, &view).await?,
+        Way::Found { .. } | Way::FoundedBefore => {
+            let held_at = around.settings.now().config.node.feature_level_max;
+            let is_held = (1..FeatureLevel::CLIENT_RELAY.number()).contains(&held_at);
+            let is_current = !is_held && older.as_ref().is_some_and(BTreeSet::is_empty);
+            founded(&group, &view, cluster_id::generate(is_current)).await?
+        }
     };
     around.identity.belongs_to(&id, None);
     let cluster = Arc::new(Cluster::new(id, group, view, &around));
@@ -201,13 +208,13 @@ fn old_disk(around: &Surroundings, known: u64) -> StartError {
     StartError::Refused(Refusal::OldDisk { start, known })
 }
 
-async fn founded(group: &Group<Metadata>, view: &View) -> Result<String, StartError> {
+/// The cluster's id; it becomes `id` unless there is one.
+async fn founded(group: &Group<Metadata>, view: &View, id: String) -> Result<String, StartError> {
     group.serving(ANSWER_DEADLINE).await?;
     let state = view.borrow().clone();
     if let Some(id) = &state.cluster {
         return Ok(id.clone());
     }
-    let id = crate::cluster::handle::base64_url(uuid::Uuid::new_v4().as_bytes());
     let cluster = id.clone();
     match crate::cluster::handle::ask(group, &Command::Found { cluster })
         .await?
