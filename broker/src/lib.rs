@@ -8,6 +8,7 @@ pub mod node;
 
 pub mod admin;
 pub mod http;
+pub mod internal;
 pub mod operator;
 #[cfg(feature = "s3")]
 pub mod s3;

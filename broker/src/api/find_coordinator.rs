@@ -106,11 +106,8 @@ async fn locate(
         .ok_or_else(unavailable)?;
     let state = services.cluster.view();
     let broker = state.brokers.get(&leader).ok_or_else(unavailable)?;
-    let (host, port) = broker
-        .listeners
-        .get(&*context.listener)
-        .cloned()
-        .ok_or_else(unavailable)?;
+    let (host, port) =
+        super::addresses::advertised(broker, &context.listener).ok_or_else(unavailable)?;
     Ok((leader, host, port))
 }
 

@@ -103,7 +103,7 @@ pub fn listed_controller(
 /// Brokers with their addresses on this listener. A broker without it is left out, as in Kafka.
 /// So are witnesses, like Kafka's controller-only nodes: tools would assign replicas to them.
 pub fn brokers(state: &ClusterState, listener: &str) -> Vec<MetadataResponseBroker> {
-    let reach = |b: &crate::cluster::BrokerInfo| b.listeners.get(listener).cloned();
+    let reach = |b| super::addresses::advertised(b, listener);
     let brokers = state.data_brokers().filter_map(|b| Some((b, reach(b)?)));
     brokers
         .map(|(b, (host, port))| {

@@ -6,6 +6,7 @@
 //! Not here: sockets, files, and how anything is replicated.
 
 mod acls;
+mod addresses;
 mod cluster;
 mod configs;
 mod delete_records;
@@ -40,6 +41,7 @@ mod unregister;
 mod users;
 mod versions;
 
+pub use addresses::{internal_address, internal_listener, node_at_internal_address};
 pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
 pub use repacking::Repacking;
 pub use throttle::Throttles;
@@ -316,11 +318,11 @@ impl Services {
     fn endpoint(&self, node: i32, listener: &str) -> Option<NodeEndpoint> {
         let view = self.cluster.view();
         let broker = view.brokers.get(&node)?;
-        let (host, port) = broker.listeners.get(listener)?;
+        let (host, port) = addresses::advertised(broker, listener)?;
         Some(NodeEndpoint {
             node_id: node,
             host: host.as_str().into(),
-            port: i32::from(*port),
+            port: i32::from(port),
             rack: broker.rack.as_deref().map(StrBytes::from),
         })
     }

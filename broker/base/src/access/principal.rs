@@ -11,6 +11,9 @@ pub(super) const EVERYBODY: &str = "User:*";
 
 const USER: &str = "User:";
 
+/// No login or certificate yields a principal of this type.
+const BROKER: &str = "Broker:";
+
 /// Case counts, in the type as in the name. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Principal {
@@ -34,6 +37,18 @@ impl Principal {
             text: format!("{USER}{name}").into(),
             alias: None,
         }
+    }
+
+    /// The principal of one of the broker's own services, which is a super user.
+    pub fn broker_service(service: &str) -> Self {
+        Self {
+            text: format!("{BROKER}{service}").into(),
+            alias: None,
+        }
+    }
+
+    pub fn is_broker_service(&self) -> bool {
+        self.text.starts_with(BROKER)
     }
 
     /// Adds the name that logd up to 7423c59 derived from the same certificate.

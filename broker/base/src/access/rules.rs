@@ -87,9 +87,8 @@ pub struct Policy {
 
 impl Policy {
     pub fn is_super_user(&self, principal: &Principal) -> bool {
-        principal
-            .spellings()
-            .any(|text| self.super_users.contains(text))
+        let mut spellings = principal.spellings();
+        principal.is_broker_service() || spellings.any(|text| self.super_users.contains(text))
     }
 }
 
