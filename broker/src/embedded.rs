@@ -79,6 +79,7 @@ fn start(settings: &[(&'static str, &str)], timeout: Duration) -> anyhow::Result
         ),
         ("kafka.addr", "127.0.0.1:0"),
         ("admin.addr", "127.0.0.1:0"),
+        ("console.enable", "false"),
         ("rpc.addr", "127.0.0.1:0"),
         ("group.initial_rebalance_delay_ms", "0"),
     ];

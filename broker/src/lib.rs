@@ -7,6 +7,8 @@ pub mod embedded;
 pub mod node;
 
 pub mod admin;
+#[cfg(feature = "console")]
+pub mod console;
 pub mod http;
 pub mod internal;
 pub mod operator;

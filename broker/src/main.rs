@@ -185,6 +185,7 @@ async fn serve(config: Config) -> anyhow::Result<ExitCode> {
     };
     let facts = banner::Facts {
         bound: node.bound(),
+        console_url: node.console_url(),
         data_dir: &data_dir,
         cluster_id: node.cluster_id(),
         node_id: node.node_id(),

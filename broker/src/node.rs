@@ -5,6 +5,8 @@
 mod again;
 mod audit;
 mod certificate_check;
+#[cfg(feature = "console")]
+mod console;
 mod coordinators;
 mod dials;
 mod disk;
@@ -86,6 +88,8 @@ pub enum StartError {
         "s3.listen is set, but this logd was built without the cargo feature `s3`; unset it, or use a default build"
     )]
     S3NotBuilt,
+    #[error("the console cannot start: {0}")]
+    Console(io::Error),
     #[error("TLS cannot be used: {0}")]
     Tls(#[from] crate::tls::TlsError),
     #[error("this broker cannot join its cluster: {0}")]
@@ -113,6 +117,7 @@ impl StartError {
             | StartError::S3KeyFile { .. }
             | StartError::S3Threads(_)
             | StartError::S3NotBuilt
+            | StartError::Console(_)
             | StartError::Tls(_) => false,
         }
     }
@@ -160,6 +165,7 @@ impl Bound {
 #[derive(Debug)]
 pub struct Node {
     bound: Bound,
+    console_url: Option<String>,
     health: Health,
     server: Server,
     s3: Option<HttpServer>,
@@ -227,6 +233,11 @@ impl Node {
 
     pub fn bound(&self) -> &Bound {
         &self.bound
+    }
+
+    /// `None` if the console is disabled.
+    pub fn console_url(&self) -> Option<&str> {
+        self.console_url.as_deref()
     }
 
     /// The coordinator runtime, with which further services can register.

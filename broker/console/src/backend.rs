@@ -61,6 +61,8 @@ pub trait Backend: Send + Sync + 'static {
     /// The viewer who has not logged in. `None` while the cluster is secured.
     fn anonymous(&self) -> Option<Arc<dyn Account>>;
 
+    fn accepts_passwords(&self) -> bool;
+
     /// Audits the attempt, and delays a failure.
     fn log_in(
         &self,
@@ -94,7 +96,7 @@ pub trait Backend: Send + Sync + 'static {
     fn buckets(&self) -> Reply<'_, Vec<s3::Bucket>>;
     fn access_keys(&self) -> Reply<'_, Vec<s3::AccessKey>>;
 
-    /// From memory. `None` while the load of a live broker is unknown or stale.
+    /// From memory. `None` without a metadata quorum, or while the load of a live broker is unknown or stale.
     fn totals(&self) -> Option<Totals>;
 }
 

@@ -41,7 +41,11 @@ impl History {
             self.0.pop_back();
         }
         // A process that was paused knows nothing of that time, so no line may cross it.
-        if let Some(last) = self.0.back().filter(|l| sample.time - l.time > 2 * interval) {
+        if let Some(last) = self
+            .0
+            .back()
+            .filter(|l| sample.time - l.time > 2 * interval)
+        {
             let time = last.time + interval;
             self.0.push_back(Sample { time, totals: None });
         }

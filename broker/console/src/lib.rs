@@ -6,21 +6,26 @@
 mod access;
 mod assets;
 mod backend;
+mod browser;
 mod cache;
 mod format;
 mod history;
 mod listing;
+mod login;
+mod login_form;
 mod pages;
 mod render;
 mod session;
 mod state;
 mod viewer;
 
-pub use access::{Console, Peer, Settings};
+pub use access::Console;
 pub use backend::{
     Account, Backend, BackendError, Features, Gateway, ObjectEntry, ObjectPage, ObjectQuery, Reply,
 };
+pub use browser::{Peer, Settings};
 pub use history::Totals;
 
 pub(crate) use cache::Fetched;
+pub(crate) use login_form::LoginForm;
 pub(crate) use viewer::Viewer;

@@ -9,8 +9,8 @@ use minijinja::value::Serde;
 use minijinja::{Value, context};
 use serde::Serialize;
 
+use crate::LoginForm;
 use crate::Viewer;
-use crate::access::LoginForm;
 use environment::ENVIRONMENT;
 pub(crate) use notices::{Notices, SOURCE_TIMEOUT, SourceError};
 

@@ -1,10 +1,11 @@
-//! Who may read metrics and the status, which name topics and groups. Probes are for everybody: orchestrators cannot log
-//! in.
+//! Who may reach the metrics, the status and the console. Probes are for everybody: orchestrators cannot log in.
 
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use ring::digest::{SHA256, digest};
 use std::path::Path;
 use std::sync::Arc;
@@ -47,23 +48,56 @@ fn hash(token: &str) -> Arc<[u8]> {
 }
 
 pub(super) async fn check(State(guard): State<Guard>, request: Request, next: Next) -> Response {
-    let shown = request.headers().get(header::AUTHORIZATION);
-    let shown = shown.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-    match &guard.token {
-        Some(token) if shown.is_some_and(|shown| hash(shown.trim()) == *token) => {}
-        Some(_) => {
-            let wants = [(header::WWW_AUTHENTICATE, "Bearer")];
-            let why = "a token is needed: Authorization: Bearer TOKEN (admin.token_file)\n";
-            return (StatusCode::UNAUTHORIZED, wants, why).into_response();
-        }
-        None if guard.probes_only => {
+    match guard.refusal(request.headers(), Audience::Programs) {
+        Some(refusal) => refusal,
+        None => next.run(request).await,
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audience {
+    Programs,
+    /// They cannot send a bearer token, so they are asked for it as the password of HTTP's Basic scheme.
+    Browsers,
+}
+
+impl Guard {
+    pub(super) fn refusal(&self, headers: &HeaderMap, audience: Audience) -> Option<Response> {
+        let Some(token) = &self.token else {
             let why = "this port binds a non-loopback address: set admin.token_file to access routes other than the health \
                  probes\n";
-            return (StatusCode::FORBIDDEN, why).into_response();
+            return self
+                .probes_only
+                .then(|| (StatusCode::FORBIDDEN, why).into_response());
+        };
+        if presented_token(headers, audience).is_some_and(|shown| hash(shown.trim()) == *token) {
+            return None;
         }
-        None => {}
+        let (challenge, why) = match audience {
+            Audience::Programs => (
+                "Bearer",
+                "a token is needed: Authorization: Bearer TOKEN (admin.token_file)\n",
+            ),
+            Audience::Browsers => (
+                "Basic realm=\"logd admin token\"",
+                "a token is needed: enter any user name, and the token of admin.token_file as the password\n",
+            ),
+        };
+        let challenge = [(header::WWW_AUTHENTICATE, challenge)];
+        Some((StatusCode::UNAUTHORIZED, challenge, why).into_response())
     }
-    next.run(request).await
+}
+
+fn presented_token(headers: &HeaderMap, audience: Audience) -> Option<String> {
+    let authorization = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    match authorization.split_once(' ')? {
+        ("Bearer", token) => Some(token.to_owned()),
+        ("Basic", encoded) if audience == Audience::Browsers => {
+            let decoded = String::from_utf8(BASE64.decode(encoded).ok()?).ok()?;
+            Some(decoded.split_once(':')?.1.to_owned())
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]

@@ -2,23 +2,26 @@
 //!
 //! Promise: it opens before recovery starts and answers from memory, so a probe never waits for a disk.
 //! `/livez` is about this process, `/readyz` about this node; neither asks the cluster.
-//! Not here: anything that changes something.
+//! Not here: the console, which is mounted on this port once the broker serves.
 
 mod guard;
 mod health;
+mod mount;
 mod port;
 
 pub use guard::{Guard, read_token};
 pub use health::{Health, Phase};
+pub use mount::{MountPoint, MountedSite};
 
-use crate::http::HttpListener;
+use crate::http::{Client, HttpListener};
 use crate::tls::Certificates;
-use axum::Router;
-use axum::extract::State;
-use axum::http::{StatusCode, Uri, header};
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use axum::{Extension, Router};
+use guard::Audience;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -34,6 +37,7 @@ pub struct AdminListener {
     listener: HttpListener,
     guard: Guard,
     certificates: Option<Certificates>,
+    mount_point: MountPoint,
 }
 
 impl AdminListener {
@@ -44,6 +48,7 @@ impl AdminListener {
             listener: HttpListener::bind(address).await?,
             guard: Guard::default(),
             certificates: None,
+            mount_point: MountPoint::default(),
         })
     }
 
@@ -61,28 +66,43 @@ impl AdminListener {
         self.listener.address()
     }
 
+    pub fn mount_point(&self) -> MountPoint {
+        self.mount_point.clone()
+    }
+
     /// Answers until `stop` resolves.
     pub async fn serve(self, health: Health, stop: impl Future<Output = ()>) {
         let server = self.listener.serve(Arc::new(port::AdminSite {
-            router: router(health, self.guard),
+            router: router(health, self.guard, self.mount_point.clone()),
             certificates: self.certificates,
+            mount_point: self.mount_point,
         }));
         stop.await;
         server.drain(DRAIN_TIMEOUT).await;
     }
 }
 
-fn router(health: Health, guard: Guard) -> Router {
+fn router(health: Health, guard: Guard, mount_point: MountPoint) -> Router {
     let guarded = Router::new()
         .route("/metrics", get(metrics))
         .route("/v1/status", get(status))
-        .route_layer(from_fn_with_state(guard, guard::check));
+        .route_layer(from_fn_with_state(guard.clone(), guard::check));
+    let mounted = move |Extension(client): Extension<Client>, request: Request| async move {
+        let (path, headers) = (request.uri().path(), request.headers());
+        let Some(site) = mount_point.site().filter(|site| site.owns(path, headers)) else {
+            return unknown(path);
+        };
+        match guard.refusal(headers, Audience::Browsers) {
+            Some(refusal) => refusal,
+            None => site.respond(request, &client).await,
+        }
+    };
     Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/startupz", get(started))
         .route("/readyz", get(ready))
         .merge(guarded)
-        .fallback(unknown)
+        .fallback(mounted)
         .with_state(health)
 }
 
@@ -130,8 +150,8 @@ async fn status(State(health): State<Health>) -> Response {
         .into_response()
 }
 
-async fn unknown(uri: Uri) -> Response {
-    let body = serde_json::json!({ "error": format!("there is no {}", uri.path()), "paths": ["/livez", "/readyz", "/startupz", "/metrics", "/v1/status"] });
+fn unknown(path: &str) -> Response {
+    let body = serde_json::json!({ "error": format!("there is no {path}"), "paths": ["/livez", "/readyz", "/startupz", "/metrics", "/v1/status"] });
     (
         StatusCode::NOT_FOUND,
         [(header::CONTENT_TYPE, "application/json")],

@@ -2,6 +2,8 @@
 //!
 //! Promise: a probe always gets in, however many connections there are that say or read nothing.
 
+use super::mount::MountPoint;
+use crate::config::start::ClientCertificates;
 use crate::http::{Client, RequestHandler, Site, SiteLimits, StallLimit, TlsPolicy};
 use crate::tls::Certificates;
 use axum::Router;
@@ -12,7 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Connections at once: probes and scrapers are few.
+/// Connections at once without the console: probes and scrapers are few.
 const CONNECTIONS_MAX: usize = 64;
 
 /// A connection on which no request comes for so long is closed. Scrapers open another one.
@@ -21,6 +23,7 @@ const REQUEST_DEADLINE: Duration = Duration::from_secs(90);
 pub(super) struct AdminSite {
     pub router: Router,
     pub certificates: Option<Certificates>,
+    pub mount_point: MountPoint,
 }
 
 impl Site for AdminSite {
@@ -29,7 +32,13 @@ impl Site for AdminSite {
     }
 
     fn tls(&self, peer: IpAddr, local: IpAddr) -> TlsPolicy {
-        let config = self.certificates.as_ref().map(|c| c.now().server_of_web());
+        let site = self.mount_point.site();
+        let config = self.certificates.as_ref().map(|certificates| {
+            match site.is_some_and(|site| site.wants_certificates()) {
+                true => certificates.now().server(ClientCertificates::Requested),
+                false => certificates.now().server_of_web(),
+            }
+        });
         match config {
             None => TlsPolicy::Off,
             Some(config) if is_here(peer, local) => TlsPolicy::Optional(config),
@@ -38,8 +47,9 @@ impl Site for AdminSite {
     }
 
     fn limits(&self) -> SiteLimits {
+        let site = self.mount_point.site();
         SiteLimits {
-            connections: CONNECTIONS_MAX,
+            connections: site.map_or(CONNECTIONS_MAX, |site| site.connections()),
             always_admits: true,
             idle_timeout: REQUEST_DEADLINE,
             stall: StallLimit {
@@ -49,9 +59,10 @@ impl Site for AdminSite {
         }
     }
 
-    fn connect(self: Arc<Self>, _: Client) -> Option<RequestHandler> {
+    fn connect(self: Arc<Self>, client: Client) -> Option<RequestHandler> {
         let service = TowerToHyperService::new(self.router.clone());
-        Some(Box::new(move |request| {
+        Some(Box::new(move |mut request| {
+            request.extensions_mut().insert(client.clone());
             service.call(request).map(|Ok(response)| response).boxed()
         }))
     }
@@ -88,6 +99,7 @@ mod tests {
         let _server = listener.serve(Arc::new(AdminSite {
             router: Router::new().route("/livez", get(|| async { "alive\n" })),
             certificates: None,
+            mount_point: MountPoint::default(),
         }));
         let mut silent = Vec::new();
         for _ in 0..=CONNECTIONS_MAX {

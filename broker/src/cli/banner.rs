@@ -9,6 +9,7 @@ use std::path::Path;
 
 pub struct Facts<'a> {
     pub bound: &'a Bound,
+    pub console_url: Option<&'a str>,
     pub data_dir: &'a Path,
     pub cluster_id: &'a str,
     pub node_id: i32,
@@ -57,6 +58,9 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
             facts.bound.admin
         ),
     );
+    if let Some(url) = facts.console_url {
+        line("console", url.to_owned());
+    }
     line("rpc", facts.bound.rpc.to_string());
     line("data", facts.data_dir.display().to_string());
     line(
@@ -106,6 +110,7 @@ mod tests {
         };
         let facts = Facts {
             bound: &bound,
+            console_url: Some("http://127.0.0.1:9644/console/"),
             data_dir: Path::new("./logd-data"),
             cluster_id: "c",
             node_id: 1,
@@ -115,6 +120,7 @@ mod tests {
             "127.0.0.1:41000",
             "advertised as broker.example.org:9092",
             "http://127.0.0.1:9644",
+            "console     http://127.0.0.1:9644/console/",
             "./logd-data",
             "fsync on a majority",
             "kcat -b broker.example.org:9092 -L",

@@ -75,7 +75,7 @@ async fn accept(socket: TcpListener, site: Arc<dyn Site>, mut draining: watch::R
         let client = Client {
             address,
             encrypted: matches!(stream, Stream::Tls(_)),
-            has_certificate: stream.certificate().is_some(),
+            certificate: stream.certificate().map(|der| Arc::from(&der[..])),
         };
         // First, so that a client that is refused closes nobody else's connection.
         let Some(handler) = site.clone().connect(client) else {

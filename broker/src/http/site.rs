@@ -34,11 +34,12 @@ pub struct SiteLimits {
 }
 
 /// The other end of a connection.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Client {
     pub address: SocketAddr,
     pub encrypted: bool,
-    pub has_certificate: bool,
+    /// In DER, verified by the handshake.
+    pub certificate: Option<Arc<[u8]>>,
 }
 
 /// A service on an HTTP port. Each method is called for every new connection.

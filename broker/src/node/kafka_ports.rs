@@ -13,7 +13,7 @@ use crate::config::live::{FIXED, Live};
 use crate::config::start::{Config, ListenerConfig, TlsMode};
 use crate::config::topic::{Described, Kind, Layer, Source};
 use crate::partition::Registry;
-use crate::server::{BindError, Entrance, Limits, Listener, Server};
+use crate::server::{BindError, Entrance, InternalListener, Limits, Listener, Server};
 use crate::tls::{Certificates, Material};
 use logd_storage::Disk;
 use std::net::IpAddr;
@@ -158,6 +158,22 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
         described: described.into(),
         log_dir: config.node.data_dir.display().to_string(),
     }
+}
+
+/// Internal connections have the limits of the first listener. `None` if there is none.
+pub(super) fn internal(
+    dials: &Dials,
+    limits: &Limits,
+    stopping: watch::Receiver<bool>,
+) -> Option<InternalListener> {
+    let (bounds, admission) = dials.connections().zip(dials.admissions()).next()?;
+    let admission = admission.borrow().clone();
+    Some(InternalListener::new(
+        limits.clone(),
+        bounds,
+        &admission,
+        stopping,
+    ))
 }
 
 /// Lets clients in.

@@ -3,6 +3,8 @@
 //! What can fail because of its surroundings fails before anything is served.
 
 use super::certificate_check::CertificateCheck;
+#[cfg(feature = "console")]
+use super::console;
 use super::dials::{self, Dials};
 use super::disk::{Failed, open_disk, room_on, spare_on, watch_room};
 use super::member::Member;
@@ -14,13 +16,14 @@ use super::{
     Bound, Node, StartError, coordinators, doorkeeper, duties, gauges, kafka_ports, load_sampler,
     seeds, wiring, zookeeper,
 };
-use crate::admin::{AdminListener, Guard, Health, Phase, read_token};
+use crate::admin::{AdminListener, Guard, Health, MountPoint, Phase, read_token};
 use crate::authorizer::Authorizer;
 use crate::cluster::{
     self, Claims, Identity, Leaders, PeerRequests, Reconciler, Surroundings, Syncs, Takeover,
 };
 use crate::config::live::Keeper;
 use crate::config::start::{Config, TlsMode};
+use crate::internal::InternalClients;
 use crate::metrics;
 use crate::operator::Control;
 use crate::partition::Registry;
@@ -48,6 +51,8 @@ const ELECTION_DEADLINE: Duration = Duration::from_secs(10);
 struct Ports {
     bound: Bound,
     health: Health,
+    #[cfg(feature = "console")]
+    mount_point: MountPoint,
     rpc: RpcListener,
     kafka: Vec<Listener>,
     zookeeper: Option<Listener>,
@@ -84,6 +89,8 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let Ports {
         mut bound,
         health,
+        #[cfg(feature = "console")]
+        mount_point,
         rpc,
         kafka,
         zookeeper,
@@ -140,6 +147,9 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let throttle = member.links.throttle.clone();
     let dials = Dials::new(as_now, throttle, limits.clone(), services.clone(), rpc_mode);
     duties::of_a_disk(&member, &dials, &mut tasks);
+    let internal_listener = kafka_ports::internal(&dials, &limits, stopping.subscribe());
+    let internal = InternalClients::new(services.clone(), internal_listener, member.peers.clone());
+    internal.accept_relayed(&owned.tunnels);
     let mut server = kafka_ports::serve(kafka, &dials, services, &limits, certificates.as_ref())?;
     let shared = zookeeper::Shared {
         server: &mut server,
@@ -149,7 +159,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     };
     let tree = local_tree.tree.clone();
     let port = zookeeper::serve(zookeeper, &member, local_tree, shared, &mut tasks)?;
-    let sampling = [sampling, zookeeper::sample(&member, tree, port)];
+    let sampling = [sampling, zookeeper::sample(&member, tree, port.clone())];
     #[cfg(feature = "s3")]
     let s3 = s3.serve(
         &member,
@@ -160,11 +170,27 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     )?;
     #[cfg(not(feature = "s3"))]
     let s3 = None;
+    #[cfg(feature = "console")]
+    let console_url = {
+        let shared = console::Shared {
+            mount_point: &mount_point,
+            admin_address: bound.admin,
+            operator: owned.control.clone(),
+            clients: internal.clone(),
+            zookeeper: port,
+            #[cfg(feature = "s3")]
+            objects: objects.clone(),
+        };
+        console::start(&member, shared).map_err(StartError::Console)?
+    };
+    #[cfg(not(feature = "console"))]
+    let console_url = None;
     tasks.spawn(dials.follow(member.cluster.clone(), owned.keeper));
     health.set(Phase::Ready);
     metrics::set_ready(true);
     Ok(Node {
         bound,
+        console_url,
         health,
         server,
         s3,
@@ -190,10 +216,16 @@ async fn bind_ports(
     if cfg!(not(feature = "s3")) && config.s3.listener.is_some() {
         return Err(StartError::S3NotBuilt);
     }
+    if cfg!(not(feature = "console")) && config.console.enable == Some(true) {
+        let why = "this logd was built without the cargo feature `console`; unset console.enable, or use a default build";
+        return Err(StartError::Console(std::io::Error::other(why)));
+    }
     let stop = watch::channel(false).0;
     let opened = config.tls.clone().map(CertificateKeeper::open);
     let (reloader, certificates) = opened.transpose()?.unzip();
-    let admin = open_admin(config, certificates.as_ref(), &health, &stop, tasks).await?;
+    #[cfg_attr(not(feature = "console"), expect(unused_variables))]
+    let (admin, mount_point) =
+        open_admin(config, certificates.as_ref(), &health, &stop, tasks).await?;
     let rpc = RpcListener::bind(config.rpc_addr)
         .await
         .map_err(|source| StartError::Port {
@@ -242,6 +274,8 @@ async fn bind_ports(
     Ok(Ports {
         bound,
         health,
+        #[cfg(feature = "console")]
+        mount_point,
         rpc,
         kafka: listeners,
         zookeeper: zookeeper.pop(),
@@ -424,7 +458,7 @@ async fn open_admin(
     health: &Health,
     stop: &watch::Sender<bool>,
     tasks: &mut JoinSet<()>,
-) -> Result<SocketAddr, StartError> {
+) -> Result<(SocketAddr, MountPoint), StartError> {
     let address = config.admin_addr;
     let token = config.admin.token_file.as_deref().map(|path| {
         read_token(path).map_err(|source| StartError::Token {
@@ -442,9 +476,9 @@ async fn open_admin(
             source,
         })?;
     let listener = listener.secured(guard, certificates.filter(|_| config.admin.tls).cloned());
-    let bound = listener.address();
+    let opened = (listener.address(), listener.mount_point());
     tasks.spawn(listener.serve(health.clone(), stopped(stop.subscribe())));
-    Ok(bound)
+    Ok(opened)
 }
 
 async fn stopped(mut stop: watch::Receiver<bool>) {

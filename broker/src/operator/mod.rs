@@ -97,6 +97,18 @@ impl Control {
         &self.search
     }
 
+    /// `ListRecordTimestamps` for partitions with any leader. Checks no permission.
+    ///
+    /// # Errors
+    /// Before the broker belongs to a cluster.
+    pub async fn collect_record_timestamps(
+        &self,
+        positions: Vec<api::LogPosition>,
+    ) -> Answer<api::ListRecordTimestampsResponse> {
+        let collected = self.ready()?.collect_record_timestamps(positions).await;
+        Ok(Response::new(collected))
+    }
+
     fn ready(&self) -> Result<&Ready, Status> {
         let not_yet = || Status::unavailable("this broker belongs to no cluster yet");
         self.ready.get().ok_or_else(not_yet)

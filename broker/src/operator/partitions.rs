@@ -88,6 +88,45 @@ impl Ready {
         })
     }
 
+    /// As [`Ready::list_record_timestamps`], but from the leader of each partition.
+    pub(super) async fn collect_record_timestamps(
+        &self,
+        positions: Vec<api::LogPosition>,
+    ) -> api::ListRecordTimestampsResponse {
+        let mut by_leader: BTreeMap<i32, (Vec<u32>, Vec<api::LogPosition>)> = BTreeMap::new();
+        for (index, at) in (0..).zip(positions) {
+            let id = <[u8; 16]>::try_from(&at.topic_id[..]).map(Uuid::from_bytes);
+            if let Some(leader) = id.ok().and_then(|id| self.cluster.led(&id, at.partition)) {
+                let (indexes, positions) = by_leader.entry(leader.node).or_default();
+                indexes.push(index);
+                positions.push(at);
+            }
+        }
+        let view = &self.cluster.view();
+        let asked = by_leader
+            .into_iter()
+            .map(|(leader, (indexes, positions))| async move {
+                let request = api::ListRecordTimestampsRequest { positions };
+                let answer = if leader == self.cluster.node_id() {
+                    self.list_record_timestamps(request).await.ok()?
+                } else {
+                    self.ask(&view.brokers.get(&leader)?.rpc, |mut client| async move {
+                        client.list_record_timestamps(request).await
+                    })
+                    .await?
+                };
+                let renumbered = answer.timestamps.into_iter().filter_map(move |found| {
+                    let position = *indexes.get(found.position as usize)?;
+                    Some(api::RecordTimestamp { position, ..found })
+                });
+                Some(renumbered)
+            });
+        let answers = join_all(asked).await.into_iter().flatten();
+        api::ListRecordTimestampsResponse {
+            timestamps: answers.flatten().collect(),
+        }
+    }
+
     /// A partition as this broker knows it; with lags and its end if it leads.
     fn describe(&self, view: &ClusterState, topic: &Topic, index: i32) -> api::Partition {
         let node = |disk: &u64| view.node_of(*disk).unwrap_or(-1);

@@ -52,12 +52,13 @@ impl S3Site {
     }
 
     /// Checked for every request, because settings and keys change while connections stay.
-    fn refusal(&self, client: Client) -> Option<Answer> {
+    fn refusal(&self, client: &Client) -> Option<Answer> {
         let terms = self.security.terms();
         if terms.tls == TlsMode::On && !client.encrypted {
             return Some(Answer::denied("this endpoint requires TLS (https://)"));
         }
-        if terms.client_certificates == ClientCertificates::Required && !client.has_certificate {
+        if terms.client_certificates == ClientCertificates::Required && client.certificate.is_none()
+        {
             return Some(Answer::denied(
                 "this endpoint requires a client certificate",
             ));
@@ -72,8 +73,8 @@ impl S3Site {
         request: Request<RequestBody>,
         connection: Arc<S3Connection>,
     ) -> Response {
-        let (begun, client) = (Instant::now(), connection.client);
-        let answer = match self.refusal(client) {
+        let (begun, client) = (Instant::now(), connection.client.clone());
+        let answer = match self.refusal(&client) {
             Some(refusal) => refusal,
             None => self.endpoint.call(request, connection).await,
         };

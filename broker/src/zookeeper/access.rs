@@ -15,6 +15,9 @@ use std::sync::Arc;
 /// The `api` of this port's requests in the audit log and the metrics.
 const API: &str = "ZooKeeper";
 
+/// The `listener` of the console's requests.
+const CONSOLE: &str = "logd:console";
+
 #[derive(Debug, Clone)]
 pub struct Access {
     authorizer: Arc<Authorizer>,
@@ -54,6 +57,11 @@ impl Access {
                 authorizer: self.authorizer.clone(),
                 principal: principal.clone(),
                 peer: credentials.peer,
+                listener: if credentials.from_console {
+                    CONSOLE
+                } else {
+                    LISTENER
+                },
             }),
         }
     }
@@ -117,6 +125,7 @@ struct ClientAuthorizer {
     authorizer: Arc<Authorizer>,
     principal: Principal,
     peer: SocketAddr,
+    listener: &'static str,
 }
 
 impl fmt::Debug for ClientAuthorizer {
@@ -127,7 +136,10 @@ impl fmt::Debug for ClientAuthorizer {
 
 impl ClientAuthorizer {
     fn requester(&self) -> Requester<'_> {
-        requester(&self.principal, self.peer)
+        Requester {
+            listener: self.listener,
+            ..requester(&self.principal, self.peer)
+        }
     }
 }
 

@@ -12,6 +12,8 @@ pub struct Credentials {
     pub(super) peer: SocketAddr,
     pub(super) principal: Principal,
     pub(super) proof: Proof,
+    /// The client is a viewer of the console.
+    pub(super) from_console: bool,
 }
 
 /// How a client has proved its principal.
@@ -68,9 +70,39 @@ struct EncodedCredentials {
     mechanism: String,
     #[prost(uint64, tag = "6")]
     metadata_index: u64,
+    /// Only changes the audit log, so older builds may ignore it.
+    #[prost(bool, tag = "7")]
+    from_console: bool,
 }
 
 impl Credentials {
+    /// A viewer of the console, without a proof of its principal.
+    pub fn of_console(principal: Principal, peer: SocketAddr) -> Self {
+        Self {
+            peer,
+            principal,
+            proof: Proof::Anonymous,
+            from_console: true,
+        }
+    }
+
+    #[must_use]
+    pub fn with_certificate(self, subject: String) -> Self {
+        let proof = Proof::Certificate { subject };
+        Self { proof, ..self }
+    }
+
+    /// The console keeps no weak hash of a password, so node ACLs of the scheme `digest` do not match.
+    #[must_use]
+    pub fn with_password(self, mechanism: Mechanism, metadata_index: u64) -> Self {
+        let proof = Proof::Password(PasswordLogin {
+            mechanism,
+            digest: String::new(),
+            metadata_index,
+        });
+        Self { proof, ..self }
+    }
+
     /// The client's own address, also behind a relay.
     pub fn peer(&self) -> SocketAddr {
         self.peer
@@ -84,6 +116,7 @@ impl Credentials {
         let mut encoded = EncodedCredentials {
             peer: self.peer.to_string(),
             names: self.principal.names().map(str::to_owned).collect(),
+            from_console: self.from_console,
             ..EncodedCredentials::default()
         };
         encoded.proof = match &self.proof {
@@ -132,6 +165,7 @@ impl Credentials {
             peer: encoded.peer.parse().ok()?,
             principal,
             proof,
+            from_console: encoded.from_console,
         })
     }
 }
@@ -162,6 +196,7 @@ mod tests {
                 peer: "[::1]:4000".parse().unwrap(),
                 principal: Principal::user("ann").with_alias("anne"),
                 proof,
+                from_console: true,
             };
             assert!(!format!("{credentials:?}").contains("c2VjcmV0"));
             assert_eq!(

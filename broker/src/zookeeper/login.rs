@@ -132,6 +132,7 @@ impl Authenticator {
                 peer,
                 principal,
                 proof,
+                from_console: false,
             },
             resumes_session: false,
             failed_attempts: 0,

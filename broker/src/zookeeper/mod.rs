@@ -11,6 +11,7 @@ mod access;
 mod commands;
 mod connection;
 mod credentials;
+mod in_process;
 mod local;
 mod login;
 mod port;

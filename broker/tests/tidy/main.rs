@@ -33,9 +33,11 @@ const EDGES: &[(&str, &[&str])] = &[
             "authorizer",
             "cluster",
             "config",
+            "console",
             "consumer_groups",
             "coordinators",
             "http",
+            "internal",
             "login",
             "metrics",
             "objects",
@@ -51,7 +53,30 @@ const EDGES: &[(&str, &[&str])] = &[
             "zookeeper",
         ],
     ),
-    ("admin", &["http", "metrics", "tls"]),
+    (
+        "console",
+        &[
+            "access",
+            "admin",
+            "authorizer",
+            "cluster",
+            "config",
+            "http",
+            "internal",
+            "login",
+            "metrics",
+            "operator",
+            "server",
+            "tls",
+        ],
+    ),
+    (
+        "internal",
+        &[
+            "access", "api", "cluster", "config", "peers", "raft", "server",
+        ],
+    ),
+    ("admin", &["config", "http", "metrics", "tls"]),
     (
         "s3",
         &[

@@ -3,7 +3,9 @@
 //! Promise: each key has a row, and each row says when a change of it applies. The tests fail for a
 //! key without a row. Not here: defaults, ranges and types (`config`).
 
+mod admin;
 mod balance;
+mod console;
 mod log;
 mod row;
 mod s3;
@@ -187,28 +189,13 @@ pub const TABLE: &[Row] = &[
         Applies::AtOnce,
         "Retention size per partition, unless the topic overrides it; -1: unlimited.",
     ),
-    row(
-        "admin.addr",
-        "logd.admin.addr",
-        Kind::String,
-        Applies::AtRestart,
-        "Bind address of the HTTP server for health probes and metrics.",
-    ),
-    row(
-        "admin.tls",
-        "logd.admin.tls",
-        Kind::Boolean,
-        Applies::AtRestart,
-        "Serve health probes and metrics over HTTPS, with the certificate in tls.cert_file.",
-    ),
-    row(
-        "admin.token_file",
-        "logd.admin.token_file",
-        Kind::String,
-        Applies::AtRestart,
-        "File with the bearer token required for all routes except the probes (Authorization: \
-         Bearer TOKEN).",
-    ),
+    admin::ADDR,
+    admin::TLS,
+    admin::TOKEN_FILE,
+    console::ENABLE,
+    console::PATH_PREFIX,
+    console::ALLOWED_HOSTS,
+    console::BEHIND_TLS_PROXY,
     row(
         "rpc.addr",
         "logd.rpc.addr",

@@ -7,8 +7,7 @@ use http::StatusCode;
 use crate::{Viewer, render};
 
 pub(crate) fn routes() -> Router {
-    Router::new()
-        .fallback(not_found)
+    Router::new().fallback(not_found)
 }
 
 async fn not_found(viewer: Viewer) -> Response {

@@ -237,6 +237,9 @@ impl Layers {
             }
             return;
         };
+        if let ("console.enable", Value::Boolean(on)) = (key, &value) {
+            value = Value::String(on.to_string());
+        }
         let unit = Unit::of(key).filter(|_| place.is_integer());
         if let (Some(_), Value::String(text)) = (unit, &value) {
             return self.lay_text(key, text, origin);

@@ -3,6 +3,7 @@
 //! Promise: a key nobody knows is an error with a suggestion, a value that cannot work says why and what
 //! to do, and every value knows where it came from. Nothing else in the broker reads the environment.
 
+mod console;
 mod error;
 mod kafka_names;
 mod layers;
@@ -17,6 +18,7 @@ mod services;
 #[cfg(test)]
 mod written_tests;
 
+pub use console::ConsoleConfig;
 pub use error::ConfigError;
 pub use kafka_names::SECTION as KAFKA_NAMES;
 pub use layers::{Loaded, OverlayError, Overrides, load, load_all, overlay, texts};

@@ -11,6 +11,7 @@ pub struct Raw {
     pub kafka: Kafka,
     pub topics: Topics,
     pub admin: Admin,
+    pub console: super::console::Console,
     pub rpc: Rpc,
     pub tls: Tls,
     pub auth: Auth,

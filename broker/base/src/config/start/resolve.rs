@@ -1,5 +1,6 @@
 //! Turns the settings as written into plain values, checked against each other.
 
+use super::console::ConsoleConfig;
 use super::error::ConfigError;
 use super::ranges::check_ranges;
 use super::raw::{self, Listener, Raw, Topics};
@@ -24,6 +25,7 @@ pub struct Config {
     pub rpc_learner_bytes_per_second: u64,
     pub rpc: RpcSecurity,
     pub admin: AdminConfig,
+    pub console: ConsoleConfig,
     /// Absent: nothing is encrypted.
     pub tls: Option<TlsFiles>,
     pub auth: AuthConfig,
@@ -239,6 +241,7 @@ impl TryFrom<Raw> for Config {
             rpc_learner_bytes_per_second: raw.rpc.learner_bytes_per_second,
             rpc,
             admin,
+            console: ConsoleConfig::try_from(raw.console)?,
             tls,
             auth,
             group: group(&raw.group),
@@ -288,6 +291,11 @@ impl Config {
     /// Whether any listener asks who connects.
     pub fn asks(&self) -> bool {
         self.listeners().any(|l| l.terms.asks())
+    }
+
+    /// Whether any client has to log in or is subject to ACLs, or could log in.
+    pub fn is_secured(&self) -> bool {
+        self.asks() || self.auth.acls != security::Acls::Off
     }
 
     /// The Kafka listeners, then the ZooKeeper listener, then the S3 listener.

@@ -32,6 +32,12 @@ pub async fn readiness(admin_port: u16) -> Readiness {
     }
 }
 
+/// Older builds, and clusters that they created, have no console.
+pub async fn has_console(admin_port: u16) -> bool {
+    let answer = timeout(PATIENCE, get(&local(admin_port), "/console")).await;
+    matches!(answer, Ok(Ok(answer)) if answer.starts_with("HTTP/1.1 303"))
+}
+
 async fn get(address: &str, path: &str) -> io::Result<String> {
     let mut socket = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");

@@ -57,6 +57,8 @@ pub struct Options {
 struct Up {
     #[serde(flatten)]
     status: Status,
+    /// The URL of the first broker's web console, if it has one.
+    console: Option<String>,
     next: Vec<String>,
     /// For Java and Kafka's own tools, if the cluster is closed.
     client_properties: Option<String>,
@@ -72,7 +74,9 @@ impl Shown for Up {
         let zookeeper = zookeeper.map_or_else(String::new, |all| format!("zookeeper: {all}\n"));
         let s3 = self.status.s3.as_ref();
         let s3 = s3.map_or_else(String::new, |all| format!("s3: {all}\n"));
-        format!("{table}\nbootstrap: {bootstrap}\n{zookeeper}{s3}{java}try:\n{next}")
+        let console = self.console.as_ref();
+        let console = console.map_or_else(String::new, |url| format!("console: {url}\n"));
+        format!("{table}\nbootstrap: {bootstrap}\n{zookeeper}{s3}{console}{java}try:\n{next}")
     }
 }
 
@@ -182,9 +186,18 @@ async fn came_up(home: &Home, cluster: &Cluster) -> Result<Up, Failure> {
     let admin = file(&home.admin())?;
     Ok(Up {
         status: status::of(home, cluster).await,
+        console: console_url(cluster).await,
         next: next(home, cluster, admin.as_deref()),
         client_properties: file(&home.client_properties())?,
     })
+}
+
+async fn console_url(cluster: &Cluster) -> Option<String> {
+    let port = cluster.nodes.first()?.ports.admin;
+    // The admin port accepts plain HTTP from this machine, but a client certificate needs TLS.
+    let scheme = if cluster.secure { "https" } else { "http" };
+    let url = format!("{scheme}://{}/console/", super::layout::local(port));
+    super::probe::has_console(port).await.then_some(url)
 }
 
 /// Refuses options for a new cluster that an existing one does not match.

@@ -1,0 +1,226 @@
+//! A viewer of the console, and the cluster as that viewer may use it.
+
+use crate::access::{Asker, Kind, Operation, Principal, Resource};
+use crate::authorizer::{Authorizer, Requester};
+use crate::cluster::Cluster;
+use crate::config::live::Live;
+use crate::config::start::{ClientCertificates, Config};
+use crate::internal::{InternalCaller, InternalClients};
+use crate::operator::Control;
+use crate::tls::Subject;
+use logd_client::{ClientBuilder, Dialer, coordination};
+use logd_console::{Account, BackendError, Gateway, ObjectPage, ObjectQuery, Reply};
+use logd_proto::scram::{Keys, Mechanism};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+const SERVICE: &str = "console";
+
+/// Names the console in the audit log, as its internal Kafka connections do.
+pub(super) const LISTENER: &str = "logd:console";
+
+/// Makes the dialer by which a viewer reaches the tree.
+pub type TreeDialer = Box<dyn Fn(&Principal, &Credential, SocketAddr) -> Dialer + Send + Sync>;
+
+/// The parts of the broker that the console uses.
+pub struct ConsoleParts {
+    pub cluster: Arc<Cluster>,
+    pub settings: Live,
+    pub authorizer: Arc<Authorizer>,
+    pub operator: Control,
+    pub clients: InternalClients,
+    /// `None` unless `zookeeper.listen` is set.
+    pub tree: Option<TreeDialer>,
+    #[cfg(feature = "s3")]
+    pub objects: Arc<dyn logd_s3::store::ObjectStore>,
+}
+
+/// How a viewer has proved its principal.
+pub enum Credential {
+    Anonymous,
+    Certificate(Subject),
+    /// The keys that the password matched.
+    Password(Mechanism, Keys),
+}
+
+/// A listener that requires a certificate accepts no password on its own, so neither does the console.
+pub(super) fn password_mechanisms(config: &Config) -> Vec<Mechanism> {
+    let is_offered = |mechanism: &Mechanism| {
+        config.listeners().any(|listener| {
+            listener.terms.client_certificates != ClientCertificates::Required
+                && listener.terms.mechanisms.contains(mechanism)
+        })
+    };
+    Mechanism::ALL.into_iter().filter(is_offered).collect()
+}
+
+pub(super) fn accepts_certificates(config: &Config) -> bool {
+    let mut listeners = config.listeners();
+    listeners.any(|listener| listener.terms.client_certificates != ClientCertificates::None)
+}
+
+pub(super) fn certificate_owner(config: &Config, subject: &Subject) -> Option<Principal> {
+    let rules = &config.auth.certificate_rules;
+    let owner = rules.principal(&subject.name, &subject.legacy_name);
+    owner.filter(|_| accepts_certificates(config))
+}
+
+pub(super) struct ConsoleAccount {
+    pub parts: Arc<ConsoleParts>,
+    pub principal: Principal,
+    pub credential: Credential,
+}
+
+impl Account for ConsoleAccount {
+    fn principal(&self) -> &str {
+        self.principal.as_str()
+    }
+
+    fn is_valid(&self) -> bool {
+        let settings = self.parts.settings.now();
+        let config = &settings.config;
+        match &self.credential {
+            // Beyond loopback, anonymous access needs `node.insecure` here as on every other port.
+            Credential::Anonymous => !config.is_secured() && !config.admin.probes_only,
+            Credential::Certificate(subject) => {
+                certificate_owner(config, subject).as_ref() == Some(&self.principal)
+            }
+            Credential::Password(mechanism, keys) => {
+                let users = &self.parts.cluster.view().users;
+                password_mechanisms(config).contains(mechanism)
+                    && users.keys(self.principal.name(), *mechanism).as_ref() == Some(keys)
+            }
+        }
+    }
+
+    fn at(self: Arc<Self>, address: SocketAddr) -> Arc<dyn Gateway> {
+        Arc::new(ConsoleGateway {
+            account: self,
+            address,
+        })
+    }
+}
+
+struct ConsoleGateway {
+    account: Arc<ConsoleAccount>,
+    address: SocketAddr,
+}
+
+impl ConsoleGateway {
+    fn requester(&self, api: &'static str) -> Requester<'_> {
+        Requester {
+            principal: &self.account.principal,
+            peer: self.address,
+            listener: LISTENER,
+            client_id: "logd-console",
+            api,
+        }
+    }
+
+    fn denied(&self, permission: &str) -> BackendError {
+        let principal = &self.account.principal;
+        BackendError::Denied(format!("{principal} needs the permission {permission}"))
+    }
+}
+
+impl Gateway for ConsoleGateway {
+    fn client(&self) -> ClientBuilder {
+        let principal = self.account.principal.clone();
+        let caller = InternalCaller::on_behalf_of(SERVICE, principal, self.address);
+        self.account.parts.clients.client(caller)
+    }
+
+    fn tree(&self) -> Result<coordination::SessionBuilder, BackendError> {
+        let account = &self.account;
+        let disabled = || BackendError::NotFound("this broker has no zookeeper.listen".into());
+        let dialer = account.parts.tree.as_ref().ok_or_else(disabled)?;
+        let dialer = dialer(&account.principal, &account.credential, self.address);
+        Ok(coordination::Session::builder(["the tree"]).dialer(dialer))
+    }
+
+    fn permits(
+        &self,
+        operation: logd_client::Operation,
+        kind: logd_client::ResourceKind,
+        name: &str,
+    ) -> bool {
+        let (Some(operation), Some(kind)) = (
+            Operation::from_code(operation as i8),
+            Kind::from_code(kind as i8),
+        ) else {
+            return false;
+        };
+        let resource = match kind {
+            Kind::Cluster => Resource::CLUSTER,
+            _ => Resource { kind, name },
+        };
+        let asker = Asker {
+            principal: &self.account.principal,
+            host: self.address.ip(),
+        };
+        let authorizer = &self.account.parts.authorizer;
+        authorizer.permits(asker, operation, resource)
+    }
+
+    fn authorize_describe(&self, api: &'static str) -> Result<(), BackendError> {
+        let needed = [(Operation::Describe, Resource::CLUSTER)];
+        let authorizer = &self.account.parts.authorizer;
+        match authorizer.authorize_any(self.requester(api), &needed) {
+            true => Ok(()),
+            false => Err(self.denied("Describe on the cluster")),
+        }
+    }
+
+    #[cfg(feature = "s3")]
+    fn objects(&self, query: ObjectQuery) -> Reply<'_, ObjectPage> {
+        use crate::access::Namespace;
+        use logd_s3::store::{ListQuery, StoreError};
+        Box::pin(async move {
+            let (parts, bucket) = (&self.account.parts, query.bucket.as_str());
+            if !logd_s3::is_bucket_name(bucket) {
+                return Err(BackendError::NotFound(StoreError::NoSuchBucket.to_string()));
+            }
+            let (requester, needed) = (self.requester("ListObjects"), Operation::Read);
+            if !parts
+                .authorizer
+                .authorize_path(requester, needed, Namespace::BUCKET, bucket)
+            {
+                return Err(self.denied(&format!("{needed:?} on the bucket {bucket}")));
+            }
+            let listing = ListQuery {
+                prefix: query.prefix,
+                delimiter: query.delimiter,
+                after: query.after,
+                limit: query.limit,
+            };
+            let page = parts.objects.list(bucket, listing).await;
+            let page = page.map_err(|error| match error {
+                StoreError::NoSuchBucket => BackendError::NotFound(error.to_string()),
+                _ => BackendError::Unavailable(error.to_string()),
+            })?;
+            let objects = page.entries.into_iter();
+            let objects = objects.map(|object| logd_console::ObjectEntry {
+                key: object.key,
+                size: object.size,
+                modified_ms: object.modified_ms,
+                etag: object.etag,
+            });
+            Ok(ObjectPage {
+                objects: objects.collect(),
+                common_prefixes: page.common_prefixes,
+                next: page.next,
+            })
+        })
+    }
+
+    #[cfg(not(feature = "s3"))]
+    fn objects(&self, _: ObjectQuery) -> Reply<'_, ObjectPage> {
+        without_s3()
+    }
+}
+
+#[cfg(not(feature = "s3"))]
+pub(super) fn without_s3<T>() -> Reply<'static, T> {
+    let why = "this logd was built without the cargo feature `s3`";
+    Box::pin(async move { Err(BackendError::NotFound(why.into())) })
+}

@@ -1,0 +1,134 @@
+//! Checks the passwords and certificates that are presented to the console.
+
+use super::account::{
+    ConsoleAccount, ConsoleParts, Credential, LISTENER, certificate_owner, password_mechanisms,
+};
+use crate::access::{AUDIT, Principal, shortened};
+use crate::login::Failures;
+use crate::metrics;
+use crate::server::turned_away;
+use crate::tls::subject;
+use logd_console::{Account, BackendError};
+use parking_lot::Mutex;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Semaphore;
+use tracing::info;
+
+/// Values of the `mechanism` label of the login metric.
+const BY_PASSWORD: &str = "console-password";
+const BY_CERTIFICATE: &str = "console-x509";
+
+const PASSWORD_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct ConsoleAuthenticator {
+    parts: Arc<ConsoleParts>,
+    failures: Mutex<Failures>,
+    /// Hashing a password takes milliseconds, so one is hashed at a time.
+    hashing: Arc<Semaphore>,
+}
+
+type LoginResult = Result<Arc<dyn Account>, BackendError>;
+
+impl ConsoleAuthenticator {
+    pub fn new(parts: Arc<ConsoleParts>) -> Self {
+        Self {
+            parts,
+            failures: Mutex::default(),
+            hashing: Arc::new(Semaphore::new(1)),
+        }
+    }
+
+    pub fn anonymous(&self) -> Option<Arc<dyn Account>> {
+        let account = self.account(Principal::anonymous(), Credential::Anonymous);
+        account.is_valid().then_some(account)
+    }
+
+    pub async fn by_password(
+        &self,
+        user: String,
+        password: String,
+        peer: SocketAddr,
+    ) -> LoginResult {
+        if let Some(credential) = self.verify(user.clone(), password).await? {
+            return Ok(self.admit(Principal::user(&user), credential, peer, BY_PASSWORD));
+        }
+        metrics::logged_in(BY_PASSWORD, false);
+        let reason = format!(
+            "{:?} did not log in: user or password is wrong",
+            shortened(&user)
+        );
+        turned_away(peer, LISTENER, &reason);
+        let usual = self.parts.settings.now().config.auth.failure_delay;
+        let delay = self.failures.lock().note(peer.ip(), usual, Instant::now());
+        tokio::time::sleep(delay).await;
+        Err(BackendError::Denied(
+            "The user or password is wrong.".into(),
+        ))
+    }
+
+    pub fn by_certificate(&self, certificate: &[u8], peer: SocketAddr) -> LoginResult {
+        let settings = self.parts.settings.now();
+        let with_owner = |subject| Some((certificate_owner(&settings.config, &subject)?, subject));
+        let Some((owner, subject)) = subject(certificate).and_then(with_owner) else {
+            metrics::logged_in(BY_CERTIFICATE, false);
+            let reason = "no listener accepts certificates, or no rule of auth.certificate_rules fits this one";
+            turned_away(peer, LISTENER, reason);
+            return Err(BackendError::Denied(format!(
+                "The certificate cannot log in: {reason}."
+            )));
+        };
+        Ok(self.admit(
+            owner,
+            Credential::Certificate(subject),
+            peer,
+            BY_CERTIFICATE,
+        ))
+    }
+
+    async fn verify(
+        &self,
+        user: String,
+        password: String,
+    ) -> Result<Option<Credential>, BackendError> {
+        let turn = self.hashing.clone().acquire_owned();
+        let Ok(Ok(turn)) = tokio::time::timeout(PASSWORD_QUEUE_TIMEOUT, turn).await else {
+            let why = "Too many passwords are waiting to be checked. Try again.";
+            return Err(BackendError::Unavailable(why.into()));
+        };
+        let users = self.parts.cluster.view().users.clone();
+        let mechanisms = password_mechanisms(&self.parts.settings.now().config);
+        let check = tokio::task::spawn_blocking(move || {
+            // Held by the thread, which goes on if the browser disconnects.
+            let _turn = turn;
+            let mechanism = users.verify_password(&user, password.as_bytes(), &mechanisms)?;
+            Some(Credential::Password(
+                mechanism,
+                users.keys(&user, mechanism)?,
+            ))
+        });
+        Ok(check.await.ok().flatten())
+    }
+
+    fn admit(
+        &self,
+        principal: Principal,
+        credential: Credential,
+        peer: SocketAddr,
+        mechanism: &str,
+    ) -> Arc<dyn Account> {
+        metrics::logged_in(mechanism, true);
+        let name = shortened(principal.as_str());
+        info!(target: AUDIT, principal = name, %peer, listener = LISTENER, mechanism, "logged in");
+        self.account(principal, credential)
+    }
+
+    fn account(&self, principal: Principal, credential: Credential) -> Arc<dyn Account> {
+        Arc::new(ConsoleAccount {
+            parts: self.parts.clone(),
+            principal,
+            credential,
+        })
+    }
+}
