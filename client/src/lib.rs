@@ -55,6 +55,9 @@ pub mod coordination;
 #[doc(hidden)]
 pub mod display;
 pub mod error;
+#[cfg(feature = "display")]
+#[doc(hidden)]
+pub mod inspect;
 
 mod connection;
 mod dialer;

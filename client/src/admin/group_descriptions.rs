@@ -5,6 +5,7 @@ use std::fmt;
 use logd_proto::messages::consumer_group_describe_response::Assignment;
 use logd_proto::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, ListGroupsRequest,
+    consumer_group_describe_response, describe_groups_response,
 };
 use logd_proto::{ErrorCode, message};
 
@@ -193,7 +194,7 @@ impl Admin {
         Ok(groups)
     }
 
-    async fn list_groups_of(
+    pub(crate) async fn list_groups_of(
         &self,
         broker: &BrokerInfo,
     ) -> Result<Vec<TypedGroupListing>, AdminError> {
@@ -279,25 +280,7 @@ impl Admin {
             return Ok(None);
         }
         AdminError::check(&subject, group.error_code, group.error_message.as_deref())?;
-        let members = group.members.into_iter().map(|member| MemberDetails {
-            id: member.member_id.into_string(),
-            instance_id: member.instance_id.map(|id| id.into_string()),
-            client_id: member.client_id.into_string(),
-            host: member.client_host.into_string(),
-            epoch: Some(member.member_epoch),
-            assigned: sorted_partitions(&member.assignment),
-            target: Some(sorted_partitions(&member.target_assignment)),
-        });
-        Ok(Some(GroupDetails {
-            group_type: GroupType::Consumer,
-            state: group.group_state.into_string(),
-            protocol_type: "consumer".to_owned(),
-            assignor: group.assignor_name.into_string(),
-            group_epoch: Some(group.group_epoch),
-            assignment_epoch: Some(group.assignment_epoch),
-            members: members.collect(),
-            ..GroupDetails::default()
-        }))
+        Ok(Some(consumer_details(group)))
     }
 
     /// `None` if there is no such classic group.
@@ -323,26 +306,56 @@ impl Admin {
         if group.group_state.as_str() == DEAD {
             return Ok(None);
         }
-        let members = group.members.into_iter().map(|member| MemberDetails {
-            id: member.member_id.into_string(),
-            instance_id: member.group_instance_id.map(|id| id.into_string()),
-            client_id: member.client_id.into_string(),
-            host: member.client_host.into_string(),
-            // Other protocol types, such as Kafka Connect's, have their own assignment formats.
-            assigned: assignment::decode_assignment(member.member_assignment)
-                .iter()
-                .flatten()
-                .map(|(topic, index)| (topic.to_string(), *index))
-                .collect(),
-            ..MemberDetails::default()
-        });
-        Ok(Some(GroupDetails {
-            state: group.group_state.into_string(),
-            protocol_type: group.protocol_type.into_string(),
-            assignor: group.protocol_data.into_string(),
-            members: members.collect(),
-            ..GroupDetails::default()
-        }))
+        Ok(Some(classic_details(group)))
+    }
+}
+
+pub(crate) fn consumer_details(
+    group: consumer_group_describe_response::DescribedGroup,
+) -> GroupDetails {
+    let members = group.members.into_iter().map(|member| MemberDetails {
+        id: member.member_id.into_string(),
+        instance_id: member.instance_id.map(|id| id.into_string()),
+        client_id: member.client_id.into_string(),
+        host: member.client_host.into_string(),
+        epoch: Some(member.member_epoch),
+        assigned: sorted_partitions(&member.assignment),
+        target: Some(sorted_partitions(&member.target_assignment)),
+    });
+    GroupDetails {
+        id: group.group_id.into_string(),
+        group_type: GroupType::Consumer,
+        state: group.group_state.into_string(),
+        protocol_type: "consumer".to_owned(),
+        assignor: group.assignor_name.into_string(),
+        group_epoch: Some(group.group_epoch),
+        assignment_epoch: Some(group.assignment_epoch),
+        members: members.collect(),
+        ..GroupDetails::default()
+    }
+}
+
+pub(crate) fn classic_details(group: describe_groups_response::DescribedGroup) -> GroupDetails {
+    let members = group.members.into_iter().map(|member| MemberDetails {
+        id: member.member_id.into_string(),
+        instance_id: member.group_instance_id.map(|id| id.into_string()),
+        client_id: member.client_id.into_string(),
+        host: member.client_host.into_string(),
+        // Other protocol types, such as Kafka Connect's, have their own assignment formats.
+        assigned: assignment::decode_assignment(member.member_assignment)
+            .iter()
+            .flatten()
+            .map(|(topic, index)| (topic.to_string(), *index))
+            .collect(),
+        ..MemberDetails::default()
+    });
+    GroupDetails {
+        id: group.group_id.into_string(),
+        state: group.group_state.into_string(),
+        protocol_type: group.protocol_type.into_string(),
+        assignor: group.protocol_data.into_string(),
+        members: members.collect(),
+        ..GroupDetails::default()
     }
 }
 

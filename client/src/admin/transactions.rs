@@ -103,7 +103,7 @@ impl Admin {
         Ok(all)
     }
 
-    async fn list_transactions_of(
+    pub(crate) async fn list_transactions_of(
         &self,
         broker: &BrokerInfo,
     ) -> Result<Vec<TransactionListing>, AdminError> {

@@ -259,7 +259,7 @@ impl Room {
 
 /// The aborted transactions that an answer names, while its batches are read in order.
 #[derive(Debug)]
-struct Aborted {
+pub(crate) struct Aborted {
     /// By their first offsets.
     coming: Peekable<IntoIter<AbortedTransaction>>,
     /// Producers whose transaction has begun.
@@ -267,7 +267,7 @@ struct Aborted {
 }
 
 impl Aborted {
-    fn new(named: Option<Vec<AbortedTransaction>>) -> Aborted {
+    pub fn new(named: Option<Vec<AbortedTransaction>>) -> Aborted {
         let mut named = named.unwrap_or_default();
         named.sort_by_key(|aborted| aborted.first_offset);
         Aborted {
@@ -277,7 +277,7 @@ impl Aborted {
     }
 
     /// Whether the next batch has something for users.
-    fn shows(&mut self, next: &BatchHeader) -> bool {
+    pub fn shows(&mut self, next: &BatchHeader) -> bool {
         let begins = |aborted: &AbortedTransaction| aborted.first_offset <= next.last_offset();
         while let Some(aborted) = self.coming.next_if(begins) {
             self.begun.insert(aborted.producer_id);

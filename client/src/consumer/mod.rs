@@ -2,11 +2,11 @@
 //! of their records are processed.
 
 pub(crate) mod ack;
+pub(crate) mod fetch;
 pub(crate) mod group;
 
 mod builder;
 mod errands;
-mod fetch;
 mod fetcher;
 mod options;
 mod partition;

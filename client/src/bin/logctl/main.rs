@@ -22,7 +22,6 @@ mod output;
 mod password;
 mod profile;
 mod signals;
-mod times;
 mod usage;
 
 mod topic;
@@ -66,6 +65,8 @@ mod ca;
 mod dev;
 
 use std::process::ExitCode;
+
+use logd_client::inspect::times;
 
 use cli::{Cli, Command};
 use context::Context;

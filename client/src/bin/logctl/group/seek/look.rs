@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use logd_client::error::{ConsumeError, MetadataError};
+use logd_client::inspect::destination::Destination;
+use logd_client::inspect::reset::{Log, Row, Wanted};
 use logd_client::{Admin, OffsetAt};
 
 use super::super::describe;
 use super::super::narrow::Narrow;
-use super::destination::Destination;
-use super::plan::{Log, Row, Wanted};
 use super::saved::Offsets;
 use crate::failure::Failure;
 use crate::lookup;
@@ -24,11 +24,7 @@ pub enum Target {
 impl Target {
     fn of(&self, key: &(String, i32), since: &Offsets) -> Wanted {
         match self {
-            Target::Alike(Destination::Start) => Wanted::Start,
-            Target::Alike(Destination::End) => Wanted::End,
-            Target::Alike(Destination::At(offset)) => Wanted::At(*offset),
-            Target::Alike(Destination::By(count)) => Wanted::By(*count),
-            Target::Alike(Destination::Time(_)) => Wanted::Since(since.get(key).copied()),
+            Target::Alike(destination) => Wanted::new(*destination, since.get(key).copied()),
             // Only partitions with an offset are looked at.
             Target::Each(offsets) => offsets.get(key).map_or(Wanted::By(0), |at| Wanted::At(*at)),
         }

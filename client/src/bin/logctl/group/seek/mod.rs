@@ -3,7 +3,6 @@
 //! Promise: without `--execute` nothing changes. With it, all partitions are moved at once, or the output names those
 //! that were not. A group with members is never moved.
 
-mod destination;
 mod look;
 mod plan;
 mod rows;
@@ -11,6 +10,8 @@ mod saved;
 
 use clap::Args;
 use logd_client::error::{AdminError, RefusedOffset};
+use logd_client::inspect::destination::Destination;
+use logd_client::inspect::reset::Row;
 use logd_client::{Admin, CommittedOffset, GroupDescription};
 
 use super::narrow::Narrow;
@@ -21,9 +22,8 @@ use crate::lookup;
 use crate::output::count;
 use crate::signals::Signals;
 use crate::times;
-use destination::Destination;
 use look::Target;
-use plan::{Plan, Row};
+use plan::Plan;
 use saved::Exported;
 
 #[derive(Debug, Args)]

@@ -1,62 +1,13 @@
-//! Where each partition would go, and what that means for its records. Pure.
-//!
-//! Promise: an offset is never outside of what the log holds, where a consumer would not find it and begin where it
-//! pleases; if another one was asked for, the row says so.
+//! The plan of `logctl group seek`, and its output.
 
 use std::collections::BTreeMap;
 
-use logd_client::CommittedOffset;
 use logd_client::error::RefusedOffset;
+use logd_client::inspect::reset::{Row, Status};
 use serde::Serialize;
 
 use super::saved::Offsets;
 use crate::output::{Shown, Table, or_dash};
-
-/// What a partition holds: `start..end`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Log {
-    pub start: i64,
-    pub end: i64,
-}
-
-/// What is asked for in one partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
-    Start,
-    End,
-    At(i64),
-    By(i64),
-    /// The first record of a time; none if all are older.
-    Since(Option<i64>),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Status {
-    Planned,
-    Moved,
-    /// It cannot be moved; `note` says why.
-    LeftOut,
-    /// The broker refused it; `note` says why.
-    Failed,
-}
-
-/// One partition of a plan.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Row {
-    pub topic: String,
-    pub partition: i32,
-    /// Where the group is.
-    pub committed_offset: Option<i64>,
-    /// Where it would be, or is now.
-    pub new_offset: Option<i64>,
-    /// Records that it would not read. Unknown if it has committed nothing.
-    pub skipped: Option<i64>,
-    /// Records that it would read again.
-    pub repeated: Option<i64>,
-    pub status: Status,
-    pub note: Option<String>,
-}
 
 /// All of them.
 #[derive(Debug, Serialize)]
@@ -124,92 +75,11 @@ impl Shown for Plan {
     }
 }
 
-impl Row {
-    /// `log`: none if the partition does not exist.
-    pub fn new(
-        (topic, partition): (String, i32),
-        committed: Option<i64>,
-        log: Option<Log>,
-        wanted: Wanted,
-    ) -> Row {
-        let gone = || "does not exist".to_owned();
-        let found = log.ok_or_else(gone).and_then(|log| {
-            let (to, note) = log.find(committed, wanted)?;
-            Ok((log, to, note))
-        });
-        let mut row = Row {
-            topic,
-            partition,
-            committed_offset: committed,
-            new_offset: None,
-            skipped: None,
-            repeated: None,
-            status: Status::Planned,
-            note: None,
-        };
-        match found {
-            Ok((log, to, note)) => {
-                // What is no longer there can neither be skipped nor be read again.
-                let skipped = |from: i64| (to - from.max(log.start)).max(0);
-                let repeated = |from: i64| (from.min(log.end) - to).max(0);
-                row.new_offset = Some(to);
-                row.skipped = committed.map(skipped);
-                row.repeated = committed.map(repeated);
-                row.note = note;
-            }
-            Err(why) => {
-                row.status = Status::LeftOut;
-                row.note = Some(format!("left out: {why}"));
-            }
-        }
-        row
-    }
-
-    /// What the group is to commit.
-    pub fn commit(&self) -> Option<CommittedOffset> {
-        Some(CommittedOffset {
-            topic: self.topic.clone(),
-            partition: self.partition,
-            offset: self.new_offset?,
-            metadata: String::new(),
-        })
-    }
-}
-
-impl Log {
-    /// An offset, and what is to be said about it; or why there is none.
-    fn find(self, committed: Option<i64>, wanted: Wanted) -> Result<(i64, Option<String>), String> {
-        match wanted {
-            Wanted::Start => Ok((self.start, None)),
-            Wanted::End => Ok((self.end, None)),
-            Wanted::At(offset) => Ok(self.keep(offset)),
-            Wanted::By(count) => match committed {
-                Some(from) => Ok(self.keep(from.saturating_add(count))),
-                None => Err("nothing is committed from which to count".to_owned()),
-            },
-            Wanted::Since(Some(offset)) => Ok((self.keep(offset).0, None)),
-            Wanted::Since(None) => Ok((self.end, Some("all records are older".to_owned()))),
-        }
-    }
-
-    fn keep(self, offset: i64) -> (i64, Option<String>) {
-        let Log { start, end } = self;
-        if offset < start {
-            let note = format!("the log begins at {start}, {offset} is not there");
-            (start, Some(note))
-        } else if offset > end {
-            let note = format!("the log ends at {end}, {offset} is not there yet");
-            (end, Some(note))
-        } else {
-            (offset, None)
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::output::json;
+    use logd_client::inspect::reset::{Log, Wanted};
 
     const LOG: Option<Log> = Some(Log {
         start: 100,

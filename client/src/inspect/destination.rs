@@ -1,10 +1,12 @@
 //! Where a group is to go, as somebody writes it: `start`, `end`, `OFFSET`, `+N`, `-N` or a time.
 //!
-//! Not here: what that is in a partition ([`super::plan`]).
+//! Not here: what that is in a partition ([`super::reset`]).
 
 use std::str::FromStr;
 
-use crate::times;
+use jiff::Zoned;
+
+use super::times;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Destination {
@@ -22,6 +24,13 @@ impl FromStr for Destination {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Destination, String> {
+        Destination::parse(text, &Zoned::now())
+    }
+}
+
+impl Destination {
+    /// Relative times count from `now`, and times without an offset are in its zone.
+    pub fn parse(text: &str, now: &Zoned) -> Result<Destination, String> {
         match text {
             "start" | "beginning" | "earliest" => return Ok(Destination::Start),
             "end" | "latest" => return Ok(Destination::End),
@@ -36,7 +45,7 @@ impl FromStr for Destination {
                 false => Destination::By(number),
             });
         }
-        let at = times::milliseconds(text);
+        let at = times::read(text, now);
         at.map(Destination::Time).map_err(|why| {
             format!("expected start, end, an offset, +N or -N records from where the group is, or a time: {why}")
         })

@@ -1,0 +1,243 @@
+//! Groups, transactions and offsets of the whole cluster, with a fixed number of requests per broker.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use logd_proto::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use logd_proto::messages::{
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, OffsetFetchRequest,
+};
+use logd_proto::{ErrorCode, StrBytes, message};
+
+use crate::admin::group_descriptions::{
+    GroupDetails, GroupType, TypedGroupListing, classic_details, consumer_details,
+};
+use crate::admin::transactions::TransactionListing;
+use crate::admin::{Admin, CommittedOffset};
+use crate::cluster::{BrokerInfo, Purpose, TopicInfo, cap};
+use crate::error::{AdminError, MetadataError, RequestError};
+use crate::offsets::{OffsetAt, ask_leader};
+
+/// The last version of OffsetFetch that names topics. It takes many groups.
+const OFFSET_FETCH_MANY: i16 = 9;
+
+/// What the brokers that responded know.
+#[derive(Debug)]
+pub struct Survey<T> {
+    pub items: Vec<T>,
+    /// The other brokers, by id.
+    pub failures: Vec<(i32, AdminError)>,
+}
+
+/// A group with its offsets and members.
+#[derive(Debug)]
+pub struct GroupSurvey {
+    pub listing: TypedGroupListing,
+    pub coordinator: i32,
+    pub offsets: Result<Vec<CommittedOffset>, ErrorCode>,
+    pub details: Result<GroupDetails, ErrorCode>,
+}
+
+/// Offsets by topic and partition. `None` means that all records are older than the requested time.
+pub type Offsets = HashMap<(String, i32), Result<Option<i64>, AdminError>>;
+
+/// Limits a request to one broker.
+pub(super) async fn limited<T, E: From<RequestError>>(
+    broker: i32,
+    api: &'static str,
+    after: Duration,
+    request: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let result = tokio::time::timeout(after, Box::pin(request)).await;
+    result.unwrap_or_else(|_| {
+        let addr = format!("broker {broker}").into();
+        Err(RequestError::Timeout { addr, api, after }.into())
+    })
+}
+
+async fn survey<T, F: Future<Output = Result<Vec<T>, AdminError>>>(
+    admin: &Admin,
+    api: &'static str,
+    timeout: Duration,
+    ask: impl Fn(BrokerInfo) -> F,
+) -> Survey<T> {
+    let brokers = admin.cluster.brokers();
+    let mut requests = Vec::new();
+    for broker in &brokers {
+        requests.push(limited(broker.id, api, timeout, ask(broker.clone())));
+    }
+    let (mut items, mut failures) = (Vec::new(), Vec::new());
+    for (result, broker) in join_all(requests).await.into_iter().zip(brokers) {
+        match result {
+            Ok(found) => items.extend(found),
+            Err(error) => failures.push((broker.id, error)),
+        }
+    }
+    Survey { items, failures }
+}
+
+/// Lists the transactional ids on the brokers of the last metadata response.
+pub async fn transactions(admin: &Admin, timeout: Duration) -> Survey<TransactionListing> {
+    let ask = |broker| async move { admin.list_transactions_of(&broker).await };
+    survey(admin, "ListTransactions", timeout, ask).await
+}
+
+/// Lists the groups on the brokers of the last metadata response.
+pub async fn groups(admin: &Admin, timeout: Duration) -> Survey<GroupSurvey> {
+    survey(admin, "ListGroups", timeout, |broker| {
+        groups_of(admin, broker)
+    })
+    .await
+}
+
+async fn groups_of(admin: &Admin, broker: BrokerInfo) -> Result<Vec<GroupSurvey>, AdminError> {
+    let listed = admin.list_groups_of(&broker).await?;
+    if listed.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut offsets = committed_offsets(admin, broker.id, &listed).await?;
+    let mut details = members(admin, broker.id, &listed).await?;
+    let groups = listed.into_iter().map(|listing| GroupSurvey {
+        coordinator: broker.id,
+        offsets: (offsets.remove(&listing.listing.id)).unwrap_or(Ok(Vec::new())),
+        details: (details.remove(&listing.listing.id)).unwrap_or(Ok(GroupDetails::default())),
+        listing,
+    });
+    Ok(groups.collect())
+}
+
+type ByGroup<T> = HashMap<String, Result<T, ErrorCode>>;
+
+fn check(code: i16) -> Result<(), ErrorCode> {
+    match ErrorCode::from_code(code) {
+        ErrorCode::None => Ok(()),
+        code => Err(code),
+    }
+}
+
+async fn committed_offsets(
+    admin: &Admin,
+    broker: i32,
+    listed: &[TypedGroupListing],
+) -> Result<ByGroup<Vec<CommittedOffset>>, RequestError> {
+    let groups = listed.iter().map(|group| {
+        message!(OffsetFetchRequestGroup {
+            group_id: group.listing.id.as_str().into(),
+            member_epoch: -1,
+            topics: None,
+        })
+    });
+    let request = message!(OffsetFetchRequest {
+        groups: groups.collect()
+    });
+    let connection = admin.cluster.connection(broker, Purpose::General).await?;
+    let timeout = admin.cluster.settings.request_timeout;
+    let response = connection.call(&request, OFFSET_FETCH_MANY, timeout);
+    let groups = response.await?.groups.into_iter().map(|group| {
+        let (mut offsets, mut result) = (Vec::new(), check(group.error_code));
+        for topic in &group.topics {
+            for partition in &topic.partitions {
+                result = result.and(check(partition.error_code));
+                if partition.committed_offset >= 0 {
+                    offsets.push(CommittedOffset {
+                        topic: topic.name.to_string(),
+                        partition: partition.partition_index,
+                        offset: partition.committed_offset,
+                        metadata: String::new(),
+                    });
+                }
+            }
+        }
+        (group.group_id.into_string(), result.map(|()| offsets))
+    });
+    Ok(groups.collect())
+}
+
+/// Describes the groups that are not empty.
+async fn members(
+    admin: &Admin,
+    broker: i32,
+    listed: &[TypedGroupListing],
+) -> Result<ByGroup<GroupDetails>, RequestError> {
+    let (mut classic, mut consumer) = (Vec::<StrBytes>::new(), Vec::<StrBytes>::new());
+    for group in listed.iter().filter(|group| group.listing.state != "Empty") {
+        match group.group_type {
+            GroupType::Consumer => consumer.push(group.listing.id.as_str().into()),
+            _ => classic.push(group.listing.id.as_str().into()),
+        }
+    }
+    let connection = admin.cluster.connection(broker, Purpose::General).await?;
+    let timeout = admin.cluster.settings.request_timeout;
+    let mut found = HashMap::new();
+    if !classic.is_empty() {
+        let request = message!(DescribeGroupsRequest { groups: classic });
+        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        for group in response.groups {
+            let id = group.group_id.to_string();
+            found.insert(id, check(group.error_code).map(|()| classic_details(group)));
+        }
+    }
+    if !consumer.is_empty() {
+        let request = message!(ConsumerGroupDescribeRequest {
+            group_ids: consumer
+        });
+        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        for group in response.groups {
+            let id = group.group_id.to_string();
+            found.insert(
+                id,
+                check(group.error_code).map(|()| consumer_details(group)),
+            );
+        }
+    }
+    Ok(found)
+}
+
+/// Looks up an offset in each of `partitions`. Partitions that are not in `topics` get no entry.
+pub async fn offsets(
+    admin: &Admin,
+    topics: &[TopicInfo],
+    partitions: &[(String, i32)],
+    at: OffsetAt,
+    committed_only: bool,
+    timeout: Duration,
+) -> Offsets {
+    let topics: HashMap<&str, &TopicInfo> = topics.iter().map(|t| (t.name.as_str(), t)).collect();
+    let mut found = Offsets::new();
+    let mut by_leader: BTreeMap<i32, Vec<(&str, i32, OffsetAt)>> = BTreeMap::new();
+    for (topic, partition) in partitions {
+        match topics.get(&**topic).map(|info| info.leader_of(*partition)) {
+            None | Some(Err(MetadataError::UnknownPartition { .. })) => {}
+            Some(Ok(leader)) => {
+                let wanted = by_leader.entry(leader).or_default();
+                wanted.push((topic, *partition, at));
+            }
+            Some(Err(error)) => {
+                found.insert((topic.clone(), *partition), Err(error.into()));
+            }
+        }
+    }
+    let mut requests = Vec::new();
+    for (leader, wanted) in &by_leader {
+        let wanted = wanted.clone().into_iter();
+        let request = ask_leader(&admin.cluster, *leader, wanted, committed_only);
+        requests.push(limited(*leader, "ListOffsets", timeout, request));
+    }
+    for (result, wanted) in join_all(requests).await.into_iter().zip(by_leader.values()) {
+        match result {
+            Ok(answers) => found.extend(answers.into_iter().map(|answer| {
+                let offset = answer.offset.map_err(|code| AdminError::Refused {
+                    subject: format!("{}/{}", answer.topic, answer.partition),
+                    code,
+                    message: None,
+                });
+                ((answer.topic, answer.partition), offset)
+            })),
+            Err(error) => found.extend(wanted.iter().map(|(topic, partition, _)| {
+                (((*topic).to_owned(), *partition), Err(error.clone().into()))
+            })),
+        }
+    }
+    found
+}
