@@ -39,7 +39,8 @@ static ASSETS: LazyLock<Vec<Asset>> = LazyLock::new(|| {
             CSS,
             "vendor/uplot-1.6.32/uPlot.min.css",
             "layout.css",
-            "components.css"
+            "components.css",
+            "records.css"
         ),
         asset!("theme.js", JS, "theme.js"),
         asset!(
@@ -54,6 +55,7 @@ static ASSETS: LazyLock<Vec<Asset>> = LazyLock::new(|| {
             "vendor/uplot-1.6.32/uPlot.iife.min.js",
             "charts.js"
         ),
+        asset!("records.js", JS, "records.js"),
         asset!("icon.svg", SVG, "icon.svg"),
     ]
 });

@@ -47,11 +47,21 @@ struct Entry<T> {
     last: Option<(Instant, Arc<T>)>,
 }
 
-pub(crate) struct Cache<T>(Mutex<HashMap<String, Arc<Mutex<Entry<T>>>>>);
+pub(crate) struct Cache<T> {
+    entries: Mutex<HashMap<String, Arc<Mutex<Entry<T>>>>>,
+    fresh_for: Duration,
+}
 
 impl<T> Default for Cache<T> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self::fresh_for(FRESH_FOR)
+    }
+}
+
+impl<T> Cache<T> {
+    pub fn fresh_for(fresh_for: Duration) -> Self {
+        let entries = Mutex::default();
+        Self { entries, fresh_for }
     }
 }
 
@@ -70,7 +80,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
                 (state.generation, state.fetching) = (generation, None);
             } else if let Some((at, value)) = &state.last
                 && state.fetching.is_none()
-                && at.elapsed() < FRESH_FOR
+                && at.elapsed() < self.fresh_for
             {
                 let value = value.clone();
                 return Ok(Fetched { value, stale: None });
@@ -94,7 +104,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
     }
 
     fn entry(&self, key: &str) -> Arc<Mutex<Entry<T>>> {
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         if entries.len() >= KEYS_MAX && !entries.contains_key(key) {
             entries.clear();
         }
@@ -109,7 +119,7 @@ impl<T: Send + Sync + 'static> Cache<T> {
 
     /// Frees the answers that are too old to be shown.
     pub fn prune(&self) {
-        self.0.lock().retain(|_, entry| {
+        self.entries.lock().retain(|_, entry| {
             let entry = entry.lock();
             let last = entry.last.as_ref();
             entry.fetching.is_some() || last.is_some_and(|(at, _)| at.elapsed() < STALE_FOR)

@@ -1,6 +1,7 @@
 //! Login sessions, and the connections to the cluster that viewers use. Both are in memory, bounded, and expire.
 
 use crate::backend::{Account, BackendError, Gateway};
+use crate::cache::Cache;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::FutureExt;
@@ -23,6 +24,7 @@ const SESSIONS_PER_USER_MAX: usize = 32;
 
 const CLIENTS_MAX: usize = 128;
 const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+const LAGGING_GROUPS_FRESH_FOR: Duration = Duration::from_secs(15);
 const CLIENT_ID: &str = "logd-console";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -123,6 +125,8 @@ impl Sessions {
 pub(crate) struct Connections {
     pub gateway: Arc<dyn Gateway>,
     pub client: Client,
+    /// Depends on the viewer's ACLs, so it is not shared with others.
+    pub lagging_groups: Cache<minijinja::Value>,
     tree: tokio::sync::Mutex<Option<coordination::Session>>,
 }
 
@@ -133,6 +137,7 @@ impl Connections {
         Self {
             client: client.retry(RetryPolicy::until(REQUEST_TIMEOUT)).build(),
             gateway,
+            lagging_groups: Cache::fresh_for(LAGGING_GROUPS_FRESH_FOR),
             tree: None.into(),
         }
     }

@@ -144,6 +144,15 @@ impl Viewer {
         self.state.backend.record_timestamps(positions).await
     }
 
+    /// Runs `fetch` unless this viewer has a recent answer.
+    pub async fn lagging_groups(
+        &self,
+        fetch: impl Future<Output = Result<minijinja::Value, BackendError>> + Send + 'static,
+    ) -> Answer<minijinja::Value> {
+        let cache = &self.connections.lagging_groups;
+        cache.get("", self.state.generation(), fetch).await
+    }
+
     pub async fn objects(&self, query: ObjectQuery) -> Result<ObjectPage, BackendError> {
         self.connections.gateway.objects(query).await
     }

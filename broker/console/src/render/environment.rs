@@ -24,6 +24,22 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "login.html",
     "macros.html",
     "message.html",
+    "bucket.html",
+    "buckets.html",
+    "group.html",
+    "group_reset.html",
+    "groups.html",
+    "groups_macros.html",
+    "locks.html",
+    "produce.html",
+    "record.html",
+    "records.html",
+    "records_macros.html",
+    "records_tail.html",
+    "security.html",
+    "transaction.html",
+    "transactions.html",
+    "tree.html",
 ];
 
 pub(super) static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {

@@ -1,0 +1,315 @@
+//! The list of a topic's records, and the polls of its live tail.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use axum::extract::Path;
+use axum::response::Response;
+use http::StatusCode;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use logd_client::inspect::destination::Destination;
+use logd_client::{Operation, ResourceKind, TopicInfo};
+use logd_proto::record_batch::Record;
+use serde::Serialize;
+
+use super::super::payload::{Excerpt, Format, Layout, Payload};
+use super::merge::Order;
+use super::query::{self, PAGE_RECORDS, Selection};
+use super::scan::{self, Outcome, Request, Stop};
+use super::topic;
+use crate::listing::ListQuery;
+use crate::render::{self, Notices, values};
+use crate::{Viewer, format};
+
+/// The parameters of the toolbar, which links to other pages keep.
+const PARAMETERS: [&str; 6] = ["q", "partition", "from", "order", "format", "isolation"];
+
+/// How much of a record is kept, and how it is laid out.
+pub(super) struct Limits {
+    pub key_bytes: usize,
+    pub value_bytes: usize,
+    pub headers: usize,
+    pub header_bytes: usize,
+    pub layout: Layout,
+}
+
+const ROW: Limits = Limits {
+    key_bytes: 128,
+    value_bytes: 2048,
+    headers: 4,
+    header_bytes: 48,
+    layout: Layout::Inline,
+};
+
+#[derive(Debug)]
+pub(super) struct RecordExcerpt {
+    partition: i32,
+    offset: i64,
+    timestamp: i64,
+    key: Option<Excerpt>,
+    value: Option<Excerpt>,
+    headers: Vec<(Excerpt, Option<Excerpt>)>,
+    header_count: usize,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct RecordView {
+    partition: i32,
+    offset: i64,
+    timestamp: Option<i64>,
+    key: Option<Payload>,
+    value: Option<Payload>,
+    headers: Vec<(Payload, Option<Payload>)>,
+    header_count: usize,
+}
+
+impl RecordExcerpt {
+    pub fn new(partition: i32, record: &Record<'_>, limits: &Limits) -> RecordExcerpt {
+        let part = |bytes| Excerpt::new(bytes, limits.header_bytes);
+        let headers = record.headers.iter().take(limits.headers);
+        RecordExcerpt {
+            partition,
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: record.key.map(|key| Excerpt::new(key, limits.key_bytes)),
+            value: record
+                .value
+                .map(|value| Excerpt::new(value, limits.value_bytes)),
+            headers: headers.map(|h| (part(h.key), h.value.map(part))).collect(),
+            header_count: record.headers.len(),
+        }
+    }
+
+    pub fn view(&self, format: Format, limits: &Limits) -> RecordView {
+        let show = |part: &Option<Excerpt>, layout| Some(part.as_ref()?.show(format, layout));
+        let headers = self.headers.iter().map(|(name, value)| {
+            (
+                name.show(Format::Text, Layout::Inline),
+                show(value, Layout::Inline),
+            )
+        });
+        RecordView {
+            partition: self.partition,
+            offset: self.offset,
+            timestamp: Some(self.timestamp).filter(|at| *at >= 0),
+            key: show(&self.key, limits.layout),
+            value: show(&self.value, limits.layout),
+            headers: headers.collect(),
+            header_count: self.header_count,
+        }
+    }
+}
+
+fn select(query: &ListQuery, topic: &TopicInfo) -> Result<Selection, String> {
+    let now = Timestamp::now().to_zoned(TimeZone::UTC);
+    Selection::parse(query, topic::partition_count(topic), &now)
+}
+
+/// The toolbar's parameters as a query string, with one of them replaced.
+fn link(query: &ListQuery, name: &str, value: &str) -> String {
+    let kept = PARAMETERS.iter().filter(|kept| **kept != name);
+    let kept = kept.filter_map(|kept| Some((*kept, query.get(kept)?)));
+    let pairs = kept
+        .chain([(name, value)])
+        .filter(|(_, value)| !value.is_empty());
+    let mut link = form_urlencoded::Serializer::for_suffix("?".to_owned(), 1);
+    link.extend_pairs(pairs).finish()
+}
+
+async fn read(
+    viewer: &Viewer,
+    notices: &Notices,
+    topic: &TopicInfo,
+    selection: &Selection,
+    ranges: &BTreeMap<i32, Range<i64>>,
+) -> Outcome<RecordExcerpt> {
+    let filter = selection.filter.clone();
+    let select = move |partition, record: &Record<'_>| {
+        let is_match = filter.as_ref().is_none_or(|f| query::matches(f, record));
+        is_match.then(|| RecordExcerpt::new(partition, record, &ROW))
+    };
+    let request = Request {
+        topic,
+        ranges,
+        order: selection.order,
+        committed_only: selection.committed_only,
+        limit: PAGE_RECORDS,
+        select: Arc::new(select),
+    };
+    let outcome = scan::scan(&viewer.client().admin(), request).await;
+    topic::report_failures(notices, &outcome.failures);
+    if let Some(skipped) = outcome.skipped.first() {
+        notices.warn(format!("Skipped {skipped}."));
+    }
+    outcome
+}
+
+fn offset_count<'a>(ranges: impl IntoIterator<Item = &'a Range<i64>>) -> i64 {
+    ranges
+        .into_iter()
+        .map(|range| range.end - range.start)
+        .sum()
+}
+
+fn rows(query: &ListQuery, records: &[RecordExcerpt]) -> Vec<RecordView> {
+    let format = Format::parse(query.get("format"));
+    records
+        .iter()
+        .map(|record| record.view(format, &ROW))
+        .collect()
+}
+
+fn stop_reason(stop: Stop) -> String {
+    match stop {
+        Stop::Time => format!("it reached its limit of {} s", scan::TIME_MAX.as_secs()),
+        Stop::Bytes => format!(
+            "it reached its limit of {}",
+            format::bytes(scan::BYTES_MAX as u64)
+        ),
+        Stop::Busy => "this broker is busy with other scans".to_owned(),
+    }
+}
+
+pub(super) async fn page(viewer: Viewer, Path(name): Path<String>, query: ListQuery) -> Response {
+    let topic = match topic::describe(&viewer, &name).await {
+        Ok(topic) => topic,
+        Err(response) => return *response,
+    };
+    let form = BTreeMap::from(PARAMETERS.map(|name| (name, query.get(name).unwrap_or_default())));
+    let may_produce =
+        viewer.permits(Operation::Write, ResourceKind::Topic, &name) && !topic.internal;
+    let selection = match select(&query, &topic) {
+        Ok(selection) => selection,
+        Err(error) => {
+            let context = values! { name, form, may_produce, error };
+            return render::page_with_status(
+                &viewer,
+                StatusCode::BAD_REQUEST,
+                "records.html",
+                context,
+            );
+        }
+    };
+    let notices = Notices::default();
+    let time = match selection.from {
+        Some((Destination::Time(at), _)) => Some(at),
+        _ => None,
+    };
+    let (partitions, committed_only) = (selection.partitions.clone(), selection.committed_only);
+    let logs = topic::logs(
+        &viewer,
+        &notices,
+        &topic,
+        partitions.clone(),
+        committed_only,
+        time,
+    )
+    .await;
+    let ranges = logs
+        .iter()
+        .map(|(index, log)| (*index, selection.range(*index, &log.offsets, log.at_time)));
+    let ranges: BTreeMap<_, _> = ranges.collect();
+    let outcome = read(&viewer, &notices, &topic, &selection, &ranges).await;
+
+    let is_newest_first = selection.order == Order::NewestFirst;
+    let remaining = offset_count(outcome.remaining.values());
+    let positions = outcome.remaining.iter().map(|(index, range)| {
+        (
+            *index,
+            if is_newest_first {
+                range.end
+            } else {
+                range.start
+            },
+        )
+    });
+    let positions: BTreeMap<_, _> = positions.collect();
+    let next = (remaining > 0).then(|| link(&query, "cursor", &selection.cursor_with(&positions)));
+    let may_read = !outcome
+        .failures
+        .iter()
+        .any(|(_, error)| render::SourceError::is_denied(error));
+    let is_first_page = selection.cursor.is_empty();
+    let tail =
+        (may_read && is_newest_first && is_first_page && selection.from.is_none()).then(|| {
+            let ends = logs.iter().map(|(index, log)| (*index, log.offsets.end));
+            link(&query, "cursor", &selection.cursor_with(&ends.collect()))
+        });
+    let count = topic::partition_count(&topic);
+    let is_limited = form["partition"].is_empty() && partitions.end < count;
+    let context = values! {
+        name, form, may_produce, may_read, notices, next, tail, remaining, is_newest_first,
+        rows => rows(&query, &outcome.records),
+        first => (!is_first_page).then(|| link(&query, "cursor", "")),
+        scanned => offset_count(ranges.values()) - remaining,
+        scanned_bytes => outcome.bytes,
+        stopped => outcome.stop.map(stop_reason),
+        positions => outcome.stop.map(|_| Vec::from_iter(positions)),
+        is_complete => outcome.failures.is_empty() && logs.len() == partitions.len(),
+        is_empty => offset_count(logs.values().map(|log| &log.offsets)) == 0,
+        limited_to => is_limited.then_some((partitions.end, count)),
+        command => selection.command(&name, count),
+    };
+    render::page(&viewer, "records.html", context)
+}
+
+/// The newest records after `cursor`. If more have arrived than a page holds, the older ones are skipped and counted.
+pub(super) async fn tail(viewer: Viewer, Path(name): Path<String>, query: ListQuery) -> Response {
+    let topic = match topic::describe(&viewer, &name).await {
+        Ok(topic) => topic,
+        Err(response) => return *response,
+    };
+    let selection = match select(&query, &topic) {
+        Ok(selection) => Selection {
+            order: Order::NewestFirst,
+            ..selection
+        },
+        Err(error) => {
+            return render::message(&viewer, StatusCode::BAD_REQUEST, "Invalid request", &error);
+        }
+    };
+    let (notices, partitions) = (Notices::default(), selection.partitions.clone());
+    let logs = topic::logs(
+        &viewer,
+        &notices,
+        &topic,
+        partitions,
+        selection.committed_only,
+        None,
+    )
+    .await;
+    let ranges = logs.iter().map(|(index, log)| {
+        let Range { start, end } = log.offsets;
+        let seen = selection.cursor.get(index).copied().unwrap_or(end);
+        (*index, seen.clamp(start, end)..end)
+    });
+    let ranges: BTreeMap<_, _> = ranges.collect();
+    let mut outcome = read(&viewer, &notices, &topic, &selection, &ranges).await;
+
+    // The next poll repeats what could not be read at all.
+    let has_failed = |index: &i32| outcome.failures.iter().any(|(failed, _)| failed == index);
+    let is_postponed = |index: &i32| {
+        (outcome.stop == Some(Stop::Busy) || has_failed(index))
+            && outcome.remaining.get(index) == ranges.get(index)
+    };
+    let advanced = ranges.iter().filter(|(index, _)| !is_postponed(index));
+    let ends: BTreeMap<_, _> = advanced.map(|(index, range)| (*index, range.end)).collect();
+    outcome
+        .remaining
+        .retain(|index, _| ends.contains_key(index));
+    if outcome.stop == Some(Stop::Busy) {
+        notices.warn(format!(
+            "The live tail is behind: {}.",
+            stop_reason(Stop::Busy)
+        ));
+    }
+    let context = values! {
+        name, notices,
+        rows => rows(&query, &outcome.records),
+        skipped => offset_count(outcome.remaining.values()),
+        tail => link(&query, "cursor", &selection.cursor_with(&ends)),
+    };
+    render::page(&viewer, "records_tail.html", context)
+}

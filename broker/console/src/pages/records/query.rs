@@ -1,0 +1,212 @@
+//! Which records a URL selects. Pure.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use jiff::Zoned;
+use logd_client::inspect::destination::Destination;
+use logd_proto::record_batch::Record;
+use regex::bytes::{Regex, RegexBuilder};
+
+use super::merge::Order;
+use crate::format::Command;
+use crate::listing::ListQuery;
+
+/// A cursor has an offset for each partition, and must fit into a URL that proxies accept.
+pub(super) const PARTITIONS_MAX: i32 = 200;
+pub(super) const PAGE_RECORDS: usize = 50;
+const FILTER_BYTES_MAX: usize = 256;
+
+#[derive(Debug)]
+pub(super) struct Selection {
+    pub partitions: Range<i32>,
+    pub order: Order,
+    /// Where the first page starts, and the user's words for it.
+    pub from: Option<(Destination, String)>,
+    pub filter: Option<Regex>,
+    pub committed_only: bool,
+    /// Where this page starts. A partition that is missing starts where the first page does.
+    pub cursor: BTreeMap<i32, i64>,
+}
+
+impl Selection {
+    pub fn parse(query: &ListQuery, partition_count: i32, now: &Zoned) -> Result<Self, String> {
+        let given = |name| query.get(name).filter(|value| !value.is_empty());
+        let partitions = match given("partition") {
+            None => 0..partition_count.min(PARTITIONS_MAX),
+            Some(text) => partition_range(text, partition_count)?,
+        };
+        let from = given("from").map(str::trim).map(|text| {
+            match Destination::parse(text, now) {
+                Ok(Destination::By(1..)) | Err(_) => Err(format!(
+                    "“{text}” is not a position. Use an offset, -N for N records before the end, or a time such as \
+                     -1h or 2026-12-17 10:00 (UTC)."
+                )),
+                Ok(destination) => Ok((destination, text.to_owned())),
+            }
+        });
+        let from = from.transpose()?;
+        let order = match (given("order"), &from) {
+            (Some("oldest"), _) => Order::OldestFirst,
+            (Some("newest"), _) | (_, None | Some((Destination::End, _))) => Order::NewestFirst,
+            _ => Order::OldestFirst,
+        };
+        let offsets = given("cursor").unwrap_or_default().split('.');
+        let offsets = partitions.clone().zip(offsets);
+        let cursor = offsets.filter_map(|(partition, text)| Some((partition, text.parse().ok()?)));
+        Ok(Selection {
+            cursor: cursor.collect(),
+            partitions,
+            order,
+            from,
+            filter: given("q").map(filter).transpose()?,
+            committed_only: given("isolation") == Some("committed"),
+        })
+    }
+
+    /// The offsets of `log` that this page and later ones show. `at_time` is the partition's offset for a time in `from`.
+    pub fn range(&self, partition: i32, log: &Range<i64>, at_time: Option<i64>) -> Range<i64> {
+        let is_newest_first = self.order == Order::NewestFirst;
+        let first = self
+            .from
+            .as_ref()
+            .map(|(destination, _)| match *destination {
+                Destination::Start => log.start,
+                Destination::End => log.end,
+                Destination::At(offset) => offset.saturating_add(is_newest_first.into()),
+                Destination::By(count) => log.end.saturating_add(count),
+                Destination::Time(_) => at_time.unwrap_or(log.end),
+            });
+        let position = self.cursor.get(&partition).copied().or(first);
+        match position.map(|offset| offset.clamp(log.start, log.end)) {
+            None => log.clone(),
+            Some(offset) if is_newest_first => log.start..offset,
+            Some(offset) => offset..log.end,
+        }
+    }
+
+    /// The value of `cursor` for these positions. Other partitions keep theirs.
+    pub fn cursor_with(&self, positions: &BTreeMap<i32, i64>) -> String {
+        let offsets = self.partitions.clone().map(|partition| {
+            let offset = positions.get(&partition).or(self.cursor.get(&partition));
+            offset.map(i64::to_string).unwrap_or_default()
+        });
+        offsets.collect::<Vec<_>>().join(".")
+    }
+
+    pub fn command(&self, topic: &str, partition_count: i32) -> Command {
+        let mut command = Command::new("consume").arg(topic);
+        if self.partitions != (0..partition_count) {
+            for partition in self.partitions.clone() {
+                command = command.option("--partition", partition);
+            }
+        }
+        // logctl reads a time without an offset in its own zone.
+        let from = self
+            .from
+            .as_ref()
+            .map(|(destination, text)| match destination {
+                Destination::Time(at) if !text.starts_with('-') => {
+                    logd_client::inspect::times::utc(*at).unwrap_or_else(|| text.clone())
+                }
+                Destination::At(offset) if self.order == Order::NewestFirst => {
+                    offset.saturating_add(1).to_string()
+                }
+                _ => text.clone(),
+            });
+        command = match (self.order, from) {
+            (Order::OldestFirst, Some(from)) => command.option("--offset", from),
+            (Order::NewestFirst, Some(from)) => command.option("--until", from),
+            (Order::NewestFirst, None) if self.filter.is_none() => {
+                command.option("--offset", format!("-{PAGE_RECORDS}"))
+            }
+            _ => command,
+        };
+        if self.committed_only {
+            command = command.flag("--committed");
+        }
+        command.flag("--until-end")
+    }
+}
+
+fn partition_range(text: &str, count: i32) -> Result<Range<i32>, String> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.trim().parse(), last.trim().parse::<i32>()) {
+        (Ok(first), Ok(last)) if first <= last && last < count && last - first < PARTITIONS_MAX => {
+            Ok(first..last + 1)
+        }
+        _ => Err(format!(
+            "“{text}” is not a partition of this topic. Use a number from 0 to {}, or a range such as 0-9 of at most \
+             {PARTITIONS_MAX} partitions.",
+            count - 1
+        )),
+    }
+}
+
+fn filter(text: &str) -> Result<Regex, String> {
+    if text.len() > FILTER_BYTES_MAX {
+        return Err(format!(
+            "A filter can have at most {FILTER_BYTES_MAX} bytes."
+        ));
+    }
+    let mut builder = RegexBuilder::new(&regex::escape(text));
+    let built = builder.case_insensitive(true).build();
+    built.map_err(|error| format!("This filter cannot be used: {error}."))
+}
+
+/// Whether the key, the value or a header contains the filter's text.
+pub(super) fn matches(filter: &Regex, record: &Record<'_>) -> bool {
+    let headers = record.headers.iter().flat_map(|h| [Some(h.key), h.value]);
+    let mut parts = [record.key, record.value]
+        .into_iter()
+        .chain(headers)
+        .flatten();
+    parts.any(|bytes| filter.is_match(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(query: &str) -> Result<Selection, String> {
+        let now = "2026-01-01T12:00:00[UTC]".parse().unwrap();
+        Selection::parse(&ListQuery::parse(query), 3, &now)
+    }
+
+    #[test]
+    fn a_position_stays_within_the_log() {
+        for (query, expected) in [
+            ("", 10..100),
+            ("from=42", 42..100),
+            ("from=42&order=newest", 10..43),
+            ("from=-5", 95..100),
+            ("from=3", 10..100),
+            ("from=9223372036854775807&order=newest", 10..100),
+            ("from=-1h", 100..100),
+            ("cursor=1.20.3", 10..20),
+            ("cursor=1..3&from=50", 50..100),
+        ] {
+            let range = parse(query).unwrap().range(1, &(10..100), None);
+            assert_eq!(range, expected, "{query}");
+        }
+    }
+
+    #[test]
+    fn a_cursor_keeps_the_position_of_an_unavailable_partition() {
+        let selection = parse("cursor=5.6.").unwrap();
+        assert_eq!(selection.cursor_with(&BTreeMap::from([(0, 1)])), "1.6.");
+    }
+
+    #[test]
+    fn invalid_input_is_named() {
+        for query in [
+            "partition=3",
+            "partition=-1",
+            "partition=2-1",
+            "from=soon",
+            "from=%2B5",
+        ] {
+            assert!(parse(query).unwrap_err().contains('“'), "{query}");
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Users, ACLs, quotas and S3 access keys.
+
+use axum::Router;
+use axum::response::Response;
+use axum::routing::get;
+use logd_client::error::AdminError;
+use logd_client::{Acl, ErrorCode, ResourceKind};
+use serde::Serialize;
+
+use crate::Viewer;
+use crate::format::Command;
+use crate::listing::{Column, ListQuery, Listing};
+use crate::render::{self, Notices, values};
+
+pub(super) fn routes() -> Router {
+    Router::new()
+        .route("/security", get(users))
+        .route("/security/acls", get(acls))
+        .route("/security/quotas", get(quotas))
+        .route("/security/keys", get(access_keys))
+}
+
+/// `list` is `None` if it could not be loaded.
+fn show<T: Serialize>(
+    viewer: &Viewer,
+    view: &str,
+    command: &'static str,
+    notices: &Notices,
+    list: Option<Listing<T>>,
+) -> Response {
+    let context = values! {
+        view, notices, list,
+        command => Command::new(command),
+        has_access_keys => viewer.features().buckets,
+    };
+    render::page(viewer, "security.html", context)
+}
+
+#[derive(Debug, Serialize)]
+struct UserRow {
+    name: String,
+    mechanisms: Vec<&'static str>,
+}
+
+async fn users(viewer: Viewer, query: ListQuery) -> Response {
+    const COLUMNS: &[Column<UserRow>] = &[("name", |row| row.name.as_str().into())];
+    let (admin, notices) = (viewer.client().admin(), Notices::default());
+    let list = notices.load("the users", admin.users()).await.map(|users| {
+        let rows = users.into_iter().map(|user| UserRow {
+            name: user.name,
+            mechanisms: user.mechanisms.iter().map(|m| m.name()).collect(),
+        });
+        query.list(rows.collect(), |row| row.name.clone(), COLUMNS)
+    });
+    show(&viewer, "Users", "user list", &notices, list)
+}
+
+#[derive(Debug, Serialize)]
+struct AclRow {
+    principal: String,
+    permission: &'static str,
+    operation: &'static str,
+    kind: &'static str,
+    pattern: String,
+    host: String,
+}
+
+impl AclRow {
+    fn new(acl: Acl) -> AclRow {
+        let pattern = acl.pattern();
+        // The ACLs of the tree and of buckets are stored as those of topics such as `bucket:photos`.
+        let (kind, pattern) = match (acl.kind, pattern.split_once(':')) {
+            (ResourceKind::Topic, Some(("tree", path))) => ("tree", path),
+            (ResourceKind::Topic, Some(("bucket", name))) => ("bucket", name),
+            (kind, _) => (kind.name(), pattern.as_str()),
+        };
+        AclRow {
+            principal: acl.principal,
+            permission: if acl.allowed { "allow" } else { "deny" },
+            operation: acl.operation.name(),
+            kind,
+            pattern: pattern.to_owned(),
+            host: acl.host,
+        }
+    }
+}
+
+async fn acls(viewer: Viewer, query: ListQuery) -> Response {
+    const COLUMNS: &[Column<AclRow>] = &[
+        ("principal", |row| row.principal.as_str().into()),
+        ("permission", |row| row.permission.into()),
+        ("operation", |row| row.operation.into()),
+        ("kind", |row| row.kind.into()),
+        ("pattern", |row| row.pattern.as_str().into()),
+        ("host", |row| row.host.as_str().into()),
+    ];
+    let (admin, notices) = (viewer.client().admin(), Notices::default());
+    let load = async {
+        match admin.acls().await {
+            Err(error) if error.kafka_code() == Some(ErrorCode::SecurityDisabled) => {
+                notices.warn("Authorization is off, so every client may do everything.");
+                Ok::<_, AdminError>(Vec::new())
+            }
+            acls => acls,
+        }
+    };
+    let searched = |row: &AclRow| {
+        [
+            &row.principal,
+            row.permission,
+            row.operation,
+            row.kind,
+            &row.pattern,
+            &row.host,
+        ]
+        .join(" ")
+    };
+    let acls = notices.load("the ACLs", load).await;
+    let list = acls.map(|acls| {
+        query.list(
+            acls.into_iter().map(AclRow::new).collect(),
+            searched,
+            COLUMNS,
+        )
+    });
+    show(&viewer, "ACLs", "acl list", &notices, list)
+}
+
+#[derive(Debug, Serialize)]
+struct QuotaRow {
+    user: Option<String>,
+    client_id: Option<String>,
+    produce: Option<u64>,
+    consume: Option<u64>,
+}
+
+async fn quotas(viewer: Viewer, query: ListQuery) -> Response {
+    const COLUMNS: &[Column<QuotaRow>] = &[
+        ("user", |row| row.user.as_deref().into()),
+        ("client", |row| row.client_id.as_deref().into()),
+        ("produce", |row| row.produce.into()),
+        ("consume", |row| row.consume.into()),
+    ];
+    let (admin, notices) = (viewer.client().admin(), Notices::default());
+    let list = notices
+        .load("the quotas", admin.quotas())
+        .await
+        .map(|quotas| {
+            let rows = quotas.into_iter().map(|quota| QuotaRow {
+                user: quota.user,
+                client_id: quota.client_id,
+                produce: quota.produce,
+                consume: quota.consume,
+            });
+            let searched = |row: &QuotaRow| {
+                [&row.user, &row.client_id]
+                    .map(|name| name.as_deref().unwrap_or_default())
+                    .join(" ")
+            };
+            query.list(rows.collect(), searched, COLUMNS)
+        });
+    show(&viewer, "Quotas", "quota list", &notices, list)
+}
+
+#[derive(Debug, Serialize)]
+struct AccessKeyRow {
+    id: String,
+    user: String,
+    created: i64,
+}
+
+async fn access_keys(viewer: Viewer, query: ListQuery) -> Response {
+    const COLUMNS: &[Column<AccessKeyRow>] = &[
+        ("user", |row| row.user.as_str().into()),
+        ("id", |row| row.id.as_str().into()),
+        ("created", |row| row.created.into()),
+    ];
+    let notices = Notices::default();
+    let list = notices
+        .fetch("the access keys", viewer.access_keys())
+        .await
+        .map(|keys| {
+            let rows = keys.iter().map(|key| AccessKeyRow {
+                id: key.access_key_id.clone(),
+                user: key.user.clone(),
+                created: key.created_ms,
+            });
+            query.list(
+                rows.collect(),
+                |row| format!("{} {}", row.user, row.id),
+                COLUMNS,
+            )
+        });
+    show(&viewer, "Access keys", "user key list", &notices, list)
+}
