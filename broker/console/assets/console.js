@@ -13,11 +13,13 @@
   if (!main) return;
   const banner = document.getElementById("connection");
   const toggle = document.getElementById("live");
+  const alarm = document.getElementById("alarm");
+  const statusOfPage = () => main.querySelector("[data-status]")?.dataset.status;
 
   let paused = false;
   let lastAnswer = new Date();
   let lastUpdate = performance.now();
-  let lastStatus = main.querySelector("[data-status]")?.dataset.status;
+  let lastStatus;
   let newestUpdate = 0;
   let updating = false;
 
@@ -52,7 +54,7 @@
       morphStyle: "innerHTML",
       callbacks: {
         // A kept element may only be paired with one of its own kind.
-        beforeNodeMorphed: (old, next) => !(isKept(old) && old.id === next.id),
+        beforeNodeMorphed: (old, next) => !(isKept(old) && old.getAttribute?.("id") === next.getAttribute?.("id")),
         beforeAttributeUpdated: (name) => name !== "open",
       },
     });
@@ -67,6 +69,7 @@
       if (id !== newestUpdate) return;
       const fresh = new DOMParser().parseFromString(html, "text/html").getElementById("main");
       merge(fresh, isPoll);
+      showStatus();
       showConnection(true);
     } catch {
       if (id === newestUpdate) showConnection(false);
@@ -78,19 +81,23 @@
     }
   }
 
-  // The status is a cheap summary of which brokers are alive. A change updates the page at once.
+  // The status names the dead brokers. It is shown at once, because a page can take seconds while a broker is hung.
+  function showStatus() {
+    if (alarm.textContent !== (lastStatus ?? "")) alarm.textContent = lastStatus;
+    alarm.hidden = !lastStatus || lastStatus === statusOfPage();
+  }
+
   async function tick() {
     if (!paused && !document.hidden) {
       try {
         const status = await get(`${main.dataset.root}/status`, PROBE_TIMEOUT_MS, true);
-        const changed = status !== (lastStatus ?? status) || banner.textContent !== "";
+        const changed = status !== (lastStatus ?? status);
+        const outdated = banner.textContent !== "" || status !== (statusOfPage() ?? status);
         const due = performance.now() - lastUpdate >= main.dataset.live * 1000 - TICK_MS / 2;
         if (!banner.textContent) lastAnswer = new Date();
-        if ((changed || due) && !updating) {
-          lastStatus = status;
-          update(true);
-        }
-        lastStatus ??= status;
+        lastStatus = status;
+        showStatus();
+        if (changed || (!updating && (outdated || due))) update(true);
       } catch {
         showConnection(false);
       }

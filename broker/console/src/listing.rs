@@ -73,7 +73,7 @@ pub(crate) struct Listing<T> {
     q: String,
     sort: &'static str,
     descending: bool,
-    /// The parameters that belong to the page rather than the list.
+    /// The parameters that belong to the page rather than the list, except `done`, which confirms an action once.
     other_parameters: Vec<(String, String)>,
     /// The start of a link that keeps those parameters and the search. It ends in `?` or `&`.
     link: String,
@@ -132,7 +132,7 @@ impl ListQuery {
         let skipped = (page - 1) * PAGE_ROWS;
 
         let mut other_parameters = self.parameters.clone();
-        other_parameters.retain(|(name, _)| !matches!(name.as_str(), "q" | "sort" | "page"));
+        other_parameters.retain(|(name, _)| !matches!(name.as_str(), "q" | "sort" | "page" | "done"));
         let kept = form_urlencoded::Serializer::new(String::new())
             .extend_pairs(&other_parameters)
             .extend_pairs((!q.is_empty()).then_some(("q", q)))

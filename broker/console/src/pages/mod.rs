@@ -1,21 +1,28 @@
 //! The console's pages. Each module has the routes and handlers of one section.
 
+mod brokers;
 mod buckets;
 mod coordinators;
 mod groups;
+mod overview;
 mod payload;
 mod records;
 mod security;
+mod topics;
 mod transactions;
 mod tree;
+
+use std::sync::Arc;
 
 use axum::Router;
 use axum::response::Response;
 use http::StatusCode;
+use logd_client::{Operation, ResourceKind};
 
 use crate::{Viewer, render};
 
 pub(crate) fn routes() -> Router {
+    let rates = Arc::new(topics::TopicRates::default());
     Router::new()
         .merge(records::routes())
         .merge(groups::routes())
@@ -23,7 +30,15 @@ pub(crate) fn routes() -> Router {
         .merge(security::routes())
         .merge(tree::routes())
         .merge(buckets::routes())
+        .merge(overview::routes(Arc::clone(&rates)))
+        .merge(brokers::routes())
+        .merge(topics::routes(rates))
         .fallback(not_found)
+}
+
+/// Live pages check this first, because every denied request would add a line to the audit log.
+fn may_describe_cluster(viewer: &Viewer) -> bool {
+    viewer.permits(Operation::Describe, ResourceKind::Cluster, "kafka-cluster")
 }
 
 async fn not_found(viewer: Viewer) -> Response {

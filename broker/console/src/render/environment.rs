@@ -18,6 +18,9 @@ macro_rules! templates {
 
 const TEMPLATES: &[(&str, &str)] = templates![
     "base.html",
+    "broker.html",
+    "broker_macros.html",
+    "brokers.html",
     "document.html",
     "error.html",
     "icons.html",
@@ -40,6 +43,13 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "transaction.html",
     "transactions.html",
     "tree.html",
+    "overview.html",
+    "topic.html",
+    "topic_configuration.html",
+    "topic_create.html",
+    "topic_delete.html",
+    "topic_macros.html",
+    "topics.html",
 ];
 
 pub(super) static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {

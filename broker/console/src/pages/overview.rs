@@ -1,0 +1,100 @@
+//! The overview, and the two small resources that live pages poll.
+
+mod findings;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use http::StatusCode;
+use http::header::CONTENT_TYPE;
+
+use super::brokers::{self, BrokerRow};
+use super::topics::TopicRates;
+use super::{groups, may_describe_cluster};
+use crate::Viewer;
+use crate::format::Command;
+use crate::listing::ListQuery;
+use crate::render::{self, Notices, values};
+
+/// The length of the lists of topics and groups.
+const TOP_ROWS: usize = 5;
+
+pub(super) fn routes(rates: Arc<TopicRates>) -> Router {
+    Router::new()
+        .route("/", get(overview))
+        .route("/status", get(status))
+        .route("/history", get(history))
+        .with_state(rates)
+}
+
+async fn overview(viewer: Viewer, State(rates): State<Arc<TopicRates>>) -> Response {
+    let notices = Notices::default();
+    let command = Command::new("cluster health");
+    let lagging = groups::lagging(&viewer, &notices, TOP_ROWS);
+    if !may_describe_cluster(&viewer) {
+        notices
+            .denied("The cluster's health and load need the Describe permission on the cluster.");
+        let lagging = lagging.await;
+        let context = values! { notices, command, lagging };
+        return render::page(&viewer, "overview.html", context);
+    }
+    let (health, (cluster, brokers), lagging) = tokio::join!(
+        findings::load(&viewer, &notices),
+        brokers::load(&viewer, &notices),
+        lagging,
+    );
+    let rates = rates.current(&viewer);
+    let busiest = rates.as_ref().map(|rates| {
+        let mut topics: Vec<_> = rates.iter().filter(|(_, rate)| **rate > 0).collect();
+        topics.sort_by_key(|(name, rate)| (Reverse(**rate), *name));
+        topics.truncate(TOP_ROWS);
+        topics
+    });
+    let context = values! {
+        notices, command, health, cluster, lagging, busiest,
+        permitted => true,
+        cluster_id => viewer.cluster_id(),
+        totals => brokers::Totals::of(&brokers),
+        brokers => most_notable(&brokers),
+    };
+    render::page(&viewer, "overview.html", context)
+}
+
+/// In a large cluster, the dead and the busiest brokers.
+fn most_notable(brokers: &[BrokerRow]) -> Vec<&BrokerRow> {
+    const SHOWN_MAX: usize = 10;
+    let mut shown: Vec<_> = brokers.iter().collect();
+    shown.sort_by_key(|broker| (broker.alive, Reverse(broker.bytes_in())));
+    shown.truncate(SHOWN_MAX);
+    shown.sort_by_key(|broker| broker.id);
+    shown
+}
+
+/// One sentence about dead brokers, or nothing. It is answered from memory, because every open tab asks once a second.
+async fn status(viewer: Viewer) -> String {
+    if !may_describe_cluster(&viewer) {
+        return String::new();
+    }
+    let load = viewer.load().await;
+    let brokers = load.iter().flat_map(|load| &load.brokers);
+    let dead: Vec<i32> = brokers.filter(|b| !b.alive).map(|b| b.node_id).collect();
+    findings::dead_brokers(&dead)
+}
+
+/// The charts' samples that are newer than the parameter `after`.
+async fn history(viewer: Viewer, query: ListQuery) -> Response {
+    let mut samples = match viewer.history() {
+        Ok(samples) => samples,
+        Err(error) => return (StatusCode::FORBIDDEN, error.to_string()).into_response(),
+    };
+    let after = query.get("after").and_then(|time| time.parse().ok());
+    samples.retain(|sample| Some(sample.time) > after);
+    match serde_json::to_string(&samples) {
+        Ok(json) => ([(CONTENT_TYPE, "application/json")], json).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}

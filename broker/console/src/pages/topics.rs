@@ -1,0 +1,269 @@
+//! The list of topics, and what the pages of one topic share.
+
+mod actions;
+mod configuration;
+mod partitions;
+mod rates;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::get;
+use http::StatusCode;
+use logd_client::error::AdminError;
+use logd_client::{ErrorCode, PartitionInfo, TopicInfo};
+use serde::Serialize;
+
+use super::may_describe_cluster;
+use crate::Viewer;
+use crate::format::Command;
+use crate::listing::ListQuery;
+use crate::render::{self, Notices, values};
+pub(super) use rates::TopicRates;
+
+/// Sizes are asked for after the metadata, and another replica can stand in for a slow one.
+const SIZES_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) fn routes(rates: Arc<TopicRates>) -> Router {
+    Router::new()
+        .route("/topics", get(list))
+        .route("/topics/{name}", get(partitions::show))
+        .route(
+            "/topics/{name}/configuration",
+            get(configuration::show).post(configuration::alter),
+        )
+        .route(
+            "/topics/{name}/delete",
+            get(actions::delete_form).post(actions::delete),
+        )
+        // Not below /topics, where any word may be a topic's name.
+        .route(
+            "/create-topic",
+            get(actions::create_form).post(actions::create),
+        )
+        .with_state(rates)
+}
+
+/// The path of a topic below the console's root.
+fn path(topic: &str) -> String {
+    let name: String = form_urlencoded::byte_serialize(topic.as_bytes()).collect();
+    format!("/topics/{name}")
+}
+
+fn is_unknown_topic(error: &AdminError) -> bool {
+    use ErrorCode::{InvalidTopic, UnknownTopicOrPartition};
+    matches!(
+        error.kafka_code(),
+        Some(UnknownTopicOrPartition | InvalidTopic)
+    )
+}
+
+fn not_found(viewer: &Viewer, topic: &str) -> Response {
+    let detail = format!("There is no topic {topic:?}.");
+    render::message(viewer, StatusCode::NOT_FOUND, "Topic not found", &detail)
+}
+
+/// The most severe state sorts last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum PartitionState {
+    Healthy,
+    UnderReplicated,
+    Offline,
+}
+
+impl PartitionState {
+    fn name(self) -> &'static str {
+        match self {
+            PartitionState::Healthy => "healthy",
+            PartitionState::UnderReplicated => "under-replicated",
+            PartitionState::Offline => "offline",
+        }
+    }
+
+    fn of(partition: &PartitionInfo) -> PartitionState {
+        let mut replicas = partition.replicas.iter();
+        match partition.leader {
+            None => PartitionState::Offline,
+            Some(_) if replicas.all(|id| partition.in_sync.contains(id)) => PartitionState::Healthy,
+            Some(_) => PartitionState::UnderReplicated,
+        }
+    }
+}
+
+/// The size of each partition's largest replica, as `logctl` reports it.
+#[derive(Debug, Default)]
+struct PartitionSizes(HashMap<String, HashMap<i32, u64>>);
+
+impl PartitionSizes {
+    async fn load(viewer: &Viewer, notices: &Notices, topics: &[TopicInfo]) -> PartitionSizes {
+        let mut sizes = PartitionSizes::default();
+        if !may_describe_cluster(viewer) {
+            notices
+                .denied("Sizes, rates and Raft state need the Describe permission on the cluster.");
+            return sizes;
+        }
+        let admin = viewer.client().admin();
+        let reported = admin.replica_sizes(topics, SIZES_TIMEOUT).await;
+        for broker in reported.silent {
+            notices.warn(format!(
+                "Broker {broker} did not report its sizes. Those shown are from other replicas."
+            ));
+        }
+        for replica in reported.sizes {
+            let topic = sizes.0.entry(replica.topic).or_default();
+            let size = topic.entry(replica.partition).or_default();
+            *size = replica.bytes.max(*size);
+        }
+        sizes
+    }
+
+    fn of_partition(&self, topic: &str, partition: i32) -> Option<u64> {
+        self.0.get(topic)?.get(&partition).copied()
+    }
+
+    /// Unknown unless the size of every partition is known.
+    fn of_topic(&self, topic: &TopicInfo) -> Option<u64> {
+        let partitions = topic.partitions.iter();
+        let sizes = partitions.map(|partition| self.of_partition(&topic.name, partition.index));
+        sizes.sum()
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct TopicRow<'a> {
+    #[serde(skip)]
+    info: &'a TopicInfo,
+    name: &'a str,
+    internal: bool,
+    partitions: usize,
+    replicas: usize,
+    /// The worst state of its partitions, and how many are in it.
+    state: PartitionState,
+    partitions_in_state: usize,
+    rate: Option<u64>,
+    size: Option<u64>,
+}
+
+impl TopicRow<'_> {
+    fn new(info: &TopicInfo) -> TopicRow<'_> {
+        let states = || info.partitions.iter().map(PartitionState::of);
+        let state = states().max().unwrap_or(PartitionState::Offline);
+        let replicas = info.partitions.iter().map(|p| p.replicas.len()).max();
+        TopicRow {
+            info,
+            name: &info.name,
+            internal: info.internal,
+            partitions: info.partitions.len(),
+            replicas: replicas.unwrap_or(0),
+            state,
+            partitions_in_state: states().filter(|other| *other == state).count(),
+            rate: None,
+            size: None,
+        }
+    }
+}
+
+async fn add_sizes(viewer: &Viewer, notices: &Notices, rows: &mut [TopicRow<'_>]) {
+    let topics: Vec<TopicInfo> = rows.iter().map(|row| row.info.clone()).collect();
+    let sizes = PartitionSizes::load(viewer, notices, &topics).await;
+    for row in rows {
+        row.size = sizes.of_topic(row.info);
+    }
+}
+
+async fn list(viewer: Viewer, State(rates): State<Arc<TopicRates>>, query: ListQuery) -> Response {
+    let notices = Notices::default();
+    if query.get("done") == Some("deleted") {
+        notices.success("The topic was deleted.");
+    }
+    let internal = query.get("internal").is_some();
+    let command = Command::new("topic list").flag("--sizes");
+    let command = match internal {
+        true => command.flag("--internal"),
+        false => command,
+    };
+    let admin = viewer.client().admin();
+    let Some(topics) = notices.load("the topics", admin.list_topics()).await else {
+        return render::page(&viewer, "topics.html", values! { notices, command });
+    };
+    let rates = rates.current(&viewer);
+    let shown = topics.iter().filter(|topic| internal || !topic.internal);
+    let mut rows: Vec<TopicRow<'_>> = shown.map(TopicRow::new).collect();
+    for row in &mut rows {
+        row.rate = rates.as_ref().and_then(|r| r.get(row.name).copied());
+    }
+
+    // Only the order by size needs the sizes of more than one page.
+    let by_size = matches!(query.get("sort"), Some("size" | "-size"));
+    if by_size {
+        add_sizes(&viewer, &notices, &mut rows).await;
+    }
+    let mut list = query.list(
+        rows,
+        |topic| topic.name.to_owned(),
+        &[
+            ("name", |topic| topic.name.into()),
+            ("state", |topic| (-(topic.state as i32)).into()),
+            ("partitions", |topic| topic.partitions.into()),
+            ("replicas", |topic| topic.replicas.into()),
+            ("rate", |topic| topic.rate.into()),
+            ("size", |topic| topic.size.into()),
+        ],
+    );
+    if !by_size {
+        add_sizes(&viewer, &notices, &mut list.rows).await;
+    }
+    let context = values! {
+        notices, command, list, internal,
+        measuring => rates.is_none() && may_describe_cluster(&viewer),
+    };
+    render::page(&viewer, "topics.html", context)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn topic(partitions: &[(Option<i32>, &[i32])]) -> TopicInfo {
+        let partitions = partitions.iter().zip(0..);
+        let partitions = partitions.map(|((leader, in_sync), index)| PartitionInfo {
+            index,
+            leader: *leader,
+            leader_epoch: 0,
+            replicas: vec![1, 2],
+            in_sync: in_sync.to_vec(),
+        });
+        TopicInfo {
+            name: "t".into(),
+            id: [0; 16],
+            internal: false,
+            partitions: partitions.collect(),
+        }
+    }
+
+    #[test]
+    fn a_topic_has_the_worst_state_of_its_partitions() {
+        let state = |partitions: &[(Option<i32>, &[i32])]| {
+            let info = topic(partitions);
+            let row = TopicRow::new(&info);
+            (row.state, row.partitions_in_state)
+        };
+        assert_eq!(state(&[(Some(1), &[2, 1])]), (PartitionState::Healthy, 1));
+        let behind = state(&[(Some(1), &[1]), (Some(2), &[2]), (Some(1), &[1, 2])]);
+        assert_eq!(behind, (PartitionState::UnderReplicated, 2));
+        let offline = state(&[(Some(1), &[1]), (None, &[])]);
+        assert_eq!(offline, (PartitionState::Offline, 1));
+    }
+
+    #[test]
+    fn a_size_with_a_missing_partition_is_unknown() {
+        let sizes = PartitionSizes([("t".to_owned(), [(0, 7)].into())].into());
+        assert_eq!(sizes.of_topic(&topic(&[(None, &[])])), Some(7));
+        assert_eq!(sizes.of_topic(&topic(&[(None, &[]), (None, &[])])), None);
+    }
+}
