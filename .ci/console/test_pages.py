@@ -1,0 +1,383 @@
+"""Drives every page and action of the console on three brokers, and compares what it shows with logctl."""
+
+import contextlib
+import dataclasses
+import datetime
+import json
+import pathlib
+import subprocess
+import time
+import urllib.parse
+
+from console.deployment import TOOLS, Deployment, parse, parser, run_tests, selected
+from console.sample import BINARY, FIRST_ORDER_MS, HOSTILE, HOSTILE_SHOWN, MARKUP, ORDERS, shop
+from console.tabs import Chromium, chromium, number
+from harness.broker import HOST, free_port
+from harness.report import DEADLINE, Report, until
+
+ID = urllib.parse.urlencode({"id": HOSTILE})
+PAGES = {
+    "overview": "/", "brokers": "/brokers", "broker": "/brokers/1", "topics": "/topics", "topic": "/topics/orders",
+    "configuration": "/topics/orders/configuration", "edit": "/topics/orders/configuration?edit=retention.ms", "create": "/create-topic",
+    "delete": "/topics/orders/delete", "records": "/topics/orders/records", "odd-records": "/topics/oddities/records",
+    "record": "/topics/orders/records/0/0", "produce": "/topics/orders/produce", "groups": "/groups", "group": "/groups?id=billing",
+    "members": "/groups?id=shipping&view=members", "reset": f"/groups/reset?{ID}&to=-5", "transactions": "/transactions",
+    "transaction": f"/transactions?{ID}", "users": "/security", "acls": "/security/acls", "quotas": "/security/quotas", "keys": "/security/keys",
+    "tree": "/tree?path=/shop", "node": "/tree?path=/shop/config", "locks": "/locks", "lock": "/locks?name=nightly-report", "buckets": "/buckets",
+    "bucket": "/buckets/invoices",
+}
+
+
+@dataclasses.dataclass
+class Setup:
+    cluster: Deployment
+    browser: Chromium
+    screenshots: pathlib.Path | None
+
+    def tab(self, user="operator"):
+        """The operator of a secured cluster may do as much as anybody on an open one."""
+        return self.browser.tab(self.cluster.console(), user if self.cluster.tls else None)
+
+
+def positions(rows):
+    return [(int(row["Partition"]), int(row["Offset"])) for row in rows]
+
+
+def all_pages_of_records(tab, link):
+    rows = tab.table("Records")
+    while tab.has("link", link):
+        tab.click(link)
+        rows += tab.table("Records")
+    return rows
+
+
+def committed(cluster, group):
+    return [partition["committed_offset"] for partition in cluster.json("group", "describe", group)[0]["partitions"]]
+
+
+def every_page_is_accessible_and_has_a_command(setup):
+    problems = []
+    with setup.tab() as tab:
+        for name, path in PAGES.items():
+            try:
+                tab.open(path)
+                assert tab.command().startswith("logctl "), path
+                assert not tab.page.locator("main img").count(), f"{path} has injected markup"
+                if setup.cluster.tls:
+                    tab.audit(setup.screenshots and setup.screenshots / name)
+            except AssertionError as problem:
+                problems.append(str(problem))
+    assert not problems, problems
+
+
+def anonymous_visitors_get_only_the_login_page(setup):
+    with setup.tab(None) as tab:
+        for path in [*PAGES.values(), "/topics/orders/records/0/0/value", "/topics/orders/records/tail", "/history", "/status"]:
+            response = tab.page.request.get(tab.root + path)
+            assert "/login" in response.url and "customer-" not in response.text(), path
+        tab.open("/groups?id=billing").audit(setup.screenshots and setup.screenshots / "login")
+        tab.submit("Sign in", 403, user="operator", password="wrong")
+        tab.submit("Sign in", user="operator", password="correct horse battery")
+        assert tab.text("h1") == "billing"
+        tab.click("Sign out", "button")
+        assert tab.open("/topics").text("h1") == "Sign in"
+
+
+def a_reader_sees_only_what_its_acls_allow(setup):
+    with setup.tab("reader") as tab:
+        for path in ("/", "/brokers", "/security", "/security/acls", "/security/quotas", "/security/keys", "/groups?id=shipping", f"/transactions?{ID}",
+                     "/transactions", "/tree?path=/shop", "/locks", "/buckets", "/buckets/invoices"):
+            assert "permission" in tab.open(path).text("#notices"), f"{path}: {tab.text()}"
+        assert [row["Topic"] for row in tab.open("/topics").table("Topics")] == ["orders", "payments"]
+        assert len(tab.open("/topics/orders/records").table("Records")) == 50 and not tab.has("link", "Produce record")
+        assert "permission to read" in tab.open("/topics/payments/records").text("#notices") and not tab.table("Records")
+        tab.audit()
+        for path in ("/topics/oddities/records", "/topics/payments/records/0/0", "/topics/payments/records/0/0/value"):
+            assert "permission" in tab.open(path, 403).text()
+        [group] = tab.open("/groups").table("Consumer groups")
+        assert (group["Group"], group["Lag"]) == ("archive", "115") and group["Behind by"].startswith(("59 min", "1 h")), group
+
+
+def a_reader_changes_nothing(setup):
+    with setup.tab("reader") as tab:
+        tab.open("/topics/orders/produce").submit("Produce", 403, value="x")
+        tab.open("/groups/reset?id=archive&to=end").submit("Reset 3 partitions", 403)
+        tab.open("/create-topic").submit("Create topic", 403, name="mine")
+        tab.open("/topics/orders/delete").submit("Delete topic", 403, confirmation="orders")
+    assert len(setup.cluster.records("orders")) == ORDERS and committed(setup.cluster, "archive") == [5, 5, 5]
+
+
+def a_form_needs_its_token(setup):
+    with setup.tab() as tab:
+        tab.open("/topics/orders/produce").page.evaluate("document.querySelector('main [name=csrf]').value = 'guessed'")
+        tab.submit("Produce", 403, value="x")
+    assert len(setup.cluster.records("orders")) == ORDERS
+
+
+def brokers_and_topics_agree_with_logctl(setup):
+    cluster = setup.cluster
+    with setup.tab() as tab:
+        tab.open("/").shows("The cluster is healthy")
+        info = cluster.json("cluster", "info")
+        assert [tab.stat(name) for name in ("Brokers up", "Topics", "Partitions")] == ["3 of 3", str(info["topics"]), str(info["partitions"])]
+        assert [number(row["Replicas"]) for row in tab.open("/brokers").table("Brokers")] == [node["replicas"] for node in cluster.json("node", "list")]
+        topics = {row["Topic"]: number(row["Partitions"]) for row in tab.open("/topics").table("Topics")}
+        assert topics == {topic["topic"]: topic["partitions"] for topic in cluster.json("topic", "list")}
+        ends = [number(row["End offset"]) for row in tab.open("/topics/orders").table("Partitions")]
+        assert ends == [partition["end_offset"] for partition in cluster.json("topic", "offsets", "orders")]
+
+
+def topics_are_created_configured_and_deleted(setup):
+    def retention():
+        return next(config["value"] for config in setup.cluster.json("topic", "describe", "made")[0]["settings"] if config["name"] == "retention.ms")
+    with setup.tab() as tab:
+        tab.open("/create-topic").submit("Create topic", 400, name=MARKUP)
+        tab.submit("Create topic", name="made", partitions="2", configs="retention.ms=1h")
+        until(DEADLINE, "the topic has its config", lambda: retention() == "3600000")
+        tab.open("/topics/made/configuration?edit=retention.ms").submit("Save", value="2h")
+        until(DEADLINE, "the config changes", lambda: retention() == "7200000")
+        tab.open("/topics/made/delete").submit("Delete topic", confirmation="made")
+        until(DEADLINE, "the topic is gone", lambda: "made" not in [topic["topic"] for topic in setup.cluster.json("topic", "list")])
+        tab.open("/topics/made/records", 404)
+
+
+def records_are_paged_in_both_directions(setup):
+    records = sorted(setup.cluster.records("orders"), key=lambda record: record["timestamp_ms"])
+    oldest_first = [(record["partition"], record["offset"]) for record in records]
+    with setup.tab() as tab:
+        rows = all_pages_of_records(tab.open("/topics/orders/records"), "Older")
+        assert positions(rows) == oldest_first[::-1]
+        assert [(row["Key"], row["Value"].removesuffix("source=mobile")) for row in rows[::-1]] == [(record["key"], record["value"]) for record in records]
+        tab.submit("Show", order="oldest")
+        assert positions(all_pages_of_records(tab, "Newer")) == oldest_first
+
+
+def records_are_selected_by_position_and_content(setup):
+    records = sorted(setup.cluster.records("orders"), key=lambda record: record["timestamp_ms"])
+    time_of_100th = datetime.datetime.fromtimestamp(FIRST_ORDER_MS // 1000 + 100, datetime.UTC).strftime("%Y-%m-%d %H:%M:%S")
+    with setup.tab() as tab:
+        for fields, expected in [
+            ({"partition": "1", "from_": "40"}, [record for record in records if record["partition"] == 1 and record["offset"] >= 40]),
+            ({"from_": time_of_100th}, records[100:]),
+            ({"partition": "2", "from_": "3", "order": "newest"}, [record for record in records[::-1] if record["partition"] == 2 and record["offset"] <= 3]),
+            ({"q": "KÖLN"}, [record for record in records[::-1] if "Köln" in record["value"]]),
+            ({"q": "mobile"}, [record for record in records[::-1] if record["headers"]]),
+        ]:
+            tab.open("/topics/orders/records").submit("Show", **fields)
+            assert expected and positions(tab.table("Records")) == [(record["partition"], record["offset"]) for record in expected], fields
+            if "q" not in fields:
+                assert sorted(setup.cluster.shell(tab.command()).splitlines()) == sorted(record["value"] for record in expected), tab.command()
+        tab.submit("Show", 400, from_="soon")
+        assert "“soon” is not a position" in tab.text()
+        for isolation, expected in [("", ["open", "aborted", "committed"]), ("committed", ["committed"])]:
+            assert [row["Value"] for row in tab.open(f"/topics/payments/records?isolation={isolation}").table("Records")] == expected
+        assert "transaction marker" in tab.open("/topics/payments/records/0/1", 404).text()
+
+
+def odd_records_stay_text(setup):
+    in_value = HOSTILE_SHOWN.replace(r"\n", "\n")
+    with setup.tab() as tab:
+        hostile, binary, tombstone, empty, markup = tab.open("/topics/oddities/records?order=oldest").table("Records")
+        assert hostile["Key"] == in_value and hostile["Value"].startswith(in_value) and hostile["Value"].endswith("null=null")
+        assert (binary["Key"], binary["Value"]) == ("00 00 00 07", BINARY.hex(" "))
+        assert (tombstone["Value"], empty["Key"], empty["Value"]) == ("tombstone", "null", "empty")
+        assert json.loads(markup["Value"]) == {MARKUP: ["</span></td>", 12345678901234567890123]}
+        assert tab.open("/topics/oddities/records/0/0").table("Headers") == [{"Name": MARKUP, "Value": in_value}, {"Name": "null", "Value": "null"}]
+        tab.click("Hex")
+        assert tab.text("#value pre").startswith("00000000  3c 69 6d 67")
+        with tab.open("/topics/oddities/records/0/1").page.expect_download() as download:
+            tab.page.get_by_role("link", name="Download value").click()
+        assert pathlib.Path(download.value.path()).read_bytes() == BINARY
+
+
+def a_produced_record_arrives_in_the_live_tail(setup):
+    with setup.tab() as tab, setup.tab() as tail:
+        tail.open("/topics/scratch/records").shows("No records yet")
+        tab.open("/topics/scratch/produce").submit("Produce", 400, key=MARKUP, value="one\ntwo", headers="nameless")
+        tab.submit("Produce", headers="a=b=c")
+        assert "was produced" in tab.text("#notices") and tab.stat("Offset") == "0"
+        tab.open("/topics/scratch/produce").page.check("[name=tombstone]")
+        tab.submit("Produce", key="gone")
+        stored = [(record["key"], record["value"], record["headers"]) for record in setup.cluster.records("scratch")]
+        assert stored == [(MARKUP, "one\ntwo", [{"name": "a", "value": "b=c"}]), ("gone", None, [])]
+        tail.until("both records arrive", lambda: [row["Key"] for row in tail.table("Records")] == ["gone", MARKUP])
+
+        tail.page.click("#tail")
+        setup.cluster.logctl("produce", "scratch", given="".join(f"burst {n}\n" for n in range(300)))
+        tail.page.click("#tail")
+        tail.shows("Skipped 250 offsets")
+        assert [row.get("Offset") for row in tail.table("Records")] == [*map(str, range(301, 251, -1)), None, "1", "0"]
+
+
+def a_deleted_users_live_tail_ends(setup):
+    setup.cluster.logctl("topic", "create", "secrets")
+    setup.cluster.add_user("leaver", "--consume", "secrets")
+    with setup.tab("leaver") as tab:
+        tab.open("/topics/secrets/records").tolerate_status(401)
+        setup.cluster.logctl("produce", "secrets", given="before\n")
+        tab.shows("before")
+        setup.cluster.logctl("user", "delete", "leaver")
+        tab.shows("Sign in", "h1")
+        assert "/login" in tab.page.request.get(f"{tab.root}/topics/secrets/records/0/0/value").url
+
+
+def groups_agree_with_logctl(setup):
+    names = ["archive", "billing", HOSTILE, "shipping", "audit"]
+    shown = [HOSTILE_SHOWN if name == HOSTILE else name for name in names]
+    lags = setup.cluster.json("group", "lag", *names)
+    with setup.tab() as tab:
+        rows = tab.open("/groups").table("Consumer groups")
+        assert [row["Group"] for row in rows] == shown
+        assert [(row["State"], number(row["Members"]), number(row["Lag"])) for row in rows] == [(lag["state"], lag["members"], lag["lag"]) for lag in lags]
+        assert [row["Protocol"] for row in rows] == ["classic", "classic", "classic", "consumer", "classic"] and rows[-1]["Behind by"] == "0 s"
+        tab.click("Group")
+        assert [row["Group"] for row in tab.table("Consumer groups")] == sorted(shown)
+        tab.page.fill("#search", "ship")
+        tab.until("the search applies", lambda: len(tab.table("Consumer groups")) == 1)
+        assert "q=ship" in tab.page.url
+        assert [row["Group"] for row in tab.open("/").table("Groups that lag most")] == shown[:4]
+
+        for name in (HOSTILE_SHOWN, "billing", "shipping"):
+            tab.open("/groups").click(name)
+            [group] = json.loads(setup.cluster.shell(tab.command() + " -o json"))
+            columns = [[number(row[column]) for column in ("Committed", "End", "Lag")] for row in tab.table("Partitions")]
+            assert columns == [[partition[field] for field in ("committed_offset", "end_offset", "lag")] for partition in group["partitions"]]
+            since = FIRST_ORDER_MS // 1000 + 3 * group["partitions"][0]["committed_offset"]
+            assert datetime.datetime.fromtimestamp(since, datetime.UTC).strftime("since %Y-%m-%d %H:%M:%S") in tab.text('[data-stat="Behind by"]')
+            assert 0 < group["lag_seconds"] <= time.time() - since
+            tab.click("Members")
+            members = [(row["Client id"], row["Assignment"]) for row in tab.table("Members")]
+            assert members == [(member["client_id"], "orders 0, 1, 2") for member in group["members"]]
+        tab.open("/groups?id=nobody", 404)
+
+
+def a_reset_applies_what_was_previewed(setup):
+    cluster, group = setup.cluster, HOSTILE + "2"
+    cluster.logctl("topic", "create", "growing", "--partitions", 1)
+    cluster.logctl("produce", "growing", given="x\n" * 10)
+    cluster.logctl("group", "seek", group, "--topic", "growing", "--to", 2, "--execute")
+    with setup.tab() as tab:
+        tab.open("/groups").click(HOSTILE_SHOWN + "2")
+        tab.click("Reset offsets")
+        tab.submit("Preview", 400, to="soon")
+        tab.submit("Preview", to="end")
+        [row], [planned] = tab.table("Preview"), json.loads(cluster.shell(tab.command().replace("--execute", "-o json")))["partitions"]
+        assert (number(row["New"]), number(row["Skipped"])) == (planned["new_offset"], planned["skipped"]) == (10, 8)
+        cluster.logctl("group", "seek", group, "--to", 3, "--execute")
+        tab.submit("Reset 1 partition", 409)
+        assert committed(cluster, group) == [3] and tab.table("Preview")[0]["Skipped"] == "7"
+        cluster.logctl("produce", "growing", given="x\n" * 5)
+        tab.submit("Reset 1 partition")
+        assert committed(cluster, group) == [10] and tab.stat("Lag") == "5"
+        assert "Stop its consumers" in tab.open("/groups/reset?id=billing&to=start").text("#notices")
+        assert tab.page.get_by_role("button", name="Reset 3 partitions").is_disabled()
+    cluster.logctl("group", "delete", group, "--yes")
+
+
+def transactions_agree_with_logctl(setup):
+    with setup.tab() as tab:
+        [row] = tab.open("/transactions").table("Transactions")
+        tab.click(HOSTILE_SHOWN)
+        described = json.loads(setup.cluster.shell(tab.command() + " -o json"))
+        [described] = described if isinstance(described, list) else [described]
+        assert (row["State"], int(row["Producer id"])) == ("Ongoing", described["producer_id"])
+        assert tab.table("Partitions") == [{"Topic": "payments", "Partition": "0"}]
+
+
+def users_acls_and_quotas_agree_with_logctl(setup):
+    cluster = setup.cluster
+    cluster.logctl("quota", "set", "--of-client", MARKUP, "--produce", "2MiB")
+    with setup.tab() as tab:
+        assert len(tab.open("/security").table("Users")) == len(cluster.json("user", "list"))
+        acls = [tuple(row.values()) for row in tab.open("/security/acls").table("ACLs")]
+        assert acls and sorted(acls) == sorted(tuple(acl.values()) for acl in cluster.json("acl", "list"))
+        quota = {"User": "–", "Client id": MARKUP, "Produce": "2.00 MiB/s", "Consume": "no limit"}
+        tab.until("the quota is listed", lambda: [row.items() >= quota.items() for row in tab.open("/security/quotas").table("Quotas")] == [True])
+        assert [row["Access key id"] for row in tab.open("/security/keys").table("Access keys")] == [cluster.logctl_environment["AWS_ACCESS_KEY_ID"]]
+
+
+def the_tree_locks_and_buckets_agree_with_logctl(setup):
+    cluster = setup.cluster
+    with setup.tab() as tab:
+        tab.open("/tree").click("shop")
+        children = [(f"/shop/{row['Name']}", row["Size"]) for row in tab.table("Children")]
+        assert children == [(node["path"], f"{node['stat']['size']} B") for node in cluster.json("tree", "ls", "/shop")]
+        tab.click(MARKUP)
+        assert cluster.shell(tab.command()) == HOSTILE and tab.text("#data pre") == HOSTILE_SHOWN.replace(r"\n", "\n")
+        tab.open("/tree?path=/nothing", 404).open("/tree?path=relative", 400)
+
+        [row], [lock] = tab.open("/locks").table("Locks"), cluster.json("lock", "list")
+        assert (row["Owner"], int(row["Fencing token"]), row["Waiting"]) == (lock["holder"]["owner"], lock["holder"]["token"], "1")
+        tab.click("nightly-report")
+        assert [row["State"] for row in tab.table("Contenders")] == ["holding", "waiting"]
+
+        [row], [bucket] = tab.open("/buckets").table("Buckets"), cluster.json("bucket", "list")
+        assert (row["Bucket"], number(row["Objects"])) == (bucket["name"], bucket["objects"])
+        tab.click("invoices")
+        assert [row["Key"] for row in tab.table("Objects")] == ["2026/", HOSTILE_SHOWN.replace("../", ""), "index.txt"]
+        tab.click("2026/")
+        assert [(row["Key"], row["Size"]) for row in tab.table("Objects")] == [("march.pdf", "700 B")]
+        tab.open("/buckets/nothing", 404)
+
+
+@contextlib.contextmanager
+def nginx(home, upstream):
+    """Serves only /logd/, and removes that prefix."""
+    port = free_port()
+    temporary = "".join(f"{kind}_temp_path {home}/nginx-{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    (home / "nginx.conf").write_text(f"""daemon off; master_process off; pid {home}/nginx.pid; events {{}}
+        http {{ access_log off; {temporary}
+          server {{ listen {HOST}:{port}; location / {{ return 410; }}
+            location /logd/ {{ proxy_pass http://{upstream}/; proxy_set_header Host $http_host; }} }} }}""")
+    process = subprocess.Popen([TOOLS / "nginx/usr/sbin/nginx", "-e", "stderr", "-c", home / "nginx.conf"])
+    try:
+        until(DEADLINE, "nginx listens", (home / "nginx.pid").exists)
+        yield f"http://{HOST}:{port}/logd/console"
+    finally:
+        process.kill()
+        process.wait()
+
+
+def the_console_works_behind_a_proxy_with_a_path_prefix(setup):
+    cluster = setup.cluster
+    cluster.logctl("topic", "create", "proxied")
+    with nginx(cluster.home, cluster.brokers[2].address("admin")) as root, setup.browser.tab(root, "operator") as tab:
+        for path in PAGES.values():
+            urls = tab.open(path).page.evaluate("[...document.querySelectorAll('a[href], form')].map(node => node.href ?? node.action)")
+            assert [url for url in urls if not url.startswith(root)] == [], path
+        tab.open("/topics/proxied/produce").submit("Produce", value="from the form")
+        tab.click("proxied")
+        cluster.logctl("produce", "proxied", given="from logctl\n")
+        tab.shows("from logctl")
+        tab.click("Sign out", "button")
+        assert tab.page.url.startswith(f"{root}/login")
+
+
+EVERYWHERE = [every_page_is_accessible_and_has_a_command, a_form_needs_its_token, brokers_and_topics_agree_with_logctl,
+              records_are_paged_in_both_directions, records_are_selected_by_position_and_content, odd_records_stay_text, groups_agree_with_logctl,
+              transactions_agree_with_logctl, the_tree_locks_and_buckets_agree_with_logctl, topics_are_created_configured_and_deleted,
+              a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed]
+SECURED = [anonymous_visitors_get_only_the_login_page, a_reader_sees_only_what_its_acls_allow, a_reader_changes_nothing,
+           users_acls_and_quotas_agree_with_logctl, a_deleted_users_live_tail_ends, the_console_works_behind_a_proxy_with_a_path_prefix]
+
+
+def main():
+    command_line = parser(__doc__)
+    command_line.add_argument("--open", action="store_true", help="use a cluster without authentication instead of a secured one")
+    command_line.add_argument("--screenshots", type=pathlib.Path, help="save each page there, in light and dark")
+    options, report = parse(command_line), Report()
+    cluster = Deployment(options, secured=not options.open, services=True)
+    cluster.brokers[2].environment["LOGD_CONSOLE__PATH_PREFIX"] = "/logd"
+    with cluster, shop(cluster), chromium() as browser:
+        if not options.open:
+            cluster.add_user("operator")
+            cluster.add_user("reader", "--consume", "orders")
+            cluster.logctl("acl", "allow", "User:reader", "--operation", "describe", "--topic", "payments", "--on-group", "archive")
+            cluster.add_user(MARKUP)
+        tests = EVERYWHERE if options.open else EVERYWHERE + SECURED
+        run_tests(report, selected(options, tests), Setup(cluster, browser, options.screenshots))
+    report.finish(cluster.brokers[0])
+
+
+if __name__ == "__main__":
+    main()
