@@ -34,7 +34,8 @@ class Tab:
     def __init__(self, page: Any, root: str) -> None:
         self.page, self.root = page, root
         self.errors: list[str] = []
-        self.tolerated: list[str] = []
+        # Chromium says this for plain HTTP to any address but loopback.
+        self.tolerated = ["The Cross-Origin-Opener-Policy header has been ignored"]
         self.page.on("console", lambda message: self.errors.append(f"{message.text} at {message.location['url']}") if message.type == "error" else None)
         self.page.on("pageerror", lambda error: self.errors.append(str(error)))
         self.page.on("dialog", lambda dialog: self.errors.append(f"a dialog: {dialog.message}"))

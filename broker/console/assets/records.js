@@ -45,10 +45,11 @@
   async function poll() {
     const options = { headers: { "X-Console-Poll": "1" }, signal: AbortSignal.timeout(TIMEOUT_MS) };
     const response = await fetch(toggle.dataset.url + query, options);
-    // The session has ended, the permission was revoked or the topic was deleted: the page says which.
-    if ([401, 403, 404].includes(response.status)) return location.reload();
-    if (!response.ok) throw new Error(`HTTP ${response.status}`);
     const fresh = new DOMParser().parseFromString(await response.text(), "text/html");
+    // The permission was revoked or the topic was deleted. A broker that is starting also answers 404, but not with a page.
+    const isGone = [403, 404].includes(response.status) && fresh.getElementById("main");
+    if (response.status === 401 || isGone) return location.reload();
+    if (!response.ok) throw new Error(`HTTP ${response.status}`);
     if (paused) return;
     const body = fresh.getElementById("records");
     query = body.dataset.query;
