@@ -7,6 +7,7 @@
 
 pub(crate) mod acls;
 pub(crate) mod group_descriptions;
+pub(crate) mod quotas;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;
@@ -30,6 +31,9 @@ use crate::error::{AdminError, ConsumeError, MetadataError, RequestError};
 use crate::offsets::{self, OffsetAt, OffsetFound};
 
 /// The admin client for topics, groups, configs, ACLs, users, quotas and transactions. Cheap to clone.
+///
+/// A change of topics that exceeds the client's [`mutation_rate`](crate::Quota::mutation_rate) is retried until the
+/// [`RetryPolicy`](crate::RetryPolicy) gives up, and then fails with [`ErrorCode::ThrottlingQuotaExceeded`].
 ///
 /// # Cancel safety
 /// Read-only calls are cancel safe. If the future of a change such as [`create_topic`](Admin::create_topic) or
@@ -230,7 +234,7 @@ impl Admin {
                 return Ok(made);
             }
         }
-        in_doubt.fetch_or(is_retriable(result.error_code), Ordering::Relaxed);
+        in_doubt.fetch_or(may_be_applied(result.error_code), Ordering::Relaxed);
         AdminError::check(&subject, result.error_code, result.error_message.as_deref())?;
         Ok(CreatedTopic {
             name: topic.name.clone(),
@@ -262,7 +266,7 @@ impl Admin {
             if result.error_code == ErrorCode::UnknownTopicOrPartition.code() {
                 return Ok(may_be_gone);
             }
-            in_doubt.fetch_or(is_retriable(result.error_code), Ordering::Relaxed);
+            in_doubt.fetch_or(may_be_applied(result.error_code), Ordering::Relaxed);
             AdminError::check(&subject, result.error_code, result.error_message.as_deref())?;
             Ok(true)
         };
@@ -360,7 +364,8 @@ impl Admin {
     }
 }
 
-/// Brokers say so also when something was begun and may still come about.
-fn is_retriable(code: i16) -> bool {
-    ErrorCode::from_code(code).is_retriable()
+/// Whether a change may take effect in spite of this error code. One that a quota has refused was never begun.
+fn may_be_applied(code: i16) -> bool {
+    let code = ErrorCode::from_code(code);
+    code.is_retriable() && code != ErrorCode::ThrottlingQuotaExceeded
 }

@@ -88,9 +88,10 @@ pub use admin::group_descriptions::{
     GroupDescription, GroupDetails, GroupListing, GroupMember, GroupType, MemberDetails,
     TypedGroupListing,
 };
+pub use admin::quotas::{ParseQuotaRateError, Quota, QuotaRate};
 pub use admin::topics::{DeletedRecords, ReplicaSize, ReplicaSizes, TopicSetting};
 pub use admin::transactions::{TransactionDescription, TransactionListing};
-pub use admin::users::{Quota, UserListing};
+pub use admin::users::UserListing;
 pub use admin::{Admin, ClusterInfo, CommittedOffset, CreatedTopic, NewTopic};
 pub use cluster::{BrokerInfo, PartitionInfo, TopicInfo};
 pub use consumer::ack::{

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use logd_proto::messages::create_partitions_request::CreatePartitionsTopic;
@@ -21,7 +22,7 @@ use logd_proto::{ErrorCode, message};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::Admin;
+use super::{Admin, may_be_applied};
 use crate::cluster::{Cluster, Purpose, TopicInfo, cap};
 use crate::error::{AdminError, MetadataError};
 use crate::settings::SettingSource;
@@ -194,11 +195,8 @@ impl Admin {
         total: i32,
         validate_only: bool,
     ) -> Result<(), AdminError> {
-        let mut attempts = 0;
-        let add = || {
-            attempts += 1;
-            self.add_partitions_once(topic, total, validate_only, attempts > 1)
-        };
+        let in_doubt = AtomicBool::new(false);
+        let add = || self.add_partitions_once(topic, total, validate_only, &in_doubt);
         match self.cluster.retrying(add).await? {
             true => Ok(()),
             false => Err(unknown(topic)),
@@ -210,7 +208,7 @@ impl Admin {
         topic: &str,
         total: i32,
         validate_only: bool,
-        is_repeated: bool,
+        in_doubt: &AtomicBool,
     ) -> Result<bool, AdminError> {
         let wanted = message!(CreatePartitionsTopic {
             name: topic.into(),
@@ -222,18 +220,20 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
             validate_only,
         });
-        let response = self.cluster.ask_any(&request, cap::NEWEST).await?;
+        let may_be_added = in_doubt.load(Ordering::Relaxed);
+        let response = self.ask_once(&request, cap::NEWEST, in_doubt).await?;
         let Some(told) = response.results.first() else {
             let subject = format!("partitions of topic {topic:?}");
             return Err(AdminError::Missing { subject });
         };
         // The attempt before may have added them, and only its answer was lost.
-        if is_repeated && told.error_code == ErrorCode::InvalidPartitions.code() {
+        if may_be_added && told.error_code == ErrorCode::InvalidPartitions.code() {
             let now = self.cluster.topic_now(topic).await?;
             if i32::try_from(now.partitions.len()) == Ok(total) {
                 return Ok(true);
             }
         }
+        in_doubt.fetch_or(may_be_applied(told.error_code), Ordering::Relaxed);
         is_there(topic, told.error_code, told.error_message.as_deref())
     }
 
