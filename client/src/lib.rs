@@ -80,6 +80,10 @@ mod producer;
 mod consumer;
 mod processor;
 
+#[cfg(feature = "resources")]
+#[doc(hidden)]
+pub mod resources;
+
 use std::sync::Arc;
 use std::time::Duration;
 

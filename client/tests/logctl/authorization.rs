@@ -8,17 +8,17 @@ use crate::ca;
 use crate::ended::Ended;
 
 /// A broker with TLS, SCRAM and ACLs, and client certificates for `admin` (a super user) and `ann`.
-struct SecuredBroker {
-    broker: Broker,
-    home: tempfile::TempDir,
+pub struct SecuredBroker {
+    pub broker: Broker,
+    pub home: tempfile::TempDir,
 }
 
 impl SecuredBroker {
-    fn start() -> SecuredBroker {
+    pub fn start() -> SecuredBroker {
         SecuredBroker::with(&[])
     }
 
-    fn with(more: &[(&'static str, &str)]) -> SecuredBroker {
+    pub fn with(more: &[(&'static str, &str)]) -> SecuredBroker {
         let home = tempfile::tempdir().expect("a directory");
         for line in [
             "ca init pki",
@@ -41,7 +41,7 @@ impl SecuredBroker {
         SecuredBroker { broker, home }
     }
 
-    fn run(&self, credentials: &str, line: &str) -> Ended {
+    pub fn run(&self, credentials: &str, line: &str) -> Ended {
         let line = format!(
             "{line} {credentials} -o json --brokers {}",
             self.broker.addr
@@ -49,14 +49,14 @@ impl SecuredBroker {
         ca::run(self.home.path(), &Vec::from_iter(line.split(' ')))
     }
 
-    fn admin(&self, line: &str) -> Value {
+    pub fn admin(&self, line: &str) -> Value {
         self.run(ADMIN, line).code(0).json()
     }
 }
 
-const ADMIN: &str = "--tls pki/admin";
+pub const ADMIN: &str = "--tls pki/admin";
 const CERTIFICATE: &str = "--tls pki/ann";
-const PASSWORD: &str = "--tls pki/ca.crt --user ann --password-file password";
+pub const PASSWORD: &str = "--tls pki/ca.crt --user ann --password-file password";
 
 #[test]
 fn describe_and_alter_on_the_cluster_are_enough_for_an_operator() {

@@ -15,6 +15,7 @@ mod pretender;
 mod stub;
 
 mod added_partitions;
+mod apply;
 mod authorization;
 mod ca;
 mod completion;

@@ -13,7 +13,7 @@ use crate::{
     acl, bench, bucket, ca, cluster, consume, debug, dev, group, lock, node, object, partition,
     produce, quota, security, top, topic, tree, txn, user, zookeeper,
 };
-use crate::{completion, usage};
+use crate::{apply, completion, usage};
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     let (version, commit) = (env!("CARGO_PKG_VERSION"), logd_build_info::commit!());
@@ -141,6 +141,10 @@ pub enum Command {
         #[command(subcommand)]
         action: quota::Action,
     },
+    /// Create and update the topics, users, ACLs and quotas that a file declares
+    Apply(apply::Options),
+    /// Print topics, users, ACLs and quotas as a file for `logctl apply`, without passwords
+    Export,
     /// Audit TLS, authentication and authorization; list insecure clients and denied requests
     Security {
         #[command(flatten)]

@@ -42,6 +42,7 @@ mod bucket;
 mod object;
 
 mod acl;
+mod apply;
 mod quota;
 mod security;
 mod user;
@@ -125,6 +126,8 @@ async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Acl { action } => Box::pin(acl::run(context, action)).await,
         Command::User { action } => Box::pin(user::run(context, action)).await,
         Command::Quota { action } => Box::pin(quota::run(context, action)).await,
+        Command::Apply(options) => Box::pin(apply::run(context, options)).await,
+        Command::Export => Box::pin(apply::export(context)).await,
         Command::Security { rpc, action } => Box::pin(security::run(context, rpc, action)).await,
         Command::Cluster { rpc, action } => Box::pin(cluster::run(context, rpc, action)).await,
         Command::Node { rpc, action } => Box::pin(node::run(context, rpc, action)).await,

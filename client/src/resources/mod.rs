@@ -1,0 +1,21 @@
+//! Declared resources: topics, users, ACLs and quotas from one TOML file.
+//!
+//! Shared by `logctl apply` and the broker's `resources.file`. It is not part of this crate's stable interface.
+//!
+//! Parsing (`file`), planning (`diff`) and `export` are pure. `load` reads files, and `remote` talks to the cluster.
+
+mod change;
+mod diff;
+mod export;
+mod file;
+mod load;
+mod model;
+mod remote;
+#[cfg(test)]
+mod tests;
+
+pub use change::{Action, Change, Summary};
+pub use diff::Plan;
+pub use load::LoadError;
+pub use model::{Declared, Problem, Resources, Topic};
+pub use remote::{Mode, PlanError, execute, export, plan};

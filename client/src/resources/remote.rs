@@ -1,0 +1,239 @@
+//! Reads a cluster's resources, has the broker validate a plan, and executes its changes.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::{join_all, try_join_all};
+use logd_proto::ErrorCode;
+
+use super::change::Change;
+use super::diff::{Plan, diff};
+use super::export::render;
+use super::model::{
+    ExistingTopic, Password, PasswordCheck, Problem, Resources, Snapshot, Topic, quota_entity,
+};
+use crate::admin::{Admin, NewTopic};
+use crate::cluster::TopicInfo;
+use crate::connection::Connection;
+use crate::error::{AdminError, LoginError, RequestError};
+use crate::login::Login;
+
+/// The number of DescribeConfigs requests, or of logins, in flight.
+const CONCURRENCY: usize = 16;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Create and update.
+    Apply,
+    /// Also delete what the file does not declare.
+    Prune,
+    /// As `Apply`, but existing users keep their passwords, and a conflict with an existing topic is only a warning: a
+    /// client may have auto-created it, and nobody is there to correct the file.
+    FirstStart,
+}
+
+/// Why there is no plan. Nothing was changed.
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    #[error("the file cannot be applied to this cluster:{}", Problem::list(.0))]
+    Rejected(Vec<Problem>),
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+}
+
+/// Plans the changes that make the cluster match the file, and has a broker validate those of topics.
+///
+/// # Errors
+/// If the cluster cannot be read, or some change is impossible.
+pub async fn plan(admin: &Admin, file: &Resources, mode: Mode) -> Result<Plan, PlanError> {
+    let mut cluster = Snapshot::default();
+    let login = admin.cluster.settings.login.as_ref();
+    cluster.caller = login.map(|login| login.user_and_password().0.to_owned());
+    if let Some(topics) = &file.topics {
+        let mut names: Vec<&String> = topics.iter().map(|topic| &topic.value.name).collect();
+        names.sort();
+        let is_declared = |topic: &TopicInfo| names.binary_search(&&topic.name).is_ok();
+        read_topics(admin, &mut cluster, &is_declared).await?;
+    }
+    if file.users.is_some() {
+        read_users(admin, &mut cluster).await?;
+    }
+    if file.acls.is_some() {
+        cluster.acls = Some(admin.acls().await?.into_iter().collect());
+    }
+    if file.quotas.is_some() {
+        read_quotas(admin, &mut cluster).await?;
+    }
+    if mode != Mode::FirstStart {
+        check_passwords(admin, file, &mut cluster).await;
+    }
+    let (mut plan, mut problems) = diff(file, &cluster, mode == Mode::Prune);
+    if mode == Mode::FirstStart {
+        plan.warnings
+            .extend(problems.drain(..).map(|problem| problem.to_string()));
+    }
+    for change in &plan.changes {
+        problems.extend(validate(admin, change).await?);
+    }
+    problems.sort();
+    match problems.is_empty() {
+        true => Ok(plan),
+        false => Err(PlanError::Rejected(problems)),
+    }
+}
+
+/// Returns the cluster's resources as a file, without passwords.
+///
+/// # Errors
+/// If the cluster cannot be read.
+pub async fn export(admin: &Admin) -> Result<String, AdminError> {
+    let mut cluster = Snapshot::default();
+    read_topics(admin, &mut cluster, &|_| true).await?;
+    read_users(admin, &mut cluster).await?;
+    read_quotas(admin, &mut cluster).await?;
+    cluster.acls = match admin.acls().await {
+        Err(error) if error.kafka_code() == Some(ErrorCode::SecurityDisabled) => None,
+        acls => Some(acls?.into_iter().collect()),
+    };
+    Ok(render(&cluster))
+}
+
+/// Makes one change.
+///
+/// # Errors
+/// The broker's error.
+pub async fn execute(admin: &Admin, change: &Change) -> Result<(), AdminError> {
+    match change {
+        Change::CreateTopic(topic) => admin.create_topic(&new_topic(&topic.value)).await.map(drop),
+        Change::AddPartitions { topic, to, .. } => {
+            admin.add_partitions(&topic.value, *to, false).await
+        }
+        Change::AlterTopicConfig { topic, new, .. } => {
+            admin.alter_topic_settings(&topic.value, new, false).await
+        }
+        Change::DeleteTopic(name) => admin.delete_topic(name).await,
+        Change::SetUser { name, password, .. } => admin.set_user(name, &password.0).await,
+        Change::DeleteUser(name) => admin.delete_user(name).await,
+        Change::CreateAcls(acls) => admin.create_acls(acls).await,
+        Change::DeleteAcls(acls) => admin.delete_acls(acls).await,
+        Change::SetQuota { new, .. } => admin.set_quota(new).await,
+    }
+}
+
+/// Returns the broker's objection to a change of a topic.
+async fn validate(admin: &Admin, change: &Change) -> Result<Option<Problem>, AdminError> {
+    let (line, outcome) = match change {
+        Change::CreateTopic(topic) => {
+            let request = new_topic(&topic.value).validate_only(true);
+            (topic.line, admin.create_topic(&request).await.map(drop))
+        }
+        Change::AddPartitions { topic, to, .. } => {
+            let outcome = admin.add_partitions(&topic.value, *to, true).await;
+            (topic.line, outcome)
+        }
+        Change::AlterTopicConfig { topic, new, .. } => {
+            let outcome = admin.alter_topic_settings(&topic.value, new, true).await;
+            (topic.line, outcome)
+        }
+        _ => return Ok(None),
+    };
+    match outcome {
+        Err(error @ AdminError::Refused { .. }) if !error.is_retriable() => {
+            let message = error.to_string();
+            Ok(Some(Problem { line, message }))
+        }
+        outcome => outcome.map(|()| None),
+    }
+}
+
+fn new_topic(topic: &Topic) -> NewTopic {
+    let mut request = NewTopic::new(&topic.name);
+    if let Some(partitions) = topic.partitions {
+        request = request.partitions(partitions);
+    }
+    if let Some(factor) = topic.replication_factor {
+        request = request.replicas(factor);
+    }
+    let config = topic.config.iter();
+    config.fold(request, |request, (key, value)| request.config(key, value))
+}
+
+async fn read_topics(
+    admin: &Admin,
+    cluster: &mut Snapshot,
+    needs_config: &(dyn Fn(&TopicInfo) -> bool + Sync),
+) -> Result<(), AdminError> {
+    for batch in admin.list_topics().await?.chunks(CONCURRENCY) {
+        let read = |topic| read_topic(admin, topic, needs_config(topic));
+        let reads: Vec<_> = batch.iter().map(read).collect();
+        cluster.topics.extend(try_join_all(reads).await?);
+    }
+    Ok(())
+}
+
+async fn read_topic(
+    admin: &Admin,
+    topic: &TopicInfo,
+    with_config: bool,
+) -> Result<(String, ExistingTopic), AdminError> {
+    let mut config = BTreeMap::new();
+    if with_config && !topic.internal {
+        let settings = admin.topic_settings(&topic.name).await?.into_iter();
+        let overrides = settings.filter(|setting| setting.is_own);
+        config.extend(overrides.filter_map(|setting| Some((setting.name, setting.value?))));
+    }
+    // A partition that is being reassigned lists both its old and its new replicas.
+    let replicas = topic.partitions.iter().map(|p| p.replicas.len()).min();
+    let existing = ExistingTopic {
+        internal: topic.internal,
+        partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
+        replication_factor: i16::try_from(replicas.unwrap_or(0)).unwrap_or(i16::MAX),
+        config,
+    };
+    Ok((topic.name.clone(), existing))
+}
+
+async fn read_users(admin: &Admin, cluster: &mut Snapshot) -> Result<(), AdminError> {
+    let users = admin.users().await?.into_iter();
+    cluster.users = users.map(|user| (user.name, user.mechanisms)).collect();
+    Ok(())
+}
+
+async fn read_quotas(admin: &Admin, cluster: &mut Snapshot) -> Result<(), AdminError> {
+    let quotas = admin.quotas().await?.into_iter();
+    cluster.quotas = quotas.map(|quota| (quota_entity(&quota), quota)).collect();
+    Ok(())
+}
+
+async fn check_passwords(admin: &Admin, file: &Resources, cluster: &mut Snapshot) {
+    let mut existing = Vec::new();
+    for user in file.users.iter().flatten() {
+        if let Some(password) = &user.value.password
+            && cluster.users.contains_key(&user.value.name)
+        {
+            existing.push((user.value.name.as_str(), password));
+        }
+    }
+    for batch in existing.chunks(CONCURRENCY) {
+        let check = |&(name, password)| check_password(admin, name, password);
+        let checks: Vec<_> = batch.iter().map(check).collect();
+        cluster.passwords.extend(join_all(checks).await);
+    }
+}
+
+/// Brokers reveal nothing about a stored password, so a login is the only comparison.
+async fn check_password(admin: &Admin, name: &str, password: &Password) -> (String, PasswordCheck) {
+    let mut settings = admin.cluster.settings.clone();
+    settings.login = Some(Login::new(name, &password.0));
+    for broker in admin.cluster.brokers() {
+        let check = match Box::pin(Connection::open(&broker.addr, &settings)).await {
+            Ok(_) => PasswordCheck::Matches,
+            Err(RequestError::Login { source, .. }) => match source {
+                LoginError::Refused { .. } => PasswordCheck::Differs,
+                _ => PasswordCheck::Unknown,
+            },
+            Err(_) => continue,
+        };
+        return (name.to_owned(), check);
+    }
+    (name.to_owned(), PasswordCheck::Unknown)
+}

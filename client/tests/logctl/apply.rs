@@ -1,0 +1,167 @@
+//! `logctl apply` and `logctl export`, and `resources.file` on a secured broker.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::authorization::{ADMIN, PASSWORD, SecuredBroker};
+use crate::broker::Broker;
+use crate::ended::Ended;
+
+const FILE: &str = r#"
+[[topics]]
+name = "orders"
+partitions = 2
+config = { retention.ms = "1d", cleanup.policy = "delete, compact", min.cleanable.dirty.ratio = 1 }
+
+[[users]]
+name = "ann"
+password_file = "password"
+
+[[acls]]
+principal = "User:ann"
+operations = ["all"]
+resource = "cluster"
+
+[[acls]]
+principal = "User:ann"
+operations = ["all"]
+resource = "topic"
+names = ["o*"]
+
+[[quotas]]
+user = "ann"
+produce = "1MiB"
+"#;
+
+/// Each change as `ACTION KIND NAME`.
+fn changes(ended: &Ended) -> Vec<String> {
+    let report = ended.json();
+    let changes = report["changes"].as_array().expect("changes").iter();
+    let words = |change: &Value| {
+        let word = |key| change[key].as_str().expect("a string");
+        ["action", "kind", "name"].map(word).join(" ")
+    };
+    changes.map(words).collect()
+}
+
+fn write(broker: &SecuredBroker, name: &str, text: &str) {
+    fs::write(broker.home.path().join(name), text).expect("a file");
+}
+
+#[test]
+fn a_file_is_applied_once_and_then_only_its_differences() {
+    let broker = SecuredBroker::start();
+    write(
+        &broker,
+        "r.toml",
+        &format!("\u{feff}{}", FILE.replace('\n', "\r\n")),
+    );
+    let created = [
+        "create topic orders",
+        "create acl User:ann",
+        "create acl User:ann",
+        "create quota user=ann",
+        "create user ann",
+    ];
+    assert_eq!(
+        changes(broker.run(ADMIN, "apply r.toml --diff").code(6)),
+        created
+    );
+    assert_eq!(changes(broker.run(ADMIN, "apply r.toml").code(0)), created);
+    let unchanged = json!({"applied": true, "changes": []});
+    assert_eq!(broker.admin("apply r.toml --prune --yes"), unchanged);
+
+    let exported = broker.admin("export");
+    let exported = exported["toml"].as_str().expect("a file");
+    assert!(exported.contains("86400000") && !exported.contains("secret"));
+    write(&broker, "exported.toml", exported);
+    assert_eq!(broker.admin("apply exported.toml --prune --yes"), unchanged);
+
+    write(&broker, "password", "rotated\r\n");
+    write(
+        &broker,
+        "r.toml",
+        &FILE.replace("= 2", "= 3").replace("1d", "2d"),
+    );
+    let updated = [
+        "update topic orders",
+        "update topic-config orders",
+        "update user ann",
+    ];
+    assert_eq!(changes(broker.run(ADMIN, "apply r.toml").code(0)), updated);
+    broker.run(PASSWORD, "apply r.toml --diff").code(0);
+}
+
+#[test]
+fn pruning_needs_confirmation_and_spares_the_caller() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("first.toml");
+    let bob = "[[users]]\nname = 'bob'\npassword_file = 'password'";
+    fs::write(&file, format!("{FILE}{bob}")).expect("a file");
+    fs::write(directory.path().join("password"), "secret").expect("a file");
+    let broker = SecuredBroker::with(&[("resources.file", file.to_str().expect("UTF-8"))]);
+
+    write(
+        &broker,
+        "r.toml",
+        "topics = []\nusers = []\nacls = []\nquotas = []",
+    );
+    assert!(changes(broker.run(PASSWORD, "apply r.toml").code(0)).is_empty());
+    broker
+        .run(PASSWORD, "apply r.toml --prune")
+        .code(2)
+        .says("--yes");
+    let pruned = broker.run(PASSWORD, "apply r.toml --prune --yes");
+    let deleted = [
+        "delete topic orders",
+        "delete user bob",
+        "delete quota user=ann",
+    ];
+    assert_eq!(changes(pruned.code(0).says("logged in as it")), deleted);
+    broker.run(PASSWORD, "apply r.toml --prune --diff").code(0);
+}
+
+#[test]
+fn an_invalid_file_changes_nothing() {
+    let broker = Broker::start();
+    let apply = |entry: &str| {
+        let file = format!("[[topics]]\nname = 'good'\n[[topics]]\n{entry}");
+        broker.run_with(&["apply", "-"], &file)
+    };
+    apply("name = 'a'\npartition = 1")
+        .code(2)
+        .says("line 5: unknown field `partition`");
+    apply("name = 'a'\nreplication_factor = 3")
+        .code(1)
+        .says("line 3: topic \"a\"");
+    apply("name = 'a'\nconfig.retention.ms = 'soon'")
+        .code(1)
+        .says("line 3")
+        .says("soon");
+    apply("name = 'a'\n[[users]]\nname = 'eve'")
+        .code(1)
+        .says("line 5: user \"eve\"");
+    broker.run(&["export"]).code(0).out("");
+    broker.run(&["apply", "missing.toml"]).code(3);
+}
+
+#[test]
+fn without_scram_a_password_is_rewritten_but_is_no_difference() {
+    let broker = Broker::start();
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("r.toml");
+    fs::write(&file, "users = [{ name = 'ann', password_env = 'ANN' }]").expect("a file");
+    let apply = |flags: &[&str]| {
+        let line = [
+            &["apply", file.to_str().expect("UTF-8"), "-o", "json"],
+            flags,
+        ]
+        .concat();
+        let child = broker.command(&line).env("ANN", "secret").spawn();
+        Ended::of(child.expect("logctl runs"), &line)
+    };
+    assert_eq!(changes(apply(&[]).code(0)), ["create user ann"]);
+    let diff = apply(&["--diff"]);
+    assert_eq!(changes(diff.code(0).says("SCRAM")), ["rewrite user ann"]);
+}
