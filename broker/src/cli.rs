@@ -264,6 +264,7 @@ pub fn check(flags: &Flags) -> anyhow::Result<String> {
     let tls_warnings = crate::node::check_certificates(&config).context(UNUSABLE)?;
     config.warnings.extend(tls_warnings);
     let origins = flags.load()?.origins;
+    crate::node::load_resources(&config).context(UNUSABLE)?;
     let changed = origins.values().filter(|o| **o != Origin::Default).count();
     let warnings = config.warnings.iter().map(|w| format!("warning: {w}\n"));
     let notes = config.notes.iter().map(|n| format!("note: {n}\n"));

@@ -26,6 +26,7 @@ mod objects;
 pub mod open_files;
 mod record_timestamps;
 mod rescue;
+mod resources;
 #[cfg(feature = "s3")]
 mod s3;
 mod seeds;
@@ -39,6 +40,7 @@ mod zookeeper;
 
 pub use certificate_check::check_certificates;
 pub use rescue::{RecoverError, recover_metadata};
+pub use resources::{ResourcesError, load_resources};
 
 use crate::admin::{Health, Phase};
 use crate::cluster::{self, Cluster};
@@ -90,6 +92,8 @@ pub enum StartError {
     S3NotBuilt,
     #[error("the console cannot start: {0}")]
     Console(io::Error),
+    #[error(transparent)]
+    Resources(#[from] ResourcesError),
     #[error("TLS cannot be used: {0}")]
     Tls(#[from] crate::tls::TlsError),
     #[error("this broker cannot join its cluster: {0}")]
@@ -113,6 +117,7 @@ impl StartError {
             StartError::Cluster(_)
             | StartError::Service(_)
             | StartError::Task(_)
+            | StartError::Resources(_)
             | StartError::Token { .. }
             | StartError::S3KeyFile { .. }
             | StartError::S3Threads(_)

@@ -14,7 +14,7 @@ use super::stored_config::initial_rpc_tls;
 use super::vitals::vitals;
 use super::{
     Bound, Node, StartError, coordinators, doorkeeper, duties, gauges, kafka_ports, load_sampler,
-    seeds, wiring, zookeeper,
+    resources, seeds, wiring, zookeeper,
 };
 use crate::admin::{AdminListener, Guard, Health, MountPoint, Phase, read_token};
 use crate::authorizer::Authorizer;
@@ -83,6 +83,7 @@ struct Owned {
 /// `health` says how far the start is.
 pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartError> {
     let mut tasks = JoinSet::new();
+    let declared = resources::load_resources(&config)?;
     let ports = bind_ports(&config, health, &mut tasks).await?;
     let storage = open_storage(&config, &ports.health).await?;
     let failed = storage.failed.clone();
@@ -186,6 +187,11 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     #[cfg(not(feature = "console"))]
     let console_url = None;
     tasks.spawn(dials.follow(member.cluster.clone(), owned.keeper));
+    if let Some(file) = declared {
+        let rpc_address = wiring::advertised_rpc(&member.config, &bound);
+        let seeds = (member.config.node.seeds.as_slice(), rpc_address.as_str());
+        resources::apply_once(file, &member.cluster, &internal, seeds, &mut tasks).await;
+    }
     health.set(Phase::Ready);
     metrics::set_ready(true);
     Ok(Node {

@@ -49,6 +49,7 @@ mod protocol_traps;
 mod quota_requests;
 mod racks;
 mod real_client;
+mod resources_file;
 mod retention;
 #[cfg(feature = "s3")]
 mod s3;

@@ -7,6 +7,7 @@ mod admin;
 mod balance;
 mod console;
 mod log;
+mod resources;
 mod row;
 mod s3;
 
@@ -496,6 +497,7 @@ pub const TABLE: &[Row] = &[
     s3::KEY_FILE,
     s3::GARBAGE_DELAY,
     s3::UPLOAD_EXPIRY,
+    resources::FILE,
     row(
         "storage.wal_budget_bytes",
         "logd.storage.wal_budget_bytes",

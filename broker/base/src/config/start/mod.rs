@@ -13,6 +13,7 @@ mod origin;
 mod ranges;
 mod raw;
 mod resolve;
+mod resources;
 mod security;
 mod services;
 #[cfg(test)]

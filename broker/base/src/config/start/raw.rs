@@ -20,6 +20,7 @@ pub struct Raw {
     pub transactions: Transactions,
     pub zookeeper: ZooKeeper,
     pub s3: S3,
+    pub resources: super::resources::Resources,
     pub storage: Storage,
     pub limits: Limits,
     pub log: Log,

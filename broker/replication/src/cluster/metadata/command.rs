@@ -50,6 +50,8 @@ pub enum Command {
         changes: Vec<QuotaChange>,
     },
     AlterAccessKeys(AccessKeyChange),
+    /// A broker has applied all of `resources.file`, so none applies it again.
+    ResourcesApplied {},
     /// A broker is who shows a certificate with this name; absent: with the next name that it shows.
     TrustBroker {
         node: i32,

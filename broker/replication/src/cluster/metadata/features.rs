@@ -71,6 +71,7 @@ impl Command {
             }
             Command::FailOver(_) | Command::EndFailovers { .. } => FeatureLevel::TWO_REPLICAS,
             Command::AlterAccessKeys(_) => FeatureLevel::OBJECTS,
+            Command::ResourcesApplied {} => FeatureLevel::DECLARED_RESOURCES,
             Command::CreateTopic(topic) => taken_since(topic.overrides.iter()),
             Command::AlterConfig { alteration, .. } => alteration.since(),
             Command::AlterBrokers(wanted) => {

@@ -11,7 +11,7 @@
 //! | 7 | groups of the consumer protocol (KIP-848); the peer messages `ServiceRequest` and `ListRecordTimestamps` |
 //! | 8 | the ZooKeeper tree: its internal topic, and the relay of its clients between brokers |
 //! | 9 | failover with two replicas; witnesses; gossip of load; the object store and its access keys |
-//! | 10 | quotas on request time, connection rate and partition mutations; client connections relayed between brokers |
+//! | 10 | quotas on request time, connection rate and partition mutations; client connections relayed between brokers; `resources.file` |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -56,6 +56,9 @@ impl FeatureLevel {
 
     /// Builds below it do not serve a client connection that another broker relays.
     pub const CLIENT_RELAY: Self = Self(10);
+
+    /// Builds below it cannot record that `resources.file` was applied.
+    pub const DECLARED_RESOURCES: Self = Self(10);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);

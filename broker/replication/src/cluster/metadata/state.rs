@@ -75,6 +75,8 @@ pub struct ClusterState {
     pub quotas: Arc<Quotas>,
     pub failovers: Arc<Failovers>,
     pub access_keys: Arc<AccessKeys>,
+    /// Whether `resources.file` has been applied.
+    pub resources_applied: bool,
     /// The feature level that every broker understands. It never falls.
     pub features: FeatureLevel,
     names: HashMap<String, Uuid>,
@@ -127,6 +129,8 @@ struct Saved {
     failovers: Failovers,
     #[serde(default, skip_serializing_if = "AccessKeys::is_empty")]
     access_keys: AccessKeys,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    resources_applied: bool,
     #[serde(default)]
     features: FeatureLevel,
     #[serde(default)]
@@ -191,6 +195,10 @@ impl ClusterState {
             Command::AlterUsers { changes, secret } => self.alter_users(changes, &secret),
             Command::AlterQuotas { changes } => self.alter_quotas(changes),
             Command::AlterAccessKeys(change) => self.alter_access_keys(change),
+            Command::ResourcesApplied {} => {
+                self.resources_applied = true;
+                Answer::Done
+            }
             Command::TrustBroker {
                 node,
                 identity,
@@ -308,6 +316,7 @@ impl ClusterState {
             quotas: (*self.quotas).clone(),
             failovers: (*self.failovers).clone(),
             access_keys: (*self.access_keys).clone(),
+            resources_applied: self.resources_applied,
             features: self.features,
             generation: self.generation,
         })
@@ -345,6 +354,7 @@ impl ClusterState {
             quotas: Arc::new(saved.quotas),
             failovers: Arc::new(saved.failovers),
             access_keys: Arc::new(saved.access_keys),
+            resources_applied: saved.resources_applied,
             features: saved.features,
             generation: saved.generation,
             ..Self::default()
@@ -528,6 +538,7 @@ mod tests {
             epoch: 7,
         });
         s.apply(Command::AllocateProducerIds { node: 1 });
+        s.apply(Command::ResourcesApplied {});
         assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
     }
 

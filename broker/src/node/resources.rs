@@ -1,0 +1,184 @@
+//! Applies `resources.file` once per cluster.
+//!
+//! Every broker that has the file works on it until the metadata records that one has finished. Each attempt plans anew,
+//! so it continues after a crash, and after another broker made the same change first.
+
+use crate::cluster::{Answer, Cluster, Command, FeatureLevel};
+use crate::config::start::{Acls, Config};
+use crate::config::topic::TopicConfig;
+use crate::internal::{InternalCaller, InternalClients};
+use anyhow::{Context as _, bail};
+use logd_client::Admin;
+use logd_client::resources::{self, LoadError, Mode, Problem, Resources};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, info, warn};
+
+/// The name in the audit log.
+const SERVICE: &str = "declared-resources";
+
+/// How long a broker postpones being ready, so that the first clients find the resources.
+const READINESS_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// How long to wait for a last broker, if it is unclear whether the seeds include this one.
+const LAST_SEED_WAIT: Duration = Duration::from_secs(10);
+
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+/// Failures are expected while a cluster forms, so they become warnings only once retries are this far apart.
+const RETRY_QUIET: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+#[error("resources.file {path}: {reason}")]
+pub struct ResourcesError {
+    path: PathBuf,
+    reason: String,
+}
+
+/// Reads `resources.file`, and checks all that needs no cluster.
+///
+/// # Errors
+/// If the file cannot be read, or could never be applied.
+pub fn load_resources(config: &Config) -> Result<Option<Resources>, ResourcesError> {
+    let Some(path) = config.written.resources.file() else {
+        return Ok(None);
+    };
+    let error = |reason: String| ResourcesError {
+        path: path.to_owned(),
+        reason,
+    };
+    let file = Resources::load(path).map_err(|why| error(why.to_string()))?;
+    let problems = file.topics.iter().flatten().filter_map(|topic| {
+        let parsed = TopicConfig::parse(&topic.value.config);
+        let checked = parsed.and_then(|parsed| parsed.check_together());
+        let (line, message) = (topic.line, checked.err()?.to_string());
+        Some(Problem { line, message })
+    });
+    let problems: Vec<Problem> = problems.collect();
+    if !problems.is_empty() {
+        return Err(error(LoadError::Invalid(problems).to_string()));
+    }
+    if file.acls.is_some() && config.auth.acls == Acls::Off {
+        let reason =
+            "it declares ACLs, but authorization is off; secure the cluster or remove them";
+        return Err(error(reason.to_owned()));
+    }
+    Ok(Some(file))
+}
+
+/// Applies the file in the background, and waits a limited time for that. `rpc_address` is this broker's.
+pub(super) async fn apply_once(
+    file: Resources,
+    cluster: &Arc<Cluster>,
+    clients: &InternalClients,
+    (seeds, rpc_address): (&[String], &str),
+    tasks: &mut JoinSet<()>,
+) {
+    let view = cluster.view();
+    if view.resources_applied {
+        info!("resources.file was already applied to this cluster; use `logctl apply` for changes");
+        return;
+    }
+    let client = clients.client(InternalCaller::super_user(SERVICE));
+    let applier = Applier {
+        file,
+        cluster: cluster.clone(),
+        admin: client.client_id(SERVICE).build().admin(),
+        seeds: seeds.iter().collect::<BTreeSet<_>>().len(),
+        is_seed: seeds.is_empty() || seeds.iter().any(|seed| seed == rpc_address),
+    };
+    let expected_brokers = applier.seeds + usize::from(!applier.is_seed);
+    let topics = applier.file.topics.iter().flatten();
+    let replicas = topics
+        .filter_map(|topic| topic.value.replication_factor)
+        .max();
+    let replicas = usize::from(replicas.unwrap_or(1).unsigned_abs());
+    let completed = cluster.clone();
+    tasks.spawn(async move {
+        tokio::select! {
+            biased;
+            () = until_applied(&completed) => {}
+            () = applier.run() => {}
+        }
+    });
+    // In the first two cases, whoever upgrades or starts the next broker may be waiting for this one to be ready.
+    if let Err(why) = view.require_level(FeatureLevel::DECLARED_RESOURCES) {
+        warn!("resources.file is not applied yet: {why}");
+    } else if replicas > expected_brokers.max(view.brokers.len()) {
+        warn!("resources.file is not applied yet: it needs {replicas} brokers");
+    } else if timeout(READINESS_DELAY_MAX, until_applied(cluster))
+        .await
+        .is_err()
+    {
+        let (brokers, seeds) = (cluster.view().brokers.len(), seeds.len());
+        warn!(
+            brokers,
+            seeds, "resources.file is not applied yet; the broker keeps trying"
+        );
+    }
+}
+
+async fn until_applied(cluster: &Cluster) {
+    let mut view = cluster.watch();
+    // An error means that the broker stops.
+    drop(view.wait_for(|state| state.resources_applied).await);
+}
+
+struct Applier {
+    file: Resources,
+    cluster: Arc<Cluster>,
+    admin: Admin,
+    seeds: usize,
+    /// Whether `seeds` is known to count this broker. A seed may be another spelling of its address.
+    is_seed: bool,
+}
+
+impl Applier {
+    async fn run(&self) {
+        self.until_formed().await;
+        let (started, mut pause) = (Instant::now(), RETRY_MIN);
+        while let Err(error) = Box::pin(self.attempt()).await {
+            match pause < RETRY_QUIET {
+                true => debug!("resources.file is not applied yet: {error:#}"),
+                false => warn!("resources.file is not applied yet: {error:#}"),
+            }
+            sleep(pause).await;
+            pause = RETRY_MAX.min(pause * 2);
+        }
+        let seconds = started.elapsed().as_secs_f64();
+        info!(seconds, "resources.file applied");
+    }
+
+    /// Waits for all seeds, because placement and the default replication factor depend on the number of brokers.
+    async fn until_formed(&self) {
+        let mut view = self.cluster.watch();
+        let formed = view.wait_for(|state| {
+            state.features >= FeatureLevel::DECLARED_RESOURCES && state.brokers.len() >= self.seeds
+        });
+        drop(formed.await);
+        if !self.is_seed {
+            let last = view.wait_for(|state| state.brokers.len() > self.seeds);
+            drop(timeout(LAST_SEED_WAIT, last).await);
+        }
+    }
+
+    async fn attempt(&self) -> anyhow::Result<()> {
+        let plan = resources::plan(&self.admin, &self.file, Mode::FirstStart).await?;
+        for change in &plan.changes {
+            resources::execute(&self.admin, change).await?;
+        }
+        for warning in &plan.warnings {
+            warn!("resources.file: skipped {warning}");
+        }
+        let recorded = self.cluster.propose(Command::ResourcesApplied {}).await;
+        match recorded.context("its completion was not recorded")? {
+            Answer::Refused(why) => bail!("its completion was not recorded: {why}"),
+            _ => Ok(()),
+        }
+    }
+}

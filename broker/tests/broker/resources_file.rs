@@ -1,0 +1,147 @@
+//! `resources.file` is applied once per cluster, also across crashes.
+
+use crate::common::members::{Member, place, until, until_seen};
+use crate::common::{Broker, LOG};
+use logd_client::{Admin, Client};
+use std::net::SocketAddr;
+use std::process::Command;
+
+/// A file of resources, and the log of the brokers that use it.
+struct Fixture(tempfile::TempDir);
+
+impl Fixture {
+    fn new(resources: &str) -> Self {
+        let fixture = Self(tempfile::tempdir().expect("a directory"));
+        std::fs::write(fixture.path("resources.toml"), resources).expect("a file");
+        std::fs::write(fixture.path("password"), "hunter2\n").expect("a file");
+        fixture
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
+    fn environment(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("LOGD_RESOURCES__FILE", self.path("resources.toml")),
+            (LOG, self.path("log")),
+        ]
+    }
+
+    fn log(&self) -> String {
+        std::fs::read_to_string(self.path("log")).expect("a log")
+    }
+
+    fn until_logged(&self, words: &str, times: usize) {
+        until(words, || self.log().matches(words).count() >= times);
+    }
+}
+
+fn admin(broker: SocketAddr) -> Admin {
+    Client::builder([broker.to_string()]).build().admin()
+}
+
+/// The replication factor of each topic.
+async fn replication_factors(admin: &Admin) -> Vec<usize> {
+    let topics = admin.list_topics().await.expect("topics");
+    let factors = topics.iter().map(|t| t.partitions[0].replicas.len());
+    factors.collect()
+}
+
+#[tokio::test]
+async fn three_brokers_finish_the_file_after_a_crash_and_never_repeat_it() {
+    const TOPICS: usize = 16;
+    // The first topic relies on the default, which is 3 only once all seeds have joined.
+    let mut file = "users = [{ name = 'ann', password_file = 'password' }]
+        quotas = [{ user = 'ann', produce = '1MiB' }]
+        [[topics]]\nname = 't0'\n"
+        .to_owned();
+    for n in 1..TOPICS {
+        file += &format!("[[topics]]\nname = 't{n}'\nreplication_factor = 3\n");
+    }
+    let fixture = Fixture::new(&file);
+    let places = [place(), place(), place()];
+    let seeds = places.map(|place| place[2].to_string()).join(",");
+    let mut brokers = places.map(|at| Member::begin_set(at, &seeds, "", &fixture.environment()));
+    fixture.until_logged("topic created", 1);
+    brokers.iter_mut().for_each(Member::kill);
+    brokers.iter_mut().for_each(Member::begin_again);
+    for broker in &brokers {
+        broker.wait();
+        let is_ready = || {
+            let mut check = Command::new(env!("CARGO_BIN_EXE_logd"));
+            check.args(["healthcheck", "--admin-addr", &broker.admin.to_string()]);
+            check.output().expect("logd runs").status.success()
+        };
+        until("a broker is ready", is_ready);
+    }
+    let first = admin(brokers[0].kafka);
+    let users = async || first.users().await.expect("users");
+    let is_complete = |users: &Vec<logd_client::UserListing>| {
+        users.first().is_some_and(|ann| ann.mechanisms.len() == 2)
+    };
+    until_seen("the last resource exists", users, is_complete).await;
+    assert_eq!(replication_factors(&first).await, [3; TOPICS]);
+    let quotas = first.quotas().await.expect("quotas");
+    assert_eq!(quotas[0].produce, Some(1 << 20));
+
+    first.delete_topic("t1").await.expect("deleted");
+    let skipped = fixture.log().matches("was already applied").count();
+    brokers[0].kill();
+    brokers[0].restart();
+    fixture.until_logged("was already applied", skipped + 1);
+    assert_eq!(replication_factors(&first).await.len(), TOPICS - 1);
+    assert!(!fixture.log().contains("hunter2"));
+}
+
+#[tokio::test]
+async fn the_file_waits_for_its_feature_level_and_leaves_existing_topics() {
+    let fixture = Fixture::new("topics = [{ name = 'wide', partitions = 1 }, { name = 'new' }]");
+    let mut environment = fixture.environment();
+    environment.push(("LOGD_NODE__FEATURE_LEVEL_MAX", "9".to_owned()));
+    let mut broker = Broker::start_with(&environment);
+    fixture.until_logged("not applied yet: this needs feature level 10", 1);
+    let admin = admin(broker.kafka);
+    for name in ["wide", "undeclared"] {
+        let topic = logd_client::NewTopic::new(name).partitions(2);
+        admin.create_topic(&topic).await.expect("created");
+    }
+    assert_eq!(replication_factors(&admin).await.len(), 2);
+
+    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "0");
+    broker.kill_and_restart();
+    fixture.until_logged("skipped line 1: topic", 1);
+    assert_eq!(replication_factors(&admin).await.len(), 3);
+}
+
+#[test]
+fn a_broken_file_stops_the_check_and_the_start() {
+    for (file, expected) in [
+        (
+            "\n[[topics]]\nname = 'a'\nconfig.retention.mss = 1",
+            "line 2: Unknown topic config name: retention.mss",
+        ),
+        (
+            "[[users]]\nname = 'a'\npassword_file = 'missing'",
+            "line 1: password_file",
+        ),
+        (
+            "acls = [{ principal = 'User:a', operations = ['all'], resource = 'cluster' }]",
+            "authorization is off",
+        ),
+    ] {
+        let fixture = Fixture::new(file);
+        for command in [&["config", "check"][..], &[]] {
+            let mut logd = Command::new(env!("CARGO_BIN_EXE_logd"));
+            for port in ["--kafka-addr", "--admin-addr", "--rpc-addr"] {
+                logd.args([port, "127.0.0.1:0"]);
+            }
+            logd.args(["--data-dir", &fixture.path("data")])
+                .args(command);
+            let ended = logd.envs(fixture.environment()).output().expect("it ends");
+            let stderr = String::from_utf8_lossy(&ended.stderr);
+            assert_eq!(ended.status.code(), Some(1), "{stderr}");
+            assert!(stderr.contains(expected), "{stderr}");
+        }
+    }
+}
