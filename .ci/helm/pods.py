@@ -1,0 +1,75 @@
+"""Does the kubelet's part for a rendered chart: each pod's files, environment and command line."""
+
+import dataclasses
+import pathlib
+import re
+from typing import Any
+
+from containers import DOCKER, settings
+
+Manifest = dict[str, Any]
+Secrets = dict[str, dict[str, str]]
+
+
+@dataclasses.dataclass
+class Pod:
+    name: str
+    host: str
+    address: str
+    labels: dict[str, str]
+    container: Manifest
+    arguments: list[str]
+    environment: dict[str, str]
+
+
+def of_kind(manifests: list[Manifest], kind: str) -> list[Manifest]:
+    return [manifest for manifest in manifests if manifest["kind"] == kind]
+
+
+def volume_files(volume: Manifest, manifests: list[Manifest], secrets: Secrets) -> dict[str, str]:
+    config_maps = {manifest["metadata"]["name"]: manifest["data"] for manifest in of_kind(manifests, "ConfigMap")}
+    files: dict[str, str] = {}
+    for source in volume.get("projected", {}).get("sources", [volume]):
+        if "configMap" in source:
+            files |= config_maps[source["configMap"]["name"]]
+        if "secret" in source:
+            files |= secrets[source["secret"].get("secretName") or source["secret"]["name"]]
+    return files
+
+
+def create_pod(manifests: list[Manifest], secrets: Secrets, ordinal: int, directory: pathlib.Path) -> Pod:
+    """Writes the pod's volumes below `directory`. Its paths point there, and it binds a loopback address of its own."""
+    (stateful_set,) = of_kind(manifests, "StatefulSet")
+    metadata, spec = stateful_set["metadata"], stateful_set["spec"]
+    (container,) = spec["template"]["spec"]["containers"]
+    name, address = f"{metadata['name']}-{ordinal}", f"127.0.1.{ordinal + 1}"
+    root = directory / name
+
+    def localized(text: str) -> str:
+        return re.sub(r"/(etc|var/lib)/logd", lambda path: f"{root}{path[0]}", text).replace("0.0.0.0", address)
+
+    claims = [claim["metadata"] for claim in spec["volumeClaimTemplates"]]
+    volumes = {volume["name"]: volume for volume in [*spec["template"]["spec"]["volumes"], *claims]}
+    for mount in container["volumeMounts"]:
+        target = root / mount["mountPath"].lstrip("/")
+        target.mkdir(parents=True)
+        for file, text in volume_files(volumes[mount["name"]], manifests, secrets).items():
+            (target / file).write_text(localized(text))
+            (target / file).chmod(0o440)
+
+    environment = {key: localized(value) for key, value in settings((DOCKER / "Dockerfile").read_text()).items()}
+
+    def expanded(text: str) -> str:
+        return localized(re.sub(r"\$\((\w+)\)", lambda reference: environment[reference[1]], text))
+
+    for variable in container["env"]:
+        is_pod_name = variable.get("valueFrom") == {"fieldRef": {"fieldPath": "metadata.name"}}
+        environment[variable["name"]] = name if is_pod_name else expanded(variable["value"])
+    labels = {**spec["template"]["metadata"]["labels"], "statefulset.kubernetes.io/pod-name": name}
+    host = f"{name}.{spec['serviceName']}.{metadata['namespace']}.svc"
+    return Pod(name, host, address, labels, container, [expanded(word) for word in container["args"]], environment)
+
+
+def create_pods(manifests: list[Manifest], secrets: Secrets, directory: pathlib.Path) -> list[Pod]:
+    replicas = of_kind(manifests, "StatefulSet")[0]["spec"]["replicas"]
+    return [create_pod(manifests, secrets, ordinal, directory) for ordinal in range(replicas)]

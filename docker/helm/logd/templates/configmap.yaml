@@ -1,0 +1,27 @@
+{{- include "logd.validate" . -}}
+{{- $name := include "logd.name" . -}}
+# One file per pod, because each broker advertises its own addresses.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "logd.labels" . | nindent 4 }}
+data:
+  {{- range until (int .Values.replicas) }}
+  {{ $name }}-{{ . }}.toml: |
+    {{- include "logd.config" (list $ .) | trim | nindent 4 }}
+  {{- end }}
+{{- with .Values.declaredResources.file }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-resources
+  namespace: {{ $.Release.Namespace | quote }}
+  labels:
+    {{- include "logd.labels" $ | nindent 4 }}
+data:
+  resources.toml: {{ quote . }}
+{{- end }}

@@ -1,0 +1,145 @@
+{{- $name := include "logd.name" . -}}
+{{- $secrets := include "logd.secrets" . | fromJson -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "logd.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-brokers
+  replicas: {{ int .Values.replicas }}
+  # A new cluster forms only when all its seeds are running. Rolling updates still restart one pod at a time.
+  podManagementPolicy: Parallel
+  # Time to catch up before an update takes the next broker.
+  minReadySeconds: 30
+  selector:
+    matchLabels:
+      {{- include "logd.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- merge (include "logd.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      annotations:
+        # Changed settings restart the brokers.
+        checksum/config: {{ list .Values.externalListeners (include "logd.config" (list . 0)) | toJson | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      # Variables that Kubernetes sets for the Service logd look like settings.
+      enableServiceLinks: false
+      # A graceful shutdown can take 30 seconds.
+      terminationGracePeriodSeconds: 45
+      affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "logd.selector" . | nindent 20 }}
+        {{- end }}
+      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
+      {{- if $value }}
+      {{ $key }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      securityContext:
+        {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      containers:
+        - name: logd
+          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: [--config, "/etc/logd/config/$(POD_NAME).toml"]
+          env:
+            - name: POD_NAME
+              valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            # The image sets these three, so the configuration file cannot.
+            - { name: LOGD_NODE__INSECURE, value: {{ or .Values.tls.allowInsecure (not .Values.tls.secretName) | quote }} }
+            - { name: LOGD_ADMIN__ADDR, value: "{{ .Values.bindAddress }}:9644" }
+            - { name: LOGD_RPC__ADDR, value: "{{ .Values.bindAddress }}:9645" }
+            # For logctl in this container.
+            - { name: LOGCTL_BROKERS, value: "$(POD_NAME).{{ include "logd.domain" . }}:9092" }
+            - { name: LOGCTL_RPC, value: "$(POD_NAME).{{ include "logd.domain" . }}:9645" }
+            {{- if .Values.tls.secretName }}
+            - { name: LOGCTL_TLS, value: /etc/logd/tls }
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - { name: kafka, containerPort: 9092 }
+            - { name: admin, containerPort: 9644 }
+            - { name: rpc, containerPort: 9645 }
+            {{- range .Values.externalListeners }}
+            - { name: {{ quote .name }}, containerPort: {{ int .port }} }
+            {{- end }}
+          # Also succeeds during log recovery and cluster formation, so a slow startup is not killed.
+          livenessProbe:
+            httpGet: { path: /livez, port: admin }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: admin }
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            {{- toYaml .Values.securityContext | nindent 12 }}
+          # No subPath: Kubernetes would not update such a file when a certificate is renewed.
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/logd }
+            - { name: config, mountPath: /etc/logd/config, readOnly: true }
+            {{- range $directory, $_ := $secrets }}
+            - { name: {{ $directory }}, mountPath: /etc/logd/{{ $directory }}, readOnly: true }
+            {{- end }}
+            {{- if .Values.declaredResources.file }}
+            - { name: resources, mountPath: /etc/logd/resources, readOnly: true }
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap: { name: {{ $name }} }
+        {{- range $directory, $secret := $secrets }}
+        - name: {{ $directory }}
+          secret: { secretName: {{ quote $secret }}, defaultMode: 0440 }
+        {{- end }}
+        {{- if .Values.declaredResources.file }}
+        - name: resources
+          projected:
+            defaultMode: 0440
+            sources:
+              - configMap: { name: {{ $name }}-resources }
+              {{- with .Values.declaredResources.passwordsSecretName }}
+              - secret: { name: {{ quote . }} }
+              {{- end }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: { requests: { storage: {{ .Values.storage.size }} } }

@@ -1,0 +1,102 @@
+# Number of brokers. Decommission a broker before you lower it.
+replicas: 3
+
+image:
+  repository: logd
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Replaces the name of all objects, which is RELEASE-logd, or RELEASE if that contains "logd".
+fullnameOverride: ""
+
+# "[::]" on an IPv6-only network.
+bindAddress: 0.0.0.0
+
+storage:
+  size: 20Gi
+  # Empty: the cluster's default class.
+  className: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. Setting it requires TLS and authentication of all clients.
+  # Empty: anyone who can reach the ports can read and write everything.
+  secretName: ""
+  # Keeps node.insecure, which the steps that secure a running cluster need.
+  allowInsecure: false
+
+auth:
+  # Principals that bypass ACLs, such as User:admin. Required with TLS.
+  superUsers: []
+  # SASL mechanisms, such as SCRAM-SHA-512. Empty: clients need a certificate.
+  mechanisms: []
+  # A Secret whose key first-user holds NAME:PASSWORD. That user is created with the cluster.
+  firstUserSecretName: ""
+
+# Listeners for clients outside Kubernetes. Each gets one Service per broker.
+externalListeners: []
+#  - name: public
+#    type: LoadBalancer            # or NodePort
+#    port: 9094
+#    hosts: [kafka-0.example.com, kafka-1.example.com, kafka-2.example.com]   # advertised; one per broker
+#    firstNodePort: 31090          # for NodePort: broker N is reached on this port plus N
+#    tlsSecretName: ""             # a Secret with tls.crt and tls.key for these hosts; empty: tls.secretName
+#    allowInsecure: false          # must be true to expose a cluster without TLS
+#    annotations: {}               # of each Service; {host} stands for the broker's host
+#    loadBalancerSourceRanges: []
+#    externalTrafficPolicy: Cluster
+#    config: {}                    # further keys of [[kafka.listeners]], such as mechanisms
+
+# Topics, users, ACLs and quotas, applied once when the cluster first starts.
+declaredResources:
+  # The text of a file for `logctl apply`: --set-file declaredResources.file=resources.toml
+  file: ""
+  # A Secret whose keys appear as files beside it, for password_file.
+  passwordsSecretName: ""
+
+metrics:
+  # A Secret whose key token holds the bearer token for /metrics. A cluster with TLS serves no metrics without one.
+  tokenSecretName: ""
+  serviceMonitor:
+    # Requires the Prometheus Operator.
+    enabled: false
+    interval: 15s
+    # The job label. logd's alerts and dashboard expect "logd".
+    job: logd
+    labels: {}
+
+# Broker settings by section, as in logd.toml. They override those that the chart derives.
+config: {}
+#  topics:
+#    auto_create: false
+#    retention_ms: 3d
+
+resources:
+  requests: { cpu: 250m, memory: 256Mi }
+  limits: { memory: 2Gi }
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+
+# Empty: brokers prefer different nodes.
+affinity: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
