@@ -132,7 +132,8 @@ impl ListQuery {
         let skipped = (page - 1) * PAGE_ROWS;
 
         let mut other_parameters = self.parameters.clone();
-        other_parameters.retain(|(name, _)| !matches!(name.as_str(), "q" | "sort" | "page" | "done"));
+        other_parameters
+            .retain(|(name, _)| !matches!(name.as_str(), "q" | "sort" | "page" | "done"));
         let kept = form_urlencoded::Serializer::new(String::new())
             .extend_pairs(&other_parameters)
             .extend_pairs((!q.is_empty()).then_some(("q", q)))

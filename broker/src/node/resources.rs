@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 /// The name in the audit log.
@@ -105,6 +105,7 @@ pub(super) async fn apply_once(
             () = until_applied(&completed) => {}
             () = applier.run() => {}
         }
+        info!("resources.file is applied");
     });
     // In the first two cases, whoever upgrades or starts the next broker may be waiting for this one to be ready.
     if let Err(why) = view.require_level(FeatureLevel::DECLARED_RESOURCES) {
@@ -141,7 +142,7 @@ struct Applier {
 impl Applier {
     async fn run(&self) {
         self.until_formed().await;
-        let (started, mut pause) = (Instant::now(), RETRY_MIN);
+        let mut pause = RETRY_MIN;
         while let Err(error) = Box::pin(self.attempt()).await {
             match pause < RETRY_QUIET {
                 true => debug!("resources.file is not applied yet: {error:#}"),
@@ -150,8 +151,6 @@ impl Applier {
             sleep(pause).await;
             pause = RETRY_MAX.min(pause * 2);
         }
-        let seconds = started.elapsed().as_secs_f64();
-        info!(seconds, "resources.file applied");
     }
 
     /// Waits for all seeds, because placement and the default replication factor depend on the number of brokers.

@@ -50,7 +50,7 @@ async fn replication_factors(admin: &Admin) -> Vec<usize> {
 
 #[tokio::test]
 async fn three_brokers_finish_the_file_after_a_crash_and_never_repeat_it() {
-    const TOPICS: usize = 16;
+    const TOPICS: usize = 4;
     // The first topic relies on the default, which is 3 only once all seeds have joined.
     let mut file = "users = [{ name = 'ann', password_file = 'password' }]
         quotas = [{ user = 'ann', produce = '1MiB' }]

@@ -111,7 +111,9 @@ pub(super) fn parse(
     let text = std::str::from_utf8(bytes)
         .map_err(|error| checker.fatal(error.valid_up_to(), "the file is not UTF-8 text"))?;
     let document: Document = toml::from_str(text).map_err(|error| {
-        checker.fatal(error.span().map_or(0, |span| span.start), error.message())
+        let array = "an array, such as [\"a\"] or [[topics]]";
+        let message = error.message().replace("a sequence", array);
+        checker.fatal(error.span().map_or(0, |span| span.start), &message)
     })?;
 
     let topics = checker.entries(document.topics, topic);
