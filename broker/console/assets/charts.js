@@ -19,7 +19,7 @@
   const UNITS = {
     bytes: { text: bytes, steps: binarySteps, least: 1024 },
     rate: { text: (value) => `${bytes(value)}/s`, steps: binarySteps, least: 1024 },
-    millicores: { text: (value) => `${short(value / 1000)} cores`, least: 100 },
+    millicores: { text: (value) => `${short(value / 10)} %`, least: 100 },
     micros: { text: (value) => `${short(value / 1000)} ms`, least: 1000 },
   };
   const clock = (seconds, timeStyle) => new Date(seconds * 1000).toLocaleTimeString([], { timeStyle, hourCycle: "h23" });
@@ -87,7 +87,7 @@
     return () => plot.setData([samples.map((sample) => sample.time), ...legends.map(column)]);
   }
 
-  const charts = [...container.querySelectorAll("[data-chart]")].map(createChart);
+  const charts = [...document.querySelectorAll("[data-chart]")].map(createChart);
 
   async function refresh() {
     const paused = document.getElementById("live")?.dataset.state === "Paused";

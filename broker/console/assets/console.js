@@ -1,7 +1,8 @@
 // Live updates, search as you type, and copy buttons. Every page also works without them.
 //
 // A page with <main data-live="SECONDS"> fetches its own URL and merges the answer into the document. Forms and elements
-// with data-keep are left alone. Rows should have an id, so that they keep their focus when their order changes.
+// with data-keep are left alone, and an element with data-pending asks for an early update. Rows should have an id, so
+// that they keep their focus when their order changes.
 "use strict";
 (() => {
   const TICK_MS = 1000;
@@ -93,7 +94,8 @@
         const status = await get(`${main.dataset.root}/status`, PROBE_TIMEOUT_MS, true);
         const changed = status !== (lastStatus ?? status);
         const outdated = banner.textContent !== "" || status !== (statusOfPage() ?? status);
-        const due = performance.now() - lastUpdate >= main.dataset.live * 1000 - TICK_MS / 2;
+        const interval = main.querySelector("[data-pending]") ? 0 : main.dataset.live * 1000;
+        const due = performance.now() - lastUpdate >= interval - TICK_MS / 2;
         if (!banner.textContent) lastAnswer = new Date();
         lastStatus = status;
         showStatus();

@@ -23,7 +23,7 @@ use tower::ServiceExt;
 const MOUNT_POINT: &str = "/console";
 
 /// Scripts send it with their background requests.
-const POLL_HEADER: &str = "x-console-poll";
+pub(crate) const POLL_HEADER: &str = "x-console-poll";
 
 const FORM_BYTES_MAX: usize = 2 << 20;
 const LOGIN_FORM_BYTES_MAX: usize = 16 << 10;

@@ -11,7 +11,7 @@ use logd_client::TopicInfo;
 use logd_proto::rpc::admin;
 use serde::Serialize;
 
-use super::may_describe_cluster;
+use super::{health_without_controller, may_describe_cluster, topics};
 use crate::Viewer;
 use crate::format::Command;
 use crate::listing::ListQuery;
@@ -179,9 +179,11 @@ pub(super) async fn load(
     viewer: &Viewer,
     notices: &Notices,
 ) -> (Option<ClusterSummary>, Vec<BrokerRow>) {
-    let cluster = notices
-        .fetch("the brokers' details", viewer.cluster())
-        .await;
+    let (cluster, without_controller) = tokio::join!(
+        notices.fetch("the brokers' details", viewer.cluster()),
+        health_without_controller(viewer)
+    );
+    let has_controller = without_controller.is_none();
     let load = notices.fetch("the brokers' load", viewer.load()).await;
     let mut rows: BTreeMap<i32, BrokerRow> = BTreeMap::new();
     for broker in cluster.iter().flat_map(|cluster| &cluster.brokers) {
@@ -198,8 +200,8 @@ pub(super) async fn load(
         notices.warn("Below feature level 9, a broker knows only its own load.");
     }
     let summary = cluster.map(|cluster| ClusterSummary {
-        controller: cluster.controller,
-        metadata_term: Some(cluster.metadata_term).filter(|term| *term > 0),
+        controller: cluster.controller.filter(|_| has_controller),
+        metadata_term: Some(cluster.metadata_term).filter(|term| *term > 0 && has_controller),
         feature_level: cluster.feature_level,
         topics: cluster.topics,
         partitions: cluster.partitions,
@@ -239,6 +241,7 @@ async fn list(viewer: Viewer, query: ListQuery) -> Response {
     );
     let context = values! {
         notices, command, cluster, totals, list,
+        cluster_id => viewer.cluster_id(),
         balancer_state => balancer.as_ref().map(|balancer| &balancer.state),
         balancer_reason => balancer.as_ref().map(|balancer| &balancer.reason),
     };
@@ -253,8 +256,10 @@ struct ReplicaRow<'a> {
     in_sync: bool,
 }
 
+/// Those of internal topics come last.
 fn replicas_on(id: i32, topics: &[TopicInfo]) -> Vec<ReplicaRow<'_>> {
-    let rows = topics.iter().flat_map(|topic| {
+    let (internal, others): (Vec<_>, Vec<_>) = topics.iter().partition(|topic| topic.internal);
+    let rows = others.into_iter().chain(internal).flat_map(|topic| {
         let assigned = topic.partitions.iter();
         let assigned = assigned.filter(move |partition| partition.replicas.contains(&id));
         assigned.map(move |partition| ReplicaRow {
@@ -281,11 +286,9 @@ async fn detail(viewer: Viewer, Path(id): Path<String>, query: ListQuery) -> Res
         notices.denied(NOT_PERMITTED);
         return render::page(&viewer, "broker.html", values! { notices, command, id });
     }
-    let admin = viewer.client().admin();
-    let ((cluster, brokers), topics) = tokio::join!(
-        load(&viewer, &notices),
-        notices.load("the broker's replicas", admin.list_topics()),
-    );
+
+    let ((cluster, brokers), topics) =
+        tokio::join!(load(&viewer, &notices), topics::load_all(&viewer, &notices),);
     let broker = brokers.iter().find(|broker| broker.id == id);
     if broker.is_none() && !brokers.is_empty() {
         return not_found();
@@ -295,9 +298,9 @@ async fn detail(viewer: Viewer, Path(id): Path<String>, query: ListQuery) -> Res
             replicas_on(id, topics),
             |r| format!("{}/{}", r.topic, r.partition),
             &[
+                ("state", |r| (r.in_sync && r.leader.is_some()).into()),
                 ("topic", |r| r.topic.into()),
                 ("leader", |r| r.leader.into()),
-                ("state", |r| r.in_sync.into()),
             ],
         )
     });

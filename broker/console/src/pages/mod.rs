@@ -18,8 +18,9 @@ use axum::Router;
 use axum::response::Response;
 use http::StatusCode;
 use logd_client::{Operation, ResourceKind};
+use logd_proto::rpc::admin::HealthResponse;
 
-use crate::{Viewer, render};
+use crate::{Fetched, Viewer, render};
 
 pub(crate) fn routes() -> Router {
     let rates = Arc::new(topics::TopicRates::default());
@@ -39,6 +40,15 @@ pub(crate) fn routes() -> Router {
 /// Live pages check this first, because every denied request would add a line to the audit log.
 fn may_describe_cluster(viewer: &Viewer) -> bool {
     viewer.permits(Operation::Describe, ResourceKind::Cluster, "kafka-cluster")
+}
+
+/// The cluster's health if this broker knows of no controller. Its metadata then names leaders that may be gone.
+async fn health_without_controller(viewer: &Viewer) -> Option<Fetched<HealthResponse>> {
+    if !may_describe_cluster(viewer) {
+        return None;
+    }
+    let health = viewer.health().await.ok();
+    health.filter(|health| health.metadata_leaderless)
 }
 
 async fn not_found(viewer: Viewer) -> Response {

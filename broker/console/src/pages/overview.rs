@@ -4,24 +4,29 @@ mod findings;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use http::StatusCode;
 use http::header::CONTENT_TYPE;
+use http::{HeaderMap, StatusCode};
 
 use super::brokers::{self, BrokerRow};
 use super::topics::TopicRates;
 use super::{groups, may_describe_cluster};
 use crate::Viewer;
+use crate::access::POLL_HEADER;
 use crate::format::Command;
 use crate::listing::ListQuery;
 use crate::render::{self, Notices, values};
 
 /// The length of the lists of topics and groups.
 const TOP_ROWS: usize = 5;
+
+/// How long the first paint waits for the lag. With many groups, the first update brings it instead.
+const FIRST_LAG_WAIT: Duration = Duration::from_millis(80);
 
 pub(super) fn routes(rates: Arc<TopicRates>) -> Router {
     Router::new()
@@ -31,33 +36,46 @@ pub(super) fn routes(rates: Arc<TopicRates>) -> Router {
         .with_state(rates)
 }
 
-async fn overview(viewer: Viewer, State(rates): State<Arc<TopicRates>>) -> Response {
+async fn overview(
+    viewer: Viewer,
+    State(rates): State<Arc<TopicRates>>,
+    headers: HeaderMap,
+) -> Response {
     let notices = Notices::default();
     let command = Command::new("cluster health");
-    let lagging = groups::lagging(&viewer, &notices, TOP_ROWS);
+    let lagging = async {
+        let lagging = groups::lagging(&viewer, &notices, TOP_ROWS);
+        match headers.contains_key(POLL_HEADER) {
+            true => (lagging.await, false),
+            false => match tokio::time::timeout(FIRST_LAG_WAIT, lagging).await {
+                Ok(lagging) => (lagging, false),
+                Err(_) => (None, true),
+            },
+        }
+    };
     if !may_describe_cluster(&viewer) {
         notices
             .denied("The cluster's health and load need the Describe permission on the cluster.");
-        let lagging = lagging.await;
-        let context = values! { notices, command, lagging };
+        let (lagging, lag_pending) = lagging.await;
+        let context = values! { notices, command, lagging, lag_pending };
         return render::page(&viewer, "overview.html", context);
     }
-    let (health, (cluster, brokers), lagging) = tokio::join!(
+    let (health, (cluster, brokers), (lagging, lag_pending)) = tokio::join!(
         findings::load(&viewer, &notices),
         brokers::load(&viewer, &notices),
         lagging,
     );
     let rates = rates.current(&viewer);
     let busiest = rates.as_ref().map(|rates| {
-        let mut topics: Vec<_> = rates.iter().filter(|(_, rate)| **rate > 0).collect();
+        let mut topics: Vec<_> = rates.iter().collect();
+        topics.retain(|(name, rate)| **rate > 0 && !name.starts_with("__"));
         topics.sort_by_key(|(name, rate)| (Reverse(**rate), *name));
         topics.truncate(TOP_ROWS);
         topics
     });
     let context = values! {
-        notices, command, health, cluster, lagging, busiest,
+        notices, command, health, cluster, lagging, lag_pending, busiest,
         permitted => true,
-        cluster_id => viewer.cluster_id(),
         totals => brokers::Totals::of(&brokers),
         brokers => most_notable(&brokers),
     };

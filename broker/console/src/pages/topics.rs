@@ -5,7 +5,7 @@ mod configuration;
 mod partitions;
 mod rates;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,9 +16,10 @@ use axum::routing::get;
 use http::StatusCode;
 use logd_client::error::AdminError;
 use logd_client::{ErrorCode, PartitionInfo, TopicInfo};
+use logd_proto::rpc::admin::PartitionName;
 use serde::Serialize;
 
-use super::may_describe_cluster;
+use super::{health_without_controller, may_describe_cluster};
 use crate::Viewer;
 use crate::format::Command;
 use crate::listing::ListQuery;
@@ -27,6 +28,9 @@ pub(super) use rates::TopicRates;
 
 /// Sizes are asked for after the metadata, and another replica can stand in for a slow one.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(1);
+
+const NO_CONTROLLER: &str =
+    "This broker cannot reach a controller, so its metadata may be out of date.";
 
 pub(super) fn routes(rates: Arc<TopicRates>) -> Router {
     Router::new()
@@ -65,6 +69,36 @@ fn is_unknown_topic(error: &AdminError) -> bool {
 fn not_found(viewer: &Viewer, topic: &str) -> Response {
     let detail = format!("There is no topic {topic:?}.");
     render::message(viewer, StatusCode::NOT_FOUND, "Topic not found", &detail)
+}
+
+/// Without a controller, Kafka metadata keeps the last known leaders. This removes those that the health check misses.
+fn mark_offline(topics: &mut [TopicInfo], leaderless: &[PartitionName]) {
+    let offline: HashSet<(&str, i32)> = leaderless
+        .iter()
+        .map(|p| (p.topic.as_str(), p.partition))
+        .collect();
+    for topic in topics {
+        for partition in &mut topic.partitions {
+            if offline.contains(&(topic.name.as_str(), partition.index)) {
+                partition.leader = None;
+            }
+        }
+    }
+}
+
+/// The topics that the viewer may describe.
+pub(super) async fn load_all(viewer: &Viewer, notices: &Notices) -> Option<Vec<TopicInfo>> {
+    let admin = viewer.client().admin();
+    let (topics, health) = tokio::join!(
+        notices.load("the topics", admin.list_topics()),
+        health_without_controller(viewer)
+    );
+    let mut topics = topics?;
+    if let Some(health) = health {
+        notices.warn(NO_CONTROLLER);
+        mark_offline(&mut topics, &health.leaderless);
+    }
+    Some(topics)
 }
 
 /// The most severe state sorts last.
@@ -109,9 +143,11 @@ impl PartitionSizes {
         }
         let admin = viewer.client().admin();
         let reported = admin.replica_sizes(topics, SIZES_TIMEOUT).await;
-        for broker in reported.silent {
+        if !reported.silent.is_empty() {
+            let silent = reported.silent.iter().map(|id| format!("broker {id}"));
+            let silent = silent.collect::<Vec<_>>().join(", ");
             notices.warn(format!(
-                "Broker {broker} did not report its sizes. Those shown are from other replicas."
+                "Sizes are from the other replicas only: no answer from {silent}."
             ));
         }
         for replica in reported.sizes {
@@ -187,8 +223,7 @@ async fn list(viewer: Viewer, State(rates): State<Arc<TopicRates>>, query: ListQ
         true => command.flag("--internal"),
         false => command,
     };
-    let admin = viewer.client().admin();
-    let Some(topics) = notices.load("the topics", admin.list_topics()).await else {
+    let Some(topics) = load_all(&viewer, &notices).await else {
         return render::page(&viewer, "topics.html", values! { notices, command });
     };
     let rates = rates.current(&viewer);
@@ -258,6 +293,18 @@ mod tests {
         assert_eq!(behind, (PartitionState::UnderReplicated, 2));
         let offline = state(&[(Some(1), &[1]), (None, &[])]);
         assert_eq!(offline, (PartitionState::Offline, 1));
+    }
+
+    #[test]
+    fn a_leader_that_the_health_check_misses_is_not_shown() {
+        let mut topics = [topic(&[(Some(1), &[1]), (Some(2), &[2])])];
+        let leaderless = [("t", 1), ("other", 0)].map(|(topic, partition)| PartitionName {
+            topic: topic.into(),
+            partition,
+        });
+        mark_offline(&mut topics, &leaderless);
+        let leaders: Vec<_> = topics[0].partitions.iter().map(|p| p.leader).collect();
+        assert_eq!(leaders, [Some(1), None]);
     }
 
     #[test]

@@ -96,7 +96,9 @@ fn findings(health: &HealthResponse, failovers: &[FailoverReplica]) -> Vec<Findi
         let names = first_few(&health.leaderless, name);
         add(
             format!("{} offline", count(health.leaderless.len(), "partition")),
-            format!("No reads or writes until a majority of the replicas is back: {names}."),
+            format!(
+                "No reads or writes until a majority of the replicas elects a leader: {names}."
+            ),
             match health.metadata_leaderless {
                 true => Command::new("partition list").flag("--offline"),
                 false => Command::new("partition recover")

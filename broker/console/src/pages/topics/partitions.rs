@@ -10,11 +10,13 @@ use logd_client::{Admin, OffsetAt, Operation, ResourceKind, TopicInfo};
 use logd_proto::rpc::admin::Partition;
 use serde::Serialize;
 
-use super::{PartitionSizes, PartitionState, TopicRates, TopicRow, not_found};
+use super::{
+    NO_CONTROLLER, PartitionSizes, PartitionState, TopicRates, TopicRow, mark_offline, not_found,
+};
 use crate::Viewer;
 use crate::format::Command;
 use crate::listing::ListQuery;
-use crate::pages::may_describe_cluster;
+use crate::pages::{health_without_controller, may_describe_cluster};
 use crate::render::{self, Notices, SOURCE_TIMEOUT, values};
 
 const REASSIGNMENTS_SHOWN_MAX: usize = 20;
@@ -93,11 +95,20 @@ pub(super) async fn show(
             described => described.map(Some),
         }
     };
-    let info = match notices.load("the topic", describe).await {
+    let (described, health) = tokio::join!(
+        notices.load("the topic", describe),
+        health_without_controller(&viewer)
+    );
+    let mut info = match described {
         Some(Some(info)) => info,
         Some(None) => return not_found(&viewer, &name),
         None => return render::page(&viewer, "topic.html", values! { notices, command, name }),
     };
+
+    if let Some(health) = health {
+        notices.warn(NO_CONTROLLER);
+        mark_offline(std::slice::from_mut(&mut info), &health.leaderless);
+    }
 
     let raft = async {
         match may_describe_cluster(&viewer) {
@@ -121,7 +132,9 @@ pub(super) async fn show(
     let rows = info.partitions.iter().map(|partition| {
         let index = partition.index;
         let (start, end) = (starts.get(&index).copied(), ends.get(&index).copied());
-        let raft = raft_by_index.get(&index).filter(|p| p.leader.is_some());
+        let raft = raft_by_index
+            .get(&index)
+            .filter(|p| p.leader.and(partition.leader).is_some());
         PartitionRow {
             index,
             state: PartitionState::of(partition),
