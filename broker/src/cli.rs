@@ -266,6 +266,7 @@ pub fn check(flags: &Flags) -> anyhow::Result<String> {
     let login_warnings = crate::node::check_authentication(&config).context(UNUSABLE)?;
     config.warnings.extend(login_warnings);
     let origins = flags.load()?.origins;
+    crate::node::load_resources(&config).context(UNUSABLE)?;
     let changed = origins.values().filter(|o| **o != Origin::Default).count();
     let warnings = config.warnings.iter().map(|w| format!("warning: {w}\n"));
     let notes = config.notes.iter().map(|n| format!("note: {n}\n"));

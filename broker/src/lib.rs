@@ -7,7 +7,10 @@ pub mod embedded;
 pub mod node;
 
 pub mod admin;
+#[cfg(feature = "console")]
+pub mod console;
 pub mod http;
+pub mod internal;
 pub mod operator;
 #[cfg(feature = "s3")]
 pub mod s3;

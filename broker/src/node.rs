@@ -7,6 +7,8 @@ mod audit;
 mod authentication;
 mod certificate_check;
 mod certificates;
+#[cfg(feature = "console")]
+mod console;
 mod coordinators;
 mod dials;
 mod disk;
@@ -26,6 +28,7 @@ mod objects;
 pub mod open_files;
 mod record_timestamps;
 mod rescue;
+mod resources;
 #[cfg(feature = "s3")]
 mod s3;
 mod seeds;
@@ -40,6 +43,7 @@ mod zookeeper;
 pub use authentication::check_authentication;
 pub use certificate_check::check_certificates;
 pub use rescue::{RecoverError, recover_metadata};
+pub use resources::{ResourcesError, load_resources};
 
 use crate::admin::{Health, Phase};
 use crate::cluster::{self, Cluster};
@@ -89,6 +93,10 @@ pub enum StartError {
         "s3.listen is set, but this logd was built without the cargo feature `s3`; unset it, or use a default build"
     )]
     S3NotBuilt,
+    #[error("the console cannot start: {0}")]
+    Console(io::Error),
+    #[error(transparent)]
+    Resources(#[from] ResourcesError),
     #[error("TLS cannot be used: {0}")]
     Tls(#[from] crate::tls::TlsError),
     #[error(transparent)]
@@ -121,10 +129,12 @@ impl StartError {
             | StartError::FirstUsersRefused(_)
             | StartError::Service(_)
             | StartError::Task(_)
+            | StartError::Resources(_)
             | StartError::Token { .. }
             | StartError::S3KeyFile { .. }
             | StartError::S3Threads(_)
             | StartError::S3NotBuilt
+            | StartError::Console(_)
             | StartError::Tls(_) => false,
         }
     }
@@ -172,6 +182,7 @@ impl Bound {
 #[derive(Debug)]
 pub struct Node {
     bound: Bound,
+    console_url: Option<String>,
     health: Health,
     server: Server,
     s3: Option<HttpServer>,
@@ -239,6 +250,11 @@ impl Node {
 
     pub fn bound(&self) -> &Bound {
         &self.bound
+    }
+
+    /// `None` if the console is disabled.
+    pub fn console_url(&self) -> Option<&str> {
+        self.console_url.as_deref()
     }
 
     /// The coordinator runtime, with which further services can register.

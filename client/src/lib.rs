@@ -51,9 +51,16 @@
 //! metadata and retries requests for all other modules. The `logctl` command uses only the public interface.
 
 pub mod coordination;
+#[cfg(feature = "display")]
+#[doc(hidden)]
+pub mod display;
 pub mod error;
+#[cfg(feature = "display")]
+#[doc(hidden)]
+pub mod inspect;
 
 mod connection;
+mod dialer;
 mod link;
 mod login;
 mod telemetry;
@@ -72,6 +79,10 @@ mod producer;
 
 mod consumer;
 mod processor;
+
+#[cfg(feature = "resources")]
+#[doc(hidden)]
+pub mod resources;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,6 +103,8 @@ pub use consumer::ack::{
 };
 pub use consumer::group::{GroupConsumer, GroupConsumerBuilder, GroupEvent, GroupProtocol};
 pub use consumer::{Consumer, ConsumerBuilder, StartAt};
+#[doc(hidden)]
+pub use dialer::Dialer;
 pub use logd_proto::ErrorCode;
 pub use logd_proto::record_batch::Compression;
 pub use logd_proto::scram::Mechanism;
@@ -130,6 +143,7 @@ pub struct ClientBuilder {
     metadata_age_max: Duration,
     tls: Option<Tls>,
     login: Option<Login>,
+    dialer: Option<Dialer>,
 }
 
 impl ClientBuilder {
@@ -189,6 +203,12 @@ impl ClientBuilder {
         self
     }
 
+    #[doc(hidden)]
+    pub fn dialer(mut self, dialer: Dialer) -> Self {
+        self.dialer = Some(dialer);
+        self
+    }
+
     /// Connects to the first bootstrap server that responds.
     ///
     /// # Errors
@@ -209,6 +229,7 @@ impl ClientBuilder {
             request_timeout: bounded(self.request_timeout),
             tls: self.tls,
             login: self.login,
+            dialer: self.dialer,
         };
         let mut cluster = Cluster::new(
             self.bootstrap,
@@ -237,6 +258,7 @@ impl Client {
             metadata_age_max: cluster::METADATA_AGE_MAX,
             tls: None,
             login: None,
+            dialer: None,
         }
     }
 

@@ -4,6 +4,8 @@
 
 use super::certificate_check::{CertificateCheck, advertised_name_warning};
 use super::certificates::PortCertificates;
+#[cfg(feature = "console")]
+use super::console;
 use super::dials::{self, Dials};
 use super::disk::{Failed, open_disk, room_on, spare_on, watch_room};
 use super::member::Member;
@@ -13,15 +15,16 @@ use super::stored_config::initial_rpc_tls;
 use super::vitals::vitals;
 use super::{
     Bound, Node, StartError, authentication, coordinators, doorkeeper, duties, gauges, kafka_ports,
-    load_sampler, seeds, wiring, zookeeper,
+    load_sampler, resources, seeds, wiring, zookeeper,
 };
-use crate::admin::{AdminListener, Guard, Health, Phase, read_token};
+use crate::admin::{AdminListener, Guard, Health, MountPoint, Phase, read_token};
 use crate::authorizer::Authorizer;
 use crate::cluster::{
     self, Claims, Identity, Leaders, PeerRequests, Reconciler, Surroundings, Syncs, Takeover,
 };
 use crate::config::live::Keeper;
 use crate::config::start::{Config, TlsMode};
+use crate::internal::InternalClients;
 use crate::metrics;
 use crate::operator::Control;
 use crate::partition::Registry;
@@ -49,6 +52,8 @@ const ELECTION_DEADLINE: Duration = Duration::from_secs(10);
 struct Ports {
     bound: Bound,
     health: Health,
+    #[cfg(feature = "console")]
+    mount_point: MountPoint,
     rpc: RpcListener,
     kafka: Vec<Listener>,
     zookeeper: Option<Listener>,
@@ -80,12 +85,15 @@ struct Owned {
 pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartError> {
     let mut tasks = JoinSet::new();
     let verifiers = authentication::verifiers(&config, &mut tasks)?;
+    let declared = resources::load_resources(&config)?;
     let ports = bind_ports(&config, health, &mut tasks).await?;
     let storage = open_storage(&config, &ports.health).await?;
     let failed = storage.failed.clone();
     let Ports {
         mut bound,
         health,
+        #[cfg(feature = "console")]
+        mount_point,
         rpc,
         kafka,
         zookeeper,
@@ -150,6 +158,9 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         verifiers,
     );
     duties::of_a_disk(&member, &dials, &mut tasks);
+    let internal_listener = kafka_ports::internal(&dials, &limits, stopping.subscribe());
+    let internal = InternalClients::new(services.clone(), internal_listener, member.peers.clone());
+    internal.accept_relayed(&owned.tunnels);
     let mut server = kafka_ports::serve(kafka, &dials, services, &limits, &certificates)?;
     let shared = zookeeper::Shared {
         server: &mut server,
@@ -159,7 +170,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     };
     let tree = local_tree.tree.clone();
     let port = zookeeper::serve(zookeeper, &member, local_tree, shared, &mut tasks)?;
-    let sampling = [sampling, zookeeper::sample(&member, tree, port)];
+    let sampling = [sampling, zookeeper::sample(&member, tree, port.clone())];
     #[cfg(feature = "s3")]
     let s3 = s3.serve(
         &member,
@@ -170,11 +181,32 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     )?;
     #[cfg(not(feature = "s3"))]
     let s3 = None;
+    #[cfg(feature = "console")]
+    let console_url = {
+        let shared = console::Shared {
+            mount_point: &mount_point,
+            admin_address: bound.admin,
+            operator: owned.control.clone(),
+            clients: internal.clone(),
+            zookeeper: port,
+            #[cfg(feature = "s3")]
+            objects: objects.clone(),
+        };
+        console::start(&member, shared).map_err(StartError::Console)?
+    };
+    #[cfg(not(feature = "console"))]
+    let console_url = None;
     tasks.spawn(dials.follow(member.cluster.clone(), owned.keeper));
+    if let Some(file) = declared {
+        let rpc_address = wiring::advertised_rpc(&member.config, &bound);
+        let seeds = (member.config.node.seeds.as_slice(), rpc_address.as_str());
+        resources::apply_once(file, &member.cluster, &internal, seeds, &mut tasks).await;
+    }
     health.set(Phase::Ready);
     metrics::set_ready(true);
     Ok(Node {
         bound,
+        console_url,
         health,
         server,
         s3,
@@ -200,11 +232,16 @@ async fn bind_ports(
     if cfg!(not(feature = "s3")) && config.s3.listener.is_some() {
         return Err(StartError::S3NotBuilt);
     }
+    if cfg!(not(feature = "console")) && config.console.enable == Some(true) {
+        let why = "this logd was built without the cargo feature `console`; unset console.enable, or use a default build";
+        return Err(StartError::Console(std::io::Error::other(why)));
+    }
     let stop = watch::channel(false).0;
     let mut reloader = CertificateKeeper::default();
     let certificates = PortCertificates::open(config, &mut reloader)?;
     let of_broker = certificates.broker.as_ref();
-    let admin = open_admin(config, of_broker, &health, &stop, tasks).await?;
+    #[cfg_attr(not(feature = "console"), expect(unused_variables))]
+    let (admin, mount_point) = open_admin(config, of_broker, &health, &stop, tasks).await?;
     let rpc = RpcListener::bind(config.rpc_addr)
         .await
         .map_err(|source| StartError::Port {
@@ -253,6 +290,8 @@ async fn bind_ports(
     Ok(Ports {
         bound,
         health,
+        #[cfg(feature = "console")]
+        mount_point,
         rpc,
         kafka: listeners,
         zookeeper: zookeeper.pop(),
@@ -435,7 +474,7 @@ async fn open_admin(
     health: &Health,
     stop: &watch::Sender<bool>,
     tasks: &mut JoinSet<()>,
-) -> Result<SocketAddr, StartError> {
+) -> Result<(SocketAddr, MountPoint), StartError> {
     let address = config.admin_addr;
     let token = config.admin.token_file.as_deref().map(|path| {
         read_token(path).map_err(|source| StartError::Token {
@@ -453,9 +492,9 @@ async fn open_admin(
             source,
         })?;
     let listener = listener.secured(guard, certificates.filter(|_| config.admin.tls).cloned());
-    let bound = listener.address();
+    let opened = (listener.address(), listener.mount_point());
     tasks.spawn(listener.serve(health.clone(), stopped(stop.subscribe())));
-    Ok(bound)
+    Ok(opened)
 }
 
 async fn stopped(mut stop: watch::Receiver<bool>) {

@@ -121,6 +121,7 @@ impl Authenticator {
                 peer,
                 principal,
                 proof,
+                from_console: false,
             },
             resumes_session: false,
             failed_attempts: 0,

@@ -50,6 +50,7 @@ mod proxy_protocol;
 mod quota_requests;
 mod racks;
 mod real_client;
+mod resources_file;
 mod retention;
 #[cfg(feature = "s3")]
 mod s3;

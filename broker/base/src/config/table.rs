@@ -4,9 +4,12 @@
 //! key without a row. Not here: defaults, ranges and types (`config`).
 
 mod accept;
+mod admin;
 mod auth;
 mod balance;
+mod console;
 mod log;
+mod resources;
 mod row;
 mod s3;
 mod tls;
@@ -192,28 +195,13 @@ pub const TABLE: &[Row] = &[
         Applies::AtOnce,
         "Retention size per partition, unless the topic overrides it; -1: unlimited.",
     ),
-    row(
-        "admin.addr",
-        "logd.admin.addr",
-        Kind::String,
-        Applies::AtRestart,
-        "Bind address of the HTTP server for health probes and metrics.",
-    ),
-    row(
-        "admin.tls",
-        "logd.admin.tls",
-        Kind::Boolean,
-        Applies::AtRestart,
-        "Serve health probes and metrics over HTTPS, with the certificate in tls.cert_file.",
-    ),
-    row(
-        "admin.token_file",
-        "logd.admin.token_file",
-        Kind::String,
-        Applies::AtRestart,
-        "File with the bearer token required for all routes except the probes (Authorization: \
-         Bearer TOKEN).",
-    ),
+    admin::ADDR,
+    admin::TLS,
+    admin::TOKEN_FILE,
+    console::ENABLE,
+    console::PATH_PREFIX,
+    console::ALLOWED_HOSTS,
+    console::BEHIND_TLS_PROXY,
     row(
         "rpc.addr",
         "logd.rpc.addr",
@@ -449,6 +437,7 @@ pub const TABLE: &[Row] = &[
     s3::KEY_FILE,
     s3::GARBAGE_DELAY,
     s3::UPLOAD_EXPIRY,
+    resources::FILE,
     row(
         "storage.wal_budget_bytes",
         "logd.storage.wal_budget_bytes",

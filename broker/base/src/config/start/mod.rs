@@ -4,6 +4,7 @@
 //! to do, and every value knows where it came from. Nothing else in the broker reads the environment.
 
 mod accept;
+mod console;
 mod error;
 mod kafka_names;
 mod layers;
@@ -13,6 +14,7 @@ mod origin;
 mod ranges;
 mod raw;
 mod resolve;
+mod resources;
 mod sasl;
 mod security;
 mod services;
@@ -21,6 +23,7 @@ mod tls_files;
 mod written_tests;
 
 pub use accept::AcceptConfig;
+pub use console::ConsoleConfig;
 pub use error::ConfigError;
 pub use kafka_names::SECTION as KAFKA_NAMES;
 pub use layers::{Loaded, OverlayError, Overrides, load, load_all, overlay, texts};
