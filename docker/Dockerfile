@@ -23,6 +23,7 @@ USER 65532:65532
 # LOGD_NODE__INSECURE allows unauthenticated listeners: only the container network and published ports limit access.
 # The broker advertises localhost; set LOGD_KAFKA__LISTENERS for other addresses.
 ENV PATH=/usr/local/bin \
+    LOGD_COMPAT__CONTAINER_IMAGE=true \
     LOGD_NODE__DATA_DIR=/var/lib/logd \
     LOGD_NODE__INSECURE=true \
     LOGD_KAFKA__ADDR=0.0.0.0:9092 \

@@ -6,7 +6,8 @@ pub mod healthcheck;
 
 use crate::config::live::{Applies, TABLE};
 use crate::config::start::{
-    Config, Loaded, Mistakes, NOBODY_IS_ASKED, Origin, Overrides, load_all, mistakes,
+    Config, Loaded, Mistakes, NOBODY_IS_ASKED, Origin, Overrides, is_kafka_variable, load_all,
+    mistakes,
 };
 use anyhow::Context as _;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -81,6 +82,8 @@ pub struct Flags {
     /// Configuration file (TOML).
     #[arg(long, value_name = "FILE", global = true)]
     pub config: Option<PathBuf>,
+    #[arg(long, value_name = "FILE", global = true, help = meaning("compat.server_properties"))]
+    pub server_properties: Option<String>,
     #[arg(long, value_name = "DIR", global = true, help = meaning("node.data_dir"))]
     pub data_dir: Option<String>,
     #[arg(long, value_name = "HOST:PORT", global = true, help = meaning("kafka.addr"))]
@@ -124,6 +127,11 @@ impl Flags {
         let role = self.witness.then(|| "witness".to_owned());
         let seeds = (!self.seed.is_empty()).then(|| self.seed.join(","));
         let given = [
+            (
+                "compat.server_properties",
+                "--server-properties",
+                &self.server_properties,
+            ),
             ("node.data_dir", "--data-dir", &self.data_dir),
             ("kafka.addr", "--kafka-addr", &self.kafka_addr),
             ("admin.addr", "--admin-addr", &self.admin_addr),
@@ -165,7 +173,7 @@ impl Flags {
         }
         all_right(wrong)?;
         let insists = loaded.origins.get("auth.required") != Some(&Origin::Default);
-        let mut config = Config::try_from(loaded.raw).context(UNUSABLE)?;
+        let mut config = loaded.resolve().context(UNUSABLE)?;
         config.rpc.by_flag = self.rpc_tls.is_some();
         config.limits.requests_in_flight_is_set =
             loaded.origins.get("limits.requests_in_flight") != Some(&Origin::Default);
@@ -190,13 +198,17 @@ impl Flags {
     /// The settings as far as they can be read, and what is wrong with the rest.
     fn lay(&self) -> anyhow::Result<(Loaded, Vec<String>)> {
         let ours = std::env::vars_os().filter_map(|(name, value)| {
-            let name = name.into_string().ok().filter(|n| n.starts_with("LOGD_"))?;
-            Some((name, value))
+            let name = name.into_string().ok()?;
+            (name.starts_with("LOGD_") || is_kafka_variable(&name)).then_some((name, value))
         });
         let (mut env, mut wrong) = (Vec::new(), Vec::new());
         for (name, value) in ours {
             match value.into_string() {
                 Ok(value) => env.push((name, value)),
+                // An error only if Kafka's variables apply.
+                Err(value) if is_kafka_variable(&name) => {
+                    env.push((name, value.to_string_lossy().into_owned()));
+                }
                 Err(_) => wrong.push(format!("environment {name}: its value is not UTF-8 text")),
             }
         }
@@ -230,6 +242,10 @@ pub fn print(loaded: &Loaded, effective: bool) -> anyhow::Result<String> {
     let with_origin = |line: &str| {
         if let Some(name) = line.strip_prefix('[').and_then(|l| l.strip_suffix(']')) {
             section = name.to_owned();
+        }
+        if let ("[[kafka.listeners]]", Some(origin)) = (line, loaded.origins.get("kafka.listeners"))
+        {
+            return format!("{line:<48} # {origin}; needs a restart\n");
         }
         let key = line
             .split_once(" = ")

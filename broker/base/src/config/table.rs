@@ -6,6 +6,7 @@
 mod accept;
 mod auth;
 mod balance;
+mod compat;
 mod log;
 mod row;
 mod s3;
@@ -630,6 +631,9 @@ pub const TABLE: &[Row] = &[
     log::FORMAT,
     log::LEVEL,
     log::AUDIT_FILE,
+    compat::KAFKA_ENVIRONMENT,
+    compat::SERVER_PROPERTIES,
+    compat::CONTAINER_IMAGE,
 ];
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ pub enum ConfigError {
     #[error(
         "`{key}` listens on {address}, a non-loopback address, where anyone who connects can \
          read, write and delete everything. Bind to 127.0.0.1, enable TLS and authentication \
-         ([tls] and [auth]), or pass --insecure"
+         ([tls] and [auth]), or pass --insecure (LOGD_NODE__INSECURE=true)"
     )]
     Exposed { key: String, address: SocketAddr },
     #[error(

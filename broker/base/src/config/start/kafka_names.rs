@@ -81,11 +81,10 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("socket.send.buffer.bytes", SYSTEMS_BUFFERS),
 ];
 
-const ADDRESS: &str = "set kafka.addr, or [[kafka.listeners]] for several listeners";
+const ADDRESS: &str = "set kafka.addr or [[kafka.listeners]], or use compat.server_properties";
 const ADVERTISED: &str = "set kafka.advertise, or [[kafka.listeners]] for several listeners";
 const SEEDS: &str = "set node.seeds to the rpc.addr of each initial broker";
-const KEYSTORES: &str =
-    "certificates and keys are PEM files: set tls.cert_file, tls.key_file and tls.ca_file";
+const KEYSTORES: &str = "certificates and keys are PKCS#12 or PEM files: set them in [tls], or use compat.server_properties";
 const LOGINS: &str = "set auth.mechanisms, and create users with `logctl user set`";
 const PERMISSIONS: &str = "write auth.acls = \"on\"";
 const SENT_TO_LEARNERS: &str = "write rpc.learner_bytes_per_second";

@@ -4,6 +4,7 @@
 //! to do, and every value knows where it came from. Nothing else in the broker reads the environment.
 
 mod accept;
+mod compat;
 mod error;
 mod kafka_names;
 mod layers;
@@ -21,6 +22,7 @@ mod tls_files;
 mod written_tests;
 
 pub use accept::AcceptConfig;
+pub use compat::is_kafka_variable;
 pub use error::ConfigError;
 pub use kafka_names::SECTION as KAFKA_NAMES;
 pub use layers::{Loaded, OverlayError, Overrides, load, load_all, overlay, texts};

@@ -23,6 +23,7 @@ pub struct Raw {
     pub storage: Storage,
     pub limits: Limits,
     pub log: Log,
+    pub compat: Compat,
     /// Defaults for topics that have no key of their own, under Kafka's names for them, checked.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub kafka_names: BTreeMap<String, String>,
@@ -595,4 +596,14 @@ impl Default for Log {
             audit_file: String::new(),
         }
     }
+}
+
+/// Which parts of a Kafka broker's configuration apply.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Compat {
+    pub kafka_environment: bool,
+    /// A path; empty for none.
+    pub server_properties: String,
+    pub container_image: bool,
 }

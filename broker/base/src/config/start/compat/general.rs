@@ -1,0 +1,316 @@
+//! The properties that are not about listeners: the data directory, retention, topic defaults, and all that remain.
+
+use super::properties::Property;
+use super::sources::JAAS_FILE;
+use super::translator::Translator;
+use crate::config::start::kafka_names::{self, Meaning, SECTION};
+use crate::config::start::origin::{LoadError, Origin};
+use std::path::Path;
+
+/// Properties that set the same thing, the strongest first.
+const PRECEDENCE: [&[&str]; 4] = [
+    &[
+        "log.retention.ms",
+        "log.retention.minutes",
+        "log.retention.hours",
+    ],
+    &["log.roll.ms", "log.roll.hours"],
+    &["log.roll.jitter.ms", "log.roll.jitter.hours"],
+    &["log.dirs", "log.dir"],
+];
+
+const UNLIMITED_IF_NEGATIVE: [&str; 2] = ["log.retention.ms", "log.retention.bytes"];
+
+/// The default data directories of the Confluent and Bitnami images.
+const IMAGE_LOG_DIRS: [&str; 2] = ["/var/lib/kafka/data", "/bitnami/kafka/data"];
+
+const JVM: &str = "logd does not run on a JVM";
+const NOT_USED: &str = "no listener uses it";
+const BETWEEN_BROKERS: &str = "brokers authenticate each other by certificate, or not at all";
+const CLUSTER_ID: &str = "the cluster generates its id";
+const FOR_CLIENTS: &str = "it configures clients";
+
+/// Security-like names that are safe to ignore if the listeners have not used them. A name here also matches behind a
+/// listener's prefix, and one that ends with a dot matches its whole family.
+const HARMLESS: &[(&str, &str)] = &[
+    ("sasl.mechanism.inter.broker.protocol", BETWEEN_BROKERS),
+    ("sasl.mechanism.controller.protocol", BETWEEN_BROKERS),
+    ("security.inter.broker.protocol", BETWEEN_BROKERS),
+    (
+        "ssl.endpoint.identification.algorithm",
+        "brokers always verify each other's host names",
+    ),
+    ("sasl.login.", BETWEEN_BROKERS),
+    ("sasl.client.callback.handler.class", BETWEEN_BROKERS),
+    ("inter.broker.user", BETWEEN_BROKERS),
+    ("inter.broker.password", BETWEEN_BROKERS),
+    ("controller.user", BETWEEN_BROKERS),
+    ("controller.password", BETWEEN_BROKERS),
+    ("sasl.mechanism", FOR_CLIENTS),
+    ("security.protocol", FOR_CLIENTS),
+    ("client.listener.name", FOR_CLIENTS),
+    ("sasl.kerberos.", "Kerberos is not supported"),
+    (
+        "sasl.jaas.config",
+        "it defines no users for a listener with PLAIN",
+    ),
+    (JAAS_FILE, "it defines no users for a listener with PLAIN"),
+    ("sasl.oauthbearer.", NOT_USED),
+    ("sasl.enabled.mechanisms", NOT_USED),
+    ("sasl.server.callback.handler.class", NOT_USED),
+    ("ssl.key.", NOT_USED),
+    ("ssl.keystore.", NOT_USED),
+    ("ssl.truststore.", NOT_USED),
+    ("ssl.client.auth", NOT_USED),
+    ("ssl.enabled.protocols", NOT_USED),
+    ("ssl.protocol", "logd accepts TLS 1.2 and 1.3"),
+    (
+        "ssl.allow.",
+        "any valid certificate may replace the current one",
+    ),
+    ("ssl.keymanager.algorithm", JVM),
+    ("ssl.trustmanager.algorithm", JVM),
+    ("ssl.secure.random.implementation", JVM),
+    ("ssl.provider", JVM),
+];
+
+/// Names, or families, that logd ignores whatever their value.
+const IGNORED: &[(&str, &str)] = &[
+    ("cluster.id", CLUSTER_ID),
+    ("kraft.cluster.id", CLUSTER_ID),
+    (
+        "allow.plaintext.listener",
+        "node.insecure allows unauthenticated listeners",
+    ),
+    ("opts", JVM),
+    ("heap.opts", JVM),
+    ("gc.log.opts", JVM),
+    ("jvm.", JVM),
+    ("jmx.", "metrics are on the admin port"),
+    ("log4j.", "log.level configures logging"),
+    ("tools.log4j.", "log.level configures logging"),
+    (
+        "controller.quorum.",
+        "brokers manage the metadata quorum automatically",
+    ),
+    ("zookeeper.", "brokers do not connect to ZooKeeper"),
+    ("confluent.", "it configures Confluent Server"),
+    (
+        "unclean.leader.election.enable",
+        "a partition without a majority needs `logctl partition recover`",
+    ),
+];
+
+const JAVA_CLASS: &str = "logd cannot run Java classes: remove it";
+const UNSUPPORTED: &str = "logd has no such security setting: remove it if that is acceptable";
+const RETENTION: &str = "logd has no such retention setting: see log.retention.ms, log.retention.bytes and log.cleanup.policy";
+
+/// Names, or families, that stop the start unless they were translated.
+const REFUSED: &[(&str, &str)] = &[
+    (
+        "config.providers",
+        "logd does not expand ${...} placeholders: write their values, and remove it",
+    ),
+    (
+        "principal.builder.class",
+        "logd cannot run Java classes: use ssl.principal.mapping.rules",
+    ),
+    ("create.topic.policy.class.name", JAVA_CLASS),
+    ("alter.config.policy.class.name", JAVA_CLASS),
+    ("ssl.engine.factory.class", JAVA_CLASS),
+    (
+        "ssl.cipher.suites",
+        "logd has a fixed list of AEAD cipher suites with forward secrecy: remove it",
+    ),
+    (
+        "max.connections.per.ip.overrides",
+        "logd has one limit for all addresses: use max.connections.per.ip",
+    ),
+    (
+        "listener.name.",
+        "logd cannot set this for one listener: remove it, or its prefix",
+    ),
+    ("ssl.", UNSUPPORTED),
+    ("sasl.", UNSUPPORTED),
+    ("security.", UNSUPPORTED),
+    ("authorizer.", UNSUPPORTED),
+    ("log.retention.", RETENTION),
+    ("log.cleanup.", RETENTION),
+    ("retention.", RETENTION),
+    ("cleanup.policy", RETENTION),
+];
+
+/// Security properties that mean the same as one of logd's settings.
+const DIRECT: [&str; 2] = [
+    "ssl.principal.mapping.rules",
+    "sasl.server.max.receive.size",
+];
+
+pub(super) fn translate(t: &mut Translator<'_>) {
+    for names in PRECEDENCE {
+        let mut present = names.iter().filter_map(|name| t.properties.peek(name));
+        let (Some(strongest), weaker) = (present.next(), present.collect::<Vec<_>>()) else {
+            continue;
+        };
+        for property in weaker {
+            t.properties.get(&property.name);
+            t.ignore(&property, &format!("{} takes precedence", strongest.name));
+        }
+    }
+    data_dir(t);
+    replication(t);
+    let mut unknown = Vec::new();
+    for property in t.properties.unused() {
+        if !translate_one(t, &property) {
+            unknown.push(property.label());
+        }
+    }
+    if !unknown.is_empty() {
+        let names = unknown.join(", ");
+        t.result
+            .warnings
+            .push(format!("ignoring {names}: logd has no equivalent"));
+    }
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    name == pattern || (pattern.ends_with('.') && name.starts_with(pattern))
+}
+
+fn listed(list: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
+    let found = list.iter().find(|(pattern, _)| matches(pattern, name));
+    found.map(|(_, text)| *text)
+}
+
+/// Why a security-like property is safe to ignore, if it is.
+fn harmless(name: &str) -> Option<&'static str> {
+    let Some(rest) = name.strip_prefix("listener.name.") else {
+        return listed(HARMLESS, name);
+    };
+    let mut suffixes = rest.match_indices('.').map(|(at, _)| &rest[at + 1..]);
+    let is_session = name.ends_with(".connections.max.reauth.ms");
+    let found = suffixes.find_map(|suffix| listed(HARMLESS, suffix));
+    found.or(is_session.then_some(NOT_USED))
+}
+
+/// Returns whether the property is known.
+fn translate_one(t: &mut Translator<'_>, property: &Property) -> bool {
+    let name = property.name.as_str();
+    if let Some(why) = harmless(name).or_else(|| listed(IGNORED, name)) {
+        t.ignore(property, why);
+        return true;
+    }
+    let value = match property.value.to_lowercase() {
+        flag if flag == "true" || flag == "false" => flag,
+        // In Kafka, every negative retention is unlimited.
+        number
+            if UNLIMITED_IF_NEGATIVE.contains(&name)
+                && number.parse().is_ok_and(i64::is_negative) =>
+        {
+            "-1".to_owned()
+        }
+        _ => property.value.clone(),
+    };
+    let is_security = ["ssl.", "sasl.", "security."]
+        .iter()
+        .any(|family| matches(family, name));
+    let meaning =
+        kafka_names::read(name, &value).filter(|_| !is_security || DIRECT.contains(&name));
+    match (meaning, listed(REFUSED, name)) {
+        (Some(Ok(Meaning::Key(key, value))), _) => t.set(key, value, property),
+        (Some(Ok(Meaning::ForTopics(name, value))), _) => {
+            t.set(&format!("{SECTION}.{name}"), value, property);
+        }
+        (Some(Ok(Meaning::Nothing(why))), _) => t.ignore(property, why),
+        (Some(Err(why)), _) => t.refuse(property, why),
+        (None, Some(why)) => t.refuse(property, why),
+        (None, None) if name == "remote.log.storage.system.enable" && value == "true" => {
+            t.refuse(
+                property,
+                "logd has no tiered storage, so all retained data stays on local disks: remove it",
+            );
+        }
+        (None, None) => return false,
+    }
+    true
+}
+
+fn data_dir(t: &mut Translator<'_>) {
+    let dirs = t
+        .properties
+        .get("log.dirs")
+        .or_else(|| t.properties.get("log.dir"));
+    let named: Vec<&str> = dirs.iter().flat_map(Property::items).collect();
+    if t.native.is_from_image("node.data_dir") {
+        // The image has none of these directories, so one that exists is a volume that would stay unused.
+        let mut candidates = named.iter().chain(&IMAGE_LOG_DIRS);
+        let is_mounted = |dir: &&&str| **dir != "/var/lib/logd" && t.host.exists(Path::new(dir));
+        if let Some(mounted) = candidates.find(is_mounted) {
+            let why = format!(
+                "a volume is mounted at {mounted}, but this image stores its data in /var/lib/logd: mount a new, empty \
+                 volume there instead. logd cannot read Kafka's data"
+            );
+            t.result.errors.push(LoadError::Kafkas {
+                origin: Origin::Env("LOGD_NODE__DATA_DIR".to_owned()),
+                name: "node.data_dir".to_owned(),
+                why,
+            });
+        } else if let Some(dirs) = &dirs {
+            t.ignore(dirs, "this image stores its data in /var/lib/logd");
+        }
+        return;
+    }
+    let Some(dirs) = &dirs else {
+        return;
+    };
+    match named[..] {
+        _ if t.native.has("node.data_dir") => t.overridden(dirs, "node.data_dir"),
+        [dir] if t.host.exists(&Path::new(dir).join("meta.properties")) => {
+            let why = format!(
+                "{dir} holds Kafka's data, which logd can neither read nor share: set LOGD_NODE__DATA_DIR to an empty \
+                 directory"
+            );
+            t.refuse(dirs, why);
+        }
+        [dir] => t.set("node.data_dir", dir, dirs),
+        _ => t.refuse(
+            dirs,
+            "logd stores all data in one directory: set LOGD_NODE__DATA_DIR",
+        ),
+    }
+}
+
+fn replication(t: &mut Translator<'_>) {
+    if let Some(minimum) = t
+        .properties
+        .peek("min.insync.replicas")
+        .filter(|p| p.value == "2")
+    {
+        t.properties.get(&minimum.name);
+        t.ignore(
+            &minimum,
+            "every write already needs a majority, which is at least two of two or more replicas",
+        );
+    }
+    let factor = |p: &Property| p.value.parse::<u16>().ok();
+    let default = t.properties.peek("default.replication.factor");
+    let default = default.filter(|_| !t.native.has("topics.default_replication_factor"));
+    let Some(default) = default.as_ref().and_then(factor) else {
+        return;
+    };
+    for name in [
+        "offsets.topic.replication.factor",
+        "transaction.state.log.replication.factor",
+    ] {
+        if let Some(higher) = t
+            .properties
+            .peek(name)
+            .filter(|p| factor(p) > Some(default))
+        {
+            let why = format!(
+                "logd's internal topics use default.replication.factor, which is only {default}: raise or remove that"
+            );
+            t.refuse(&higher, why);
+        }
+    }
+}

@@ -1,0 +1,28 @@
+//! What the translation needs to know about the machine.
+
+use std::io;
+use std::path::Path;
+
+pub(in crate::config::start) trait Host {
+    /// Kafka advertises it for a listener without a host.
+    fn name(&self) -> String;
+    fn exists(&self, path: &Path) -> bool;
+    fn read(&self, path: &Path) -> io::Result<String>;
+}
+
+pub(in crate::config::start) struct LocalHost;
+
+impl Host for LocalHost {
+    fn name(&self) -> String {
+        let system = rustix::system::uname();
+        system.nodename().to_string_lossy().into_owned()
+    }
+
+    fn exists(&self, path: &Path) -> bool {
+        path.exists()
+    }
+
+    fn read(&self, path: &Path) -> io::Result<String> {
+        logd_properties::read_text(path)
+    }
+}

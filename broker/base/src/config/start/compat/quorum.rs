@@ -1,0 +1,225 @@
+//! KRaft's roles and voters, as logd's seeds and inter-broker listener.
+//!
+//! That listener carries both metadata and records, so it is never less protected than Kafka's controller listener or
+//! its inter-broker listener: if either has TLS or SASL, it uses mTLS or stays on loopback.
+
+use super::listeners::{self, Address, Listeners};
+use super::properties::Property;
+use super::translator::Translator;
+use crate::config::start::origin::Origin;
+
+/// For nodes without a controller listener.
+const RPC_PORT: u16 = 9645;
+
+/// What the rest of the translation needs to know about the inter-broker listener.
+#[derive(Default)]
+pub(super) struct RpcPlan {
+    pub mutual_tls: Option<MutualTls>,
+    /// It accepts plaintext connections from other machines.
+    pub is_exposed: bool,
+}
+
+pub(super) struct MutualTls {
+    /// The Kafka listener whose protection requires it, and whose stores it uses.
+    pub listener: String,
+    pub source: Property,
+}
+
+struct Voter {
+    id: Option<String>,
+    address: Address,
+}
+
+/// This node's inter-broker listener, before it is secured.
+struct Endpoint {
+    bind: Address,
+    advertised: Address,
+}
+
+pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPlan {
+    let roles = t.properties.get("process.roles");
+    let has_role = |role| roles.iter().flat_map(Property::items).any(|r| r == role);
+    let is_controller = has_role("controller");
+    match &roles {
+        Some(roles) if roles.items().any(|r| r != "broker" && r != "controller") => {
+            t.refuse(roles, "expected broker, controller, or both");
+        }
+        Some(roles) if !has_role("broker") => {
+            t.set("node.role", "witness", roles);
+            listeners::set_for_witness(t, &roles.origin);
+        }
+        _ => {}
+    }
+    let (voters, voters_source) = voters(t, roles.as_ref());
+    let any_listener = listeners.controller.iter().chain(&listeners.client).next();
+    let Some(source) = voters_source.or(any_listener.map(|l| l.source.clone())) else {
+        return RpcPlan::default();
+    };
+    let endpoint = match is_controller && !voters.is_empty() {
+        true => controller_endpoint(t, listeners, &voters, &source),
+        false => broker_endpoint(t, listeners),
+    };
+    let has_seeds = t.native.get("node.seeds").is_some_and(|s| !s.is_empty());
+    let is_combined = is_controller && has_role("broker");
+    let is_alone = !has_seeds && voters.len() <= usize::from(is_combined);
+    if !is_alone && !voters.is_empty() {
+        let seeds: Vec<String> = voters.iter().map(|v| v.address.text()).collect();
+        t.imply("node.seeds", seeds, &source.origin);
+    }
+
+    let native_addr = t.native.get("rpc.addr").and_then(Address::parse);
+    let protected = listeners.internal.iter().filter(|l| !l.1.is_plaintext());
+    let protected = protected.min_by_key(|(_, protocol)| !protocol.tls);
+    let mode = t.native.get("rpc.tls");
+    let may_be_local = native_addr.as_ref().is_none_or(Address::is_loopback);
+    if let Some((name, _)) = protected.filter(|_| is_alone && mode.is_none() && may_be_local) {
+        let port = endpoint.map_or(RPC_PORT, |e| e.bind.port);
+        t.imply("rpc.addr", format!("127.0.0.1:{port}"), &source.origin);
+        set_plaintext(t, &source.origin);
+        t.result.notes.push(format!(
+            "the inter-broker listener stays on loopback, because Kafka's listener {name} is secured and this is \
+             the only broker"
+        ));
+        return RpcPlan::default();
+    }
+    // A single broker without KRaft keeps logd's defaults.
+    let endpoint = endpoint.filter(|_| !is_alone || !voters.is_empty());
+    if let Some(endpoint) = &endpoint {
+        t.imply("rpc.addr", endpoint.bind.text(), &source.origin);
+        t.imply("rpc.advertise", endpoint.advertised.text(), &source.origin);
+    }
+    match protected.filter(|_| mode != Some("off")) {
+        Some((name, _)) if mode.is_none() && listeners.internal.iter().any(|l| l.1.sasl) => {
+            let why = format!(
+                "{name} is secured, but logd's brokers do not use SASL among themselves. Set LOGD_RPC__TLS=on for mTLS \
+                 with the keystore and truststore, whose certificates then also identify operators, or \
+                 LOGD_RPC__TLS=off to leave the inter-broker port open to its network"
+            );
+            t.refuse(&source, why);
+            RpcPlan::default()
+        }
+        Some((name, _)) => {
+            t.imply("rpc.tls", "on", &source.origin);
+            set_peers(t, &voters, is_controller, &source);
+            let mutual_tls = MutualTls {
+                listener: name.clone(),
+                source,
+            };
+            RpcPlan {
+                mutual_tls: Some(mutual_tls),
+                is_exposed: mode == Some("optional"),
+            }
+        }
+        None => {
+            set_plaintext(t, &source.origin);
+            let bind = native_addr.or(endpoint.map(|e| e.bind));
+            RpcPlan {
+                mutual_tls: None,
+                is_exposed: bind.is_none_or(|bind| !bind.is_loopback()),
+            }
+        }
+    }
+}
+
+/// Keeps Kafka's keystore and truststore from turning mTLS on. logd's own CA file still does.
+fn set_plaintext(t: &mut Translator<'_>, origin: &Origin) {
+    if !t.native.has("tls.ca_file") {
+        t.imply("rpc.tls", "off", origin);
+    }
+}
+
+/// The voters, and the property that lists them. None if logd's own seeds replace them.
+fn voters(t: &mut Translator<'_>, roles: Option<&Property>) -> (Vec<Voter>, Option<Property>) {
+    let zookeeper = t.properties.get("zookeeper.connect");
+    let listed = t.properties.get("controller.quorum.voters");
+    let listed = listed.or_else(|| t.properties.get("controller.quorum.bootstrap.servers"));
+    if t.native.has("node.seeds") {
+        for property in listed.iter().chain(&zookeeper) {
+            t.overridden(property, "node.seeds");
+        }
+        return (Vec::new(), None);
+    }
+    let Some(listed) = listed else {
+        let seeds = "LOGD_NODE__SEEDS=HOST:9645,... with every broker's host";
+        if let Some(roles) = roles {
+            t.refuse(roles, format!("set controller.quorum.voters, or {seeds}"));
+        } else if let Some(zookeeper) = &zookeeper {
+            let why = format!(
+                "logd's brokers do not find each other through ZooKeeper: remove it for a single broker, or set {seeds}"
+            );
+            t.refuse(zookeeper, why);
+        }
+        return (Vec::new(), None);
+    };
+    if let Some(zookeeper) = &zookeeper {
+        t.ignore(zookeeper, "brokers do not connect to ZooKeeper");
+    }
+    let mut voters = Vec::new();
+    for item in listed.items() {
+        let (id, address) = item.split_once('@').unwrap_or(("", item));
+        match Address::parse(address.trim()) {
+            Some(address) => voters.push(Voter {
+                id: Some(id.trim().to_owned()).filter(|id| !id.is_empty()),
+                address: address.reachable(t),
+            }),
+            None => t.refuse(&listed, format!("{item:?} is not ID@HOST:PORT")),
+        }
+    }
+    (voters, Some(listed))
+}
+
+/// A controller serves other brokers where Kafka's controller listener was.
+fn controller_endpoint(
+    t: &mut Translator<'_>,
+    listeners: &Listeners,
+    voters: &[Voter],
+    source: &Property,
+) -> Option<Endpoint> {
+    let Some(listener) = &listeners.controller else {
+        let why = "a controller needs one of controller.listener.names in `listeners`";
+        t.refuse(source, why);
+        return None;
+    };
+    let mut advertised = listener.advertised.clone();
+    if voters.iter().any(|voter| voter.id.is_some()) {
+        let id = t.properties.get("node.id");
+        let id = id
+            .or_else(|| t.properties.get("broker.id"))
+            .map(|p| p.value);
+        match voters.iter().find(|voter| voter.id == id) {
+            Some(voter) => advertised = voter.address.clone(),
+            None => t.refuse(source, "this controller's node.id must be among the voters"),
+        }
+    }
+    let bind = listener.bind.clone();
+    Some(Endpoint { bind, advertised })
+}
+
+/// Any other broker does so on the hosts of Kafka's inter-broker listener, whose port stays with the clients.
+fn broker_endpoint(t: &Translator<'_>, listeners: &Listeners) -> Option<Endpoint> {
+    let listener = listeners.inter_broker.as_ref()?;
+    let native = t.native.get("rpc.addr").and_then(Address::parse);
+    let port = native.map_or(RPC_PORT, |address| address.port);
+    let at_port = |address: &Address| Address {
+        host: address.host.clone(),
+        port,
+    };
+    Some(Endpoint {
+        bind: at_port(&listener.bind),
+        advertised: at_port(&listener.advertised),
+    })
+}
+
+/// Kafka's certificates identify brokers by host name. Only the voters' names are known.
+fn set_peers(t: &mut Translator<'_>, voters: &[Voter], is_controller: bool, source: &Property) {
+    if t.native.has("rpc.peers") || t.native.has("tls.cert_file") {
+        return;
+    }
+    if !is_controller || voters.is_empty() {
+        let why = "brokers authenticate each other by certificate: set LOGD_RPC__PEERS=dns:HOST,... on every node, \
+                   with the names of all nodes";
+        return t.refuse(source, why);
+    }
+    let peers = voters.iter().map(|v| format!("dns:{}", v.address.host));
+    t.imply("rpc.peers", peers.collect::<Vec<_>>(), &source.origin);
+}
