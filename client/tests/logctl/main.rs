@@ -8,6 +8,7 @@
 
 mod broker;
 mod cluster;
+mod command_config;
 mod ended;
 mod pretender;
 #[allow(dead_code, reason = "other tests use the rest")]

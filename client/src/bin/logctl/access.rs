@@ -11,6 +11,7 @@ use clap::Args;
 use logd_client::coordination::{Session, SessionBuilder};
 use logd_client::{Client, ClientBuilder, Login, Tls};
 
+use crate::client_properties::ClientProperties;
 use crate::credentials;
 use crate::failure::Failure;
 use crate::profile::Profile;
@@ -42,6 +43,15 @@ pub struct Options {
         global = true
     )]
     profile: Option<String>,
+    /// Read connection settings from a Kafka client.properties; flags and environment variables override them
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "LOGCTL_COMMAND_CONFIG",
+        conflicts_with = "access-profile",
+        global = true
+    )]
+    command_config: Option<PathBuf>,
 }
 
 /// What every connection to a broker needs.
@@ -66,6 +76,25 @@ impl Options {
         let tls = self.keystores.open(trusted)?;
         let login = self.credentials.login(profile)?;
         Ok(Access { tls, login })
+    }
+
+    /// Fills in what `access` lacks from `--command-config`, and returns that file's bootstrap servers.
+    pub fn apply_command_config(&self, access: &mut Access) -> Result<Vec<String>, Failure> {
+        let Some(path) = &self.command_config else {
+            return Ok(Vec::new());
+        };
+        let mut file = ClientProperties::read(path)?;
+        match access.tls {
+            Some(_) => file.discard("ssl."),
+            None => access.tls = file.tls()?,
+        }
+        match access.login {
+            Some(_) => file.discard("sasl."),
+            None => access.login = file.login()?,
+        }
+        let brokers = file.brokers()?;
+        file.finish()?;
+        Ok(brokers)
     }
 }
 

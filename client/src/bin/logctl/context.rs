@@ -119,8 +119,9 @@ impl Context {
     pub fn prepare(&mut self) -> Result<(), Failure> {
         let profile = self.asked.profile()?;
         self.access = self.asked.open(&profile)?;
+        let from_properties = self.asked.apply_command_config(&mut self.access)?;
         if self.brokers.is_empty() {
-            self.brokers = profile.brokers;
+            self.brokers = [profile.brokers, from_properties].concat();
         }
         if self.brokers.is_empty() {
             self.brokers = vec![args::BROKER.to_owned()];

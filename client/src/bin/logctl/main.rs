@@ -8,6 +8,7 @@
 //! ask goes to the brokers' own service ([`operator`]).
 
 mod cli;
+mod client_properties;
 
 mod access;
 mod args;
