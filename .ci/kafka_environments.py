@@ -92,8 +92,6 @@ def on_loopback(services: dict[str, Variables], home: Path) -> list[Node]:
         node.home.mkdir()
         node.environment["LOGD_NODE__DATA_DIR"] = str(node.home / "data")
         node.environment["LOGD_ADMIN__ADDR"] = f"127.0.0.1:{brokers.free_port()}"
-        if node.kafka_variable("PROCESS_ROLES") == "broker":
-            node.environment["LOGD_RPC__ADDR"] = f"127.0.0.1:{brokers.free_port()}"
         nodes.append(node)
     return nodes
 
@@ -146,7 +144,7 @@ def client_settings(node: Node, stores: Path) -> Iterator[tuple[str, Variables]]
     protocols = dict(item.split(":") for item in node.kafka_variable("LISTENER_SECURITY_PROTOCOL_MAP").split(","))
     for listener, address in node.advertised().items():
         protocol = protocols[listener]
-        client = {"bootstrap.servers": address, "security.protocol": protocol, "broker.address.family": "v4"}
+        client = {"bootstrap.servers": address, "security.protocol": protocol, "broker.address.family": "v4", "log_level": "0"}
         if protocol.endswith("SSL"):
             client["ssl.ca.location"] = str(stores / "ca.crt")
         if protocol == "SSL":
@@ -192,7 +190,7 @@ def check_listener(nodes: list[Node], listener: str, client: Variables, topic: s
 
 def check_wrong_password(client: Variables) -> None:
     errors: list[Any] = []
-    producer = Producer({**client, "sasl.password": "wrong", "error_cb": errors.append, "log_level": 0})
+    producer = Producer({**client, "sasl.password": "wrong", "error_cb": errors.append})
 
     def is_refused() -> bool:
         producer.poll(0.05)
@@ -213,10 +211,9 @@ def check(logd: str, file: Path, stores: Path, home: Path) -> None:
     services = environments(file, stores)
     check_as_written(logd, services)
     nodes = on_loopback(services, home)
-    serving = [node for node in nodes if node.advertised()]
     with running(logd, nodes):
-        for number, (listener, client) in enumerate(client_settings(serving[0], stores)):
-            check_listener(serving, listener, client, f"topic-{number}")
+        for number, (listener, client) in enumerate(client_settings(nodes[0], stores)):
+            check_listener(nodes, listener, client, f"topic-{number}")
             check_logctl(logd, client, f"topic-{number}", home)
             if "sasl.password" in client:
                 check_wrong_password(client)

@@ -44,6 +44,12 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPla
         Some(roles) if roles.items().any(|r| r != "broker" && r != "controller") => {
             t.refuse(roles, "expected broker, controller, or both");
         }
+        // Witnesses alone cannot form a cluster.
+        Some(roles) if !has_role("broker") && !t.native.has("node.seeds") => {
+            let why = "logd needs no dedicated controllers: remove these nodes, and set \
+                       LOGD_NODE__SEEDS=HOST:9645,... on the brokers, with every broker's host";
+            t.refuse(roles, why);
+        }
         Some(roles) if !has_role("broker") => {
             t.set("node.role", "witness", roles);
             listeners::set_for_witness(t, &roles.origin);
@@ -60,8 +66,7 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPla
         false => broker_endpoint(t, listeners),
     };
     let has_seeds = t.native.get("node.seeds").is_some_and(|s| !s.is_empty());
-    let is_combined = is_controller && has_role("broker");
-    let is_alone = !has_seeds && voters.len() <= usize::from(is_combined);
+    let is_alone = !has_seeds && voters.len() <= usize::from(is_controller);
     if !is_alone && !voters.is_empty() {
         let seeds: Vec<String> = voters.iter().map(|v| v.address.text()).collect();
         t.imply("node.seeds", seeds, &source.origin);

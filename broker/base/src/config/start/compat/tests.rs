@@ -161,7 +161,9 @@ fn a_combined_node_serves_brokers_on_its_controller_listener() {
 #[test]
 fn separate_roles_become_witnesses_and_brokers() {
     let controller = "KAFKA_PROCESS_ROLES=controller\nKAFKA_LISTENERS=CONTROLLER://:9093\nKAFKA_ADVERTISED_LISTENERS=";
-    let config = in_image(&[controller], &[]).unwrap();
+    refused(in_image(&[controller], &[]), "no dedicated controllers");
+    let seeds = "LOGD_NODE__SEEDS=a:9645,b:9645\nLOGD_RPC__ADVERTISE=w:9645";
+    let config = in_image(&[controller, seeds], &[]).unwrap();
     assert!(config.node.witness && config.kafka.listeners[0].addr.ip().is_loopback());
     let config = in_image(&["KAFKA_PROCESS_ROLES=broker\nKAFKA_NODE_ID=7"], &[]).unwrap();
     assert_eq!((config.node.witness, config.node.seeds.len()), (false, 3));
