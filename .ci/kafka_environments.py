@@ -50,7 +50,7 @@ def make_stores(folder: Path) -> None:
     for line in (
         f"{new_key} -subj /CN=ca -keyout ca.key -out ca.crt",
         f"{new_key} -subj /CN=kafka -keyout kafka.key -out kafka.crt -CA ca.crt -CAkey ca.key"
-        " -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost",
+        " -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost,DNS:kafka-1,DNS:kafka-2,DNS:kafka-3",
         f"openssl pkcs12 -export -in kafka.crt -inkey kafka.key -certfile ca.crt -out keystore.p12 -passout pass:{password}",
         f"keytool -importcert -noprompt -file ca.crt -keystore truststore.p12 -storetype PKCS12 -storepass {password}",
     ):
