@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 import urllib.request
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -46,7 +47,7 @@ class Node:
 def make_stores(folder: Path) -> None:
     """A CA, and PKCS#12 stores as keytool and openssl write them."""
     password = PASSWORDS["STORE_PASSWORD"]
-    new_key = "openssl req -x509 -days 2 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
+    new_key = "openssl req -x509 -days 90 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
     for line in (
         f"{new_key} -subj /CN=ca -keyout ca.key -out ca.crt",
         f"{new_key} -subj /CN=kafka -keyout kafka.key -out kafka.crt -CA ca.crt -CAkey ca.key"
@@ -227,11 +228,14 @@ def main() -> None:
     report = Report()
     stores = Path(tempfile.mkdtemp(prefix="stores-", dir=options.scratch))
     make_stores(stores)
-    for file in sorted((DOCKER / "from-kafka").glob("*.yaml")):
-        if options.only not in file.stem:
-            continue
+
+    def run(file: Path) -> None:
         with report.test(f"kafka-environments/{file.stem}"):
             check(options.logd, file, stores, Path(tempfile.mkdtemp(prefix=f"{file.stem}-", dir=options.scratch)))
+
+    # The clients mostly wait.
+    with ThreadPoolExecutor(max_workers=5) as pool:
+        list(pool.map(run, [file for file in sorted((DOCKER / "from-kafka").glob("*.yaml")) if options.only in file.stem]))
     report.finish()
 
 
