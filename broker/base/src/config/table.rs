@@ -7,6 +7,7 @@ mod accept;
 mod admin;
 mod auth;
 mod balance;
+mod compat;
 mod console;
 mod log;
 mod resources;
@@ -619,6 +620,9 @@ pub const TABLE: &[Row] = &[
     log::FORMAT,
     log::LEVEL,
     log::AUDIT_FILE,
+    compat::KAFKA_ENVIRONMENT,
+    compat::SERVER_PROPERTIES,
+    compat::CONTAINER_IMAGE,
 ];
 
 #[cfg(test)]

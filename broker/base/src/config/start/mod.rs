@@ -4,6 +4,7 @@
 //! to do, and every value knows where it came from. Nothing else in the broker reads the environment.
 
 mod accept;
+mod compat;
 mod console;
 mod error;
 mod kafka_names;
@@ -23,6 +24,7 @@ mod tls_files;
 mod written_tests;
 
 pub use accept::AcceptConfig;
+pub use compat::is_kafka_variable;
 pub use console::ConsoleConfig;
 pub use error::ConfigError;
 pub use kafka_names::SECTION as KAFKA_NAMES;
