@@ -41,6 +41,9 @@ impl Ready {
                 led_here: true,
             };
             async move {
+                if !self.cluster.is_alive(b.id) {
+                    return (b.id, None);
+                }
                 let answer = self.ask(&b.rpc, |mut client| async move {
                     client.list_partitions(question).await
                 });
