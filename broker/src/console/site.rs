@@ -12,11 +12,13 @@ use futures_util::future::BoxFuture;
 use logd_console::{Console, Peer, Settings};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::runtime::{self, Handle, Runtime};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 const THREADS: usize = 2;
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Browsers keep up to six connections each.
 const CONNECTIONS_MAX: usize = 256;
@@ -72,9 +74,10 @@ impl ConsoleSite {
 
 impl Drop for ConsoleSite {
     fn drop(&mut self) {
-        // Dropping a runtime blocks, which another runtime's thread must not.
+        // The console's tasks keep the data directory locked, so a stop waits for them. Tokio allows that only outside a runtime.
         if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
+            let stopping = std::thread::spawn(|| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT));
+            drop(stopping.join());
         }
     }
 }
