@@ -23,6 +23,8 @@ mod cluster_moves;
 mod cluster_recover;
 mod compaction;
 mod configs;
+#[cfg(feature = "console")]
+mod console;
 mod consumer_protocol;
 mod damage;
 mod describes;

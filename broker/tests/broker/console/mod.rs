@@ -1,0 +1,6 @@
+//! The console on the admin port: when it is served, who may use it, and how it reaches the cluster.
+
+mod browser;
+mod exposure;
+mod logins;
+mod relay;
