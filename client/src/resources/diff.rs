@@ -1,6 +1,7 @@
 //! Compares declared resources with a cluster's. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use logd_proto::scram::Mechanism;
 
@@ -35,9 +36,10 @@ pub(super) fn diff(file: &Resources, cluster: &Snapshot, prune: bool) -> (Plan, 
     for topic in file.topics.iter().flatten() {
         planner.topic(topic);
     }
-    let no_acls = BTreeSet::new();
-    let existing_acls = cluster.acls.as_ref().unwrap_or(&no_acls);
-    if let Some(acls) = &file.acls {
+    let declared_acls = file.acls.as_ref().map(with_canonical_hosts);
+    let existing_acls = cluster.acls.as_ref().map(with_canonical_hosts);
+    let existing_acls = &existing_acls.unwrap_or_default();
+    if let Some(acls) = &declared_acls {
         planner.acls(Change::CreateAcls, acls.difference(existing_acls));
     }
     for quota in file.quotas.iter().flatten() {
@@ -56,11 +58,22 @@ pub(super) fn diff(file: &Resources, cluster: &Snapshot, prune: bool) -> (Plan, 
         if let Some(quotas) = &file.quotas {
             planner.prune_quotas(quotas);
         }
-        if let Some(acls) = &file.acls {
+        if let Some(acls) = &declared_acls {
             planner.prune_acls(existing_acls.difference(acls));
         }
     }
     (planner.plan, planner.problems)
+}
+
+/// Brokers compare hosts as addresses, so deleting one spelling of an ACL would delete the declared one too.
+fn with_canonical_hosts(acls: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+    let canonical = |mut acl: Acl| {
+        if let Ok(address) = acl.host.parse::<IpAddr>() {
+            acl.host = address.to_canonical().to_string();
+        }
+        acl
+    };
+    acls.iter().cloned().map(canonical).collect()
 }
 
 struct Planner<'a> {
@@ -163,11 +176,20 @@ impl Planner<'_> {
         };
         let action = match (mechanisms, self.cluster.passwords.get(&name)) {
             (None, _) => Action::Create,
+            // At a first start no password is compared, and none is replaced.
+            (Some(stored), None) => {
+                if stored.len() < Mechanism::ALL.len() {
+                    let warning =
+                        format!("user {name:?}, who exists with only one SCRAM mechanism");
+                    self.plan.warnings.push(warning);
+                }
+                return;
+            }
             // Each mechanism takes a request of its own, so an interrupted run can leave a user with one.
             (Some(stored), _) if stored.len() < Mechanism::ALL.len() => Action::Update,
             (_, Some(PasswordCheck::Differs)) => Action::Update,
             (_, Some(PasswordCheck::Unknown)) => Action::Rewrite,
-            (_, Some(PasswordCheck::Matches) | None) => return,
+            (_, Some(PasswordCheck::Matches)) => return,
         };
         self.plan.changes.push(Change::SetUser {
             name,

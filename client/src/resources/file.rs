@@ -112,7 +112,13 @@ pub(super) fn parse(
         .map_err(|error| checker.fatal(error.valid_up_to(), "the file is not UTF-8 text"))?;
     let document: Document = toml::from_str(text).map_err(|error| {
         let array = "an array, such as [\"a\"] or [[topics]]";
-        let message = error.message().replace("a sequence", array);
+        let mut message = error.message().replace("a sequence", array);
+        // A misplaced string may be a password.
+        if message.starts_with("invalid type: string")
+            && let Some((_, expected)) = message.rsplit_once(", expected ")
+        {
+            message = format!("invalid type: a string, expected {expected}");
+        }
         checker.fatal(error.span().map_or(0, |span| span.start), &message)
     })?;
 

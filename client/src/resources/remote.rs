@@ -115,7 +115,7 @@ pub async fn execute(admin: &Admin, change: &Change) -> Result<(), AdminError> {
         Change::DeleteUser(name) => admin.delete_user(name).await,
         Change::CreateAcls(acls) => admin.create_acls(acls).await,
         Change::DeleteAcls(acls) => admin.delete_acls(acls).await,
-        Change::SetQuota { new, .. } => admin.set_quota(new).await,
+        Change::SetQuota { new, .. } => admin.replace_quota(new).await,
     }
 }
 

@@ -120,6 +120,7 @@ fn syntax_errors_have_a_line_and_do_not_quote_it() {
     for text in [
         &b"[[users]]\nname = 'a'\npassword = hunter2\n"[..],
         b"[[users]]\nname = 'a'\npasword = 'hunter2'\n",
+        b"\n\nusers = ['a:hunter2']\n",
         b"[[users]]\nname = 'a'\n# hunter2 \xff\n",
     ] {
         let problems = parsed(text).unwrap_err();
@@ -184,6 +185,26 @@ fn a_password_is_written_unless_it_is_known_to_match() {
     cluster.users.insert("ann".into(), vec![Mechanism::Sha512]);
     let half_created = planned(file, &cluster, false);
     assert_eq!(half_created, ["update user ann: password"]);
+    cluster.passwords.clear();
+    let at_first_start = planned(file, &cluster, false);
+    assert_eq!(
+        at_first_start,
+        ["user \"ann\", who exists with only one SCRAM mechanism"]
+    );
+}
+
+#[test]
+fn another_spelling_of_an_acls_host_is_no_difference() {
+    for (stored, declared) in [("0:0:0:0:0:0:0:1", "::1"), ("10.0.0.1", "::FFFF:10.0.0.1")] {
+        let mut acl = Acl::allow("User:bob", Operation::Read, ResourceKind::Topic, "o");
+        acl.host = stored.to_owned();
+        let mut cluster = cluster();
+        cluster.acls = Some(BTreeSet::from([acl]));
+        let file = format!(
+            "acls = [{{ principal = 'User:bob', resource = 'topic', names = ['o'], operations = ['read'], host = '{declared}' }}]"
+        );
+        assert_eq!(planned(&file, &cluster, true), [""; 0]);
+    }
 }
 
 #[test]
