@@ -9,6 +9,7 @@ use crate::config::topic::TopicConfig;
 use crate::internal::{InternalCaller, InternalClients};
 use anyhow::{Context as _, bail};
 use logd_client::Admin;
+use logd_client::error::AdminError;
 use logd_client::resources::{self, LoadError, Mode, Problem, Resources};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
 /// The name in the audit log.
 const SERVICE: &str = "declared-resources";
@@ -26,6 +27,9 @@ const READINESS_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// How long to wait for a last broker, if it is unclear whether the seeds include this one.
 const LAST_SEED_WAIT: Duration = Duration::from_secs(10);
+
+/// How often in a row the same change may be refused. Once is no proof: another broker may have made it first.
+const REFUSALS_MAX: usize = 5;
 
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(30);
@@ -103,7 +107,10 @@ pub(super) async fn apply_once(
         tokio::select! {
             biased;
             () = until_applied(&completed) => {}
-            () = applier.run() => {}
+            result = applier.run() => if let Err(why) = result {
+                error!("resources.file is partly applied: {why:#}. Correct it and restart, or use `logctl apply`");
+                return;
+            }
         }
         info!("resources.file is applied");
     });
@@ -140,10 +147,22 @@ struct Applier {
 }
 
 impl Applier {
-    async fn run(&self) {
+    /// Gives up on a change that is refused for good: each further attempt would undo what operators have changed since.
+    async fn run(&self) -> anyhow::Result<()> {
         self.until_formed().await;
         let mut pause = RETRY_MIN;
+        let mut refusals = Vec::new();
         while let Err(error) = Box::pin(self.attempt()).await {
+            if let Some(refusal @ AdminError::Refused { .. }) = error.downcast_ref()
+                && !refusal.is_retriable()
+            {
+                let text = refusal.to_string();
+                refusals.retain(|earlier| *earlier == text);
+                refusals.push(text);
+                if refusals.len() == REFUSALS_MAX {
+                    return Err(error);
+                }
+            }
             match pause < RETRY_QUIET {
                 true => debug!("resources.file is not applied yet: {error:#}"),
                 false => warn!("resources.file is not applied yet: {error:#}"),
@@ -151,6 +170,7 @@ impl Applier {
             sleep(pause).await;
             pause = RETRY_MAX.min(pause * 2);
         }
+        Ok(())
     }
 
     /// Waits for all seeds, because placement and the default replication factor depend on the number of brokers.
