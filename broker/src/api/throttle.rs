@@ -14,6 +14,7 @@ use crate::metrics;
 use logd_proto::api::served::ApiKey;
 use parking_lot::Mutex;
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
@@ -31,26 +32,28 @@ pub struct Throttles(Mutex<Meters>);
 
 #[derive(Debug, Default)]
 struct Meters {
-    all: HashMap<(&'static str, Sharers), Meter>,
+    /// By the hash of quota and sharers, because a client id may have 32 KiB.
+    all: HashMap<u64, Meter>,
     swept: Option<Instant>,
 }
 
 impl Meters {
     /// A client can call itself something else each time. If there are too many names, the new ones share a meter.
     fn of(&mut self, whose: (&'static str, Sharers), now: Instant) -> &mut Meter {
-        if self.all.len() < METERS_MAX || self.all.contains_key(&whose) {
-            return self.all.entry(whose).or_default();
+        let own = self.all.hasher().hash_one(&whose);
+        if self.all.len() < METERS_MAX || self.all.contains_key(&own) {
+            return self.all.entry(own).or_default();
         }
         let is_due = |swept: Instant| now.saturating_duration_since(swept) >= SWEEP_EVERY;
         if self.swept.is_none_or(is_due) {
             self.swept = Some(now);
             self.all.retain(|_, meter| !meter.is_idle(now));
         }
-        let whose = match self.all.len() < METERS_MAX {
-            true => whose,
-            false => (whose.0, Sharers::default()),
+        let key = match self.all.len() < METERS_MAX {
+            true => own,
+            false => self.all.hasher().hash_one((whose.0, Sharers::default())),
         };
-        self.all.entry(whose).or_default()
+        self.all.entry(key).or_default()
     }
 }
 
