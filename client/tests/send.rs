@@ -61,6 +61,7 @@ fn every_future_can_be_sent_to_another_thread() {
             delete_user(name)
             quotas()
             set_quota(quota)
+            replace_quota(quota)
             merge_quota(quota)
             list_transactions()
             describe_transaction(id)

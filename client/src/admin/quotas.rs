@@ -156,12 +156,23 @@ impl Admin {
         Ok(quotas.collect())
     }
 
+    /// Replaces both byte rates of a user or client id: one that is `None` is removed. Other limits change only if they are `Some`.
+    ///
+    /// # Errors
+    /// Returns the broker's error code and message.
+    pub async fn set_quota(&self, quota: &Quota) -> Result<(), AdminError> {
+        match quota.ip {
+            Some(_) => self.merge_quota(quota).await,
+            None => self.alter_quota(quota, &[PRODUCE, CONSUME]).await,
+        }
+    }
+
     /// Replaces all limits of a user, client id or address: a limit that is `None` is removed. Use
     /// [`merge_quota`](Admin::merge_quota) to keep it.
     ///
     /// # Errors
     /// Returns the broker's error code and message.
-    pub async fn set_quota(&self, quota: &Quota) -> Result<(), AdminError> {
+    pub async fn replace_quota(&self, quota: &Quota) -> Result<(), AdminError> {
         if quota.ip.is_some() {
             return self.alter_quota(quota, &[CONNECTION]).await;
         }
@@ -169,7 +180,7 @@ impl Admin {
         match self.alter_quota(quota, &all).await {
             // Early logd brokers have only byte rates, and refuse even to remove the others.
             Err(error) if error.kafka_code() == Some(ErrorCode::InvalidRequest) => {
-                self.alter_quota(quota, &[PRODUCE, CONSUME]).await
+                self.set_quota(quota).await
             }
             done => done,
         }
