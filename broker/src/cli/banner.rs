@@ -2,7 +2,7 @@
 //! acknowledgement means, and what to try.
 
 use crate::config::address::join_host_port;
-use crate::config::start::{Terms, TlsMode};
+use crate::config::start::{ClientCertificates, SaslMechanism, Terms, TlsMode};
 use crate::node::Bound;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -72,10 +72,10 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
         join_host_port(&l.advertised.0, l.advertised.1)
     });
     let version = env!("CARGO_PKG_VERSION");
-    if first.is_some_and(|l| l.terms.required || l.terms.tls == TlsMode::On) {
+    if let Some(listener) = first.filter(|l| l.terms.required || l.terms.tls == TlsMode::On) {
+        let flags = logctl_flags(&listener.terms);
         return format!(
-            "logd {version} serves\n{out}\ntry, with a certificate directory from `logctl ca issue`:\n  logctl \
-             --brokers {bootstrap} --tls DIR topic list\n"
+            "logd {version} serves\n{out}\ntry:\n  logctl --brokers {bootstrap} {flags} topic list\n"
         );
     }
     format!(
@@ -84,10 +84,49 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
     )
 }
 
+/// The flags with which `logctl` connects to a secured listener.
+fn logctl_flags(terms: &Terms) -> String {
+    let mechanism = SaslMechanism::ALL
+        .into_iter()
+        .find(|m| terms.mechanisms.contains(m));
+    let tls = match (terms.tls, terms.client_certificates, mechanism) {
+        (TlsMode::Off, _, Some(m)) if m.is_cleartext() => Some("--cleartext-without-tls"),
+        (TlsMode::Off, ..) => None,
+        (_, ClientCertificates::Required, _) | (_, ClientCertificates::Requested, None) => {
+            Some("--tls CERTIFICATE_DIR")
+        }
+        _ => Some("--tls CA_FILE"),
+    };
+    let login = mechanism.map(|mechanism| match mechanism {
+        SaslMechanism::Scram(_) => "--user NAME",
+        SaslMechanism::Plain => "--user NAME --mechanism PLAIN",
+        SaslMechanism::OAuthBearer => "--token-file FILE",
+    });
+    tls.into_iter().chain(login).collect::<Vec<_>>().join(" ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::node::BoundListener;
+
+    #[test]
+    fn the_suggested_flags_fit_the_listener() {
+        let flags = |tls, client_certificates, mechanism| {
+            logctl_flags(&Terms {
+                tls,
+                client_certificates,
+                mechanisms: SaslMechanism::from_name(mechanism).into_iter().collect(),
+                ..Terms::OPEN
+            })
+        };
+        let (none, requested) = (ClientCertificates::None, ClientCertificates::Requested);
+        assert_eq!(flags(TlsMode::Off, none, "SCRAM-SHA-256"), "--user NAME");
+        assert_eq!(flags(TlsMode::On, requested, ""), "--tls CERTIFICATE_DIR");
+        let token = "--tls CA_FILE --token-file FILE";
+        assert_eq!(flags(TlsMode::On, requested, "OAUTHBEARER"), token);
+        assert!(flags(TlsMode::Off, none, "PLAIN").starts_with("--cleartext-without-tls"));
+    }
 
     #[test]
     fn the_banner_says_what_was_bound_and_what_to_try() {
