@@ -156,6 +156,8 @@ fn only_a_signature_by_a_fitting_published_key_counts() {
     let unknown = Err(TokenError::UnknownKey("x".into()));
     assert_eq!(with(json!({"alg": "ES256", "kid": "x"})), unknown);
     let critical = json!({"alg": "ES256", "kid": "k", "crit": ["x"], "x": 1});
+    let padded = json!({"alg": "ES256", "x": "x".repeat(8 << 10)});
+    assert_eq!(with(padded), Err(TokenError::HeaderTooLarge));
     assert_eq!(with(critical), Err(TokenError::Malformed));
 
     assert_eq!(checked(&other.token(json!({}))), Err(TokenError::Signature));

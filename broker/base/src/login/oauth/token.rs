@@ -14,11 +14,16 @@ use std::time::Duration;
 /// Bounds the arithmetic with a token's expiry. A client with a longer-lived token re-authenticates with the same one.
 const LIFETIME_MAX: Duration = Duration::from_secs(24 * 86_400);
 
+/// The header is parsed for each candidate key before any signature is verified. This leaves room for a certificate chain.
+const HEADER_BYTES_MAX: usize = 8 << 10;
+
 /// Why a token is not accepted. The client is told too, so no text reveals a setting's value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error("the token is not a well-formed JWT; opaque and encrypted tokens are not supported")]
     Malformed,
+    #[error("the token's header is larger than 8 KiB")]
+    HeaderTooLarge,
     #[error(
         "the token's algorithm {0:?} is not accepted; use RS256/384/512, PS256/384/512, ES256, ES384 or EdDSA"
     )]
@@ -76,6 +81,9 @@ fn header(token: &str) -> Result<(Algorithm, Option<String>), TokenError> {
     let [header, _, _] = parts[..] else {
         return Err(TokenError::Malformed);
     };
+    if header.len() > HEADER_BYTES_MAX {
+        return Err(TokenError::HeaderTooLarge);
+    }
     let json = URL_SAFE_NO_PAD.decode(header).unwrap_or_default();
     let header: Header = serde_json::from_slice(&json).map_err(|_| TokenError::Malformed)?;
     match header.alg.parse::<Algorithm>() {

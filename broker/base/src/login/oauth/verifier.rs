@@ -6,7 +6,7 @@ use super::ring_provider;
 use super::token::{TokenError, ValidToken, validate};
 use crate::config::start::OAuthConfig;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -78,21 +78,27 @@ impl TokenVerifier {
         let mut state = self.state.clone();
         let earlier_loads = state.borrow().started;
         let reloading = async {
+            // The key set that lacked the token's key. It is not tried twice.
+            let mut missed: Option<(Arc<KeySet>, TokenError)> = None;
             loop {
                 let (keys, is_fresh, failure) = {
                     let state = state.borrow_and_update();
                     let is_fresh = state.finished > earlier_loads;
                     (state.keys.clone(), is_fresh, state.failure.clone())
                 };
-                let now = SystemTime::now().duration_since(UNIX_EPOCH);
-                match validate(token, &keys, &self.config, now.unwrap_or_default()) {
-                    Err(error @ (TokenError::UnknownKey(_) | TokenError::NoMatchingKey)) => {
-                        if is_fresh {
-                            return Some(Err(failure.map_or(error, TokenError::KeysUnavailable)));
+                let error = match missed.take() {
+                    Some((tried, error)) if Arc::ptr_eq(&tried, &keys) => error,
+                    _ => match validate(token, &keys, &self.config, unix_time()) {
+                        Err(error @ (TokenError::UnknownKey(_) | TokenError::NoMatchingKey)) => {
+                            error
                         }
-                    }
-                    result => return Some(result),
+                        result => return Some(result),
+                    },
+                };
+                if is_fresh {
+                    return Some(Err(failure.map_or(error, TokenError::KeysUnavailable)));
                 }
+                missed = Some((keys, error));
                 if state.borrow().started == earlier_loads {
                     self.reload.notify_one();
                 }
@@ -102,6 +108,10 @@ impl TokenVerifier {
         let result = timeout(RELOAD_WAIT, reloading).await.ok().flatten();
         result.unwrap_or_else(|| Err(TokenError::KeysUnavailable("no response yet".into())))
     }
+}
+
+fn unix_time() -> Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 impl JwksRefresher {
