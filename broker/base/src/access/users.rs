@@ -120,7 +120,14 @@ impl Users {
         }
     }
 
-    /// For protocols that send the password itself: the first of `mechanisms` whose keys derive from `password`.
+    /// The first of `mechanisms` that the user has keys for. Only those keys count for a cleartext password, because a
+    /// tool may replace the password for one mechanism and leave the old one in the other.
+    pub fn password_keys(&self, user: &str, mechanisms: &[Mechanism]) -> Option<(Mechanism, Keys)> {
+        let mut mechanisms = mechanisms.iter();
+        mechanisms.find_map(|&mechanism| Some((mechanism, self.keys(user, mechanism)?)))
+    }
+
+    /// For protocols that send the password itself: the mechanism of [`Self::password_keys`], if they derive from `password`.
     ///
     /// Takes milliseconds. A name without a user takes as long as some user's, and every mechanism is always tried.
     pub fn verify_password(
@@ -129,11 +136,12 @@ impl Users {
         password: &[u8],
         mechanisms: &[Mechanism],
     ) -> Option<Mechanism> {
+        let counted = self.password_keys(user, mechanisms).map(|(m, _)| m);
         mechanisms.iter().fold(None, |found, &mechanism| {
             let decoy = self.false_keys(user, mechanism);
             let keys = self.keys(user, mechanism).unwrap_or(decoy);
             let matches = derives_from(&keys, mechanism, password);
-            found.or(matches.then_some(mechanism))
+            found.or(counted.filter(|counted| matches && *counted == mechanism))
         })
     }
 

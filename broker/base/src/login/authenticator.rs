@@ -242,10 +242,12 @@ impl Authenticator {
         match self.advance(frame, now, nonce) {
             Progress::Reply(reply) => reply,
             Progress::Verify(exchange, framing, message) => {
-                let Admission {
-                    verifiers, users, ..
-                } = &*self.admission;
-                let verdict = verifiers.verify(&message.credentials, users, peer).await;
+                let admission = &self.admission;
+                let (users, mechanisms) = (&admission.users, admission.terms.password_mechanisms());
+                let verdict = admission
+                    .verifiers
+                    .verify(&message.credentials, users, &mechanisms, peer)
+                    .await;
                 // The client counts the session's lifetime from the response.
                 let now = now.max(Instant::now());
                 self.conclude(exchange, &framing, &message.authorization_id, verdict, now)

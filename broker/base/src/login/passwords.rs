@@ -2,7 +2,8 @@
 //!
 //! A check is a PBKDF2 run of several milliseconds, so it happens on a blocking thread, and at most half of the processors
 //! do it at once. Waiting checks take turns by client address, and within an address by user name: a flood delays
-//! another client by one check per flooding address. A password that was right before needs no turn.
+//! another client by one check per flooding address. A password that was right before waits only for
+//! checks of the same user from the same address.
 
 use crate::access::Users;
 use logd_proto::scram::Mechanism;
@@ -68,8 +69,8 @@ impl Default for PasswordVerifier {
 }
 
 impl PasswordVerifier {
-    /// Returns one of `mechanisms` whose stored keys derive from `password`. An unknown user takes as long as a wrong
-    /// password. The caller delays the response to a failure ([`super::Failures`]).
+    /// Checks `password` against the user's keys for the first of `mechanisms` that has any. An unknown user takes as
+    /// long as a wrong password. The caller delays the response to a failure ([`super::Failures`]).
     ///
     /// # Errors
     /// If the user or password is wrong, or the queue is too long.
@@ -81,23 +82,24 @@ impl PasswordVerifier {
         mechanisms: &[Mechanism],
         peer: IpAddr,
     ) -> Result<Mechanism, PasswordError> {
-        let fingerprint = self.fingerprint(user, password);
-        let cached = || {
-            let (mechanism, stored) = self.cache.lock().get(fingerprint.as_ref()?)?.clone();
-            let is_current = users.keys(user, mechanism)?.stored == stored;
-            (is_current && mechanisms.contains(&mechanism)).then_some(mechanism)
-        };
-        if let Some(mechanism) = cached() {
-            return Ok(mechanism);
-        }
         let (source, deadline) = (source(peer), tokio::time::Instant::now() + QUEUE_TIMEOUT);
         let name = crate::access::shortened(user).to_owned();
+        // The cache answers only in the user's turn, and a miss keeps the turn until it is checked or its time is up.
+        // Otherwise a full queue would let a client test guesses against the cache at no cost.
         let _user_turn = until(deadline, self.by_user.enter((source, name))).await?;
-        // A client opens several connections at once, and the first has filled the cache by now.
-        if let Some(mechanism) = cached() {
+        let fingerprint = self.fingerprint(user, password);
+        let current = users.password_keys(user, mechanisms);
+        let current = current.map(|(mechanism, keys)| (mechanism, keys.stored));
+        let cached = fingerprint
+            .as_ref()
+            .and_then(|f| self.cache.lock().get(f).cloned());
+        if let Some((mechanism, _)) = cached.filter(|cached| Some(cached) == current.as_ref()) {
             return Ok(mechanism);
         }
-        let address_turn = until(deadline, self.by_address.enter(source)).await?;
+        let Ok(address_turn) = until(deadline, self.by_address.enter(source)).await else {
+            tokio::time::sleep_until(deadline).await;
+            return Err(PasswordError::Overloaded);
+        };
         let thread = async { self.threads.clone().acquire_owned().await.ok() };
         let thread = until(deadline, thread).await?;
         let check = (users.clone(), user.to_owned(), password.to_vec());
@@ -110,8 +112,8 @@ impl PasswordVerifier {
         });
         let checked = checked.await.map_err(|_| PasswordError::Overloaded)?;
         let mechanism = checked.ok_or(PasswordError::Wrong)?;
-        if let Some((fingerprint, keys)) = fingerprint.zip(users.keys(user, mechanism)) {
-            self.remember(fingerprint, mechanism, keys.stored);
+        if let Some((fingerprint, (_, stored))) = fingerprint.zip(current) {
+            self.remember(fingerprint, mechanism, stored);
         }
         Ok(mechanism)
     }
@@ -179,8 +181,11 @@ impl<K: Eq + Hash> KeyedQueue<K> {
 mod tests {
     use super::super::authenticator_tests::users;
     use super::*;
+    use crate::access::UserChange;
     use futures_util::FutureExt;
     use futures_util::stream::{FuturesUnordered, StreamExt};
+    use logd_proto::scram::{Keys, SaltedPassword};
+    use std::num::NonZeroU32;
 
     const SHA_256: Mechanism = Mechanism::Sha256;
 
@@ -243,6 +248,40 @@ mod tests {
             let first: Vec<_> = checks.take(4).collect().await;
             assert!(first.contains(&Ok(SHA_256)), "{first:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_password_that_is_left_in_the_weaker_credential_no_longer_counts() {
+        let (verifier, mut users) = (one_thread(), users(&[("ann", "old")]));
+        let check = async |users: &Arc<Users>, password: &[u8]| {
+            let peer = [10, 0, 0, 1].into();
+            verifier
+                .verify(users, "ann", password, &Mechanism::ALL, peer)
+                .await
+        };
+        assert_eq!(check(&users, b"old").await, Ok(SHA_256));
+        let mechanism = Mechanism::Sha512;
+        let salted = SaltedPassword::of(mechanism, b"new", b"salt", NonZeroU32::MIN);
+        let change = UserChange {
+            user: "ann".into(),
+            mechanism: mechanism.name().into(),
+            keys: Some((&Keys::new(mechanism, &salted, b"salt".to_vec(), 1)).into()),
+        };
+        Arc::make_mut(&mut users).change(change, "");
+        assert_eq!(check(&users, b"old").await, Err(PasswordError::Wrong));
+        assert_eq!(check(&users, b"new").await, Ok(mechanism));
+    }
+
+    #[tokio::test]
+    async fn a_full_queue_does_not_let_guesses_probe_the_cache() {
+        let (verifier, users) = (one_thread(), users(&[("ann", "a")]));
+        assert!(verify(&verifier, &users, (1, "ann", "a")).await.is_ok());
+        let lock = || verifier.by_address.lock_of([10, 0, 0, 1].into());
+        let _full: Vec<_> = std::iter::from_fn(lock).collect();
+        let mut wrong = Box::pin(verify(&verifier, &users, (1, "ann", "guess")));
+        assert_eq!((&mut wrong).now_or_never(), None);
+        let right = |host| verify(&verifier, &users, (host, "ann", "a")).now_or_never();
+        assert_eq!((right(1), right(2)), (None, Some(Ok(SHA_256))));
     }
 
     #[tokio::test(start_paused = true)]

@@ -40,12 +40,13 @@ impl Verifiers {
         &self,
         credentials: &Credentials,
         users: &Arc<Users>,
+        mechanisms: &[Mechanism],
         peer: IpAddr,
     ) -> Verdict {
         match (credentials, &self.tokens) {
             (Credentials::Password { user, password }, _) => {
                 let passwords = &self.passwords;
-                let checked = passwords.verify(users, user, password, &Mechanism::ALL, peer);
+                let checked = passwords.verify(users, user, password, mechanisms, peer);
                 match checked.await {
                     Ok(_) => Verdict::Accepted {
                         user: user.clone(),

@@ -59,6 +59,21 @@ fn cleartext_mechanisms_without_tls_need_the_opt_in() {
 }
 
 #[test]
+fn plain_uses_the_credentials_of_the_enabled_scram_mechanisms_or_else_all() {
+    use logd_proto::scram::Mechanism::{Sha256, Sha512};
+    for (names, expected) in [
+        ("PLAIN,SCRAM-SHA-256", &[Sha256][..]),
+        ("SCRAM-SHA-256,SCRAM-SHA-512", &[Sha512, Sha256]),
+        ("PLAIN", &[Sha512, Sha256]),
+        ("", &[]),
+    ] {
+        let config = start(&TLS, &[("auth.mechanisms", names)]).unwrap();
+        let terms = &config.kafka.listeners[0].terms;
+        assert_eq!(terms.password_mechanisms(), expected, "{names}");
+    }
+}
+
+#[test]
 fn incomplete_or_unsafe_oauth_settings_are_refused() {
     for (setting, cause) in [
         (("oauth.issuer", ""), "oauth.issuer"),

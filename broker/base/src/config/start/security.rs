@@ -94,12 +94,16 @@ impl Terms {
             && (encrypted || self.cleartext_without_tls || !mechanism.is_cleartext())
     }
 
-    /// The stored SCRAM credentials that a password may be checked against. PLAIN admits all of them.
+    /// The kinds of stored credential that a cleartext password may be checked against, strongest first: those of the
+    /// enabled SCRAM mechanisms, or all if only PLAIN is enabled.
     pub fn password_mechanisms(&self) -> Vec<Mechanism> {
         let enabled = |mechanism| self.mechanisms.contains(&mechanism);
-        let all = Mechanism::ALL.into_iter();
-        all.filter(|m| enabled(SaslMechanism::Plain) || enabled(SaslMechanism::Scram(*m)))
-            .collect()
+        let mut scram = Mechanism::ALL.to_vec();
+        scram.retain(|m| enabled(SaslMechanism::Scram(*m)));
+        match scram.is_empty() && enabled(SaslMechanism::Plain) {
+            true => Mechanism::ALL.to_vec(),
+            false => scram,
+        }
     }
 
     /// Whether a listener beyond this machine may have them.
