@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use indicatif::HumanBytes;
+use logd_client::inspect::times;
 use logd_proto::rpc::s3 as api;
 use serde::Serialize;
 use tonic::Code;
@@ -13,7 +14,7 @@ use crate::failure::{Exit, Failure, Tally};
 use crate::object::location;
 use crate::operator::{Operator, Refused, Rpc};
 use crate::output::{Shown, Table, count, or_dash};
-use crate::{args, confirm, times};
+use crate::{args, confirm};
 
 /// A broker deletes a bucket's objects within one call.
 const DELETE_WITHIN: Duration = Duration::from_secs(600);

@@ -67,8 +67,6 @@ mod dev;
 
 use std::process::ExitCode;
 
-use logd_client::inspect::times;
-
 use cli::{Cli, Command};
 use context::Context;
 use debug::{DebugCommand, Verdict};

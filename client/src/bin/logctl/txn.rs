@@ -7,16 +7,17 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use logd_client::error::AdminError;
+use logd_client::inspect::times;
 use logd_client::{Admin, ErrorCode, TransactionDescription};
 use serde::Serialize;
 
 use crate::args;
+use crate::confirm;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::interrupt::Interruptible;
 use crate::lookup;
 use crate::output::{Shown, Table, or_dash};
-use crate::{confirm, times};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {

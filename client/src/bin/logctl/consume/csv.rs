@@ -7,10 +7,10 @@
 use std::io;
 
 use logd_client::ConsumedRecord;
+use logd_client::inspect::times;
 
 use super::format::headers;
 use super::terminal;
-use crate::times;
 
 const COLUMNS: [&str; 7] = [
     "topic",

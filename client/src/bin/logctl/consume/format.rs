@@ -7,10 +7,10 @@ use std::io::Write;
 use std::str::FromStr;
 
 use logd_client::ConsumedRecord;
+use logd_client::inspect::times;
 use serde::Serialize;
 
 use super::terminal;
-use crate::times;
 
 /// What may follow a `%`.
 const FIELDS: &str = "%t topic, %p partition, %o offset, %k key, %v or %s value, %h headers, \

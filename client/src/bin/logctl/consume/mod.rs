@@ -18,6 +18,7 @@ mod reading;
 pub mod tail;
 
 use clap::Args;
+use logd_client::inspect::times;
 use logd_client::{Client, TopicInfo};
 
 use crate::context::Context;
@@ -25,7 +26,6 @@ use crate::failure::{Exit, Failure};
 use crate::lookup;
 use crate::output::count;
 use crate::signals::{Signals, reader_gone};
-use crate::times;
 use ends::Until;
 use format::Template;
 use look::Look;

@@ -2,9 +2,8 @@
 
 use std::str::FromStr;
 
+use logd_client::inspect::times;
 use logd_client::{OffsetAt, StartAt};
-
-use crate::times;
 
 /// A beginning as somebody writes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

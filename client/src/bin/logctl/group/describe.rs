@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use jiff::Timestamp;
 use logd_client::error::{ConsumeError, MetadataError};
+use logd_client::inspect::times;
 use logd_client::{Admin, GroupDetails, MemberDetails, OffsetAt, TopicInfo};
 use serde::Serialize;
 
@@ -17,7 +18,6 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, Tally};
 use crate::lookup;
 use crate::output::{Format, Shown, Table, count, joined, or_dash};
-use crate::times;
 use crate::watch::changes;
 
 #[derive(Debug, Args)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use logd_client::coordination::{self, Contender, Session};
+use logd_client::inspect::times;
 use serde::Serialize;
 
 use crate::context::Context;
@@ -17,7 +18,7 @@ use crate::failure::{Exit, Failure};
 use crate::interrupt::Interruptible;
 use crate::output::{Shown, Table};
 use crate::zookeeper::{self, if_exists};
-use crate::{args, confirm, times};
+use crate::{args, confirm};
 
 /// The parent of all named locks.
 const DIRECTORY: &str = "/locks";

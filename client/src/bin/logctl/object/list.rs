@@ -2,6 +2,7 @@
 
 use clap::Args;
 use indicatif::HumanBytes;
+use logd_client::inspect::times;
 use rusty_s3::actions::ListObjectsV2Response;
 use serde::Serialize;
 
@@ -11,7 +12,6 @@ use super::location::Location;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Format, or_dash};
-use crate::times;
 
 #[derive(Debug, Args)]
 pub struct Options {

@@ -6,13 +6,14 @@ use std::collections::HashMap;
 
 use clap::Args;
 use logd_client::error::{ConsumeError, MetadataError};
+use logd_client::inspect::times;
 use logd_client::{Admin, OffsetAt, TopicInfo};
 use serde::Serialize;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure, Tally};
+use crate::lookup;
 use crate::output::{Format, Shown, Table, or_dash};
-use crate::{lookup, times};
 
 #[derive(Debug, Args)]
 pub struct Options {

@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use clap::Args;
 use logd_client::error::MetadataError;
+use logd_client::inspect::times;
 use logd_client::{Admin, ErrorCode, OffsetAt, TopicInfo};
 use serde::Serialize;
 
@@ -17,7 +18,7 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, Tally};
 use crate::interrupt::Interruptible;
 use crate::output::{Shown, Table, count, or_dash};
-use crate::{confirm, lookup, times};
+use crate::{confirm, lookup};
 
 /// What a broker that never deletes by age or size answers.
 const ONLY_COMPACTED: &str = "a compact-only topic keeps the latest record of each key; set \

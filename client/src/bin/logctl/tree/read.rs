@@ -5,16 +5,17 @@ use std::io::{self, IsTerminal};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
 use logd_client::coordination::{EventKind, NodeAcl, Session, Stat};
+use logd_client::inspect::times;
 use serde::Serialize;
 
 use super::walk;
+use crate::args;
 use crate::consume::terminal;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::output::{self, Format, Shown, Table, or_dash};
 use crate::signals::{Signals, reader_gone};
 use crate::zookeeper::{self, if_exists};
-use crate::{args, times};
 
 #[derive(Debug, Args)]
 pub struct List {

@@ -3,6 +3,7 @@
 //! A secret is printed once, on stdout, when its key is created.
 
 use clap::Subcommand;
+use logd_client::inspect::times;
 use logd_proto::rpc::s3 as api;
 use serde::Serialize;
 use tonic::Code;
@@ -11,7 +12,6 @@ use crate::context::Context;
 use crate::failure::{Exit, Failure, Tally};
 use crate::operator::{Operator, Refused, Rpc};
 use crate::output::{Shown, Table};
-use crate::times;
 
 #[derive(Debug, Subcommand)]
 pub enum Action {

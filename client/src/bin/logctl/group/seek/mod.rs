@@ -12,6 +12,7 @@ use clap::Args;
 use logd_client::error::{AdminError, RefusedOffset};
 use logd_client::inspect::destination::Destination;
 use logd_client::inspect::reset::Row;
+use logd_client::inspect::times;
 use logd_client::{Admin, CommittedOffset, GroupDescription};
 
 use super::narrow::Narrow;
@@ -21,7 +22,6 @@ use crate::failure::{Exit, Failure};
 use crate::lookup;
 use crate::output::count;
 use crate::signals::Signals;
-use crate::times;
 use look::Target;
 use plan::Plan;
 use saved::Exported;
