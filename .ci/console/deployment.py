@@ -8,6 +8,7 @@ import pathlib
 import secrets
 import subprocess
 import tempfile
+import traceback
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
@@ -45,7 +46,11 @@ def selected(options: argparse.Namespace, tests: Iterable[Callable[..., None]]) 
 def run_tests(report: Report, tests: Iterable[Callable[..., None]], *arguments: object) -> None:
     for test in tests:
         with report.test(test.__name__.replace("_", " ")):
-            test(*arguments)
+            try:
+                test(*arguments)
+            except AssertionError:
+                traceback.print_exc()
+                raise
 
 
 class Deployment(Cluster):

@@ -6,7 +6,7 @@ import random
 import urllib.request
 
 from cluster.network import Namespaces, both_ways, enter_private_mounts, enter_private_network
-from console.deployment import Deployment, commit_groups, parse, parser, selected
+from console.deployment import Deployment, commit_groups, parse, parser, run_tests, selected
 from console.tabs import Tab, chromium, number
 from harness.disk import small_disk
 from harness.report import DEADLINE, Report, until
@@ -145,7 +145,8 @@ def records_have_50_mb(options, browser):
             assert "stopped early" in tab.text("#scan") and len(tab.page.content()) < MB
             tab.click("Continue the scan")
             rows, stops = rows + tab.table("Records"), stops + 1
-        assert [(row["Offset"], row["Size"]) for row in rows] == [("3", "47.7 MiB"), ("2", "47.7 MiB"), ("1", "47.7 MiB"), ("0", "5 B")] and stops
+        assert [(row["Offset"], row["Size"]) for row in rows] == [("3", "47.7 MiB"), ("2", "47.7 MiB"), ("1", "47.7 MiB"), ("0", "5 B")], tab.text("#notices")
+        assert stops
         assert "first 256 KiB of 47.7 MiB" in tab.open("/topics/large/records/0/1").text("#value")
         with tab.page.expect_download() as download:
             tab.page.get_by_role("link", name="Download value").click()
@@ -211,9 +212,7 @@ def main():
     enter_private_network()
     enter_private_mounts()
     with chromium() as browser:
-        for test in selected(options, TESTS):
-            with report.test(test.__name__.replace("_", " ")):
-                test(options, browser)
+        run_tests(report, selected(options, TESTS), options, browser)
     report.finish()
 
 
