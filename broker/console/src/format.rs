@@ -92,7 +92,7 @@ pub(crate) fn visible<'a>(text: &'a str, keep: &[char]) -> Cow<'a, str> {
 }
 
 /// One shell word. Hidden characters would not survive copying, so they are written as bytes in `$'..'`.
-fn quote(word: &str) -> String {
+pub(crate) fn quote(word: &str) -> String {
     if !word.contains(is_hidden) {
         return shell_word(word);
     }

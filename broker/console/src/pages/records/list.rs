@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::super::payload::{Excerpt, Format, Layout, Payload};
 use super::merge::Order;
-use super::query::{self, PAGE_RECORDS, Selection};
+use super::query::{PAGE_RECORDS, Selection};
 use super::scan::{self, Outcome, Request, Stop};
 use super::topic;
 use crate::listing::ListQuery;
@@ -127,7 +127,7 @@ async fn read(
 ) -> Outcome<RecordExcerpt> {
     let filter = selection.filter.clone();
     let select = move |partition, record: &Record<'_>| {
-        let is_match = filter.as_ref().is_none_or(|f| query::matches(f, record));
+        let is_match = filter.as_ref().is_none_or(|f| f.matches(record));
         is_match.then(|| RecordExcerpt::new(partition, record, &ROW))
     };
     let request = Request {

@@ -26,6 +26,7 @@ struct Match<T> {
 struct Window<T> {
     start: i64,
     next: i64,
+    fetches: usize,
     matches: VecDeque<Match<T>>,
 }
 
@@ -40,6 +41,8 @@ pub(super) struct PartitionScan<T> {
     matches_max: usize,
     window: Option<Window<T>>,
     window_offsets: i64,
+    /// The factor by which the next window grows, if this one takes only one fetch.
+    growth: i64,
     has_failed: bool,
 }
 
@@ -54,6 +57,7 @@ impl<T> PartitionScan<T> {
             matches_max: share.max(1),
             window: None,
             window_offsets: i64::try_from(share).unwrap_or(1).max(1),
+            growth: 4,
             has_failed: false,
         }
     }
@@ -71,6 +75,7 @@ impl<T> PartitionScan<T> {
         let window = self.window.get_or_insert_with(|| Window {
             start,
             next: start,
+            fetches: 0,
             matches: VecDeque::new(),
         });
         window.next..self.unread.end
@@ -105,16 +110,24 @@ impl<T> PartitionScan<T> {
             None => self.unread.start = next,
             Some(window) if next >= self.unread.end => {
                 let settled = self.unread.end - window.start;
-                self.window_offsets = settled.saturating_mul(4).min(WINDOW_OFFSETS_MAX);
+                let growth = if window.fetches > 0 { 1 } else { self.growth };
+                self.window_offsets = settled.saturating_mul(growth).min(WINDOW_OFFSETS_MAX);
                 self.unread.end = window.start;
                 self.matches = window.matches;
             }
             Some(window) => {
                 // With large records the window would take many fetches, so a smaller one replaces it.
                 let read = next - window.next;
-                match read > 0 && (self.unread.end - next) / 4 > read {
-                    true => self.window_offsets = read,
-                    false => self.window = Some(Window { next, ..window }),
+                let fetches = window.fetches + usize::from(read > 0);
+                match read > 0 && self.unread.end - next > read.saturating_mul(2) {
+                    true => (self.window_offsets, self.growth) = (read, 2),
+                    false => {
+                        self.window = Some(Window {
+                            next,
+                            fetches,
+                            ..window
+                        })
+                    }
                 }
             }
         }

@@ -9,7 +9,7 @@ use logd_proto::record_batch::Record;
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::merge::Order;
-use crate::format::Command;
+use crate::format::{self, Command};
 use crate::listing::ListQuery;
 
 /// A cursor has an offset for each partition, and must fit into a URL that proxies accept.
@@ -23,7 +23,7 @@ pub(super) struct Selection {
     pub order: Order,
     /// Where the first page starts, and the user's words for it.
     pub from: Option<(Destination, String)>,
-    pub filter: Option<Regex>,
+    pub filter: Option<Filter>,
     pub committed_only: bool,
     /// Where this page starts. A partition that is missing starts where the first page does.
     pub cursor: BTreeMap<i32, i64>,
@@ -59,7 +59,7 @@ impl Selection {
             partitions,
             order,
             from,
-            filter: given("q").map(filter).transpose()?,
+            filter: given("q").map(Filter::new).transpose()?,
             committed_only: given("isolation") == Some("committed"),
         })
     }
@@ -94,7 +94,7 @@ impl Selection {
         offsets.collect::<Vec<_>>().join(".")
     }
 
-    pub fn command(&self, topic: &str, partition_count: i32) -> Command {
+    pub fn command(&self, topic: &str, partition_count: i32) -> String {
         let mut command = Command::new("consume").arg(topic);
         if self.partitions != (0..partition_count) {
             for partition in self.partitions.clone() {
@@ -125,7 +125,14 @@ impl Selection {
         if self.committed_only {
             command = command.flag("--committed");
         }
-        command.flag("--until-end")
+        let command = command.flag("--until-end");
+        match &self.filter {
+            None => command.to_string(),
+            Some(filter) => {
+                let command = command.option("--format", r"%p/%o %k %h %v\n");
+                format!("{command} | grep -aiF -e {}", format::quote(&filter.text))
+            }
+        }
     }
 }
 
@@ -143,25 +150,35 @@ fn partition_range(text: &str, count: i32) -> Result<Range<i32>, String> {
     }
 }
 
-fn filter(text: &str) -> Result<Regex, String> {
-    if text.len() > FILTER_BYTES_MAX {
-        return Err(format!(
-            "A filter can have at most {FILTER_BYTES_MAX} bytes."
-        ));
-    }
-    let mut builder = RegexBuilder::new(&regex::escape(text));
-    let built = builder.case_insensitive(true).build();
-    built.map_err(|error| format!("This filter cannot be used: {error}."))
+/// Text to find, in any case.
+#[derive(Clone, Debug)]
+pub(super) struct Filter {
+    text: String,
+    regex: Regex,
 }
 
-/// Whether the key, the value or a header contains the filter's text.
-pub(super) fn matches(filter: &Regex, record: &Record<'_>) -> bool {
-    let headers = record.headers.iter().flat_map(|h| [Some(h.key), h.value]);
-    let mut parts = [record.key, record.value]
-        .into_iter()
-        .chain(headers)
-        .flatten();
-    parts.any(|bytes| filter.is_match(bytes))
+impl Filter {
+    fn new(text: &str) -> Result<Filter, String> {
+        if text.len() > FILTER_BYTES_MAX {
+            return Err(format!(
+                "A filter can have at most {FILTER_BYTES_MAX} bytes."
+            ));
+        }
+        let built = RegexBuilder::new(&regex::escape(text))
+            .case_insensitive(true)
+            .build();
+        Ok(Filter {
+            text: text.to_owned(),
+            regex: built.map_err(|error| format!("This filter cannot be used: {error}."))?,
+        })
+    }
+
+    /// Whether the key, the value or a header contains the text.
+    pub fn matches(&self, record: &Record<'_>) -> bool {
+        let headers = record.headers.iter().flat_map(|h| [Some(h.key), h.value]);
+        let parts = [record.key, record.value].into_iter().chain(headers);
+        parts.flatten().any(|bytes| self.regex.is_match(bytes))
+    }
 }
 
 #[cfg(test)]
