@@ -61,7 +61,7 @@ class Deployment(Cluster):
         home = pathlib.Path(tempfile.mkdtemp(prefix="cluster-", dir=options.scratch))
         logctl = pathlib.Path(options.logd).with_name("logctl")
         settings = {"LOGD_TOPICS__AUTO_CREATE": "false", "LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0", **(settings or {})}
-        self.logctl_environment = {"PATH": f"{logctl.parent}:{os.environ['PATH']}", "HOME": str(home)}
+        self.logctl_environment = {"PATH": f"{logctl.parent}:{os.environ['PATH']}", "HOME": str(home), "LANG": "C.UTF-8"}
         self.tls, self.security = None, {}
         if secured:
             authority = Authority(logctl, home / "ca")

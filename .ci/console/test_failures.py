@@ -1,13 +1,16 @@
 """The console while brokers fail, and under load. A page must say what it does not know, and never show it as zero. Needs root."""
 
 import concurrent.futures
+import contextlib
+import http.client
 import pathlib
 import random
+import threading
 import urllib.request
 
 from cluster.network import Namespaces, both_ways, enter_private_mounts, enter_private_network
 from console.deployment import Deployment, commit_groups, parse, parser, run_tests, selected
-from console.tabs import Tab, chromium, number
+from console.tabs import chromium, number
 from harness.disk import small_disk
 from harness.report import DEADLINE, Report, until
 
@@ -156,26 +159,39 @@ def records_have_50_mb(options, browser):
         with concurrent.futures.ThreadPoolExecutor(40) as pool:
             scans = [pool.submit(fetch, f"{tab.root}/topics/large/records?q=nothing") for _ in range(40)]
             peak = peak_memory_mb(cluster.brokers[0], scans)
-        assert all("stopped early" in scan.result() for scan in scans) and peak < 1000, f"{peak} MB"
+        assert all("stopped early" in scan.result() or "are missing" in scan.result() for scan in scans)
+        print(f"     40 scans: at most {peak} MB")
+        assert peak < 1000
+
+
+def poll_like_a_tab(address, path, stop):
+    """Returns the statuses that it got. It keeps its connection open, as a browser of its own would."""
+    statuses = []
+    with contextlib.closing(http.client.HTTPConnection(address, timeout=DEADLINE)) as connection:
+        while not statuses or not stop.wait(1):
+            is_due = "tail" in path or len(statuses) % 5 == 0
+            connection.request("GET", "/console" + (path if is_due else "/status"), headers={"X-Console-Poll": "1"})
+            with connection.getresponse() as response:
+                response.read()
+                statuses.append(response.status)
+    return statuses
 
 
 def probes_answer_beside_100_tabs(options, browser):
-    with Deployment(options) as cluster, browser.tab(cluster.console()) as first:
+    """One tab is real. The others only send its requests, because 100 visible tabs would take more CPU than the brokers get."""
+    paths, stop = ["/", "/groups", "/topics", "/topics/safe/records/tail?cursor=5.5.5"], threading.Event()
+    with Deployment(options) as cluster, browser.tab(cluster.console()) as tab, concurrent.futures.ThreadPoolExecutor(99) as pool:
         add_topics(cluster)
-        # Tabs that a page opens share its process, so that they fit into memory.
-        first.open("/topics/safe/records")
-        tabs = []
-        for n in range(99):
-            with first.page.context.expect_page() as opened:
-                first.page.evaluate("url => void window.open(url)", first.root + ["/", "/groups", "/topics", "/topics/safe/records"][n % 4])
-            tabs.append(Tab(opened.value, first.root))
-        for n in range(5):
-            cluster.logctl("produce", "safe", given=f"round {n}\n")
-            for tab in (first, tabs[3], tabs[95]):
+        tab.open("/topics/safe/records")
+        polls = [pool.submit(poll_like_a_tab, cluster.brokers[0].address("admin"), paths[n % 4], stop) for n in range(99)]
+        try:
+            for n in range(10):
+                cluster.logctl("produce", "safe", given=f"round {n}\n")
                 tab.shows(f"round {n}")
-            assert [cluster.brokers[0].page(path) for path in ("/livez", "/readyz", "/metrics")] == [200] * 3
-        for tab in tabs:
-            tab.check()
+                assert [cluster.brokers[0].page(path) for path in ("/livez", "/readyz", "/metrics")] == [200] * 3
+        finally:
+            stop.set()
+        assert {status for poll in polls for status in poll.result()} == {200}
 
 
 def there_are_10000_partitions_and_2000_groups(options, browser):

@@ -23,8 +23,8 @@ PAGES = {
     "record": "/topics/orders/records/0/0", "produce": "/topics/orders/produce", "groups": "/groups", "group": "/groups?id=billing",
     "members": "/groups?id=shipping&view=members", "reset": f"/groups/reset?{ID}&to=-5", "transactions": "/transactions",
     "transaction": f"/transactions?{ID}", "users": "/security", "acls": "/security/acls", "quotas": "/security/quotas", "keys": "/security/keys",
-    "tree": "/tree?path=/shop", "node": "/tree?path=/shop/config", "locks": "/locks", "lock": "/locks?name=nightly-report", "buckets": "/buckets",
-    "bucket": "/buckets/invoices",
+    "denials": "/security/denials", "tree": "/tree?path=/shop", "node": "/tree?path=/shop/config", "locks": "/locks", "lock": "/locks?name=nightly-report",
+    "buckets": "/buckets", "bucket": "/buckets/invoices",
 }
 
 
@@ -104,6 +104,9 @@ def a_reader_changes_nothing(setup):
         tab.open("/groups/reset?id=archive&to=end").submit("Reset 3 partitions", 403)
         tab.open("/create-topic").submit("Create topic", 403, name="mine")
         tab.open("/topics/orders/delete").submit("Delete topic", 403, confirmation="orders")
+    with setup.tab() as tab:
+        denials = [(row["Principal"], row["Operation"], row["Name"]) for row in tab.open("/security/denials").table("Denials")]
+        assert ("User:reader", "write", "orders") in denials, denials
     assert len(setup.cluster.records("orders")) == ORDERS and committed(setup.cluster, "archive") == [5, 5, 5]
 
 
@@ -165,8 +168,8 @@ def records_are_selected_by_position_and_content(setup):
         ]:
             tab.open("/topics/orders/records").submit("Show", **fields)
             assert expected and positions(tab.table("Records")) == [(record["partition"], record["offset"]) for record in expected], fields
-            if "q" not in fields:
-                assert sorted(setup.cluster.shell(tab.command()).splitlines()) == sorted(record["value"] for record in expected), tab.command()
+            printed = setup.cluster.shell(tab.command())
+            assert len(printed.splitlines()) == len(expected) and all(record["value"] in printed for record in expected), tab.command()
         tab.submit("Show", 400, from_="soon")
         assert "“soon” is not a position" in tab.text()
         for isolation, expected in [("", ["open", "aborted", "committed"]), ("committed", ["committed"])]:
