@@ -1,10 +1,10 @@
-//! Users, ACLs, quotas and S3 access keys.
+//! Users, ACLs, denied requests, quotas and S3 access keys.
 
 use axum::Router;
 use axum::response::Response;
 use axum::routing::get;
 use logd_client::error::AdminError;
-use logd_client::{Acl, ErrorCode, ResourceKind};
+use logd_client::{Acl, ErrorCode, Operation, ResourceKind};
 use serde::Serialize;
 
 use crate::Viewer;
@@ -16,6 +16,7 @@ pub(super) fn routes() -> Router {
     Router::new()
         .route("/security", get(users))
         .route("/security/acls", get(acls))
+        .route("/security/denials", get(denials))
         .route("/security/quotas", get(quotas))
         .route("/security/keys", get(access_keys))
 }
@@ -127,17 +128,80 @@ async fn acls(viewer: Viewer, query: ListQuery) -> Response {
 }
 
 #[derive(Debug, Serialize)]
+struct DenialRow {
+    principal: String,
+    operation: Option<&'static str>,
+    kind: Option<&'static str>,
+    resource: String,
+    address: String,
+    broker: i32,
+    times: u64,
+    age_ms: u64,
+}
+
+async fn denials(viewer: Viewer, query: ListQuery) -> Response {
+    const COLUMNS: &[Column<DenialRow>] = &[
+        ("age", |row| row.age_ms.into()),
+        ("principal", |row| row.principal.as_str().into()),
+        ("resource", |row| row.resource.as_str().into()),
+        ("times", |row| row.times.into()),
+    ];
+    let notices = Notices::default();
+    let security = notices.fetch("the denials", viewer.security()).await;
+    let list = security.map(|security| {
+        for id in &security.silent {
+            notices.warn(format!(
+                "The denials of broker {id} are missing: it did not answer."
+            ));
+        }
+        let mut rows = Vec::new();
+        for broker in &security.brokers {
+            if broker.acls == "log" {
+                notices.warn("With auth.acls = \"log\", these requests were still served.");
+            }
+            rows.extend(broker.denials.iter().map(|denial| {
+                let operation = Operation::ALL
+                    .iter()
+                    .find(|known| **known as i32 == denial.operation);
+                let kind = ResourceKind::ALL
+                    .iter()
+                    .find(|known| **known as i32 == denial.resource_kind);
+                DenialRow {
+                    principal: denial.principal.clone(),
+                    operation: operation.map(|operation| operation.name()),
+                    kind: kind.map(|kind| kind.name()),
+                    resource: denial.resource.clone(),
+                    address: denial.address.clone(),
+                    broker: broker.node_id,
+                    times: denial.times,
+                    age_ms: denial.seconds_ago.saturating_mul(1000),
+                }
+            }));
+        }
+        let searched =
+            |row: &DenialRow| format!("{} {} {}", row.principal, row.resource, row.address);
+        query.list(rows, searched, COLUMNS)
+    });
+    show(&viewer, "Denials", "security denied", &notices, list)
+}
+
+#[derive(Debug, Serialize)]
 struct QuotaRow {
     user: Option<String>,
     client_id: Option<String>,
+    ip: Option<String>,
     produce: Option<u64>,
     consume: Option<u64>,
+    request_percentage: Option<String>,
+    mutation_rate: Option<String>,
+    connection_rate: Option<u32>,
 }
 
 async fn quotas(viewer: Viewer, query: ListQuery) -> Response {
     const COLUMNS: &[Column<QuotaRow>] = &[
         ("user", |row| row.user.as_deref().into()),
         ("client", |row| row.client_id.as_deref().into()),
+        ("ip", |row| row.ip.as_deref().into()),
         ("produce", |row| row.produce.into()),
         ("consume", |row| row.consume.into()),
     ];
@@ -151,9 +215,13 @@ async fn quotas(viewer: Viewer, query: ListQuery) -> Response {
                 client_id: quota.client_id,
                 produce: quota.produce,
                 consume: quota.consume,
+                ip: quota.ip,
+                request_percentage: quota.request_percentage.map(|rate| rate.to_string()),
+                mutation_rate: quota.mutation_rate.map(|rate| rate.to_string()),
+                connection_rate: quota.connection_rate,
             });
             let searched = |row: &QuotaRow| {
-                [&row.user, &row.client_id]
+                [&row.user, &row.client_id, &row.ip]
                     .map(|name| name.as_deref().unwrap_or_default())
                     .join(" ")
             };
