@@ -4,6 +4,7 @@ import os
 import pathlib
 import statistics
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from console.deployment import Deployment, commit_groups, parse, parser
@@ -23,6 +24,8 @@ def first_paint(cluster: Deployment, browser: Chromium, rounds: int) -> None:
         for _ in range(rounds):
             # Each load has an empty browser cache, and comes after the console's own has expired.
             with browser.tab(cluster.console()) as tab:
+                # A response without assets starts the tab's process, which is not the console's time.
+                tab.open("/status").tolerate_status(404)
                 tab.page.wait_for_timeout(600)
                 times.append(tab.open(path).page.evaluate(FIRST_PAINT))
         print(f"first paint of {path}: median {statistics.median(times):.0f} ms, maximum {max(times):.0f} ms")
@@ -69,8 +72,8 @@ def main() -> None:
     options = parse(command_line)
     with Deployment(options) as cluster, chromium() as browser:
         names = [f"topic-{n:04}" for n in range(options.topics)]
-        for first in range(0, len(names), 200):
-            cluster.logctl("topic", "create", *names[first:first + 200], "--partitions", 1)
+        with ThreadPoolExecutor(20) as pool:
+            list(pool.map(lambda first: cluster.logctl("topic", "create", *names[first:first + 25], "--partitions", 1), range(0, len(names), 25)))
         cluster.logctl("produce", names[0], given="x\n" * 100)
         commit_groups(cluster, [f"group-{n}" for n in range(options.groups)], names[0])
         first_paint(cluster, browser, options.rounds)

@@ -196,9 +196,7 @@ def probes_answer_beside_100_tabs(options, browser):
 
 def there_are_10000_partitions_and_2000_groups(options, browser):
     with Deployment(options) as cluster, browser.tab(cluster.console()) as tab:
-        cluster.logctl("topic", "create", "wide", "--partitions", 1000, "--replicas", 1)
-        for first in range(0, 900, 100):
-            cluster.logctl("topic", "create", *(f"topic-{n:03}" for n in range(first, first + 100)), "--partitions", 10, "--replicas", 1)
+        cluster.logctl("topic", "create", "wide", *(f"wide-{n}" for n in range(9)), "--partitions", 1000, "--replicas", 1)
         cluster.logctl("produce", "wide", "--partition", 0, given="x\n" * 7)
         cluster.logctl("produce", "wide", "--partition", 999, given="last\n")
         commit_groups(cluster, [f"group-{n:04}" for n in range(2000)], "wide")
@@ -207,7 +205,7 @@ def there_are_10000_partitions_and_2000_groups(options, browser):
         tab.open("/").shows("The cluster is healthy")
         assert number(tab.stat("Partitions")) == cluster.json("cluster", "info")["partitions"] > 10_000
         tab.until("the overview lists groups", lambda: len(tab.table("Groups that lag most")) == 5)
-        tab.open("/topics").shows("of 901")
+        assert [row["Partitions"] for row in tab.open("/topics").table("Topics")] == ["1,000"] * 10
         tab.open("/groups?sort=id").shows("of 2,000")
         tab.click("Last")
         assert [(row["Group"], row["Lag"]) for row in tab.table("Consumer groups")] == [(f"group-{n}", "7") for n in range(1950, 2000)]

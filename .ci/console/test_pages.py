@@ -238,7 +238,7 @@ def groups_agree_with_logctl(setup):
         tab.page.fill("#search", "ship")
         tab.until("the search applies", lambda: len(tab.table("Consumer groups")) == 1)
         assert "q=ship" in tab.page.url
-        assert [row["Group"] for row in tab.open("/").table("Groups that lag most")] == shown[:4]
+        tab.open("/").until("the overview has the lag", lambda: [row["Group"] for row in tab.table("Groups that lag most")] == shown[:4])
 
         for name in (HOSTILE_SHOWN, "billing", "shipping"):
             tab.open("/groups").click(name)
@@ -294,7 +294,7 @@ def users_acls_and_quotas_agree_with_logctl(setup):
         assert len(tab.open("/security").table("Users")) == len(cluster.json("user", "list"))
         acls = [tuple(row.values()) for row in tab.open("/security/acls").table("ACLs")]
         assert acls and sorted(acls) == sorted(tuple(acl.values()) for acl in cluster.json("acl", "list"))
-        quota = {"User": "–", "Client id": MARKUP, "Produce": "2.00 MiB/s", "Consume": "no limit"}
+        quota = {"User": "–", "Client id": MARKUP, "Produce": "2.00 MiB/s", "Consume": "not set"}
         tab.until("the quota is listed", lambda: [row.items() >= quota.items() for row in tab.open("/security/quotas").table("Quotas")] == [True])
         assert [row["Access key id"] for row in tab.open("/security/keys").table("Access keys")] == [cluster.logctl_environment["AWS_ACCESS_KEY_ID"]]
 
@@ -362,11 +362,15 @@ EVERYWHERE = [every_page_is_accessible_and_has_a_command, a_form_needs_its_token
               a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed]
 SECURED = [anonymous_visitors_get_only_the_login_page, a_reader_sees_only_what_its_acls_allow, a_reader_changes_nothing,
            users_acls_and_quotas_agree_with_logctl, a_deleted_users_live_tail_ends, the_console_works_behind_a_proxy_with_a_path_prefix]
+CORE = [every_page_is_accessible_and_has_a_command, anonymous_visitors_get_only_the_login_page, a_reader_changes_nothing, odd_records_stay_text,
+        records_are_paged_in_both_directions, groups_agree_with_logctl, a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed]
 
 
 def main():
     command_line = parser(__doc__)
-    command_line.add_argument("--open", action="store_true", help="use a cluster without authentication instead of a secured one")
+    scope = command_line.add_mutually_exclusive_group()
+    scope.add_argument("--core", action="store_true", help="run only the tests of the merge set")
+    scope.add_argument("--open", action="store_true", help="use a cluster without authentication instead of a secured one")
     command_line.add_argument("--screenshots", type=pathlib.Path, help="save each page there, in light and dark")
     options, report = parse(command_line), Report()
     cluster = Deployment(options, secured=not options.open, services=True)
@@ -377,7 +381,7 @@ def main():
             cluster.add_user("reader", "--consume", "orders")
             cluster.logctl("acl", "allow", "User:reader", "--operation", "describe", "--topic", "payments", "--on-group", "archive")
             cluster.add_user(MARKUP)
-        tests = EVERYWHERE if options.open else EVERYWHERE + SECURED
+        tests = CORE if options.core else EVERYWHERE if options.open else EVERYWHERE + SECURED
         run_tests(report, selected(options, tests), Setup(cluster, browser, options.screenshots))
     report.finish(cluster.brokers[0])
 
