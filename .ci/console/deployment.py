@@ -8,6 +8,7 @@ import pathlib
 import secrets
 import subprocess
 import tempfile
+import traceback
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
@@ -45,7 +46,11 @@ def selected(options: argparse.Namespace, tests: Iterable[Callable[..., None]]) 
 def run_tests(report: Report, tests: Iterable[Callable[..., None]], *arguments: object) -> None:
     for test in tests:
         with report.test(test.__name__.replace("_", " ")):
-            test(*arguments)
+            try:
+                test(*arguments)
+            except AssertionError:
+                traceback.print_exc()
+                raise
 
 
 class Deployment(Cluster):
@@ -56,7 +61,7 @@ class Deployment(Cluster):
         home = pathlib.Path(tempfile.mkdtemp(prefix="cluster-", dir=options.scratch))
         logctl = pathlib.Path(options.logd).with_name("logctl")
         settings = {"LOGD_TOPICS__AUTO_CREATE": "false", "LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0", **(settings or {})}
-        self.logctl_environment = {"PATH": f"{logctl.parent}:{os.environ['PATH']}", "HOME": str(home)}
+        self.logctl_environment = {"PATH": f"{logctl.parent}:{os.environ['PATH']}", "HOME": str(home), "LANG": "C.UTF-8"}
         self.tls, self.security = None, {}
         if secured:
             authority = Authority(logctl, home / "ca")
