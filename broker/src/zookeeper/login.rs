@@ -6,7 +6,7 @@
 use super::credentials::{Credentials, PasswordLogin, Proof};
 use crate::access::{AUDIT, Principal, shortened};
 use crate::cluster::View;
-use crate::config::start::{ClientCertificates, Terms, TlsMode};
+use crate::config::start::{ClientCertificates, SaslMechanism, Terms, TlsMode};
 use crate::login::{Admission, Failures, PasswordError};
 use crate::metrics;
 use crate::server::{Entrance, Turned, Visit, Visitors, turned_away};
@@ -143,9 +143,24 @@ impl Authenticator {
         let metadata = self.metadata.borrow().clone();
         let mechanisms = admission.terms.password_mechanisms();
         let passwords = &admission.verifiers.passwords;
-        let checked = passwords.verify(&metadata.users, user, password, &mechanisms, peer);
+        let users = &metadata.users;
+        let mut checked = passwords
+            .verify(users, user, password, &mechanisms, peer)
+            .await;
+        // Unlike PLAIN, this port accepts the password of each enabled SCRAM mechanism.
+        if checked == Err(PasswordError::Wrong)
+            && let [_, weaker] = mechanisms[..]
+            && admission
+                .terms
+                .mechanisms
+                .contains(&SaslMechanism::Scram(weaker))
+        {
+            checked = passwords
+                .verify(users, user, password, &[weaker], peer)
+                .await;
+        }
         let login = PasswordLogin {
-            mechanism: checked.await?,
+            mechanism: checked?,
             digest: digest_id(auth).id,
             metadata_index: metadata.applied,
         };

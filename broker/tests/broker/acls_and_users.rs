@@ -170,7 +170,7 @@ async fn settings_that_decide_who_may_do_what_are_for_super_users() {
     );
 }
 
-fn upsertion(
+pub fn upsertion(
     user: &str,
     mechanism: Mechanism,
 ) -> alter_user_scram_credentials_request::ScramCredentialUpsertion {

@@ -2,11 +2,15 @@
 
 use super::client::{Client, command, create, get, new_session};
 use super::secured::{SecuredEnsemble, auth, password, subtree};
+use crate::acls_and_users::upsertion;
 use crate::common::members::until_seen;
 use crate::common::metric;
 use crate::common::pki::ADMIN;
-use crate::common::requests::{SET, alter_or_try};
+use crate::common::requests::{SET, alter_or_try, ask};
 use logd::access::Operation;
+use logd_proto::message;
+use logd_proto::messages::AlterUserScramCredentialsRequest;
+use logd_proto::scram::Mechanism;
 use logd_proto::zookeeper::{CreateMode, ErrorCode, Id, Reply, Request, opcode};
 use tokio::net::TcpStream;
 
@@ -218,4 +222,17 @@ async fn a_running_tree_is_secured_step_by_step() {
     ann.data("/app/ann")
         .await
         .expect("the user stays connected");
+}
+
+#[tokio::test]
+async fn the_password_of_each_enabled_scram_mechanism_logs_in() {
+    let ensemble = SecuredEnsemble::start(&["ann"], &[]).await;
+    let upsertions = vec![upsertion("ann", Mechanism::Sha256)];
+    let request = message!(AlterUserScramCredentialsRequest { upsertions });
+    let altered = ask(&mut ensemble.kafka(0, ADMIN).await, &request, 0).await;
+    assert_eq!(altered.results[0].error_code, 0);
+    for credentials in [password("ann"), "ann:secret".into()] {
+        let login = ensemble.log_in(0, &credentials, &new_session()).await;
+        assert!(login.is_ok(), "{credentials}");
+    }
 }
