@@ -83,6 +83,7 @@ pub trait Backend: Send + Sync + 'static {
     fn load(&self) -> Reply<'_, admin::DescribeLoadResponse>;
     fn balancer(&self) -> Reply<'_, admin::DescribeBalancerResponse>;
     fn failovers(&self) -> Reply<'_, admin::ListFailoversResponse>;
+    fn security(&self) -> Reply<'_, admin::DescribeSecurityResponse>;
 
     /// Of all topics if `topic` is empty.
     fn partitions(&self, topic: String) -> Reply<'_, admin::ListPartitionsResponse>;

@@ -17,6 +17,7 @@ pub(crate) struct Caches {
     pub load: Cache<admin::DescribeLoadResponse>,
     pub balancer: Cache<admin::DescribeBalancerResponse>,
     pub failovers: Cache<admin::ListFailoversResponse>,
+    pub security: Cache<admin::DescribeSecurityResponse>,
     pub partitions: Cache<admin::ListPartitionsResponse>,
     pub buckets: Cache<Vec<s3::Bucket>>,
     pub access_keys: Cache<Vec<s3::AccessKey>>,

@@ -110,6 +110,12 @@ impl Viewer {
             .await
     }
 
+    pub async fn security(&self) -> Answer<admin::DescribeSecurityResponse> {
+        let cache = &self.state.caches.security;
+        self.shared("DescribeSecurity", cache, "", |b| b.security())
+            .await
+    }
+
     /// Raft state and reassignments; of all topics if `topic` is empty.
     pub async fn partitions(&self, topic: &str) -> Answer<admin::ListPartitionsResponse> {
         let (cache, name) = (&self.state.caches.partitions, topic.to_owned());

@@ -100,6 +100,10 @@ impl Backend for BrokerBackend {
         reply(self.parts.operator.list_failovers(everything()))
     }
 
+    fn security(&self) -> Reply<'_, admin::DescribeSecurityResponse> {
+        reply(self.parts.operator.describe_security(everything()))
+    }
+
     fn partitions(&self, topic: String) -> Reply<'_, admin::ListPartitionsResponse> {
         let request = Request::new(admin::ListPartitionsRequest {
             topic,
