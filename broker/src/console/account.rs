@@ -6,6 +6,7 @@ use crate::cluster::Cluster;
 use crate::config::live::Live;
 use crate::config::start::{ClientCertificates, Config};
 use crate::internal::{InternalCaller, InternalClients};
+use crate::login::PasswordVerifier;
 use crate::operator::Control;
 use crate::tls::Subject;
 use logd_client::{ClientBuilder, Dialer, coordination};
@@ -27,6 +28,7 @@ pub struct ConsoleParts {
     pub cluster: Arc<Cluster>,
     pub settings: Live,
     pub authorizer: Arc<Authorizer>,
+    pub passwords: Arc<PasswordVerifier>,
     pub operator: Control,
     pub clients: InternalClients,
     /// `None` unless `zookeeper.listen` is set.
@@ -54,9 +56,13 @@ pub(super) fn password_mechanisms(config: &Config) -> Vec<Mechanism> {
     Mechanism::ALL.into_iter().filter(is_offered).collect()
 }
 
+/// The admin port verifies certificates with `tls.ca_file`, so a listener that trusts another CA does not count.
 pub(super) fn accepts_certificates(config: &Config) -> bool {
-    let mut listeners = config.listeners();
-    listeners.any(|listener| listener.terms.client_certificates != ClientCertificates::None)
+    let brokers_ca = config.tls.as_ref().and_then(|files| files.ca.as_ref());
+    config.listeners().any(|listener| {
+        listener.terms.client_certificates != ClientCertificates::None
+            && (listener.tls.as_ref()).is_none_or(|files| files.ca.as_ref() == brokers_ca)
+    })
 }
 
 pub(super) fn certificate_owner(config: &Config, subject: &Subject) -> Option<Principal> {

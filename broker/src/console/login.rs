@@ -4,7 +4,7 @@ use super::account::{
     ConsoleAccount, ConsoleParts, Credential, LISTENER, certificate_owner, password_mechanisms,
 };
 use crate::access::{AUDIT, Principal, shortened};
-use crate::login::Failures;
+use crate::login::{Failures, PasswordError};
 use crate::metrics;
 use crate::server::turned_away;
 use crate::tls::subject;
@@ -12,21 +12,16 @@ use logd_console::{Account, BackendError};
 use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
+use std::time::Instant;
 use tracing::info;
 
 /// Values of the `mechanism` label of the login metric.
 const BY_PASSWORD: &str = "console-password";
 const BY_CERTIFICATE: &str = "console-x509";
 
-const PASSWORD_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
-
 pub(super) struct ConsoleAuthenticator {
     parts: Arc<ConsoleParts>,
     failures: Mutex<Failures>,
-    /// Hashing a password takes milliseconds, so one is hashed at a time.
-    hashing: Arc<Semaphore>,
 }
 
 type LoginResult = Result<Arc<dyn Account>, BackendError>;
@@ -36,7 +31,6 @@ impl ConsoleAuthenticator {
         Self {
             parts,
             failures: Mutex::default(),
-            hashing: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -51,7 +45,7 @@ impl ConsoleAuthenticator {
         password: String,
         peer: SocketAddr,
     ) -> LoginResult {
-        if let Some(credential) = self.verify(user.clone(), password).await? {
+        if let Some(credential) = self.verify(&user, &password, peer).await? {
             return Ok(self.admit(Principal::user(&user), credential, peer, BY_PASSWORD));
         }
         metrics::logged_in(BY_PASSWORD, false);
@@ -89,26 +83,25 @@ impl ConsoleAuthenticator {
 
     async fn verify(
         &self,
-        user: String,
-        password: String,
+        user: &str,
+        password: &str,
+        peer: SocketAddr,
     ) -> Result<Option<Credential>, BackendError> {
-        let turn = self.hashing.clone().acquire_owned();
-        let Ok(Ok(turn)) = tokio::time::timeout(PASSWORD_QUEUE_TIMEOUT, turn).await else {
-            let why = "Too many passwords are waiting to be checked. Try again.";
-            return Err(BackendError::Unavailable(why.into()));
-        };
         let users = self.parts.cluster.view().users.clone();
         let mechanisms = password_mechanisms(&self.parts.settings.now().config);
-        let check = tokio::task::spawn_blocking(move || {
-            // Held by the thread, which goes on if the browser disconnects.
-            let _turn = turn;
-            let mechanism = users.verify_password(&user, password.as_bytes(), &mechanisms)?;
-            Some(Credential::Password(
-                mechanism,
-                users.keys(&user, mechanism)?,
-            ))
-        });
-        Ok(check.await.ok().flatten())
+        let passwords = &self.parts.passwords;
+        let checked = passwords.verify(&users, user, password.as_bytes(), &mechanisms, peer.ip());
+        match checked.await {
+            Ok(mechanism) => {
+                let keys = users.keys(user, mechanism);
+                Ok(keys.map(|keys| Credential::Password(mechanism, keys)))
+            }
+            Err(PasswordError::Wrong) => Ok(None),
+            Err(PasswordError::Overloaded) => {
+                let why = "Too many passwords are waiting to be checked. Try again.";
+                Err(BackendError::Unavailable(why.into()))
+            }
+        }
     }
 
     fn admit(

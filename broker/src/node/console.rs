@@ -6,6 +6,7 @@ use crate::cluster::was_created_at_level_10;
 use crate::config::start::Config;
 use crate::console::{ConsoleParts, ConsoleSite, Credential, TreeDialer};
 use crate::internal::InternalClients;
+use crate::login::PasswordVerifier;
 use crate::operator::Control;
 use crate::zookeeper::{Credentials, Port};
 use std::io;
@@ -17,6 +18,7 @@ pub(super) struct Shared<'a> {
     pub mount_point: &'a MountPoint,
     /// As it was bound.
     pub admin_address: SocketAddr,
+    pub passwords: Arc<PasswordVerifier>,
     pub operator: Control,
     pub clients: InternalClients,
     pub zookeeper: Option<Arc<Port>>,
@@ -40,6 +42,7 @@ pub(super) fn start(member: &Member, shared: Shared<'_>) -> io::Result<Option<St
         cluster: member.cluster.clone(),
         settings: member.settings.clone(),
         authorizer: member.authorizer.clone(),
+        passwords: shared.passwords,
         operator: shared.operator,
         clients: shared.clients,
         tree: shared.zookeeper.map(|port| tree_dialer(member, port)),

@@ -155,7 +155,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         limits.clone(),
         services.clone(),
         rpc_mode,
-        verifiers,
+        verifiers.clone(),
     );
     duties::of_a_disk(&member, &dials, &mut tasks);
     let internal_listener = kafka_ports::internal(&dials, &limits, stopping.subscribe());
@@ -186,6 +186,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         let shared = console::Shared {
             mount_point: &mount_point,
             admin_address: bound.admin,
+            passwords: verifiers.passwords,
             operator: owned.control.clone(),
             clients: internal.clone(),
             zookeeper: port,
