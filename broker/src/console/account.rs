@@ -230,3 +230,29 @@ pub(super) fn without_s3<T>() -> Reply<'static, T> {
     let why = "this logd was built without the cargo feature `s3`";
     Box::pin(async move { Err(BackendError::NotFound(why.into())) })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::start::Raw;
+
+    #[test]
+    fn certificates_log_in_only_if_a_listener_trusts_the_admin_ports_ca() {
+        for (of_listener, expected) in [
+            ("", true),
+            ("cert_file = 'own.pem'", true),
+            ("ca_file = 'partner.crt'", false),
+            ("client_certificates = 'none'", false),
+        ] {
+            let text = format!(
+                "tls = {{ cert_file = 'tls.crt', key_file = 'tls.key', ca_file = 'ca.crt' }}
+                [[kafka.listeners]]
+                name = 'only'
+                addr = '127.0.0.1:9092'
+                {of_listener}"
+            );
+            let config = Config::try_from(toml::from_str::<Raw>(&text).unwrap()).unwrap();
+            assert_eq!(accepts_certificates(&config), expected, "{of_listener}");
+        }
+    }
+}
