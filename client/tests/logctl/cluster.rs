@@ -1,9 +1,10 @@
 //! Broker processes of `logctl dev` that a test has for itself. Their program is the `logd` that Cargo has put
 //! beside `logctl`.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::Mutex;
 
 use serde_json::Value;
 use tokio::net::TcpSocket;
@@ -93,17 +94,18 @@ impl Drop for Cluster {
 /// other tests to their brokers.
 fn free_base_port() -> u16 {
     const BASES: std::ops::Range<u16> = 2_000..8_000;
-    static TAKEN: AtomicU16 = AtomicU16::new(0);
-    let first = (std::process::id() % 1_000) as u16 * NODES;
-    for _ in BASES {
-        let offset =
-            first.wrapping_add(TAKEN.fetch_add(NODES, Ordering::Relaxed)) % BASES.len() as u16;
-        let base = BASES.start + offset;
-        let nodes = 0..NODES;
-        let mut ports = nodes.flat_map(|n| {
-            [n, 552 + 10 * n, 553 + 10 * n, 554 + 10 * n, 555 + 10 * n].map(|at| base + at)
-        });
-        if ports.all(is_free) {
+    // The ranges of neighbouring clusters interleave, and a port stays free until its broker starts.
+    static RESERVED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    let mut reserved = RESERVED.lock().expect("no panic while it is held");
+    let first = (std::process::id() % 1_000) as usize * usize::from(NODES);
+    for base in BASES.cycle().skip(first).take(BASES.len()) {
+        let of_node = |n| [n, 552 + 10 * n, 553 + 10 * n, 554 + 10 * n, 555 + 10 * n];
+        let ports: Vec<u16> = (0..NODES).flat_map(of_node).map(|at| base + at).collect();
+        if ports
+            .iter()
+            .all(|port| !reserved.contains(port) && is_free(*port))
+        {
+            reserved.extend(ports);
             return base;
         }
     }
