@@ -148,7 +148,10 @@ fn futures_in(folder: &Path, types: &BTreeSet<&str>, found: &mut BTreeSet<String
                 let head = method.split('{').next().unwrap_or_default();
                 let name = head.split("fn ").nth(1).unwrap_or_default();
                 let name = name.split(['(', '<']).next().unwrap_or_default();
-                if types.contains(owner) && (head.starts_with("async ") || head.contains("Future"))
+                // A bound on an argument is no result.
+                let signature = head.split("\n    where").next().unwrap_or_default();
+                if types.contains(owner)
+                    && (head.starts_with("async ") || signature.contains("Future"))
                 {
                     found.insert(format!("{owner}::{name}"));
                 }
