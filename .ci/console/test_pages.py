@@ -106,7 +106,7 @@ def a_reader_changes_nothing(setup):
         tab.open("/topics/orders/delete").submit("Delete topic", 403, confirmation="orders")
     with setup.tab() as tab:
         denials = [(row["Principal"], row["Operation"], row["Name"]) for row in tab.open("/security/denials").table("Denials")]
-        assert ("User:reader", "write", "orders") in denials, denials
+        assert ("User:reader", "delete", "orders") in denials, denials
     assert len(setup.cluster.records("orders")) == ORDERS and committed(setup.cluster, "archive") == [5, 5, 5]
 
 
