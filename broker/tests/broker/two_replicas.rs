@@ -179,8 +179,9 @@ async fn neither_the_stale_replica_nor_an_old_copy_of_the_survivor_leads() {
     members[1].data = old_copy;
     members[1].restart();
     until_offline(&members[2], 2, "restored from a copy").await;
-    assert_eq!(members[0].describe("orders").await[0].leader, -1);
-    for member in &members[..2] {
+    // A broker knows whether it has led since it started. Of the other, it may hold a relayed claim from before the crash.
+    for (node, member) in (1..).zip(&members[..2]) {
+        assert_ne!(member.describe("orders").await[0].leader, node);
         assert_ne!(produce_once(member, "orders", 1).await, 0);
     }
 
