@@ -78,9 +78,10 @@ class Deployment:
 
     def configure(self, broker: brokers.Member, plaintext_port: int) -> None:
         config = broker.home / "logd.toml"
+        seeds: list[int] = broker.seeds or []
         config.write_text(f"""
             node.data_dir = "{broker.data}"
-            node.seeds = {json.dumps([f"{brokers.HOST}:{seed}" for seed in broker.seeds or []])}
+            node.seeds = {json.dumps([f"{brokers.HOST}:{seed}" for seed in seeds])}
             rpc.addr = "{brokers.HOST}:{broker.rpc}"
             log.audit_file = "{broker.home}/audit.log"
             admin.addr = "{brokers.HOST}:0"
