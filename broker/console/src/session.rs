@@ -24,7 +24,7 @@ const SESSIONS_PER_USER_MAX: usize = 32;
 
 const CLIENTS_MAX: usize = 128;
 const CLIENT_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-const LAGGING_GROUPS_FRESH_FOR: Duration = Duration::from_secs(15);
+const LAGGING_GROUPS_FRESH_FOR: Duration = Duration::from_secs(30);
 const CLIENT_ID: &str = "logd-console";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 

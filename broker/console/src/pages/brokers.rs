@@ -32,7 +32,7 @@ pub(super) struct ClusterSummary {
     metadata_term: Option<u64>,
     feature_level: u32,
     topics: u32,
-    partitions: u32,
+    pub partitions: u32,
 }
 
 #[derive(Debug, Default, Serialize)]

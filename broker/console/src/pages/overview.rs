@@ -26,7 +26,17 @@ use crate::render::{self, Notices, values};
 const TOP_ROWS: usize = 5;
 
 /// How long the first paint waits for the lag. With many groups, the first update brings it instead.
-const FIRST_LAG_WAIT: Duration = Duration::from_millis(80);
+const FIRST_LAG_WAIT: Duration = Duration::from_millis(25);
+
+/// Seconds between updates of the page.
+const UPDATE_SECONDS_MIN: u32 = 5;
+const UPDATE_SECONDS_MAX: u32 = 30;
+
+/// An update looks at every partition, so a large cluster's overview is updated less often. `/status` still reports a dead
+/// broker every second, and the page is then updated at once.
+fn update_seconds(partitions: u32) -> u32 {
+    (partitions / 64).clamp(UPDATE_SECONDS_MIN, UPDATE_SECONDS_MAX)
+}
 
 pub(super) fn routes(rates: Arc<TopicRates>) -> Router {
     Router::new()
@@ -57,7 +67,10 @@ async fn overview(
         notices
             .denied("The cluster's health and load need the Describe permission on the cluster.");
         let (lagging, lag_pending) = lagging.await;
-        let context = values! { notices, command, lagging, lag_pending };
+        let context = values! {
+            notices, command, lagging, lag_pending,
+            update_seconds => UPDATE_SECONDS_MIN,
+        };
         return render::page(&viewer, "overview.html", context);
     }
     let (health, (cluster, brokers), (lagging, lag_pending)) = tokio::join!(
@@ -73,8 +86,11 @@ async fn overview(
         topics.truncate(TOP_ROWS);
         topics
     });
+    let is_steady = busiest.is_some() && health.as_ref().is_some_and(|health| health.healthy);
+    let steady = cluster.as_ref().filter(|_| is_steady);
+    let update_seconds = steady.map_or(UPDATE_SECONDS_MIN, |c| update_seconds(c.partitions));
     let context = values! {
-        notices, command, health, cluster, lagging, lag_pending, busiest,
+        notices, command, health, cluster, lagging, lag_pending, busiest, update_seconds,
         permitted => true,
         totals => brokers::Totals::of(&brokers),
         brokers => most_notable(&brokers),

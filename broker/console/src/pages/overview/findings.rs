@@ -12,7 +12,7 @@ const NAMES_MAX: usize = 5;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Health {
-    healthy: bool,
+    pub healthy: bool,
     /// Some requests fail now.
     unavailable: bool,
     /// What `/status` answers while this is current.

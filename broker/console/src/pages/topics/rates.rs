@@ -16,8 +16,9 @@ use crate::pages::may_describe_cluster;
 /// Just below the pages' update interval.
 const INTERVAL_MIN: Duration = Duration::from_secs(4);
 
-/// A sample lists every partition, so large clusters are sampled less often: every minute with 10,000 partitions.
-const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(6);
+/// A sample lists every partition, so large clusters are sampled less often: every 25 s with 1,000 partitions.
+const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(25);
+const INTERVAL_MAX: Duration = Duration::from_secs(120);
 
 /// The time between the first two samples.
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);
@@ -54,7 +55,8 @@ impl Sample {
         });
         Sample {
             at,
-            interval: INTERVAL_MIN.max(INTERVAL_PER_PARTITION * partitions.len() as u32),
+            interval: (INTERVAL_PER_PARTITION * partitions.len() as u32)
+                .clamp(INTERVAL_MIN, INTERVAL_MAX),
             topics: topics.collect(),
         }
     }
