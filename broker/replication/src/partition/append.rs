@@ -463,7 +463,8 @@ impl Partition {
         for refused in queue.flights.take_refused() {
             self.sent_back.note(&refused, now);
         }
-        let verdict = self.takeover_grace.weigh(verdict, sequence, now);
+        let end = self.progress.high_watermark();
+        let verdict = self.takeover_grace.weigh(verdict, sequence, end, now);
         self.sent_back.weigh(verdict, sequence, now)
     }
 

@@ -254,7 +254,7 @@ impl Partition {
             spec.producer_expiration_ms,
         );
         let epochs_after = spec.epochs_after;
-        let takeover_grace = Arc::<TakeoverGrace>::default();
+        let takeover_grace = Arc::new(TakeoverGrace::new(log.bounds().end_offset));
         let observer = takeover_grace.clone();
         let group = GroupSpec {
             name: format!("{}-{}", spec.topic, spec.index),

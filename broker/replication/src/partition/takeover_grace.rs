@@ -34,13 +34,24 @@ enum State {
     },
 }
 
-#[derive(Debug, Default)]
-pub(super) struct TakeoverGrace(Mutex<State>);
+#[derive(Debug)]
+pub(super) struct TakeoverGrace {
+    /// Until the log grows beyond it, no producer was seen at work, so elections after a restart postpone nothing.
+    end_offset_at_open: i64,
+    state: Mutex<State>,
+}
 
 impl TakeoverGrace {
+    pub fn new(end_offset_at_open: i64) -> Self {
+        Self {
+            end_offset_at_open,
+            state: Mutex::default(),
+        }
+    }
+
     /// Notes the role of `replica`.
     pub fn observe(&self, replica: DiskId, role: Role, now: Instant) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if role.leader.is_some_and(|leader| leader != replica) {
             *state = State::Following;
         } else if role.serving && matches!(*state, State::Following) {
@@ -52,21 +63,27 @@ impl TakeoverGrace {
     }
 
     /// Turns a gap into a retriable refusal while the missing batch may still come.
-    pub fn weigh(&self, verdict: Verdict, batch: &Sequence, now: Instant) -> Verdict {
+    pub fn weigh(
+        &self,
+        verdict: Verdict,
+        batch: &Sequence,
+        high_watermark: i64,
+        now: Instant,
+    ) -> Verdict {
         let missing = match verdict {
             Verdict::OutOfOrder { expected } if !batch.is_before(expected) => expected,
             // The missing batch may be the producer's first.
             Verdict::Midway => 0,
             _ => return verdict,
         };
-        match self.covers(batch.producer_id, now) {
+        match high_watermark > self.end_offset_at_open && self.covers(batch.producer_id, now) {
             true => Verdict::Behind { missing },
             false => verdict,
         }
     }
 
     fn covers(&self, producer_id: i64, now: Instant) -> bool {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let State::TookOver { at, first_gaps } = &mut *state else {
             return false;
         };
@@ -92,7 +109,7 @@ mod tests {
 
     /// The state of replica 1 after these leaders.
     fn after(leaders: &[DiskId], now: Instant) -> TakeoverGrace {
-        let grace = TakeoverGrace::default();
+        let grace = TakeoverGrace::new(10);
         for &leader in leaders {
             let role = Role {
                 term: 1,
@@ -113,17 +130,26 @@ mod tests {
     async fn a_real_gap_is_reported_after_the_producers_grace() {
         let now = Instant::now();
         let grace = after(&[2, 1], now);
-        assert_eq!(grace.weigh(GAP, &batch(7, 5), now), POSTPONED);
-        assert_eq!(grace.weigh(GAP, &batch(7, 5), now + GRACE / 2), POSTPONED);
-        assert_eq!(grace.weigh(GAP, &batch(7, 5), now + GRACE), GAP);
-        assert_eq!(grace.weigh(GAP, &batch(8, 5), now + GRACE), POSTPONED);
-        assert_eq!(grace.weigh(GAP, &batch(9, 5), now + WINDOW), GAP);
+        assert_eq!(grace.weigh(GAP, &batch(7, 5), 11, now), POSTPONED);
+        assert_eq!(
+            grace.weigh(GAP, &batch(7, 5), 11, now + GRACE / 2),
+            POSTPONED
+        );
+        assert_eq!(grace.weigh(GAP, &batch(7, 5), 11, now + GRACE), GAP);
+        assert_eq!(grace.weigh(GAP, &batch(8, 5), 11, now + GRACE), POSTPONED);
+        assert_eq!(grace.weigh(GAP, &batch(9, 5), 11, now + WINDOW), GAP);
     }
 
     #[tokio::test]
     async fn nothing_is_postponed_without_a_previous_leader_or_for_an_old_batch() {
         let now = Instant::now();
-        assert_eq!(after(&[1, 1], now).weigh(GAP, &batch(7, 5), now), GAP);
-        assert_eq!(after(&[2, 1], now).weigh(GAP, &batch(7, 2), now), GAP);
+        assert_eq!(after(&[1, 1], now).weigh(GAP, &batch(7, 5), 11, now), GAP);
+        assert_eq!(after(&[2, 1], now).weigh(GAP, &batch(7, 2), 11, now), GAP);
+    }
+
+    #[tokio::test]
+    async fn nothing_is_postponed_if_nothing_was_written_since_the_restart() {
+        let now = Instant::now();
+        assert_eq!(after(&[2, 1], now).weigh(GAP, &batch(7, 5), 10, now), GAP);
     }
 }
