@@ -14,6 +14,10 @@ use crate::output::{Shown, Table, or_dash};
 #[derive(Debug, Subcommand)]
 pub enum Action {
     /// Set per-broker quotas; a limit that is not given is removed unless --merge is used
+    #[command(
+        override_usage = "logctl quota set [OPTIONS] <--of-user <USER>|--of-client <ID>>\n       \
+        logctl quota set [OPTIONS] --of-ip <ADDRESS> --connection-rate <RATE>"
+    )]
     Set {
         #[command(flatten)]
         whose: Whose,
@@ -28,6 +32,10 @@ pub enum Action {
     List,
     /// Delete the quotas of a user, client id or IP address
     #[command(visible_alias = "rm")]
+    #[command(
+        override_usage = "logctl quota delete [OPTIONS] <--of-user <USER>|--of-client <ID>>\n       \
+        logctl quota delete [OPTIONS] --of-ip <ADDRESS>"
+    )]
     Delete {
         #[command(flatten)]
         whose: Whose,
