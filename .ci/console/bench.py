@@ -46,6 +46,8 @@ def overview_cost(cluster: Deployment, browser: Chromium, seconds: float) -> Non
     with browser.tab(cluster.console()) as tab:
         tab.open("/")
         watched = cpu_percent(cluster, seconds)
+    # Work left over from the setup would inflate the first baseline, and hide the cost.
+    idle = min(idle, cpu_percent(cluster, seconds), key=sum)
     print(f"an open overview costs {watched[0] - idle[0]:.2f} % of a core on its broker (idle: {idle[0]:.2f} %), "
           f"and {sum(watched) - sum(idle):.2f} % on all three (idle: {sum(idle):.2f} %)")
 
