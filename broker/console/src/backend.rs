@@ -22,7 +22,7 @@ pub enum BackendError {
 
 pub type Reply<'a, T> = BoxFuture<'a, Result<T, BackendError>>;
 
-/// Somebody who has logged in, or the anonymous viewer of an unsecured cluster.
+/// An authenticated user, or the anonymous viewer of an unsecured cluster.
 pub trait Account: Send + Sync + 'static {
     /// Such as `User:alice`.
     fn principal(&self) -> &str;

@@ -56,7 +56,7 @@ impl Settings {
         allowed.any(|allowed| allowed.eq_ignore_ascii_case(host))
     }
 
-    /// Against DNS rebinding, which needs a name that somebody else controls. Over TLS the browser checks the name.
+    /// Against DNS rebinding, which needs a host name that the attacker controls. Over TLS the browser checks the name.
     pub(crate) fn allows_host(&self, headers: &HeaderMap, peer: &Peer) -> bool {
         host(headers).is_some_and(|authority| {
             let host = authority.host();

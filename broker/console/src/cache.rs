@@ -66,7 +66,7 @@ impl<T> Cache<T> {
 }
 
 impl<T: Send + Sync + 'static> Cache<T> {
-    /// Runs `fetch` unless there is a fresh answer of this `generation`, or somebody else is fetching one.
+    /// Runs `fetch` unless there is a fresh answer of this `generation`, or a fetch is in progress.
     pub async fn get(
         &self,
         key: &str,

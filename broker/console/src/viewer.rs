@@ -1,4 +1,4 @@
-//! The extractor through which a page reaches the cluster, with the permissions of whoever requested it.
+//! The extractor through which a page reaches the cluster, with the permissions of the request's principal.
 
 use crate::backend::{Backend, BackendError, Features, ObjectPage, ObjectQuery, Reply};
 use crate::cache::{Cache, Fetched};

@@ -43,7 +43,7 @@ pub struct Batches {
 
 /// The result of [`Batches::visit`].
 #[derive(Debug, Default)]
-pub struct Visited {
+pub struct ScanProgress {
     /// All records before this offset were visited.
     pub next_offset: i64,
     /// The size of the batches that were opened, after decompression.
@@ -145,10 +145,10 @@ impl Batches {
         end: i64,
         deadline: Instant,
         mut visitor: impl FnMut(&Record<'_>) -> ControlFlow<()>,
-    ) -> Visited {
-        let mut visited = Visited {
+    ) -> ScanProgress {
+        let mut visited = ScanProgress {
             next_offset: self.from,
-            ..Visited::default()
+            ..ScanProgress::default()
         };
         for (header, bytes) in batches(self.bytes).map_while(Result::ok) {
             let offsets =

@@ -17,7 +17,7 @@ pub struct Log {
 
 /// What is asked for in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ResetTarget {
     Start,
     End,
     At(i64),
@@ -54,15 +54,15 @@ pub struct Row {
     pub note: Option<String>,
 }
 
-impl Wanted {
+impl ResetTarget {
     /// `at_time` is the partition's offset for [`Destination::Time`].
-    pub fn new(destination: Destination, at_time: Option<i64>) -> Wanted {
+    pub fn new(destination: Destination, at_time: Option<i64>) -> ResetTarget {
         match destination {
-            Destination::Start => Wanted::Start,
-            Destination::End => Wanted::End,
-            Destination::At(offset) => Wanted::At(offset),
-            Destination::By(count) => Wanted::By(count),
-            Destination::Time(_) => Wanted::Since(at_time),
+            Destination::Start => ResetTarget::Start,
+            Destination::End => ResetTarget::End,
+            Destination::At(offset) => ResetTarget::At(offset),
+            Destination::By(count) => ResetTarget::By(count),
+            Destination::Time(_) => ResetTarget::Since(at_time),
         }
     }
 }
@@ -73,7 +73,7 @@ impl Row {
         (topic, partition): (String, i32),
         committed: Option<i64>,
         log: Option<Log>,
-        wanted: Wanted,
+        wanted: ResetTarget,
     ) -> Row {
         let gone = || "does not exist".to_owned();
         let found = log.ok_or_else(gone).and_then(|log| {
@@ -121,17 +121,21 @@ impl Row {
 
 impl Log {
     /// An offset, and what is to be said about it; or why there is none.
-    fn find(self, committed: Option<i64>, wanted: Wanted) -> Result<(i64, Option<String>), String> {
+    fn find(
+        self,
+        committed: Option<i64>,
+        wanted: ResetTarget,
+    ) -> Result<(i64, Option<String>), String> {
         match wanted {
-            Wanted::Start => Ok((self.start, None)),
-            Wanted::End => Ok((self.end, None)),
-            Wanted::At(offset) => Ok(self.keep(offset)),
-            Wanted::By(count) => match committed {
+            ResetTarget::Start => Ok((self.start, None)),
+            ResetTarget::End => Ok((self.end, None)),
+            ResetTarget::At(offset) => Ok(self.keep(offset)),
+            ResetTarget::By(count) => match committed {
                 Some(from) => Ok(self.keep(from.saturating_add(count))),
                 None => Err("nothing is committed from which to count".to_owned()),
             },
-            Wanted::Since(Some(offset)) => Ok((self.keep(offset).0, None)),
-            Wanted::Since(None) => Ok((self.end, Some("all records are older".to_owned()))),
+            ResetTarget::Since(Some(offset)) => Ok((self.keep(offset).0, None)),
+            ResetTarget::Since(None) => Ok((self.end, Some("all records are older".to_owned()))),
         }
     }
 

@@ -7,7 +7,7 @@
 use super::admission::Admission;
 use super::error::{AuthError, LOGIN_DEADLINE, Rejection};
 use super::messages::{self, ClientMessage};
-use super::reply::{Attempt, Framing, Reply};
+use super::reply::{Attempt, Reply, SaslFraming};
 use super::verifiers::Verdict;
 use crate::access::{Principal, shortened};
 use crate::config::start::{ClientCertificates, SaslMechanism, TlsMode};
@@ -77,7 +77,7 @@ enum Step {
 enum Progress {
     Reply(Reply),
     /// The reply depends on [`super::Verifiers`].
-    Verify(Exchange, Framing, ClientMessage),
+    Verify(Exchange, SaslFraming, ClientMessage),
 }
 
 #[derive(Debug)]
@@ -257,7 +257,7 @@ impl Authenticator {
 
     fn advance(&mut self, frame: Bytes, now: Instant, nonce: &str) -> Progress {
         if matches!(&self.state, State::Authenticating(exchange, _) if exchange.raw) {
-            return self.message(&frame, Framing::Raw, now, nonce);
+            return self.message(&frame, SaslFraming::Raw, now, nonce);
         }
         let malformed = || Progress::Reply(Reply::default().closing(AuthError::Malformed));
         let Ok((header, body)) = split_request(frame) else {
@@ -268,7 +268,7 @@ impl Authenticator {
                 Progress::Reply(self.handshake(&header, &request, now))
             }
             Ok(Request::SaslAuthenticate(request)) => {
-                let framing = Framing::SaslAuthenticate(header);
+                let framing = SaslFraming::SaslAuthenticate(header);
                 self.message(&request.auth_bytes, framing, now, nonce)
             }
             _ => malformed(),
@@ -326,7 +326,13 @@ impl Authenticator {
         reply
     }
 
-    fn message(&mut self, message: &[u8], framing: Framing, now: Instant, nonce: &str) -> Progress {
+    fn message(
+        &mut self,
+        message: &[u8],
+        framing: SaslFraming,
+        now: Instant,
+        nonce: &str,
+    ) -> Progress {
         let State::Authenticating(exchange, step) = &mut self.state else {
             let text = "SaslHandshake comes first".to_owned();
             let reply = framing.error(ErrorCode::IllegalSaslState, text);
@@ -367,7 +373,7 @@ impl Authenticator {
         exchange: Exchange,
         scram: Mechanism,
         message: &[u8],
-        framing: &Framing,
+        framing: &SaslFraming,
         nonce: &str,
     ) -> Reply {
         let first = match ClientFirst::parse(message) {
@@ -393,7 +399,7 @@ impl Authenticator {
     fn conclude(
         &mut self,
         exchange: Exchange,
-        framing: &Framing,
+        framing: &SaslFraming,
         authorization_id: &str,
         verdict: Verdict,
         now: Instant,
@@ -427,7 +433,7 @@ impl Authenticator {
     fn establish(
         &mut self,
         exchange: Exchange,
-        framing: &Framing,
+        framing: &SaslFraming,
         user: String,
         final_message: String,
         valid_for: Option<Duration>,
@@ -454,7 +460,7 @@ impl Authenticator {
 }
 
 /// The client gets the same text for a wrong password and for a user who does not exist.
-fn reject(exchange: &Exchange, framing: &Framing, rejection: Rejection) -> Reply {
+fn reject(exchange: &Exchange, framing: &SaslFraming, rejection: Rejection) -> Reply {
     let name = exchange.mechanism.name();
     let text = match &rejection {
         Rejection::Scram { .. } | Rejection::Password { .. } => {

@@ -116,7 +116,7 @@ impl Talk {
         assert_eq!(self.handshake(SHA_256.name(), 1).0.error_code, 0);
         let (login, first) = Login::new(SHA_256, user, password.as_bytes(), "client");
         let (asked, _) = self.token(&first);
-        assert_eq!(asked.error_code, 0, "whoever it is");
+        assert_eq!(asked.error_code, 0, "for any user");
         let (proven, last) = login.prove(&asked.auth_bytes).unwrap();
         let (answer, reply) = self.token(&last);
         if answer.error_code == 0 {

@@ -34,7 +34,7 @@ pub enum AuthError {
     Unavailable(String),
     #[error("the client's login has expired, and it did not log in again")]
     SessionExpired,
-    #[error("the client would not be let in any more")]
+    #[error("the connection no longer meets the listener's security settings")]
     Revoked,
 }
 

@@ -56,13 +56,13 @@ impl Reply {
 
 /// How a SASL message arrived, and so how its response is sent.
 #[derive(Debug)]
-pub(super) enum Framing {
+pub(super) enum SaslFraming {
     /// After SaslHandshake version 0, messages have only a length prefix.
     Raw,
     SaslAuthenticate(RequestHeader),
 }
 
-impl Framing {
+impl SaslFraming {
     /// `lifetime`: of the session that this message completes, if it expires.
     pub fn message(&self, message: String, lifetime: Option<Duration>) -> Reply {
         match self {

@@ -2,7 +2,7 @@
 //!
 //! Promise: a file that cannot be used stops a start and nothing later: then the certificate from before stays in use,
 //! loudly.
-//! Not here: file formats and algorithms (`logd_crypto`), who is let in (`login`), and what anybody may do (`access`).
+//! Not here: file formats and algorithms (`logd_crypto`), authentication (`login`), and authorization (`access`).
 
 mod accept;
 mod ahead;

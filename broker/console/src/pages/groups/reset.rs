@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use logd_client::error::AdminError;
 use logd_client::inspect::destination::Destination;
-use logd_client::inspect::reset::{Log, Row, Wanted};
+use logd_client::inspect::reset::{Log, ResetTarget, Row};
 use logd_client::inspect::{survey, times};
 use logd_client::{CommittedOffset, ErrorCode, OffsetAt, TopicInfo};
 use serde::{Deserialize, Serialize};
@@ -176,7 +176,7 @@ async fn plan(
             start,
             end: end.max(start),
         });
-        let wanted = Wanted::new(destination, times.get(key).copied());
+        let wanted = ResetTarget::new(destination, times.get(key).copied());
         Row::new(key.clone(), committed.get(key).copied(), log, wanted)
     });
     Ok(rows.collect())
@@ -318,7 +318,8 @@ mod tests {
     fn a_plan_returns_as_previewed() {
         let log = Some(Log { start: 0, end: 9 });
         let rows = [(0, Some(4), log), (1, None, log), (2, Some(4), None)];
-        let rows = rows.map(|(index, at, log)| Row::new(("t".into(), index), at, log, Wanted::End));
+        let rows =
+            rows.map(|(index, at, log)| Row::new(("t".into(), index), at, log, ResetTarget::End));
         let commits = rows.iter().filter_map(Row::commit);
         assert_eq!(
             decode_plan(&encode_plan(&rows)),

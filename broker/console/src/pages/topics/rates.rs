@@ -1,6 +1,6 @@
 //! Records per second by topic, from the growth of the high watermarks.
 //!
-//! Samples are taken in the background, and only while somebody looks at a page that shows them.
+//! Samples are taken in the background, and only while a page that shows them is open.
 
 use std::collections::HashMap;
 use std::sync::Arc;

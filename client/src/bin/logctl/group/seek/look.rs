@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use logd_client::error::{ConsumeError, MetadataError};
 use logd_client::inspect::destination::Destination;
-use logd_client::inspect::reset::{Log, Row, Wanted};
+use logd_client::inspect::reset::{Log, ResetTarget, Row};
 use logd_client::{Admin, OffsetAt};
 
 use super::super::describe;
@@ -22,11 +22,13 @@ pub enum Target {
 }
 
 impl Target {
-    fn of(&self, key: &(String, i32), since: &Offsets) -> Wanted {
+    fn of(&self, key: &(String, i32), since: &Offsets) -> ResetTarget {
         match self {
-            Target::Alike(destination) => Wanted::new(*destination, since.get(key).copied()),
+            Target::Alike(destination) => ResetTarget::new(*destination, since.get(key).copied()),
             // Only partitions with an offset are looked at.
-            Target::Each(offsets) => offsets.get(key).map_or(Wanted::By(0), |at| Wanted::At(*at)),
+            Target::Each(offsets) => offsets
+                .get(key)
+                .map_or(ResetTarget::By(0), |at| ResetTarget::At(*at)),
         }
     }
 }

@@ -79,19 +79,19 @@ impl Shown for Plan {
 mod tests {
     use super::*;
     use crate::output::json;
-    use logd_client::inspect::reset::{Log, Wanted};
+    use logd_client::inspect::reset::{Log, ResetTarget};
 
     const LOG: Option<Log> = Some(Log {
         start: 100,
         end: 200,
     });
 
-    fn row(committed: Option<i64>, wanted: Wanted) -> Row {
+    fn row(committed: Option<i64>, wanted: ResetTarget) -> Row {
         Row::new(("t".to_owned(), 0), committed, LOG, wanted)
     }
 
     /// Offset, skipped, repeated.
-    fn seen(committed: i64, wanted: Wanted) -> (i64, i64, i64) {
+    fn seen(committed: i64, wanted: ResetTarget) -> (i64, i64, i64) {
         let row = row(Some(committed), wanted);
         assert_eq!(row.status, Status::Planned);
         (
@@ -103,46 +103,49 @@ mod tests {
 
     #[test]
     fn what_is_skipped_and_what_comes_again_is_counted() {
-        assert_eq!(seen(150, Wanted::Start), (100, 0, 50));
-        assert_eq!(seen(150, Wanted::End), (200, 50, 0));
-        assert_eq!(seen(150, Wanted::At(150)), (150, 0, 0));
-        assert_eq!(seen(150, Wanted::By(10)), (160, 10, 0));
-        assert_eq!(seen(150, Wanted::By(-10)), (140, 0, 10));
-        assert_eq!(seen(150, Wanted::Since(Some(120))), (120, 0, 30));
+        assert_eq!(seen(150, ResetTarget::Start), (100, 0, 50));
+        assert_eq!(seen(150, ResetTarget::End), (200, 50, 0));
+        assert_eq!(seen(150, ResetTarget::At(150)), (150, 0, 0));
+        assert_eq!(seen(150, ResetTarget::By(10)), (160, 10, 0));
+        assert_eq!(seen(150, ResetTarget::By(-10)), (140, 0, 10));
+        assert_eq!(seen(150, ResetTarget::Since(Some(120))), (120, 0, 30));
         // Records that expired unread are not skipped by this.
-        assert_eq!(seen(20, Wanted::End), (200, 100, 0));
+        assert_eq!(seen(20, ResetTarget::End), (200, 100, 0));
     }
 
     #[test]
     fn nothing_leaves_the_log_and_that_is_said() {
         for (wanted, offset, said) in [
-            (Wanted::At(7), 100, "begins at 100, 7 is"),
-            (Wanted::At(900), 200, "ends at 200, 900 is"),
-            (Wanted::By(-60), 100, "begins at 100, 90 is"),
-            (Wanted::By(i64::MAX), 200, "ends at 200"),
-            (Wanted::Since(None), 200, "all records are older"),
+            (ResetTarget::At(7), 100, "begins at 100, 7 is"),
+            (ResetTarget::At(900), 200, "ends at 200, 900 is"),
+            (ResetTarget::By(-60), 100, "begins at 100, 90 is"),
+            (ResetTarget::By(i64::MAX), 200, "ends at 200"),
+            (ResetTarget::Since(None), 200, "all records are older"),
         ] {
             let row = row(Some(150), wanted);
             assert_eq!(row.new_offset, Some(offset), "{row:?}");
             assert!(row.note.as_ref().unwrap().contains(said), "{row:?}");
         }
         // A record that came after the end was asked for.
-        assert_eq!(seen(150, Wanted::Since(Some(201))).0, 200);
+        assert_eq!(seen(150, ResetTarget::Since(Some(201))).0, 200);
     }
 
     #[test]
     fn without_a_commit_there_is_nothing_to_count_from() {
-        let start = row(None, Wanted::Start);
+        let start = row(None, ResetTarget::Start);
         assert_eq!((start.new_offset, start.repeated), (Some(100), None));
-        let by = row(None, Wanted::By(1));
+        let by = row(None, ResetTarget::By(1));
         assert_eq!((by.status, by.new_offset), (Status::LeftOut, None));
-        let gone = Row::new(("t".to_owned(), 0), Some(3), None, Wanted::End);
+        let gone = Row::new(("t".to_owned(), 0), Some(3), None, ResetTarget::End);
         assert_eq!(gone.note.as_deref(), Some("left out: does not exist"));
     }
 
     #[test]
     fn a_plan_is_a_table_and_json() {
-        let partitions = vec![row(Some(150), Wanted::By(-60)), row(None, Wanted::By(1))];
+        let partitions = vec![
+            row(Some(150), ResetTarget::By(-60)),
+            row(None, ResetTarget::By(1)),
+        ];
         let plan = Plan {
             group: "g".into(),
             partitions,
@@ -160,8 +163,12 @@ t              0          -    -        -         -  left out: nothing is commit
 
     #[test]
     fn what_a_broker_refused_is_not_shown_as_moved() {
-        let other = Row::new(("t".to_owned(), 1), Some(150), LOG, Wanted::End);
-        let partitions = vec![row(Some(150), Wanted::End), other, row(None, Wanted::By(1))];
+        let other = Row::new(("t".to_owned(), 1), Some(150), LOG, ResetTarget::End);
+        let partitions = vec![
+            row(Some(150), ResetTarget::End),
+            other,
+            row(None, ResetTarget::By(1)),
+        ];
         let mut plan = Plan {
             group: "g".into(),
             partitions,
