@@ -11,9 +11,11 @@ pub mod transactional;
 pub mod versions;
 
 pub use ports::free_port;
+use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -30,13 +32,27 @@ pub const LOG: &str = "TEST_LOG";
 /// Where a broker's log goes.
 fn log(environment: &[(String, String)]) -> Stdio {
     let named = environment.iter().find(|(name, _)| name == LOG);
-    named.map_or_else(Stdio::inherit, |(_, path)| {
+    named.map_or_else(test_output, |(_, path)| {
         let file = std::fs::File::options()
             .create(true)
             .append(true)
             .open(path);
         file.expect("a log").into()
     })
+}
+
+/// A pipe into the calling test's captured output, so that a failure shows the logs of its own brokers and no others.
+fn test_output() -> Stdio {
+    static PROCESSES: AtomicUsize = AtomicUsize::new(0);
+    let process = PROCESSES.fetch_add(1, Ordering::Relaxed);
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    // The test harness captures `eprintln!` in a test's threads, but not a child's stderr.
+    std::thread::spawn(move || {
+        for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+            eprintln!("[{process}] {}", String::from_utf8_lossy(&line));
+        }
+    });
+    writer.into()
 }
 
 /// Settings that own their values.
