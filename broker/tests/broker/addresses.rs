@@ -1,8 +1,9 @@
 //! Brokers whose addresses changed while they were down, and brokers on IPv6.
 
 use crate::common::PATIENCE;
-use crate::common::members::{Member, Place, consume_all, place, produce_all, until, until_seen};
+use crate::common::members::{Member, Place, place, until, until_seen};
 use crate::common::pki::{ADMIN, Pki, tls};
+use crate::common::traffic::{consume_all, produce_all};
 use logd_client::{Client, RetryPolicy};
 use rcgen::SanType;
 use std::collections::BTreeSet;

@@ -1,7 +1,8 @@
 //! Brokers that are drained, decommissioned and levelled while clients use them, through the operator's door.
 
-use crate::common::members::{Consuming, Member, Producing, place, until, until_seen};
+use crate::common::members::{Member, place, until, until_seen};
 use crate::common::metric;
+use crate::common::traffic::{Consuming, Producing};
 use futures_util::future::join_all;
 use logd_proto::rpc::admin::*;
 use std::net::SocketAddr;

@@ -1,9 +1,8 @@
 //! Partitions that move between real brokers while clients use them.
 
-use crate::common::members::{
-    Consuming, Member, PartitionView, Producing, log_start, place, produce_all, until, until_seen,
-};
+use crate::common::members::{Member, PartitionView, place, until, until_seen};
 use crate::common::requests::{SET, alter_or_try};
+use crate::common::traffic::{Consuming, Producing, log_start, produce_all};
 use logd_proto::ErrorCode;
 use std::net::SocketAddr;
 use std::time::Duration;

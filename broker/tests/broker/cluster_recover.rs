@@ -1,6 +1,7 @@
 //! Partitions that have lost their majority, and an operator who has them go on with what one replica has.
 
-use crate::common::members::{Member, client, consume_all, produce_all, until_seen};
+use crate::common::members::{Member, until_seen};
+use crate::common::traffic::{client, consume_all, produce_all};
 use crate::common::transactional::committed;
 use crate::common::{PATIENCE, metric};
 use logd_proto::rpc::admin::*;

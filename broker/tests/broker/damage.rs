@@ -1,7 +1,8 @@
 //! Damaged files of a broker that has others.
 
-use crate::common::members::{Member, produce_all, until, until_seen};
+use crate::common::members::{Member, until, until_seen};
 use crate::common::requests::{ask, batch_of, fetch, now_ms, produce, produced};
+use crate::common::traffic::produce_all;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 

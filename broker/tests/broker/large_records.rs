@@ -1,7 +1,8 @@
 //! Records as large as Kafka's largest request lets through, with a stock client: on one broker, and on three, where
 //! what everybody else does goes on beside them.
 
-use crate::common::members::{Member, Producing, consume_all, until_seen};
+use crate::common::members::{Member, until_seen};
+use crate::common::traffic::{Producing, consume_all};
 use crate::common::{Broker, PATIENCE};
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};

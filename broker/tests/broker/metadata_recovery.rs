@@ -1,7 +1,8 @@
 //! A cluster that has lost most of the voters on its metadata, and an operator who has it go on with what one of
 //! them has. The lost ones come back all the same.
 
-use crate::common::members::{Member, consume_all, place, produce_all, until, until_seen};
+use crate::common::members::{Member, place, until, until_seen};
+use crate::common::traffic::{consume_all, produce_all};
 use logd_proto::rpc::admin::*;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

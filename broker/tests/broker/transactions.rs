@@ -1,7 +1,7 @@
 //! Transactions against a real broker: by hand, in every version, and with librdkafka.
 
-use crate::common::members::client;
 use crate::common::requests::*;
+use crate::common::traffic::client;
 use crate::common::transactional::{Hand, Rules, committed};
 use crate::common::versions::{TOPIC, in_every_version, topic};
 use crate::common::{Broker, PATIENCE};

@@ -1,8 +1,9 @@
 //! Partitions with two replicas that continue on one, and the cases in which they must not.
 
-use crate::common::members::{Member, Producing, consume_all, produce_all, until_seen};
+use crate::common::members::{Member, until_seen};
 use crate::common::metric;
 use crate::common::requests::*;
+use crate::common::traffic::{Producing, consume_all, produce_all};
 use logd_proto::ErrorCode;
 use logd_proto::rpc::admin::{HealthRequest, ListFailoversRequest, RecoverPartitionRequest};
 use std::net::SocketAddr;

@@ -1,8 +1,9 @@
 //! Witnesses: they vote on the metadata, hold no partitions, and are hidden from Kafka clients.
 
 use crate::common::LOG;
-use crate::common::members::{Member, consume_all, place, produce_all, until, until_seen};
+use crate::common::members::{Member, place, until, until_seen};
 use crate::common::requests::ask;
+use crate::common::traffic::{consume_all, produce_all};
 use logd_proto::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use logd_proto::messages::{CreateTopicsRequest, MetadataRequest};
 use logd_proto::rpc::admin::{Broker, DescribeClusterRequest, NodeRequest};

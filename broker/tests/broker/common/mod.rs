@@ -7,6 +7,7 @@ pub mod members;
 pub mod pki;
 mod ports;
 pub mod requests;
+pub mod traffic;
 pub mod transactional;
 pub mod versions;
 
