@@ -8,11 +8,6 @@ use logd_proto::rpc::admin::*;
 use std::net::SocketAddr;
 use tonic::Code;
 
-async fn health(at: &Member) -> HealthResponse {
-    let asked = at.operator().await.health(HealthRequest {}).await;
-    asked.expect("an answer").into_inner()
-}
-
 async fn cluster(at: &Member) -> DescribeClusterResponse {
     let mut operator = at.operator().await;
     let asked = operator.describe_cluster(DescribeClusterRequest {}).await;
@@ -43,7 +38,7 @@ async fn partitions(at: &Member, topic: &str) -> Vec<Partition> {
 async fn well(at: &Member) {
     until_seen(
         "the cluster is healthy",
-        || health(at),
+        || at.health(),
         |h| h.healthy && h.moving == 0,
     )
     .await;
@@ -82,7 +77,7 @@ async fn what_one_broker_held_is_levelled_over_three() {
     assert!(run.moves.iter().all(|m| m.from == [1]), "{run:?}");
     until_seen(
         "it has begun",
-        || health(&two),
+        || two.health(),
         |h| !h.healthy || h.moving == 0,
     )
     .await;
@@ -226,7 +221,7 @@ async fn what_ails_a_cluster_is_said_and_nothing_is_forced() {
     let at = &members[0];
     let ill = until_seen(
         "it is missed",
-        || health(at),
+        || at.health(),
         |h| {
             let lacking = h.under_replicated.iter().map(|p| &p.topic);
             h.dead_brokers == [3] && h.leaderless.len() == 2 && lacking.eq(["kept"])

@@ -38,6 +38,7 @@ mod in_sync_replicas;
 mod kafkas_answers;
 mod key_value_service;
 mod large_records;
+mod leader_transfers;
 mod log_dirs;
 mod many_groups;
 mod metadata_recovery;

@@ -1,11 +1,10 @@
 //! A topic that is deleted while it is produced to and consumed from: everybody is told, nobody hangs, nothing is left,
 //! and what has its name afterwards is another topic.
 
-use crate::common::members::{Member, until_seen};
+use crate::common::members::Member;
 use crate::common::requests::*;
 use crate::common::{Broker, PATIENCE};
 use logd_proto::messages::*;
-use logd_proto::rpc::admin::TransferLeaderRequest;
 use logd_proto::{ErrorCode, Uuid, message};
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -428,28 +427,25 @@ async fn librdkafka_tells_its_users_and_goes_on_with_the_topic_that_has_the_name
 async fn a_producer_that_knew_later_leaders_of_a_deleted_topic_finds_those_of_the_new_one() {
     let members = Member::found(3).await;
     let bootstrap: Vec<String> = members.iter().map(|m| m.kafka.to_string()).collect();
+    let (fates, delivered) = mpsc::channel();
     let producer: ThreadedProducer<_> = ClientConfig::new()
         .set("bootstrap.servers", bootstrap.join(","))
-        // It looks when something fails. Otherwise it could create the topic itself in between.
+        // It must keep the old epoch until a request fails.
         .set("topic.metadata.refresh.interval.ms", "-1")
-        .create()
+        .set("allow.auto.create.topics", "false")
+        .create_with_context(Fates(fates))
         .expect("a producer");
     let send = || {
         let record: BaseRecord<'_, (), str> = BaseRecord::to(TOPIC).payload("x");
         producer.send(record).map_err(|(e, _)| e).expect("queued");
-        producer.flush(PATIENCE).expect("it is acknowledged");
+        let outcome = delivered.recv_timeout(PATIENCE);
+        assert_eq!(outcome, Ok(None), "it is acknowledged");
     };
     members[0].create(TOPIC, &[&[1, 2, 3]]).await;
-    let mut operator = members[0].operator().await;
-    for to in [2, 3, 2] {
-        let transfer = TransferLeaderRequest {
-            topic: TOPIC.into(),
-            partition: 0,
-            to: Some(to),
-        };
-        operator.transfer_leader(transfer).await.expect("it leads");
-        let look = async || members[0].describe(TOPIC).await[0].leader;
-        until_seen("another leads", look, |leader| *leader == to).await;
+    for _ in 0..3 {
+        let leader = members[0].describe(TOPIC).await[0].leader;
+        let to = if leader == 2 { 3 } else { 2 };
+        members[0].transfer_leader(TOPIC, to).await;
     }
     send();
     delete(&mut members[0].connect().await, TOPIC).await;

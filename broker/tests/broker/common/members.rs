@@ -5,11 +5,13 @@ use super::{PATIENCE, free_port, log, owned};
 use logd_proto::message;
 use logd_proto::messages::*;
 use logd_proto::rpc::admin::admin_client::AdminClient;
+use logd_proto::rpc::admin::{HealthRequest, HealthResponse, TransferLeaderRequest};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
+use tonic::Code;
 use tonic::transport::Channel;
 
 /// One broker of several. Killed when dropped.
@@ -106,9 +108,17 @@ impl Member {
         for member in &members {
             let look = async || member.addresses().await;
             known = until_seen("all meet", look, |all| all.len() == count).await;
+            member.until_formed().await;
         }
         members.sort_by_key(|m| known.iter().find(|(_, at)| *at == m.kafka).map(|k| k.0));
         members
+    }
+
+    /// Registered brokers may not be connected yet, and the first may be the only metadata voter.
+    pub async fn until_formed(&self) {
+        let is_formed =
+            |h: &HealthResponse| h.dead_brokers.is_empty() && h.metadata_voters_missing == 0;
+        until_seen("the cluster has formed", || self.health(), is_formed).await;
     }
 
     /// Until it serves.
@@ -224,6 +234,33 @@ impl Member {
     pub async fn operator(&self) -> AdminClient<Channel> {
         let address = format!("http://{}", self.rpc);
         AdminClient::connect(address).await.expect("it accepts")
+    }
+
+    pub async fn health(&self) -> HealthResponse {
+        let asked = self.operator().await.health(HealthRequest {}).await;
+        asked.expect("an answer").into_inner()
+    }
+
+    /// Transfers the leadership of a topic's first partition, which `to` must not have yet.
+    pub async fn transfer_leader(&self, topic: &str, to: i32) {
+        let mut is_retry = false;
+        let attempt = async || {
+            let request = TransferLeaderRequest {
+                topic: topic.into(),
+                partition: 0,
+                to: Some(to),
+            };
+            let was_retry = std::mem::replace(&mut is_retry, true);
+            match self.operator().await.transfer_leader(request).await {
+                Ok(_) => Ok(()),
+                // A slow target is refused, and an election that is reported as late can still succeed.
+                Err(why) if why.code() == Code::Unavailable => Err(why),
+                Err(why) if why.code() == Code::AlreadyExists && was_retry => Ok(()),
+                Err(why) => panic!("the transfer to {to} failed: {why}"),
+            }
+        };
+        let done = until_seen("the transfer", attempt, Result::is_ok).await;
+        done.expect("it succeeded");
     }
 
     pub async fn connect(&self) -> TcpStream {

@@ -5,6 +5,7 @@
 //! Not here: how the members of a group change (`moves`), and Kafka's error codes.
 
 use crate::cluster::handle::{ANSWER_DEADLINE, Cluster};
+use crate::cluster::leaders::table::Claim;
 use crate::cluster::metadata::command::{Answer, Command, Move, MoveRefusal, TopicId};
 use crate::cluster::moving::rebalance;
 use crate::peers::Standing;
@@ -17,6 +18,9 @@ use std::time::Duration;
 
 /// Longer than a hand-over's own timeout, because the target is checked and entries in flight are settled first.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(8);
+
+/// How long a transfer waits for the winner of an election to announce itself.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Moves in one command.
 const MOVES_AT_ONCE: usize = 1_000;
@@ -183,7 +187,8 @@ impl Cluster {
         self.transfer(topic, index, preferred).await
     }
 
-    /// Hands the leadership of a partition to one of its voters.
+    /// Hands the leadership of a partition to one of its voters. On success, this broker's metadata names the new
+    /// leader, unless that takes more than 5 s to serve.
     ///
     /// # Errors
     /// If that replica leads already, or cannot take over now.
@@ -191,20 +196,16 @@ impl Cluster {
         let view = self.view();
         let known = view.topics.get(topic).and_then(|t| t.target(index));
         known.ok_or(ElectError::UnknownPartition)?;
-        let claim = self.leaders().get(topic, index);
+        let claim = self.current_leader(topic, index).await;
         let claim = claim.ok_or(ElectError::NoLeader)?;
-        // Our own replica may know of an election before its winner has said so.
-        let own = self.registry.get(topic, index).map(|p| p.leadership());
-        let later = own.filter(|o| o.term > claim.term);
-        let leader = later.and_then(|o| o.leader).unwrap_or(claim.node);
-        if leader == to {
+        if claim.node == to {
             return Err(ElectError::NotNeeded);
         }
         let away = ElectError::Away { node: to };
         let heir = view.brokers.get(&to).map(|b| b.replica);
         let heir = heir.filter(|h| claim.voters.contains(h) && self.is_disk_alive(*h));
         let heir = heir.ok_or(away)?;
-        let leader = view.brokers.get(&leader).ok_or(ElectError::NoLeader)?;
+        let leader = view.brokers.get(&claim.node).ok_or(ElectError::NoLeader)?;
         let wanted = rpc::HandOver {
             topic_id: Bytes::copy_from_slice(topic.as_bytes()),
             partition: index as u32,
@@ -225,7 +226,53 @@ impl Cluster {
                 Err(error) => Err(error.to_string()),
             }
         };
-        handed.map_err(ElectError::NotTaken)
+        handed.map_err(ElectError::NotTaken)?;
+        let is_successor = |next: &Claim| next.node != claim.node;
+        match self.announced_leader(topic, index, is_successor).await {
+            Some(Claim { node, .. }) if node != to => Err(ElectError::NotTaken(format!(
+                "broker {node} was elected instead; try again"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The local replica can know of an election before its winner has announced itself. Only then does this wait: a
+    /// request for all partitions must not be held up by those that are offline.
+    async fn current_leader(&self, topic: &Uuid, index: i32) -> Option<Claim> {
+        let claim = self.leaders().get(topic, index);
+        let Some(replica) = self.registry.get(topic, index) else {
+            return claim;
+        };
+        let local = replica.leadership();
+        let is_current = |c: &Claim| (c.generation, c.term) >= (replica.generation(), local.term);
+        // After a restart the stored vote still names this broker.
+        let is_former = |node: i32| node == self.node_id() && !replica.outlook().leads;
+        let winner = local.leader.filter(|n| !is_former(*n)).or(local.expected);
+        match winner.is_some_and(|node| self.is_alive(node)) {
+            true => self.announced_leader(topic, index, is_current).await,
+            false => claim.filter(is_current),
+        }
+    }
+
+    /// Waits for a leader's claim that `is_wanted`.
+    async fn announced_leader(
+        &self,
+        topic: &Uuid,
+        index: i32,
+        is_wanted: impl Fn(&Claim) -> bool,
+    ) -> Option<Claim> {
+        let mut claims = self.leaders().watch();
+        let announced = async {
+            loop {
+                let claim = self.leaders().get(topic, index);
+                if let Some(claim) = claim.filter(&is_wanted) {
+                    return Some(claim);
+                }
+                claims.changed().await.ok()?;
+            }
+        };
+        let announced = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announced);
+        announced.await.ok().flatten()
     }
 
     /// Hands over a partition that this broker leads.

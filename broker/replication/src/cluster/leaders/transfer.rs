@@ -47,7 +47,8 @@ impl Cluster {
             )));
         }
         let ready = async {
-            while partition.leadership().serving {
+            // Not `serving`: a leader that was just elected can transfer before it serves.
+            while partition.leadership().leader == Some(self.node_id()) {
                 let caught_up = partition.members().matched.get(&target) >= Some(&last_index);
                 if caught_up && self.is_connected_both_ways(target).await {
                     break;
