@@ -3,19 +3,24 @@
 //! Every broker that has the file works on it until the metadata records that one has finished. Each attempt plans anew,
 //! so it continues after a crash, and after another broker made the same change first.
 
-use crate::cluster::{Answer, Cluster, Command, FeatureLevel};
+use crate::access::Principal;
+use crate::api::internal_listener;
+use crate::authorizer::Requester;
+use crate::cluster::{AlterAccessError, Answer, Cluster, Command, FeatureLevel};
 use crate::config::start::{Acls, Config};
 use crate::config::topic::TopicConfig;
 use crate::internal::{InternalCaller, InternalClients};
+use crate::login::scram_credentials;
 use anyhow::{Context as _, bail};
 use logd_client::Admin;
 use logd_client::error::AdminError;
-use logd_client::resources::{self, LoadError, Mode, Problem, Resources};
+use logd_client::resources::{self, Change, LoadError, Mode, Problem, Resources};
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
@@ -137,6 +142,13 @@ async fn until_applied(cluster: &Cluster) {
     drop(view.wait_for(|state| state.resources_applied).await);
 }
 
+fn is_final_refusal(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        Some(refusal @ AdminError::Refused { .. }) => !refusal.is_retriable(),
+        _ => matches!(error.downcast_ref(), Some(AlterAccessError::TooManyUsers)),
+    }
+}
+
 struct Applier {
     file: Resources,
     cluster: Arc<Cluster>,
@@ -153,10 +165,8 @@ impl Applier {
         let mut pause = RETRY_MIN;
         let mut refusals = Vec::new();
         while let Err(error) = Box::pin(self.attempt()).await {
-            if let Some(refusal @ AdminError::Refused { .. }) = error.downcast_ref()
-                && !refusal.is_retriable()
-            {
-                let text = refusal.to_string();
+            if is_final_refusal(&error) {
+                let text = error.to_string();
                 refusals.retain(|earlier| *earlier == text);
                 refusals.push(text);
                 if refusals.len() == REFUSALS_MAX {
@@ -186,10 +196,32 @@ impl Applier {
         }
     }
 
+    /// In one metadata command. The Kafka API takes a request per mechanism, and a user who was left with only the first
+    /// would look like an existing user, whom the file must not change.
+    async fn create_user(&self, name: &str, password: &[u8]) -> anyhow::Result<()> {
+        let (user, password) = (name.to_owned(), password.to_vec());
+        let credentials = spawn_blocking(move || scram_credentials(&user, &password)).await??;
+        self.cluster.alter_users(credentials).await?;
+        let requester = Requester {
+            principal: &Principal::broker_service(SERVICE),
+            peer: (Ipv4Addr::LOCALHOST, 0).into(),
+            listener: &internal_listener(SERVICE),
+            client_id: SERVICE,
+            api: "AlterUserScramCredentials",
+        };
+        requester.audit_change(&format!("set the password of user {name:?}"));
+        Ok(())
+    }
+
     async fn attempt(&self) -> anyhow::Result<()> {
         let plan = resources::plan(&self.admin, &self.file, Mode::FirstStart).await?;
         for change in &plan.changes {
-            resources::execute(&self.admin, change).await?;
+            match change {
+                Change::SetUser { name, password, .. } => {
+                    self.create_user(name, password.as_bytes()).await?;
+                }
+                _ => resources::execute(&self.admin, change).await?,
+            }
         }
         for warning in &plan.warnings {
             warn!("resources.file: skipped {warning}");

@@ -1,10 +1,11 @@
 //! `resources.file` is applied once per cluster, also across crashes.
 
 use crate::common::members::{Member, place, until, until_seen};
-use crate::common::{Broker, LOG};
+use crate::common::{Broker, LOG, PATIENCE};
 use logd_client::{Admin, Client};
 use std::net::SocketAddr;
 use std::process::Command;
+use std::time::Instant;
 
 /// A file of resources, and the log of the brokers that use it.
 struct Fixture(tempfile::TempDir);
@@ -77,10 +78,8 @@ async fn three_brokers_finish_the_file_after_a_crash_and_never_repeat_it() {
     }
     let first = admin(brokers[0].kafka);
     let users = async || first.users().await.expect("users");
-    let is_complete = |users: &Vec<logd_client::UserListing>| {
-        users.first().is_some_and(|ann| ann.mechanisms.len() == 2)
-    };
-    until_seen("the last resource exists", users, is_complete).await;
+    let users = until_seen("the last resource exists", users, |all| !all.is_empty()).await;
+    assert_eq!(users[0].mechanisms.len(), 2);
     assert_eq!(replication_factors(&first).await, [3; TOPICS]);
     let quotas = first.quotas().await.expect("quotas");
     assert_eq!(quotas[0].produce, Some(1 << 20));
@@ -92,6 +91,25 @@ async fn three_brokers_finish_the_file_after_a_crash_and_never_repeat_it() {
     fixture.until_logged("was already applied", skipped + 1);
     assert_eq!(replication_factors(&first).await.len(), TOPICS - 1);
     assert!(!fixture.log().contains("hunter2"));
+}
+
+/// Whatever is visible can be all that remains: an applier may be stopped, and the next one leaves existing users alone.
+#[tokio::test]
+async fn no_user_ever_has_only_one_mechanism() {
+    const USERS: usize = 30;
+    let user = |n| format!("[[users]]\nname = 'u{n}'\npassword_file = 'password'\n");
+    let fixture = Fixture::new(&(0..USERS).map(user).collect::<String>());
+    let broker = Broker::start_with(&fixture.environment());
+    let (admin, begun) = (admin(broker.kafka), Instant::now());
+    loop {
+        let users = admin.users().await.expect("users");
+        assert!(users.iter().all(|u| u.mechanisms.len() == 2), "{users:?}");
+        if users.len() == USERS {
+            break;
+        }
+        assert!(begun.elapsed() < PATIENCE, "only {users:?}");
+    }
+    fixture.until_logged("set the password of user", USERS);
 }
 
 #[tokio::test]
@@ -112,6 +130,28 @@ async fn the_file_waits_for_its_feature_level_and_leaves_existing_topics() {
     broker.kill_and_restart();
     fixture.until_logged("skipped line 1: topic", 1);
     assert_eq!(replication_factors(&admin).await.len(), 3);
+}
+
+#[tokio::test]
+async fn a_change_that_is_always_refused_ends_the_retries_until_the_next_start() {
+    // One more than a cluster takes.
+    let names: Vec<String> = (0..=50_000).map(|n| format!("t{n}")).collect();
+    let fixture = Fixture::new(&format!(
+        "topics = [{{ name = 'a' }}]
+        acls = [{{ principal = 'User:a', operations = ['read'], resource = 'topic', names = {names:?} }}]"
+    ));
+    let mut environment = fixture.environment();
+    environment.push(("LOGD_AUTH__ACLS", "log".to_owned()));
+    let mut broker = Broker::start_with(&environment);
+    fixture.until_logged("resources.file is partly applied", 1);
+    assert!(fixture.log().contains("the limit of 50000 ACLs"));
+    assert_eq!(replication_factors(&admin(broker.kafka)).await.len(), 1);
+
+    let corrected = "topics = [{ name = 'a' }, { name = 'b' }]";
+    std::fs::write(fixture.path("resources.toml"), corrected).expect("a file");
+    broker.kill_and_restart();
+    fixture.until_logged("resources.file is applied", 1);
+    assert_eq!(replication_factors(&admin(broker.kafka)).await.len(), 2);
 }
 
 #[test]

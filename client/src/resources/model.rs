@@ -44,6 +44,12 @@ pub(super) struct User {
 #[derive(Clone)]
 pub struct Password(pub(super) Vec<u8>);
 
+impl Password {
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Password")

@@ -109,21 +109,30 @@ impl FirstUserList {
     pub fn credentials(&self) -> Result<Vec<UserChange>, FirstUsersError> {
         let mut changes = Vec::new();
         for (user, password) in &self.0 {
-            for mechanism in Mechanism::ALL {
-                let mut salt = vec![0; SALT_BYTES];
-                let drawn = SystemRandom::new().fill(&mut salt);
-                drawn.map_err(|_| FirstUsersError::Random)?;
-                let salted = SaltedPassword::of(mechanism, password, &salt, ITERATIONS);
-                let keys = Keys::new(mechanism, &salted, salt, ITERATIONS.get());
-                changes.push(UserChange {
-                    user: user.clone(),
-                    mechanism: mechanism.name().to_owned(),
-                    keys: Some(StoredKeys::from(&keys)),
-                });
-            }
+            changes.extend(scram_credentials(user, password)?);
         }
         Ok(changes)
     }
+}
+
+/// A user's credentials for both SCRAM mechanisms. Takes milliseconds.
+///
+/// # Errors
+/// If no salt can be drawn.
+pub fn scram_credentials(user: &str, password: &[u8]) -> Result<Vec<UserChange>, FirstUsersError> {
+    let derive = |mechanism| {
+        let mut salt = vec![0; SALT_BYTES];
+        let drawn = SystemRandom::new().fill(&mut salt);
+        drawn.map_err(|_| FirstUsersError::Random)?;
+        let salted = SaltedPassword::of(mechanism, password, &salt, ITERATIONS);
+        let keys = Keys::new(mechanism, &salted, salt, ITERATIONS.get());
+        Ok(UserChange {
+            user: user.to_owned(),
+            mechanism: mechanism.name().to_owned(),
+            keys: Some(StoredKeys::from(&keys)),
+        })
+    };
+    Mechanism::ALL.into_iter().map(derive).collect()
 }
 
 fn read_text(path: &Path) -> io::Result<String> {

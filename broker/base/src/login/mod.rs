@@ -22,7 +22,7 @@ pub use admission::Admission;
 pub use authenticator::{Authenticator, Disposition};
 pub use error::{AuthError, Rejection};
 pub use failures::Failures;
-pub use first_users::{FirstUserList, FirstUsersError};
+pub use first_users::{FirstUserList, FirstUsersError, scram_credentials};
 pub use oauth::{JwksRefresher, OAuthSetupError, TokenError, TokenVerifier};
 pub use passwords::{PasswordError, PasswordVerifier};
 pub use reply::{Attempt, Reply};
