@@ -157,10 +157,13 @@ impl Dials {
         let mut view = cluster.watch();
         loop {
             let state = view.borrow_and_update().clone();
-            keeper.hear(cluster.node_id(), &state.settings, |now| {
+            let changed = keeper.hear(cluster.node_id(), &state.settings, |now| {
                 self.turn(&now.config);
+                self.admit(&now.config, &state.users);
             });
-            self.admit(&self.services.settings.now().config, &state.users);
+            if !changed {
+                self.admit(&self.services.settings.now().config, &state.users);
+            }
             if view.changed().await.is_err() {
                 return;
             }
