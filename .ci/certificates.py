@@ -156,6 +156,11 @@ def restricted_pss_authority(case):
     case.issue("ann", sign="-sha384")
     case.start("broker.p12", ca_file="ca.crt")
     case.kcat("ann.p12")
+    case.logged("restricted to one hash")
+    settings = case.settings(cert_file="broker.p12", ca_file="ca.crt")
+    with_peers = case.run(["env", *(f"{k}={v}" for k, v in settings.items()), case.options.logd,
+                           "--seed", "127.0.0.1:1,127.0.0.1:2", "config", "check"])
+    assert with_peers.returncode != 0 and "restricted to one hash" in with_peers.stdout, with_peers.stdout
 
 
 def cluster_on_p521(case):

@@ -39,6 +39,11 @@ pub enum Rejection {
          restrictions"
     )]
     KeyAlgorithm,
+    #[error(
+        "has an RSASSA-PSS key that is restricted to one hash: issue it for a new key, as from `openssl genpkey \
+         -algorithm RSA -out KEY.new`"
+    )]
+    RestrictedPssKey,
 }
 
 impl Rejection {

@@ -4,11 +4,13 @@
 
 use super::identity::{broker_names, exact_patterns, single_label_pattern};
 use super::material::Material;
+use super::warnings::has_restricted_pss_key;
 use logd_crypto::{Rejection, provider};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::UnixTime;
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// A reason for other brokers to refuse a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -106,6 +108,9 @@ pub fn peer_defects(
         .filter_map(|(error, usage)| Some(CertificateDefect::from_error(error?, usage)))
         .collect();
     defects.dedup();
+    if X509Certificate::from_der(leaf).is_ok_and(|(_, leaf)| has_restricted_pss_key(&leaf)) {
+        defects.push(CertificateDefect::Rejected(Rejection::RestrictedPssKey));
+    }
     if let Some(host) = host
         && !material.is_valid_for(host)
     {

@@ -2,6 +2,7 @@
 
 use crate::config::start::TlsFiles;
 use logd_crypto::{Rejection, TrustStore};
+use x509_parser::oid_registry::OID_PKCS1_RSASSAPSS;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 /// Java and librdkafka accept these certificates from a broker, so they are served.
@@ -18,6 +19,8 @@ pub(super) fn of_certificate(
             .to_owned()
     } else if leaf.is_ca() {
         Rejection::MarkedAsCa.to_string()
+    } else if has_restricted_pss_key(leaf) {
+        Rejection::RestrictedPssKey.to_string()
     } else {
         return None;
     };
@@ -25,6 +28,12 @@ pub(super) fn of_certificate(
         "logctl and other strict clients will refuse the certificate in {}, which {defect}",
         files.setting("cert_file")
     ))
+}
+
+/// Such a certificate passes verification, but rustls refuses the handshake signatures of its key.
+pub(super) fn has_restricted_pss_key(leaf: &X509Certificate<'_>) -> bool {
+    let key = &leaf.public_key().algorithm;
+    key.algorithm == OID_PKCS1_RSASSAPSS && key.parameters.is_some()
 }
 
 pub(super) fn of_ca_file(
