@@ -159,7 +159,7 @@ def client_settings(node: Node, stores: Path) -> Iterator[tuple[str, Variables]]
 
 def exchange(client: Variables, topic: str) -> None:
     """Produces a record to each partition, and consumes them."""
-    producer = Producer(client)
+    producer = Producer({**client, "enable.idempotence": True})
     for partition in range(PARTITIONS):
         producer.produce(topic, str(partition), partition=partition)
     assert producer.flush(DEADLINE) == 0
@@ -178,7 +178,8 @@ def check_listener(nodes: list[Node], listener: str, client: Variables, topic: s
     until(DEADLINE, f"the brokers are {expected}", lambda: {f"{b.host}:{b.port}" for b in admin.list_topics(timeout=DEADLINE).brokers.values()} == expected)
     admin.create_topics([NewTopic(topic)])[topic].result(DEADLINE)
     exchange(client, topic)
-    metadata = admin.list_topics(topic, DEADLINE)
+    # Any broker may answer, and one that leads no partition can lag behind.
+    metadata = until(DEADLINE, f"{topic} is listed", lambda: topic in (listed := admin.list_topics(timeout=DEADLINE)).topics and listed)
     assert [len(p.replicas) for p in metadata.topics[topic].partitions.values()] == [len(nodes)] * PARTITIONS
 
     def describe(kind: str, name: str) -> Variables:

@@ -17,6 +17,9 @@ FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-backgro
          "--no-proxy-server"]
 AXE = (TOOLS / "node_modules/axe-core/axe.min.js").read_text()
 REPORT_VIOLATIONS = "document.addEventListener('securitypolicyviolation', e => console.error(`CSP: ${e.violatedDirective} ${e.blockedURI}`))"
+# A page gives each source of data 2 s, and says so if one is missing.
+INCOMPLETE = re.compile(r"Could not (load|read|plan)|(are|may be) missing|is (partly )?unknown:|Some offsets are unknown|as of .+ ago:|no answer from"
+                        r"|The scan stopped early")
 READ_TABLE = """label => {
   const table = [...document.querySelectorAll("table")].find(table => table.ariaLabel === label);
   const cells = row => [...row.cells].map(cell => cell.textContent.trim());
@@ -31,8 +34,8 @@ def number(text: str) -> int:
 
 
 class Tab:
-    def __init__(self, page: Any, root: str) -> None:
-        self.page, self.root = page, root
+    def __init__(self, page: Any, root: str, reloads: bool) -> None:
+        self.page, self.root, self.reloads = page, root, reloads
         self.errors: list[str] = []
         # Chromium says this for plain HTTP to any address but loopback.
         self.tolerated = ["The Cross-Origin-Opener-Policy header has been ignored"]
@@ -47,7 +50,7 @@ class Tab:
     def open(self, path: str, status: int = 200) -> "Tab":
         if status >= 400:
             self.tolerate_status(status)
-        response = self.page.goto(self.root + path)
+        response = self.complete(self.page.goto(self.root + path))
         assert response.status == status, f"{path} has status {response.status}: {self.page.inner_text('body')[-400:]}"
         return self
 
@@ -57,7 +60,18 @@ class Tab:
             self.tolerate_status(status)
         with self.page.expect_navigation() as navigation:
             self.page.get_by_role(role, name=name, exact=True).last.click()
-        assert navigation.value.status == status, f"{name} leads to status {navigation.value.status}: {self.text()[:600]}"
+        response = self.complete(navigation.value)
+        assert response.status == status, f"{name} leads to status {response.status}: {self.text()[:600]}"
+
+    def complete(self, response: Any) -> Any:
+        """Reloads a page while it says that it is incomplete, which a stall of a healthy broker can cause. Never repeats a POST."""
+        deadline = time.monotonic() + DEADLINE
+        while self.reloads and response.request.method == "GET" and (said := INCOMPLETE.search(self.text("body"))):
+            assert time.monotonic() < deadline, f"{self.page.url} stays incomplete: {said.string[said.start():][:400]}"
+            self.tolerate_status(503)
+            self.page.wait_for_timeout(200)
+            response = self.page.reload()
+        return response
 
     def submit(self, button: str, status: int = 200, **fields: str) -> None:
         for name, value in fields.items():
@@ -123,13 +137,13 @@ class Chromium:
         self.browser = browser
 
     @contextlib.contextmanager
-    def tab(self, root: str, user: str | None = None) -> Iterator[Tab]:
-        """With cookies and a cache of its own."""
+    def tab(self, root: str, user: str | None = None, reloads: bool = False) -> Iterator[Tab]:
+        """With cookies and a cache of its own. `reloads`: see Tab.complete."""
         context = self.browser.new_context(viewport={"width": 1360, "height": 900}, reduced_motion="reduce")
         try:
             context.set_default_timeout(DEADLINE * 1000)
             context.add_init_script(REPORT_VIOLATIONS)
-            tab = Tab(context.new_page(), root)
+            tab = Tab(context.new_page(), root, reloads)
             yield tab.sign_in(user) if user else tab
             tab.check()
         finally:

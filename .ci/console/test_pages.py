@@ -36,7 +36,7 @@ class Setup:
 
     def tab(self, user="operator"):
         """The operator of a secured cluster may do as much as anybody on an open one."""
-        return self.browser.tab(self.cluster.console(), user if self.cluster.tls else None)
+        return self.browser.tab(self.cluster.console(), user if self.cluster.tls else None, reloads=True)
 
 
 def positions(rows):
@@ -79,7 +79,8 @@ def anonymous_visitors_get_only_the_login_page(setup):
         tab.submit("Sign in", 403, user="operator", password="wrong")
         tab.submit("Sign in", user="operator", password="correct horse battery")
         assert tab.text("h1") == "billing"
-        tab.click("Sign out", "button")
+        # From a page that does not poll: a poll during the redirects would get status 401.
+        tab.open("/create-topic").click("Sign out", "button")
         assert tab.open("/topics").text("h1") == "Sign in"
 
 
@@ -195,6 +196,7 @@ def odd_records_stay_text(setup):
 
 def a_produced_record_arrives_in_the_live_tail(setup):
     with setup.tab() as tab, setup.tab() as tail:
+        tail.tolerate_status(503)  # of a poll that times out; the next one continues
         tail.open("/topics/scratch/records").shows("No records yet")
         tab.open("/topics/scratch/produce").submit("Produce", 400, key=MARKUP, value="one\ntwo", headers="nameless")
         tab.submit("Produce", headers="a=b=c")
@@ -352,7 +354,7 @@ def the_console_works_behind_a_proxy_with_a_path_prefix(setup):
         tab.click("proxied")
         cluster.logctl("produce", "proxied", given="from logctl\n")
         tab.shows("from logctl")
-        tab.click("Sign out", "button")
+        tab.open("/create-topic").click("Sign out", "button")
         assert tab.page.url.startswith(f"{root}/login")
 
 

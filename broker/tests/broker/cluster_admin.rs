@@ -63,6 +63,8 @@ async fn a_topic_grows_over_the_brokers_and_its_new_partitions_outlive_any_one()
         topics: vec![topic],
         timeout_ms: 30_000
     });
+    let look = || members[2].describe("grown");
+    until_seen("it knows the topic", look, |all| all.len() == 1).await;
     let grown = ask(&mut connect(&members[2]).await, &request, 3).await;
     assert_eq!(grown.results[0].error_code, 0, "{grown:?}");
     let partitions = members[2].describe("grown").await;

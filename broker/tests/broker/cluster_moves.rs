@@ -48,6 +48,10 @@ async fn one_broker_grows_into_three_while_a_producer_runs() {
         |(voters, _)| *voters == [1, 2, 3],
     )
     .await;
+    for member in [&two, &three] {
+        let are_led = |all: &Vec<PartitionView>| all.iter().filter(|p| p.leader == 1).count() == 3;
+        until_seen("it knows the leaders", || member.describe("grow"), are_led).await;
+    }
     // Any broker takes it.
     assert_eq!(two.reassign("grow", 0, Some(&[1, 2, 3])).await, 0);
     assert_eq!(three.reassign("grow", 1, Some(&[2, 3, 1])).await, 0);

@@ -222,7 +222,7 @@ fn quotas_on_requests_mutations_and_connections_are_set_listed_and_enforced() {
     }
 
     broker.admin("topic create first");
-    let refused = broker.run(ADMIN, "topic create second --timeout 3s");
+    let refused = broker.run(ADMIN, "topic create second --timeout 10s");
     refused.code(1).says("controller_mutation_rate");
     let replaced = broker.run(ADMIN, "quota set --of-user CN=admin --produce 1000");
     replaced.code(0).says("removed the --mutation-rate limit");

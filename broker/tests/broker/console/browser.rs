@@ -67,8 +67,14 @@ impl Browser {
 
     /// Loads a form's page, and submits the form to the same path.
     pub async fn submit(&self, path: &str, fields: &str) -> Page {
-        let form = format!("csrf={}&{fields}", self.get(path).await.csrf_token());
+        let form = format!("csrf={}&{fields}", self.csrf_token(path).await);
         self.post(path, &form).await
+    }
+
+    /// The token of the form at `path`. On a busy machine a page can time out with status 503.
+    pub async fn csrf_token(&self, path: &str) -> String {
+        let page = until_seen("a form", || self.get(path), |page| page.status != 503).await;
+        page.csrf_token().to_owned()
     }
 
     /// The same browser after a login.

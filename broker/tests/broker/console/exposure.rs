@@ -112,7 +112,7 @@ async fn other_sites_can_neither_read_nor_change_anything() {
     assert_eq!(image.get("/console/").await.status, 403);
 
     let path = "/console/topics/orders/produce";
-    let form = format!("csrf={}&value=x", browser.get(path).await.csrf_token());
+    let form = format!("csrf={}&value=x", browser.csrf_token(path).await);
     let other_port = browser.with("Origin", "http://127.0.0.1:1");
     for (sender, form) in [
         (&browser, "value=x"),

@@ -2,7 +2,7 @@
 
 use super::browser::Browser;
 use crate::common::Broker;
-use crate::common::members::until;
+use crate::common::members::{until, until_seen};
 use crate::common::pki::{ADMIN, Pki, tls};
 use crate::secure_cluster::client;
 use logd_client::coordination::{NewNode, Session};
@@ -115,7 +115,12 @@ async fn pages_obey_acls_and_the_audit_log_names_the_console() {
     let (brokers, node) = ("/console/brokers", "/console/tree?path=/app");
     let port = format!(":{}", broker.kafka.port());
     assert_eq!(produce().await.status, 403);
-    assert!(!shows(brokers, &port).await && !shows(node, "node-data").await);
+    // A page that times out has not been denied.
+    let is_denied = async || {
+        assert!(!shows(brokers, &port).await && !shows(node, "node-data").await);
+        shows(node, "permission").await
+    };
+    until_seen("the tree's denial", is_denied, |is| *is).await;
     ann.get("/console/security/keys").await;
     for denied in ["Write", "ListAccessKeys", "tree:/app"] {
         until_audited(&pki, &["not allowed", "User:ann", denied]);
@@ -125,7 +130,8 @@ async fn pages_obey_acls_and_the_audit_log_names_the_console() {
     allow(Operation::Describe, ResourceKind::Cluster, "").await;
     allow(Operation::Read, ResourceKind::Topic, "tree:/app").await;
     assert_eq!(produce().await.status, 303);
-    assert!(shows(brokers, &port).await && shows(node, "node-data").await);
+    let both = async || shows(brokers, &port).await && shows(node, "node-data").await;
+    until_seen("both pages", both, |are_shown| *are_shown).await;
 }
 
 #[tokio::test]

@@ -63,6 +63,9 @@ impl Ensemble {
             member.wait();
             Client::connect(*port).await;
         }
+        for member in &members {
+            member.until_formed().await;
+        }
         // Otherwise the return to the preferred leader would disconnect a test's clients.
         let in_sync = async || members[0].describe("__tree").await;
         until_seen("the tree's replicas", in_sync, |tree| {
