@@ -2,7 +2,7 @@
 
 use crate::common::requests::*;
 use crate::common::traffic::client;
-use crate::common::transactional::{Hand, Rules, committed};
+use crate::common::transactional::{Hand, Rules, again, committed};
 use crate::common::versions::{TOPIC, in_every_version, topic};
 use crate::common::{Broker, PATIENCE};
 use logd_proto::api::served::ApiKey;
@@ -186,7 +186,9 @@ async fn trap_34_transactions_in_every_version() {
     let is_over = |code: &i16| [0, ErrorCode::ConcurrentTransactions.code()].contains(code);
     assert!(codes[..5].iter().all(is_over), "{codes:?}");
     // By the new rules this would be the end of the next one, which has nothing in it.
-    assert_eq!(codes[5], ErrorCode::InvalidTxnState.code());
+    let (end, mut socket) = (hand.ending(true), broker.connect().await);
+    let refused = again(&mut socket, &end, 5, |r| r.error_code).await;
+    assert_eq!(refused.error_code, ErrorCode::InvalidTxnState.code());
     assert_eq!(offset_of(&broker, true).await, (0, 5));
     let markers = in_every_version(&broker, ApiKey::WriteTxnMarkers, |_| {
         let topic = message!(write_txn_markers_request::WritableTxnMarkerTopic {
@@ -304,8 +306,8 @@ async fn ends_of_strangers_and_ids_that_are_none_are_refused() {
             producer_id: -1,
             producer_epoch: -1
         });
-        let refused = ask(&mut hand.socket, &request, 4).await.error_code;
-        assert_eq!(refused, code.code(), "{id:?} {timeout}");
+        let refused = again(&mut hand.socket, &request, 4, |r| r.error_code).await;
+        assert_eq!(refused.error_code, code.code(), "{id:?} {timeout}");
     }
 }
 

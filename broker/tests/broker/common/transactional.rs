@@ -158,7 +158,7 @@ impl Hand {
 }
 
 /// Asks until the last transaction is over, as clients do.
-async fn again<R: RequestResponsePair>(
+pub async fn again<R: RequestResponsePair>(
     socket: &mut TcpStream,
     request: &R,
     version: i16,
