@@ -12,6 +12,7 @@
 //! | 8 | the ZooKeeper tree: its internal topic, and the relay of its clients between brokers |
 //! | 9 | failover with two replicas; witnesses; gossip of load; the object store and its access keys |
 //! | 10 | quotas on request time, connection rate and partition mutations; client connections relayed between brokers; first users; PLAIN and OAUTHBEARER in dynamic configuration; `resources.file` |
+//! | 11 | CIDR hosts in ACLs |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
@@ -24,7 +25,7 @@ use std::fmt;
 pub struct FeatureLevel(u32);
 
 /// What this build understands: the last line of the table above.
-pub const BUILD: FeatureLevel = FeatureLevel(10);
+pub const BUILD: FeatureLevel = FeatureLevel(11);
 
 impl FeatureLevel {
     /// Builds below it cannot open data directories of format 2.
@@ -62,6 +63,9 @@ impl FeatureLevel {
 
     /// Builds below it cannot record that `resources.file` was applied.
     pub const DECLARED_RESOURCES: Self = Self(10);
+
+    /// Builds below it compare an ACL's host as text, so they would not apply a CIDR range.
+    pub const CIDR_HOSTS: Self = Self(11);
 
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);
