@@ -55,6 +55,10 @@ pub async fn answer(
                 let may_create = request.allow_auto_topic_creation;
                 match one(&services, &context, named, may_create, &away) {
                     Found::Answer(topic) => topics.push(topic),
+                    Found::Missing(name) if services.reservation(&name).await.is_some() => {
+                        let code = ErrorCode::UnknownTopicOrPartition;
+                        topics.push(failed(Some(name), Uuid::ZERO, code));
+                    }
                     Found::Missing(name) => missing.push(name),
                 }
             }
@@ -186,7 +190,7 @@ fn one(
         return Found::Answer(describe(services, topic, away));
     }
     let auto_create = allow_create && services.settings.now().config.topics.auto_create;
-    if !auto_create || services.is_reserved(&name) {
+    if !auto_create {
         let code = if is_legal(&name) {
             ErrorCode::UnknownTopicOrPartition
         } else {

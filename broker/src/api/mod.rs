@@ -34,6 +34,7 @@ mod quotas;
 mod reassign;
 mod repacking;
 mod request_time;
+mod service_ports;
 mod throttle;
 mod topic_partitions;
 mod topics;

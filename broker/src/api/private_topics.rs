@@ -32,18 +32,6 @@ impl Services {
         view.topic(name).is_some_and(|topic| self.is_private(topic))
     }
 
-    /// Whether a service that creates a private topic of this name is enabled at this broker.
-    pub(super) fn is_reserved(&self, name: &str) -> bool {
-        match self
-            .coordinators
-            .spec_of(name)
-            .map(|spec| spec.client_access)
-        {
-            Some(ClientAccess::Private { is_enabled }) => is_enabled(&self.settings.now().config),
-            _ => false,
-        }
-    }
-
     /// Only super users fetch a private topic, even without ACLs: the service's own permissions apply there too.
     pub(super) fn may_fetch(&self, context: &Context, topic: &Topic) -> bool {
         let resource = Resource::topic(&topic.name);
@@ -53,8 +41,7 @@ impl Services {
                 .authorize_super_user(context.requester(), Operation::Read, resource)
     }
 
-    /// Deleting a private topic erases its service's state, even while another broker runs the service. So it needs a
-    /// super user, also without ACLs.
+    /// Deleting a private topic erases its service's state, so it needs a super user, also without ACLs.
     pub(super) fn may_delete_private(&self, context: &Context, topic: &Topic) -> bool {
         let resource = Resource::topic(&topic.name);
         self.authorizer

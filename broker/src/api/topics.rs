@@ -1,6 +1,6 @@
 //! CreateTopics and DeleteTopics.
 
-use super::permission::Question;
+use super::service_ports::Reservation;
 use super::throttle::MutationQuota;
 use super::{Context, Services, configs, errors};
 use crate::access::{Kind, Operation, Resource};
@@ -14,6 +14,7 @@ use logd_proto::messages::{
     CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,10 +35,14 @@ pub async fn create(
     let deadline = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let creatable = services.question(&context, Operation::Create, Kind::Topic);
     let mut creatable = creatable.or_with_cluster(Operation::Create);
-    let names = request.topics.iter().map(|t| t.name.clone());
-    let names: Vec<_> = names
-        .map(|n| (check_creatable(&services, &mut creatable, &n), n))
-        .collect();
+    let (mut names, mut reserved) = (Vec::new(), HashMap::new());
+    for name in request.topics.iter().map(|t| t.name.clone()) {
+        let allowed = match creatable.check(&name) {
+            Ok(()) => check_unreserved(&services, &mut reserved, &name).await,
+            Err(code) => Err((code, "you may not create this topic".into())),
+        };
+        names.push((allowed, name));
+    }
     let allowed = request.topics.into_iter().zip(&names);
     let allowed = allowed.filter(|(_, (allowed, _))| allowed.is_ok());
     let wanted = allowed
@@ -52,7 +57,7 @@ pub async fn create(
     let defaults = services.settings.now().topics.clone();
     let topics = names.into_iter().filter_map(|(allowed, name)| {
         if let Err((code, why)) = allowed {
-            return Some(not_created(name, code, why.into()));
+            return Some(not_created(name, code, why));
         }
         let topic = Resource::topic(&name);
         let shows = services.may_see(&context, Operation::DescribeConfigs, topic);
@@ -69,22 +74,26 @@ pub async fn create(
     })
 }
 
-fn check_creatable(
+/// `reserved` holds the request's results so far, so that the other brokers are asked once for a repeated name.
+async fn check_unreserved(
     services: &Services,
-    creatable: &mut Question<'_>,
-    name: &str,
-) -> Result<(), (ErrorCode, &'static str)> {
-    let allowed = creatable.check(name);
-    allowed.map_err(|code| (code, "you may not create this topic"))?;
-    if !services.is_reserved(name) {
+    reserved: &mut HashMap<StrBytes, Option<Reservation>>,
+    name: &StrBytes,
+) -> Result<(), (ErrorCode, String)> {
+    let reservation = match reserved.get(name) {
+        Some(known) => *known,
+        None => services.reservation(name).await,
+    };
+    reserved.insert(name.clone(), reservation);
+    let Some(reservation) = reservation else {
         return Ok(());
-    }
+    };
     Err(match services.cluster.view().topic(name) {
-        Some(_) => (ErrorCode::TopicAlreadyExists, "the topic already exists"),
-        None => (
-            ErrorCode::InvalidTopic,
-            "the name is reserved for a service, which creates the topic itself",
+        Some(_) => (
+            ErrorCode::TopicAlreadyExists,
+            "the topic already exists".into(),
         ),
+        None => (reservation.code(), reservation.to_string()),
     })
 }
 
@@ -177,7 +186,14 @@ async fn delete_one(
     quota: &MutationQuota<'_>,
     wanted: DeleteTopicState,
 ) -> DeletableTopicResult {
-    let topic = match find_deletable(services, context, &wanted) {
+    let found = match find_deletable(services, context, &wanted) {
+        Ok(topic) if services.is_private(&topic) => {
+            let checked = check_private_deletable(services, context, &topic).await;
+            checked.map(|()| topic)
+        }
+        found => found.map_err(|(code, why)| (code, why.to_owned())),
+    };
+    let topic = match found {
         Ok(topic) => topic,
         Err((code, why)) => {
             return message!(DeletableTopicResult {
@@ -263,16 +279,20 @@ fn find_deletable(
         return Err((ErrorCode::TopicAuthorizationFailed, why));
     }
     let unknown = (ErrorCode::UnknownTopicOrPartition, "there is no such topic");
-    let topic = found.ok_or(unknown)?;
-    if services.is_private(topic) {
-        if services.is_reserved(&topic.name) {
-            let why = "the topic holds the state of a running service: turn the service off on all brokers first";
-            return Err((ErrorCode::InvalidTopic, why));
-        }
-        if !services.may_delete_private(context, topic) {
-            let why = "the topic holds the state of a service: only super users (`auth.super_users`) can delete it";
-            return Err((ErrorCode::TopicAuthorizationFailed, why));
-        }
+    found.cloned().ok_or(unknown)
+}
+
+async fn check_private_deletable(
+    services: &Services,
+    context: &Context,
+    topic: &Topic,
+) -> Result<(), (ErrorCode, String)> {
+    if let Some(reservation) = services.reservation(&topic.name).await {
+        return Err((reservation.code(), reservation.to_string()));
     }
-    Ok(topic.clone())
+    if !services.may_delete_private(context, topic) {
+        let why = "the topic holds the state of a service: only super users (`auth.super_users`) can delete it";
+        return Err((ErrorCode::TopicAuthorizationFailed, why.into()));
+    }
+    Ok(())
 }

@@ -37,10 +37,8 @@ pub enum ClientAccess {
     /// As with Kafka's internal topics, ACLs decide who creates, fetches, configures and deletes it.
     Readable,
     /// Only the service creates it, its essential settings are fixed, and only super users fetch it.
-    Private {
-        /// While the service is enabled, clients can neither delete the topic nor create an ordinary one of its name.
-        is_enabled: fn(&Config) -> bool,
-    },
+    /// `api/service_ports.rs` reserves its name while any broker runs the service.
+    Private,
 }
 
 #[derive(Clone, Copy, Debug)]

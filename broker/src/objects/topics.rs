@@ -22,9 +22,7 @@ pub(super) const INDEX: ServiceSpec = ServiceSpec {
     topic: INDEX_TOPIC,
     partitions: |_| 4,
     feature_level: FeatureLevel::OBJECTS,
-    client_access: ClientAccess::Private {
-        is_enabled: |config| config.s3.listener.is_some(),
-    },
+    client_access: ClientAccess::Private,
     on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     on_refused_write: RefusalPolicy::FailAllPending,
     backlog_max: 4096,

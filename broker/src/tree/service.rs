@@ -23,9 +23,7 @@ pub const SPEC: ServiceSpec = ServiceSpec {
     topic: TOPIC,
     partitions: |_| 1,
     feature_level: FeatureLevel::TREE,
-    client_access: ClientAccess::Private {
-        is_enabled: |config| config.zookeeper.listener.is_some(),
-    },
+    client_access: ClientAccess::Private,
     on_corrupt_record: CorruptionPolicy::RefuseToLoad,
     // The shard hands over one write at a time, and rolls back the others itself.
     on_refused_write: RefusalPolicy::FailBatch,

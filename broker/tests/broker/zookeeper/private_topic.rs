@@ -3,7 +3,7 @@
 use super::client::{Client, Socket};
 use super::secured::SecuredEnsemble;
 use super::{LISTEN, broker};
-use crate::common::members::until_seen;
+use crate::common::members::{Member, place, until_seen};
 use crate::common::pki::ADMIN;
 use crate::common::requests::*;
 use crate::common::{Broker, free_port};
@@ -36,8 +36,12 @@ async fn fetch_codes(socket: &mut impl Socket) -> [i16; 2] {
 }
 
 async fn create_code(socket: &mut impl Socket) -> i16 {
+    create_named(socket, TREE).await
+}
+
+async fn create_named(socket: &mut impl Socket, name: &str) -> i16 {
     let topic = message!(create_topics_request::CreatableTopic {
-        name: TREE.into(),
+        name: name.into(),
         num_partitions: 2,
         replication_factor: 1
     });
@@ -81,17 +85,73 @@ async fn only_super_users_fetch_or_delete_it_also_after_the_service_is_turned_of
         "the service is running"
     );
 
-    let member = &mut ensemble.members[relay];
-    member.kill();
-    member.set(&[(LISTEN, "")]);
-    member.restart();
+    let turn_off = |member: &mut Member| {
+        member.set(&[(LISTEN, "")]);
+        member.restart();
+    };
+    ensemble.members[relay].kill();
+    turn_off(&mut ensemble.members[relay]);
     let (mut admin, mut ann) = (
         ensemble.kafka(relay, ADMIN).await,
         ensemble.kafka(relay, "ann").await,
     );
+    let refused = async || delete_code(&mut admin).await;
+    until_seen("the other brokers' ports", refused, |code| {
+        assert_ne!(*code, 0, "the other brokers run the service");
+        *code == INVALID_TOPIC
+    })
+    .await;
+
+    let last = 3 - leader - relay;
+    ensemble.members[leader].kill();
+    turn_off(&mut ensemble.members[leader]);
+    ensemble.members[last].kill();
+    assert_eq!(
+        delete_code(&mut admin).await,
+        ErrorCode::BrokerNotAvailable.code(),
+        "a broker that is down may still run the service"
+    );
+    turn_off(&mut ensemble.members[last]);
     assert_eq!(fetch_codes(&mut ann).await, [DENIED; 2]);
-    assert_eq!(delete_code(&mut ann).await, DENIED);
-    assert_eq!(delete_code(&mut admin).await, 0);
+    let refused = async || delete_code(&mut ann).await;
+    until_seen("the denial", refused, |code| *code == DENIED).await;
+    let deleted = async || delete_code(&mut admin).await;
+    until_seen("the deletion", deleted, |code| *code == 0).await;
+}
+
+#[tokio::test]
+async fn a_broker_without_the_ports_reserves_the_names_of_another_brokers_services() {
+    let (places, s3, zookeeper) = ([place(), place()], free_port(), free_port());
+    let seeds = format!("{},{}", places[0][2], places[1][2]);
+    let mut ports = vec![(LISTEN, zookeeper.to_string())];
+    let mut names = vec![TREE];
+    let key_file = tempfile::NamedTempFile::new().expect("a file");
+    if cfg!(feature = "s3") {
+        std::fs::write(&key_file, "a secret of at least thirty-two bytes").expect("written");
+        ports.push(("LOGD_S3__KEY_FILE", key_file.path().display().to_string()));
+        ports.push(("LOGD_S3__LISTEN", s3.to_string()));
+        names.extend(["__object_index", "__object_data"]);
+    }
+    let members = [
+        Member::begin_set(places[0], &seeds, "", &ports),
+        Member::begin_with(places[1], &seeds, ""),
+    ];
+    members.iter().for_each(Member::wait);
+    let both = async || members[1].brokers().await.len();
+    until_seen("both brokers", both, |count| *count == 2).await;
+    let socket = &mut members[1].connect().await;
+    for name in names {
+        let refused = async || create_named(socket, name).await;
+        until_seen(name, refused, |code| {
+            assert_ne!(*code, 0, "{name} is reserved");
+            *code == INVALID_TOPIC
+        })
+        .await;
+    }
+    assert_eq!(
+        describe(socket).await.error_code,
+        ErrorCode::UnknownTopicOrPartition.code()
+    );
 }
 
 #[tokio::test]
