@@ -258,7 +258,31 @@ impl Reader<'_> {
         results.collect::<Result<_, _>>().map(Reply::Multi)
     }
 
-    fn restore_watches(&self, lists: WatchLists) -> WatchAction {
+    /// Drops the paths that `exists` would refuse. Only the first of them is audited: a request can name thousands.
+    fn retain_authorized(&self, lists: &mut WatchLists) {
+        let (authorizer, mut is_audited) = (&self.credentials.identity.authorizer, false);
+        let mut is_authorized = |path: &String| {
+            path == CONFIG_PATH
+                || authorizer.can_see(path)
+                || match std::mem::replace(&mut is_audited, true) {
+                    true => authorizer.permits(PathOperation::Read, path),
+                    false => authorizer.allows(PathOperation::Read, path),
+                }
+        };
+        for paths in [
+            &mut lists.data,
+            &mut lists.exists,
+            &mut lists.children,
+            &mut lists.persistent,
+            &mut lists.persistent_recursive,
+        ] {
+            paths.retain(&mut is_authorized);
+        }
+    }
+
+    /// The request succeeds without the unauthorized watches: clients ignore its error, and need their other watches.
+    fn restore_watches(&self, mut lists: WatchLists) -> WatchAction {
+        self.retain_authorized(&mut lists);
         let since = lists.relative_zxid;
         let (mut missed, mut watches) = (Vec::new(), Vec::new());
         let one_time = [

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use logd_proto::zookeeper::{ConnectRequest, ConnectResponse, PASSWORD_BYTES};
 use ring::digest::{SHA256, digest};
 
-/// Further sessions are refused. They outlive their connections, so connection limits do not bound them.
-const SESSIONS_MAX: usize = 250_000;
+/// Users without a grant get a session only below this part of `max_sessions`. The rest is reserved for the others.
+const UNGRANTED_SESSIONS_DIVISOR: usize = 5;
 
 /// The time from the handshake to the password, unless the session timeout is shorter.
 const LOGIN_TIMEOUT_MS: Millis = 10_000;
@@ -89,10 +89,15 @@ impl TreeShard {
             read_only: request.read_only.map(|_| false),
         };
         let new_session = match request.session_id {
-            0 if self.leader.is_recovering || self.store.sessions().len() >= SESSIONS_MAX => return,
+            0 if self.leader.is_recovering || !self.admits_session(None) => return,
             0 => Some(self.draw_session(request.timeout_ms, &mut response)),
             _ => None,
         };
+        // An anonymous client that is refused a session can still get one by logging in.
+        let identity = identity.filter(|i| new_session.is_none() || self.admits_session(Some(i)));
+        if identity.is_none() && !may_log_in {
+            return;
+        }
         let stored = self.store.session(response.session_id);
         let stored = stored.filter(|session| session.password_hash == hash(&response.password));
         let is_ending =
@@ -154,6 +159,15 @@ impl TreeShard {
                 self.respond(handshake(response));
             }
         }
+    }
+
+    /// Whether there is room for a new session of `identity`, or for one of any user.
+    fn admits_session(&self, identity: Option<&Identity>) -> bool {
+        let (sessions, max) = (self.store.sessions().len(), self.limits.max_sessions);
+        // Every grant reveals the root.
+        let has_grant = |identity: &Identity| identity.authorizer.can_see("/");
+        sessions < max / UNGRANTED_SESSIONS_DIVISOR
+            || sessions < max && identity.is_none_or(has_grant)
     }
 
     /// A session without a principal yet. Its id and password go into `response`.
@@ -226,7 +240,10 @@ impl TreeShard {
         match &connection.state {
             ConnectionState::AwaitingLogin {
                 new_session: Some(_),
-            } => self.attach(identity, false, accepted),
+            } => match self.admits_session(Some(&identity)) {
+                true => self.attach(identity, false, accepted),
+                false => self.disconnect(id),
+            },
             // The next handshake reports the expiry.
             _ if stored.is_none() => self.disconnect(id),
             ConnectionState::AwaitingLogin { .. } if is_owner => {

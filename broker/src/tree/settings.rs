@@ -8,6 +8,8 @@ use std::sync::Arc;
 pub struct Limits {
     pub min_session_timeout_ms: i32,
     pub max_session_timeout_ms: i32,
+    /// Sessions outlive their connections, so connection limits do not bound them.
+    pub max_sessions: usize,
     /// The estimated memory of all nodes. Writes that would add to it beyond this are refused.
     pub max_tree_bytes: u64,
     /// The estimated memory of all watches.
@@ -23,6 +25,7 @@ impl Default for Limits {
         Self {
             min_session_timeout_ms: 4_000,
             max_session_timeout_ms: 40_000,
+            max_sessions: 250_000,
             max_tree_bytes: 1 << 30,
             max_watch_bytes: 256 << 20,
             max_unread_bytes: 256 << 20,

@@ -47,6 +47,7 @@ pub fn tree_limits(config: &Config) -> tree::Limits {
         max_watch_bytes: z.max_watch_bytes as u64,
         max_unread_bytes: config.limits.unread_bytes,
         container_check_interval_ms: z.container_check_interval_ms,
+        ..tree::Limits::default()
     }
 }
 

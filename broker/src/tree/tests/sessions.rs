@@ -218,3 +218,27 @@ fn a_client_that_cannot_log_in_again_loses_its_session() {
     tree.expire_after(TIMEOUT_MS / 2);
     assert!(!tree.has("/lock"));
 }
+
+#[test]
+fn users_without_a_grant_cannot_use_up_the_sessions() {
+    let mut tree = Harness::new();
+    tree.limits.lock().max_sessions = 10;
+    let guest = Identity::unauthenticated;
+    let first = tree.connect_as(None, Login::Done(guest()));
+    assert!(!tree.connect_as(None, Login::Done(guest())).is_closed);
+    assert!(tree.connect_as(None, Login::Done(guest())).is_closed);
+    assert!(
+        !tree
+            .connect_as(Some(&first), Login::Done(guest()))
+            .is_closed
+    );
+    let late = &mut tree.connect_as(None, Login::Required);
+    assert!(tree.log_in(late, guest()).is_empty() && late.is_closed);
+
+    let anonymous = &mut tree.connect_as(None, Login::Optional(guest()));
+    assert_eq!(tree.shard.store.sessions().len(), 2);
+    tree.log_in(anonymous, user("ann"));
+    tree.call(anonymous, create("/a")).unwrap();
+    let admitted = (0..10).filter(|_| !tree.connect().is_closed).count();
+    assert_eq!(admitted, 7);
+}

@@ -2,6 +2,7 @@
 
 use super::harness::*;
 use crate::tree::pipeline::NOTIFICATION_BYTES_MAX;
+use crate::tree::{Identity, Login};
 use logd_proto::zookeeper::{EventType as E, *};
 
 #[test]
@@ -182,4 +183,24 @@ fn a_closed_connections_watches_go_in_slices_and_make_way_for_its_successor() {
     tree.call(second, Request::CloseSession).unwrap();
     (0..3).for_each(|_| tree.pass(1));
     assert_eq!(tree.shard.leader.watches.memory(), 0);
+}
+
+#[test]
+fn set_watches_keeps_only_what_the_client_may_watch() {
+    let mut tree = Harness::new();
+    let guest = Login::Done(Identity::unauthenticated());
+    let guest = &mut tree.connect_as(None, guest);
+    let paths = |name: &str| vec![format!("/{name}"), "/zookeeper/config".to_owned()];
+    let restore = Request::SetWatches(WatchLists {
+        relative_zxid: i64::MAX,
+        data: paths("a"),
+        exists: paths("b"),
+        children: paths("c"),
+        persistent: paths("d"),
+        persistent_recursive: paths("e"),
+        ..WatchLists::default()
+    });
+    tree.call(guest, restore).unwrap();
+    let watched = tree.shard.leader.watches.iter().map(|(path, _)| path);
+    assert_eq!(Vec::from_iter(watched), ["/zookeeper/config"]);
 }
