@@ -72,6 +72,7 @@ impl TreeShard {
                 sent: connection.sent,
                 queued: connection.queued_steps as u64,
                 watches: self.leader.watches.count_of(*id) as u64,
+                activity: connection.activity,
             });
         let admitted =
             reports.take_while(|report| budget.admits(report.principal.as_deref().unwrap_or("")));

@@ -35,6 +35,8 @@ mod tests;
 pub use acl::digest_id;
 pub use channel::{ConnectionClosed, RequestSender, ResponseReceiver};
 pub use client::{Client, Identity, Login, PathAuthorizer, PathOperation, Unrestricted};
-pub use report::{ConnectionReport, Report, ReportKind, SessionReport, TreeStats, WatchReport};
+pub use report::{
+    ConnectionActivity, ConnectionReport, Report, ReportKind, SessionReport, TreeStats, WatchReport,
+};
 pub use service::{Leader, SPEC, TOPIC, TreeService};
 pub use settings::{Limits, TreeSettings};

@@ -104,6 +104,7 @@ impl TreeShard {
             let is_accepted = connection.credentials.add(scheme, credentials);
             return self.respond(Delivery::auth(id, xid, is_accepted));
         }
+        connection.activity.on_request(xid, opcode, self.now);
         let session = connection.session;
         let credentials = &connection.credentials;
         match (&connection.state, opcode) {
@@ -381,6 +382,9 @@ impl TreeShard {
             }
             Response::Reply { xid, outcome } => {
                 let zxid = self.queue.committed();
+                connection
+                    .activity
+                    .on_reply(xid, zxid, self.now, self.wall_time);
                 let header = ReplyHeader {
                     xid,
                     zxid,

@@ -79,6 +79,54 @@ pub struct ConnectionReport {
     /// Requests that wait for a commit.
     pub queued: u64,
     pub watches: u64,
+    pub activity: ConnectionActivity,
+}
+
+/// A connection's latest request and reply, and its latencies at the leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ConnectionActivity {
+    /// `None` before the first request.
+    pub last_opcode: Option<i32>,
+    /// The last xid that the client chose; the negative ones are fixed.
+    pub last_xid: i32,
+    pub last_zxid: i64,
+    /// Milliseconds since the Unix epoch.
+    pub last_response: Millis,
+    pub last_latency_ms: Millis,
+    pub min_latency_ms: Millis,
+    pub max_latency_ms: Millis,
+    total_latency_ms: Millis,
+    samples: i64,
+    /// The xid and start of the request that is being timed: one at a time.
+    timed: Option<(i32, Millis)>,
+}
+
+impl ConnectionActivity {
+    pub(super) fn on_request(&mut self, xid: i32, opcode: i32, now: Millis) {
+        self.last_opcode = Some(opcode);
+        self.timed.get_or_insert((xid, now));
+    }
+
+    pub(super) fn on_reply(&mut self, xid: i32, zxid: i64, now: Millis, wall_time: Millis) {
+        (self.last_zxid, self.last_response) = (zxid, wall_time);
+        if xid >= 0 {
+            self.last_xid = xid;
+        }
+        if let Some((_, start)) = self.timed.take_if(|(timed, _)| *timed == xid) {
+            let latency = now - start;
+            if self.samples == 0 || latency < self.min_latency_ms {
+                self.min_latency_ms = latency;
+            }
+            self.max_latency_ms = self.max_latency_ms.max(latency);
+            self.last_latency_ms = latency;
+            self.total_latency_ms += latency;
+            self.samples += 1;
+        }
+    }
+
+    pub fn mean_latency_ms(&self) -> Millis {
+        self.total_latency_ms / self.samples.max(1)
+    }
 }
 
 #[derive(Clone, Debug)]

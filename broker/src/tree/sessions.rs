@@ -135,6 +135,7 @@ impl TreeShard {
             established: self.wall_time,
             received: 1,
             sent: 0,
+            activity: Default::default(),
         };
         self.leader.connections.insert(id, connection);
         let handshake = |response| Delivery {

@@ -5,7 +5,7 @@ use super::commit_queue::{Command, CommitQueue};
 use super::message::{ConnectionId, Input};
 use super::node::{Session, SessionId};
 use super::outbox::{Outbox, UnreadBytes};
-use super::report::TreeStats;
+use super::report::{ConnectionActivity, TreeStats};
 use super::settings::{Limits, TreeSettings};
 use super::store::Store;
 use super::watches::Watches;
@@ -112,6 +112,7 @@ pub(super) struct Connection {
     pub established: Millis,
     pub received: u64,
     pub sent: u64,
+    pub activity: ConnectionActivity,
 }
 
 impl Connection {

@@ -1,14 +1,18 @@
 //! The four-letter commands, in the formats of ZooKeeper 3.9. Pure.
 //!
 //! As in ZooKeeper, connections and traffic are those of the broker that was asked. The lists of watches and sessions
-//! cover the cluster. Fields that logd does not have are left out.
+//! cover the cluster. Fields that logd does not have are left out, unless parsers require them.
 
 use crate::tree::{ConnectionReport, Limits, Report, ReportKind, TreeStats};
+use logd_proto::zookeeper::opcode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
 /// Clients choose features by the leading numbers.
 const VERSION: &str = concat!("3.9.6-logd-", env!("CARGO_PKG_VERSION"));
+
+/// Parsers of `srvr` require a date in this format. Builds are reproducible, so they record none.
+const BUILD_DATE: &str = "01/01/1970 00:00 GMT";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Command {
@@ -108,6 +112,24 @@ pub(super) struct Query {
     pub open_files: Option<u64>,
     #[prost(uint64, optional, tag = "12")]
     pub open_files_max: Option<u64>,
+    /// Only if the broker that was asked is the `leader`, so it is never sent.
+    #[prost(message, optional, tag = "13")]
+    pub quorum: Option<Quorum>,
+}
+
+/// The cluster as ZooKeeper's leader would count it. A broker without a replica of the tree is like an observer.
+#[derive(Clone, Copy, prost::Message)]
+pub(super) struct Quorum {
+    /// The other live brokers.
+    #[prost(uint64, tag = "1")]
+    pub learners: u64,
+    /// The other in-sync replicas.
+    #[prost(uint64, tag = "2")]
+    pub synced_followers: u64,
+    #[prost(uint64, tag = "3")]
+    pub synced_observers: u64,
+    #[prost(uint64, tag = "4")]
+    pub voters: u64,
 }
 
 impl Query {
@@ -212,12 +234,24 @@ impl Response<'_> {
                 c.address, c.queued, c.received, c.sent
             )?;
             if self.command == TreeCommand::Cons {
+                let a = &c.activity;
+                let (session, operation) = (SessionId(c.session_id), operation_name(a.last_opcode));
                 write!(
                     f,
-                    ",sid={},est={},to={}",
-                    SessionId(c.session_id),
-                    c.established,
-                    c.timeout_ms
+                    ",sid={session},lop={operation},est={},to={}",
+                    c.established, c.timeout_ms
+                )?;
+                write!(
+                    f,
+                    ",lcxid={:#x},lzxid={:#x},lresp={}",
+                    a.last_xid, a.last_zxid, a.last_response
+                )?;
+                write!(f, ",llat={},minlat={}", a.last_latency_ms, a.min_latency_ms)?;
+                write!(
+                    f,
+                    ",avglat={},maxlat={}",
+                    a.mean_latency_ms(),
+                    a.max_latency_ms
                 )?;
             }
             writeln!(f, ")")?;
@@ -227,7 +261,7 @@ impl Response<'_> {
 
     fn summary(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let q = self.query;
-        writeln!(f, "Zookeeper version: {VERSION}")?;
+        writeln!(f, "Zookeeper version: {VERSION}, built on {BUILD_DATE}")?;
         if self.command == TreeCommand::Stat {
             writeln!(f, "Clients:")?;
             self.clients(f)?;
@@ -269,10 +303,27 @@ impl Response<'_> {
             q.open_files.map(|n| ("open_file_descriptor_count", n)),
             q.open_files_max.map(|n| ("max_file_descriptor_count", n)),
         ];
-        for (name, value) in figures.into_iter().chain(optional.into_iter().flatten()) {
+        let quorum = q.quorum.iter().flat_map(|quorum| {
+            [
+                ("learners", quorum.learners),
+                // The name before ZooKeeper 3.6. Solr compares it with the number of servers that say `follower`.
+                ("followers", quorum.learners),
+                ("synced_followers", quorum.synced_followers),
+                ("synced_observers", quorum.synced_observers),
+                ("quorum_size", quorum.voters),
+                // `sync` never waits.
+                ("pending_syncs", 0),
+            ]
+        });
+        let optional = optional.into_iter().flatten().chain(quorum);
+        for (name, value) in figures.into_iter().chain(optional) {
             writeln!(f, "zk_{name}\t{value}")?;
         }
-        Ok(())
+        match q.mode.as_str() {
+            "leader" => writeln!(f, "zk_peer_state\tleading - broadcast"),
+            "follower" => writeln!(f, "zk_peer_state\tfollowing - broadcast"),
+            _ => Ok(()),
+        }
     }
 
     fn dump(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -303,6 +354,28 @@ impl Response<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// ZooKeeper's abbreviation of a connection's last operation.
+fn operation_name(opcode: Option<i32>) -> &'static str {
+    match opcode {
+        None => "SESS",
+        Some(opcode::PING) => "PING",
+        Some(opcode::CREATE | opcode::CREATE2 | opcode::CREATE_CONTAINER | opcode::CREATE_TTL) => {
+            "CREA"
+        }
+        Some(opcode::DELETE) => "DELE",
+        Some(opcode::EXISTS) => "EXIS",
+        Some(opcode::GET_DATA) => "GETD",
+        Some(opcode::SET_DATA) => "SETD",
+        Some(opcode::GET_ACL) => "GETA",
+        Some(opcode::SET_ACL) => "SETA",
+        Some(opcode::GET_CHILDREN | opcode::GET_CHILDREN2) => "GETC",
+        Some(opcode::SYNC) => "SYNC",
+        Some(opcode::MULTI) => "MULT",
+        Some(opcode::SET_WATCHES | opcode::SET_WATCHES2) => "SETW",
+        Some(_) => "NA",
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the connections of the ZooKeeper port share, and its responses to four-letter commands.
 
-use super::commands::{self, Command, Query};
+use super::commands::{self, Command, Query, Quorum};
 use super::credentials::Credentials;
 use super::login::Authenticator;
 use super::router::Router;
@@ -121,6 +121,25 @@ impl Port {
             uptime_ms: millis(self.started.elapsed()),
             open_files,
             open_files_max: open_files.and_then(|_| metrics::max_fds()),
+            quorum: (mode == "leader").then(|| self.quorum()).flatten(),
         }
+    }
+
+    fn quorum(&self) -> Option<Quorum> {
+        let router = &self.parts.router;
+        let (cluster, view) = (&router.cluster, router.cluster.view());
+        let claim = cluster.leaders().get(&router.local.tree.topic()?.id, 0)?;
+        let mut quorum = Quorum {
+            voters: claim.voters.len() as u64,
+            ..Quorum::default()
+        };
+        for broker in view.data_brokers() {
+            if broker.id != cluster.node_id() && cluster.is_alive(broker.id) {
+                quorum.learners += 1;
+                quorum.synced_followers += u64::from(claim.in_sync.contains(&broker.replica));
+                quorum.synced_observers += u64::from(!claim.voters.contains(&broker.replica));
+            }
+        }
+        Some(quorum)
     }
 }

@@ -231,3 +231,24 @@ fn clients_that_hold_all_output_memory_for_a_second_are_shed() {
     tree.fail_over(0);
     assert_eq!(tree.shard.unread.get(), 0);
 }
+
+#[test]
+fn a_connections_latency_includes_the_wait_for_its_commit() {
+    let mut tree = Harness::new();
+    let client = &mut tree.connect();
+    for (path, commit_ms) in [("/a", 30), ("/b", 10)] {
+        tree.send(client, create(path));
+        tree.pass(commit_ms);
+        tree.commit();
+    }
+    let a = tree.shard.leader.connections[&client.id].activity;
+    assert_eq!(
+        [
+            a.last_latency_ms,
+            a.min_latency_ms,
+            a.mean_latency_ms(),
+            a.max_latency_ms
+        ],
+        [10, 10, 20, 30]
+    );
+}

@@ -135,7 +135,15 @@ async fn commands_and_metrics_describe_the_tree() {
             "mntr",
             "\nzk_watch_count\t1\nzk_ephemerals_count\t1\n".to_owned(),
         ),
-        ("cons", format!(",sid={session},")),
+        (
+            "srvr",
+            ", built on 01/01/1970 00:00 GMT\nLatency min/avg/max: ".to_owned(),
+        ),
+        ("cons", format!(",sid={session},lop=GETD,est=")),
+        (
+            "cons",
+            format!(",lcxid=0x2,lzxid={:#x},lresp=", client.zxid),
+        ),
         (
             "wchs",
             "1 connections watching 1 paths\nTotal watches:1\n".to_owned(),

@@ -27,6 +27,11 @@ async fn five_brokers_serve_a_tree_with_three_replicas() {
         3
     );
     let (leader, others) = ensemble.roles().await;
+    let quorum = "zk_learners\t4\nzk_followers\t4\nzk_synced_followers\t2\nzk_synced_observers\t2\nzk_quorum_size\t3\n";
+    let monitor = async || command(ensemble.ports[leader], "mntr").await;
+    until_seen(quorum, monitor, |response| response.contains(quorum)).await;
+    let of_follower = command(ensemble.ports[others[0]], "mntr").await;
+    assert!(of_follower.contains("following") && !of_follower.contains("followers"));
     let mut writer = Client::connect(ensemble.ports[others[0]]).await;
     writer.create("/a", b"", CreateMode::PERSISTENT).await;
     for (index, port) in ensemble.ports.iter().enumerate() {
