@@ -428,6 +428,13 @@ pub const TABLE: &[Row] = &[
         "Memory for the watches of all ZooKeeper clients.",
     ),
     row(
+        "zookeeper.max_request_bytes",
+        "logd.zookeeper.max_request_bytes",
+        Kind::Int,
+        Applies::AtRestart,
+        "The largest request of a ZooKeeper client, like `jute.maxbuffer`; it limits the size of a node.",
+    ),
+    row(
         "zookeeper.container_check_interval_ms",
         "logd.zookeeper.container_check_interval_ms",
         Kind::Long,

@@ -269,6 +269,7 @@ fn auth(raw: &Raw) -> Vec<Row> {
 
 fn zookeeper(raw: &Raw) -> Vec<Row> {
     let z = &raw.zookeeper;
+    let default_request_bytes = logd_proto::zookeeper::REQUEST_BYTES_MAX;
     vec![
         from_to(
             "zookeeper.min_session_timeout_ms",
@@ -285,6 +286,15 @@ fn zookeeper(raw: &Raw) -> Vec<Row> {
         .because(" (zookeeper.min_session_timeout_ms)"),
         at_least("zookeeper.max_tree_bytes", z.max_tree_bytes as i128, 1024),
         at_least("zookeeper.max_watch_bytes", z.max_watch_bytes as i128, 1024),
+        from_to(
+            "zookeeper.max_request_bytes",
+            z.max_request_bytes as i128,
+            default_request_bytes as i128,
+            raw.limits
+                .in_flight_bytes
+                .clamp(default_request_bytes, 16 << 20) as i128,
+        )
+        .because(" (at most 16 MiB, and at most limits.in_flight_bytes)"),
         from_to(
             "zookeeper.container_check_interval_ms",
             z.container_check_interval_ms,

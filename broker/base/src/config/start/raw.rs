@@ -443,6 +443,7 @@ pub struct ZooKeeper {
     pub max_session_timeout_ms: i32,
     pub max_tree_bytes: usize,
     pub max_watch_bytes: usize,
+    pub max_request_bytes: usize,
     pub container_check_interval_ms: i64,
 }
 
@@ -454,6 +455,7 @@ impl Default for ZooKeeper {
             max_session_timeout_ms: 40_000,
             max_tree_bytes: 1 << 30,
             max_watch_bytes: 256 << 20,
+            max_request_bytes: logd_proto::zookeeper::REQUEST_BYTES_MAX,
             container_check_interval_ms: 60_000,
         }
     }

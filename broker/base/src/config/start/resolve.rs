@@ -116,6 +116,7 @@ pub struct ZooKeeperConfig {
     pub max_session_timeout_ms: i32,
     pub max_tree_bytes: usize,
     pub max_watch_bytes: usize,
+    pub max_request_bytes: usize,
     pub container_check_interval_ms: i64,
 }
 
@@ -474,6 +475,7 @@ fn zookeeper(raw: &Raw, addr: Option<SocketAddr>) -> Result<ZooKeeperConfig, Con
         max_session_timeout_ms: z.max_session_timeout_ms,
         max_tree_bytes: z.max_tree_bytes,
         max_watch_bytes: z.max_watch_bytes,
+        max_request_bytes: z.max_request_bytes,
         container_check_interval_ms: z.container_check_interval_ms,
     })
 }

@@ -58,6 +58,9 @@ impl FeatureLevel {
     /// Builds below it do not serve a client connection that another broker relays.
     pub const CLIENT_RELAY: Self = Self(10);
 
+    /// Builds below it cannot receive a relayed ZooKeeper request in parts.
+    pub const LARGE_TREE_REQUESTS: Self = Self(11);
+
     /// Builds below it do not know the command that creates a new cluster's users.
     pub const FIRST_USERS: Self = Self(10);
 
