@@ -17,7 +17,7 @@ use crate::tls::Stream;
 use crate::tree::Leader;
 use bytes::{Buf, Bytes};
 use logd_proto::frame::{FrameError, SIZE_BYTES};
-use logd_proto::zookeeper::{ConnectRequest, REQUEST_BYTES_MAX, Request, opcode};
+use logd_proto::zookeeper::{ConnectRequest, Request, opcode};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::pending;
@@ -329,7 +329,7 @@ impl Reader<'_> {
         accounting: &Accounting<'_>,
     ) -> Result<Infallible, CloseReason> {
         loop {
-            let limit = self.login.frame_bytes_max(REQUEST_BYTES_MAX);
+            let limit = self.login.frame_bytes_max(self.port.request_bytes_max());
             // Only a large frame holds part of the broker's budget, and no other is buffered with it.
             let (first, held) = self.frame(limit).await?;
             let arrival = Instant::now();

@@ -6,12 +6,14 @@ use super::login::Authenticator;
 use super::router::Router;
 use super::traffic::Traffic;
 use crate::access::Principal;
+use crate::cluster::FeatureLevel;
 use crate::config::live::Live;
 use crate::config::start::{Config, TlsMode};
 use crate::metrics::{self, ZooKeeperTraffic};
 use crate::server::{ConnectionLimits, Limits};
 use crate::tree::{self, Leader};
 use bytes::Bytes;
+use logd_proto::zookeeper::REQUEST_BYTES_MAX;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -62,6 +64,17 @@ impl Port {
 
     pub fn traffic(&self) -> ZooKeeperTraffic {
         self.traffic.totals()
+    }
+
+    /// The setting applies once every broker can receive a larger request from a relay.
+    pub(super) fn request_bytes_max(&self) -> usize {
+        let configured = self.parts.settings.now().config.zookeeper.max_request_bytes;
+        let is_supported =
+            || self.parts.router.cluster.view().features >= FeatureLevel::LARGE_TREE_REQUESTS;
+        match configured > REQUEST_BYTES_MAX && is_supported() {
+            true => configured,
+            false => REQUEST_BYTES_MAX,
+        }
     }
 
     /// The response to four lowercase letters.

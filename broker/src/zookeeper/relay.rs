@@ -2,12 +2,12 @@
 //!
 //! The client's broker sends an [`Upstream`] message per step, starting with `Connect` or `Query`. The leader first sends
 //! one message that is empty if it accepts, and otherwise says why not. Its further messages are bytes for the client.
-//! These formats need feature level 8.
+//! These formats need feature level 8, and `Part` needs level 11.
 
 use super::commands::Query;
 use super::credentials::Credentials;
 use super::local::{ClientInput, LocalSender, LocalTree};
-use crate::peers::{TunnelClosed, TunnelReceiver, TunnelSender};
+use crate::peers::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
 use crate::tree::ResponseReceiver;
 use bytes::{Bytes, BytesMut};
 use logd_proto::frame::SIZE_BYTES;
@@ -19,13 +19,16 @@ use tracing::warn;
 /// A larger response takes several messages, so that other clients' messages fit in between.
 const CHUNK_BYTES: usize = 64 << 10;
 
+/// Bounds a message that arrives in parts: the highest `zookeeper.max_request_bytes`, and its encoding.
+const JOINED_BYTES_MAX: usize = 17 << 20;
+
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// None of these has `Debug`, because they contain passwords.
 #[derive(prost::Message)]
 #[prost(skip_debug)]
 struct Upstream {
-    #[prost(oneof = "Step", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "Step", tags = "1, 2, 3, 4, 5")]
     step: Option<Step>,
 }
 
@@ -40,6 +43,18 @@ enum Step {
     Requests(Requests),
     #[prost(message, tag = "4")]
     Login(Login),
+    #[prost(message, tag = "5")]
+    Part(Part),
+}
+
+/// A piece of an [`Upstream`] message that is too large for the tunnel.
+#[derive(prost::Message)]
+#[prost(skip_debug)]
+struct Part {
+    #[prost(bytes = "bytes", tag = "1")]
+    bytes: Bytes,
+    #[prost(bool, tag = "2")]
+    is_last: bool,
 }
 
 #[derive(prost::Message)]
@@ -87,7 +102,7 @@ impl Step {
                 Some(credentials) => ClientInput::LoggedIn(xid, Credentials::decode(&credentials)?),
                 None => ClientInput::LoginFailed(xid),
             }),
-            Self::Connect(_) | Self::Query(_) => None,
+            Self::Connect(_) | Self::Query(_) | Self::Part(_) => None,
         }
     }
 }
@@ -148,7 +163,18 @@ pub(super) async fn send(
             credentials: None,
         }),
     };
-    tunnel.send(step.into_message()).await
+    let mut message = step.into_message();
+    if message.len() <= TUNNEL_MESSAGE_BYTES_MAX {
+        return tunnel.send(message).await;
+    }
+    while !message.is_empty() {
+        let bytes = message.split_to(message.len().min(CHUNK_BYTES));
+        let is_last = message.is_empty();
+        tunnel
+            .send(Step::Part(Part { bytes, is_last }).into_message())
+            .await?;
+    }
+    Ok(())
 }
 
 /// The leader's end: serves the client or the command that another broker relays in a tunnel.
@@ -202,8 +228,19 @@ async fn accept(
 }
 
 async fn forward_requests(from_client: &mut TunnelReceiver, mut sender: LocalSender) {
+    let mut joined = BytesMut::new();
     while let Some(message) = from_client.recv().await {
-        let Some(input) = Step::from_message(message).and_then(Step::into_input) else {
+        let step = match Step::from_message(message) {
+            Some(Step::Part(part)) if joined.len() + part.bytes.len() <= JOINED_BYTES_MAX => {
+                joined.extend_from_slice(&part.bytes);
+                if !part.is_last {
+                    continue;
+                }
+                Step::from_message(std::mem::take(&mut joined).freeze())
+            }
+            step => step,
+        };
+        let Some(input) = step.and_then(Step::into_input) else {
             return warn!(
                 "disconnecting a ZooKeeper client: its broker relayed a malformed message"
             );

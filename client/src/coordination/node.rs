@@ -181,7 +181,7 @@ impl NewNode {
         })
     }
 
-    /// Sets the data. The whole request must be smaller than 1 MiB.
+    /// Sets the data. The whole request must fit [`max_request_bytes`](super::SessionBuilder::max_request_bytes), 1 MiB by default.
     pub fn data(mut self, data: impl Into<Bytes>) -> NewNode {
         self.0.data = Some(data.into());
         self

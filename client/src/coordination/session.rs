@@ -25,6 +25,7 @@ pub struct SessionBuilder {
     login: Option<Login>,
     session_timeout: Duration,
     request_timeout: Duration,
+    max_request_bytes: usize,
 }
 
 impl SessionBuilder {
@@ -39,6 +40,13 @@ impl SessionBuilder {
     /// seconds.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = bounded(timeout);
+        self
+    }
+
+    /// Sets the size above which a request fails without being sent. The default is 1 MiB less one byte, as on the
+    /// servers. Raise it only as far as their `zookeeper.max_request_bytes`: they disconnect a client that exceeds it.
+    pub fn max_request_bytes(mut self, bytes: usize) -> Self {
+        self.max_request_bytes = bytes;
         self
     }
 
@@ -94,6 +102,7 @@ impl SessionBuilder {
         let session = Session {
             handle: Arc::new(driver::start(self.servers, self.session_timeout, deadline).await?),
             request_timeout: self.request_timeout,
+            max_request_bytes: self.max_request_bytes,
         };
         if let Some((user, _)) = login {
             session.verify_login(user).await?;
@@ -114,6 +123,7 @@ impl SessionBuilder {
 pub struct Session {
     handle: Arc<Handle>,
     request_timeout: Duration,
+    max_request_bytes: usize,
 }
 
 /// Why a request has no response.
@@ -136,6 +146,7 @@ impl Session {
             login: None,
             session_timeout: Duration::from_secs(30),
             request_timeout: Duration::from_secs(30),
+            max_request_bytes: REQUEST_BYTES_MAX,
         }
     }
 
@@ -199,7 +210,7 @@ impl Session {
 
     /// Sends a request at most once. `subject` names it in errors.
     pub(super) async fn write(&self, subject: &str, request: &Request) -> Result<Reply, Error> {
-        let frame = encode(subject, request)?;
+        let frame = encode(subject, request, self.max_request_bytes)?;
         self.check_open()?;
         match self
             .exchange(&frame, request, None, Instant::now() + self.request_timeout)
@@ -231,7 +242,7 @@ impl Session {
         new_watch: impl Fn() -> (W, Option<(WatchKind, Sink)>),
     ) -> Result<(Result<Reply, Error>, W), Error> {
         super::node::validate_path(path)?;
-        let frame = encode(path, request)?;
+        let frame = encode(path, request, self.max_request_bytes)?;
         let deadline = Instant::now() + self.request_timeout;
         loop {
             self.check_open()?;
@@ -298,14 +309,12 @@ impl Session {
 }
 
 /// A server answers an oversized request by hanging up, which would fail all other requests in flight.
-fn encode(subject: &str, request: &Request) -> Result<Bytes, Error> {
+fn encode(subject: &str, request: &Request, limit: usize) -> Result<Bytes, Error> {
     let mut frame = BytesMut::with_capacity(256);
     request.encode(0, &mut frame);
     let size = frame.len() - 4;
-    if size > REQUEST_BYTES_MAX {
-        let message = format!(
-            "{subject}: the request has {size} bytes, and the limit is {REQUEST_BYTES_MAX}"
-        );
+    if size > limit {
+        let message = format!("{subject}: the request has {size} bytes, and the limit is {limit}");
         return Err(Error::new(ErrorKind::InvalidRequest, message));
     }
     Ok(frame.freeze())

@@ -1,10 +1,11 @@
 //! Clients of brokers that do not lead the tree, and changes of its leader.
 
 use super::client::{Client, command, create, get, set};
-use super::{Ensemble, LISTEN, settings};
+use super::{Ensemble, LISTEN, broker, settings};
 use crate::common::members::{Member, place, until, until_seen};
 use crate::common::{free_port, metric};
 use futures_util::future::join_all;
+use logd_client::coordination::{NewNode, Session};
 use logd_proto::rpc::tunnel::tunnel_client::TunnelClient;
 use logd_proto::zookeeper::{
     CreateMode, ErrorCode, EventType, REQUEST_BYTES_MAX, Request, WatchEvent, WatchLists,
@@ -182,4 +183,42 @@ async fn a_leader_without_the_port_serves_relayed_clients() {
         .await
         .expect_err("no tunnel");
     assert_eq!(refusal.code(), tonic::Code::FailedPrecondition);
+}
+
+const LARGE_REQUESTS: (&str, &str) = ("LOGD_ZOOKEEPER__MAX_REQUEST_BYTES", "4000000");
+
+#[tokio::test]
+async fn a_raised_request_limit_admits_large_nodes_through_a_relay_and_across_a_failover() {
+    let mut ensemble = Ensemble::start(3, &[LARGE_REQUESTS]).await;
+    let (leader, others) = ensemble.roles().await;
+    let relay = ensemble.ports[others[0]];
+    let data = Vec::from_iter((0..3_000_000_u32).map(|n| (n % 251) as u8));
+    let session = Session::builder([relay.to_string()]).max_request_bytes(4_000_000);
+    let session = session.connect().await.expect("a session");
+    session
+        .create(NewNode::new("/model"))
+        .await
+        .expect("a node");
+    // The feature level rises shortly after the start.
+    let write = async || session.set("/model", data.clone(), None).await;
+    until_seen("a large write", write, Result::is_ok)
+        .await
+        .expect("a write");
+
+    let mut oversized = Client::connect(relay).await;
+    oversized.send_bytes(&4_000_001_u32.to_be_bytes()).await;
+    assert_eq!(oversized.replies_until_closed().await, 0);
+
+    ensemble.members[leader].kill();
+    ensemble.leader_among(&others).await;
+    let read = Client::connect(relay).await.data("/model").await;
+    assert!(read.expect("the data") == data);
+}
+
+#[tokio::test]
+async fn a_raised_request_limit_waits_for_its_feature_level() {
+    let (_broker, port) = broker(&[LARGE_REQUESTS, ("LOGD_NODE__FEATURE_LEVEL_MAX", "10")]).await;
+    let mut client = Client::connect(port).await;
+    client.send(&set("/", &vec![7; REQUEST_BYTES_MAX])).await;
+    assert!(client.reply().await.is_none());
 }

@@ -20,9 +20,6 @@ use crate::output::count;
 use crate::zookeeper::if_exists;
 use crate::{args, confirm};
 
-/// No request can hold this much.
-const DATA_BYTES_LIMIT: u64 = 1 << 20;
-
 #[derive(Debug, Args)]
 pub struct Set {
     /// The node's absolute path
@@ -44,6 +41,8 @@ pub struct Set {
     /// Fail if the node exists
     #[arg(long)]
     if_absent: bool,
+    #[command(flatten)]
+    pub(super) limit: super::RequestLimit,
 }
 
 #[derive(Debug, Args)]
@@ -63,21 +62,20 @@ pub struct Delete {
     yes: bool,
 }
 
-fn read_data(file: &Path) -> Result<Vec<u8>, Failure> {
-    let mut data = Vec::new();
+fn read_data(file: &Path, request_bytes_max: usize) -> Result<Vec<u8>, Failure> {
+    let (mut data, too_many) = (Vec::new(), (request_bytes_max as u64).saturating_add(1));
     let read = match file == Path::new("-") {
-        true => io::stdin().take(DATA_BYTES_LIMIT).read_to_end(&mut data),
-        false => {
-            File::open(file).and_then(|file| file.take(DATA_BYTES_LIMIT).read_to_end(&mut data))
-        }
+        true => io::stdin().take(too_many).read_to_end(&mut data),
+        false => File::open(file).and_then(|file| file.take(too_many).read_to_end(&mut data)),
     };
     let name = file.display().to_string();
-    match read.map_err(|error| Failure::io(&name, &error))? as u64 {
-        DATA_BYTES_LIMIT => Err(Failure::new(
+    match read.map_err(|error| Failure::io(&name, &error))? > request_bytes_max {
+        true => Err(Failure::new(
             Exit::Failed,
-            format!("{name}: a node's data must be smaller than 1 MiB"),
-        )),
-        _ => Ok(data),
+            format!("{name}: a node's data must be smaller than {} MiB", request_bytes_max.div_ceil(1 << 20)),
+        )
+        .hint("for more, raise zookeeper.max_request_bytes on the brokers, and pass --max-request-size")),
+        false => Ok(data),
     }
 }
 
@@ -102,7 +100,7 @@ pub async fn create_parents(session: &Session, path: &str) -> Result<(), Error> 
 pub async fn set(context: &Context, session: &Session, options: Set) -> Result<Exit, Failure> {
     let path = &options.path;
     let data = Bytes::from(match &options.file {
-        Some(file) => read_data(file)?,
+        Some(file) => read_data(file, options.limit.bytes())?,
         None => options.data.unwrap_or_default().into_vec(),
     });
     let (status, stat) = loop {

@@ -49,6 +49,8 @@ pub struct Options {
     /// Skip the confirmation prompt for a destination that has contents or an ACL
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    pub(super) limit: super::RequestLimit,
 }
 
 #[derive(Clone, Debug)]

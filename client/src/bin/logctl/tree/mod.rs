@@ -5,11 +5,12 @@ mod copy;
 mod read;
 mod walk;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
+use logd_proto::zookeeper::REQUEST_BYTES_MAX;
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::zookeeper;
+use crate::{args, zookeeper};
 
 #[derive(Debug, Subcommand)]
 pub enum Action {
@@ -36,6 +37,19 @@ pub enum Action {
     Copy(copy::Options),
 }
 
+#[derive(Debug, Args)]
+struct RequestLimit {
+    /// Write nodes up to this size, if the brokers' zookeeper.max_request_bytes allows it [default: 1MiB]
+    #[arg(long, value_name = "SIZE", value_parser = args::size)]
+    max_request_size: Option<usize>,
+}
+
+impl RequestLimit {
+    fn bytes(&self) -> usize {
+        self.max_request_size.unwrap_or(0).max(REQUEST_BYTES_MAX)
+    }
+}
+
 pub async fn run(
     context: &Context,
     server: zookeeper::Options,
@@ -44,7 +58,13 @@ pub async fn run(
     if let Action::Delete(options) = &action {
         options.validate()?;
     }
-    let session = server.connect(context).await?;
+    let limit = match &action {
+        Action::Set(options) => options.limit.bytes(),
+        Action::Copy(options) => options.limit.bytes(),
+        _ => REQUEST_BYTES_MAX,
+    };
+    let builder = server.session(context).await?.max_request_bytes(limit);
+    let session = builder.connect().await?;
     let result = match action {
         Action::Ls(options) => read::list(context, &session, options).await,
         Action::Get(options) => read::get(context, &session, options).await,
