@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Opens data directories of released builds with another build, and looks whether a stock client finds everything.
 
-check-data.py LOGD [one|three]
+check-data.py LOGD [one|three [RELEASE]]
 
 One line a check; exit status 0, or 1 if anything is missing.
 """
@@ -15,9 +15,13 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import access  # noqa: E402
+import buckets  # noqa: E402
+import failover  # noqa: E402
 import kit  # noqa: E402
+import members  # noqa: E402
 import raw  # noqa: E402
 import transactions  # noqa: E402
+import znodes  # noqa: E402
 from kit import check, tried  # noqa: E402
 
 # Nothing is to expire while we look; a later build's own defaults would let it, too.
@@ -95,7 +99,8 @@ def goes_on(admin, bootstrap, expected):
     check("a new record goes behind the last, a new group reads it", wrong or found, "and its offset is kept")
 
 
-def compare(bootstrap, expected, nodes, allowed):
+def compare(brokers, expected, allowed):
+    bootstrap, nodes = ",".join(broker.kafka for broker in brokers), len(brokers)
     admin = kit.admin_of(bootstrap)
     topics, wrong = tried(lambda: kit.topics_of(admin))
     if wrong:
@@ -121,10 +126,12 @@ def compare(bootstrap, expected, nodes, allowed):
     for where, was in expected["settings"].items():
         differs = [wrong] if wrong else differences(was, settings.get(where, {}))
         compared(f"settings of {'all brokers' if where == 'cluster' else f'broker {where}'}", differs, ", ".join(was), allowed)
-    for part in (access, transactions):  # from 7423c59 on
-        if part.__name__ in expected:
-            part.compare(bootstrap, expected[part.__name__])
+    for part, target in ((access, bootstrap), (transactions, bootstrap), (members, bootstrap), (znodes, brokers), (buckets, brokers)):
+        if part.__name__ in expected:  # a recording has the parts that its release had
+            part.compare(target, expected[part.__name__])
     goes_on(admin, bootstrap, expected)
+    if failover.TOPIC in expected["topics"]:  # last, because it kills brokers
+        failover.compare(brokers, expected["topics"][failover.TOPIC]["partitions"]["0"])
     for line in allowed.unmet():
         check("exceptions", line)
 
@@ -143,13 +150,15 @@ def open_and_compare(logd, archive):
             time.sleep(1)
         env = CALM | manifest.get("env", {})
         brokers = [kit.Broker(logd, Path(folder) / b["folder"], b["rpc"], manifest["seeds"], env) for b in manifest["brokers"]]
+        if "s3_key_file" in manifest:
+            brokers = [broker.with_services(Path(folder) / manifest["s3_key_file"]) for broker in brokers]
         try:
             for broker in brokers:
                 broker.start()
             ready, wrong = tried(lambda: [broker.wait_ready() for broker in brokers])
             check("it opens", wrong, f"{len(brokers)} of {len(brokers)} brokers are ready")
             if ready:
-                compare(",".join(broker.kafka for broker in brokers), expected, len(brokers), allowed)
+                compare(brokers, expected, allowed)
         finally:
             for broker in brokers:  # all before one is waited for
                 broker.tell_to_stop()
@@ -162,10 +171,11 @@ def open_and_compare(logd, archive):
 
 
 def main():
-    if len(sys.argv) not in (2, 3) or sys.argv[2:] not in ([], ["one"], ["three"]):
+    if len(sys.argv) not in (2, 3, 4) or sys.argv[2:3] not in ([], ["one"], ["three"]):
         sys.exit(__doc__)
     logd = Path(sys.argv[1]).resolve()
-    archives = sorted(kit.HERE.glob(f"data-*-{sys.argv[2] if sys.argv[2:] else '*'}.tar.xz"))
+    which, release = [*sys.argv[2:], "*", "*"][:2]
+    archives = sorted(kit.HERE.glob(f"data-{release}-{which}.tar.xz"))
     for archive in archives:
         print(f"== {archive.name}")
         open_and_compare(logd, archive)

@@ -27,6 +27,7 @@ import kit  # noqa: E402
 import two_replicas  # noqa: E402
 from kit import check, tried  # noqa: E402
 from upgrade_clients import AuthenticatedTransactions  # noqa: E402
+from upgrade_services import Services  # noqa: E402
 
 OFFSETS_PARTITIONS = 6
 ENV = {  # so that groups start at once, and compaction happens while we look
@@ -35,6 +36,7 @@ ENV = {  # so that groups start at once, and compaction happens while we look
     "LOGD_TOPICS__OFFSETS_PARTITIONS": str(OFFSETS_PARTITIONS),
 }
 WITHOUT_TRANSACTIONS_AND_LOGINS = WITHOUT_REMOTE_LAG = {"logd-9b1067b"}
+WITHOUT_SERVICES = {f"logd-{release}" for release in ("9b1067b", "7423c59", "910e0d3", "451de78", "18fdd17")}
 # One partition, so that the transaction coordinator can be moved to the broker under test.
 TRANSACTIONS_ENV = access.ENV | {"LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "1"}
 ORDERS, LATEST, GROUP = "orders", "latest", "billing"
@@ -62,6 +64,10 @@ class Cluster:
         env = ENV | TRANSACTIONS_ENV if self.has_transactions else ENV
         self.brokers = [kit.Broker(old, Path(folder) / f"broker-{n + 1}", rpc, self.rpc, env) for n, rpc in enumerate(self.rpc)]
         self.bootstrap = ",".join(broker.kafka for broker in self.brokers)
+        self.has_services = old.name not in WITHOUT_SERVICES
+        if self.has_services:
+            key_file = kit.write_s3_key(folder)
+            self.brokers = [broker.with_services(key_file) for broker in self.brokers]
 
     def found(self):
         """Until all vote on metadata, and use what all of them understand."""
@@ -170,6 +176,7 @@ class Clients:
         for future in self.admin.create_topics(topics, request_timeout=30).values():
             future.result(60)
         self.transactions = AuthenticatedTransactions(self.bootstrap) if cluster.has_transactions else None
+        self.services = Services(cluster.brokers) if cluster.has_services else None
         self.sent, self.failed, self.slowest = 0, [], 0
         self.stored = defaultdict(dict)  # by topic and partition: number of the record -> offset
         self.seen = defaultdict(list)  # by topic and partition: offsets as the group read them
@@ -263,11 +270,15 @@ class Clients:
         if self.transactions:
             self.transactions.check_logins(broker.kafka)
             self.transactions.check_transactional_offsets()
+        if self.services:
+            self.services.check(broker)
 
     def finish(self):
         """Ends their work, and looks for what they were told is kept."""
         if self.transactions:
             self.transactions.finish()
+        if self.services:
+            self.services.finish()
         self.over.set()
         self.threads[0].join()
         ends = {where: max(offsets.values()) + 1 for where, offsets in self.stored.items()}

@@ -53,7 +53,7 @@ def get(url, timeout=5):
 
 def clean_env(extra=None):
     """Without settings of whoever calls."""
-    env = {name: value for name, value in os.environ.items() if not name.startswith(("LOGD_", "LOGCTL_"))}
+    env = {name: value for name, value in os.environ.items() if not name.startswith(("LOGD_", "LOGCTL_", "AWS_"))}
     return env | (extra or {})
 
 
@@ -66,6 +66,14 @@ class Broker:
         self.rpc = rpc or f"127.0.0.1:{free_port()}"
         self.log = self.data.parent / f"{self.data.name}.log"
         self.process, self.told = None, False
+
+    def with_services(self, s3_key_file=None):
+        """Opens the ZooKeeper port and, given a key file, the S3 port."""
+        self.zookeeper, self.s3 = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
+        self.env = self.env | {"LOGD_ZOOKEEPER__LISTEN": self.zookeeper}
+        if s3_key_file:
+            self.env |= {"LOGD_S3__LISTEN": self.s3, "LOGD_S3__KEY_FILE": str(s3_key_file)}
+        return self
 
     def start(self):
         self.told = False
@@ -122,6 +130,13 @@ class Broker:
         return self.process.returncode
 
 
+def write_s3_key(folder):
+    path = Path(folder) / "s3.key"
+    path.touch(0o600)
+    path.write_text("This is no secret: it belongs to the compatibility checks of logd.\n")
+    return path
+
+
 def pack(archive, folder):
     """Most of a file is reserved space: stored as holes, it takes none when the files are unpacked."""
     for path in Path(folder).rglob("*"):
@@ -150,6 +165,13 @@ def check(name, wrong, good=""):
     global failures
     failures += bool(wrong)
     print(f"{'FAIL' if wrong else 'ok  '} {name}: {wrong or good}", flush=True)
+
+
+def differs(now, was):
+    """How a value differs from the recorded one, for `check`; of dictionaries, only the entries that do."""
+    if isinstance(now, dict):
+        return "; ".join(f"{key} is {now.get(key)}, was {was.get(key)}" for key in sorted(now | was) if now.get(key) != was.get(key))
+    return "" if now == was else f"{now}, was {was}"
 
 
 def tried(look):
@@ -350,7 +372,7 @@ def everything(bootstrap, nodes):
 
 
 def main():
-    """kit.py LOGD PROGRAM: runs a program with the address of a new broker, which ends with it."""
+    """kit.py LOGD PROGRAM: runs a program with the Kafka and ZooKeeper addresses of a new broker, which ends with it."""
     import tempfile
 
     import access
@@ -358,8 +380,8 @@ def main():
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
         broker = Broker(sys.argv[1], Path(folder) / "data", env={"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"} | access.ENV)
         try:
-            broker.start().wait_ready()
-            sys.exit(subprocess.run([sys.argv[2], broker.kafka], timeout=180).returncode)
+            broker.with_services().start().wait_ready()
+            sys.exit(subprocess.run([sys.argv[2], broker.kafka, broker.zookeeper], timeout=180).returncode)
         finally:
             broker.stop()
 

@@ -16,9 +16,13 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import access  # noqa: E402
+import buckets  # noqa: E402
+import failover  # noqa: E402
 import kit  # noqa: E402
+import members  # noqa: E402
 import raw  # noqa: E402
 import transactions  # noqa: E402
+import znodes  # noqa: E402
 
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition  # noqa: E402
 from confluent_kafka.admin import (  # noqa: E402
@@ -42,7 +46,8 @@ SETTINGS = {  # kept by the cluster; the data must not expire before it is read
     "transactional.id.expiration.ms": str(transactions.LONGEST),
     "num.partitions": "2",
     "log.cleaner.threads": "3",
-}
+} | members.SETTINGS | znodes.SETTINGS
+KEPT_ENV = access.ENV | buckets.ENV  # the check starts its brokers with these too
 
 
 class Sent:
@@ -70,7 +75,7 @@ class User:
 
     def logctl(self, *args):
         command = [self.logctl_path, "--brokers", self.bootstrap, *args]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL, env=kit.clean_env())
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, env=kit.clean_env()).stdout
 
     def topic(self, name, partitions=1, replicas=-1, **config):
         config = {key.replace("_", "."): str(value) for key, value in config.items()}
@@ -291,8 +296,9 @@ def make(which, logd, logctl, release):
     seeds = [f"127.0.0.1:{port}" for port in ports]
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
         folder = Path(folder)
-        env = BUSY | access.ENV | ({"LOGD_TOPICS__OFFSETS_PARTITIONS": "6", "LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "6"} if ports else {})
-        brokers = [kit.Broker(logd, folder / str(n + 1), rpc, seeds, env) for n, rpc in enumerate(seeds or [None])]
+        env = BUSY | KEPT_ENV | ({"LOGD_TOPICS__OFFSETS_PARTITIONS": "6", "LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "6"} if ports else {})
+        key_file = kit.write_s3_key(folder)
+        brokers = [kit.Broker(logd, folder / str(n + 1), rpc, seeds, env).with_services(key_file) for n, rpc in enumerate(seeds or [None])]
         try:
             expected = live(which, brokers, logctl)
         finally:
@@ -302,7 +308,7 @@ def make(which, logd, logctl, release):
         if b"the last of all" in logs:
             print(f"{which}: the last record is in its segment already: this archive may not need its write-ahead log for it")
         manifest = {"release": release, "seeds": seeds, "brokers": [{"folder": b.data.name, "rpc": b.rpc if seeds else None} for b in brokers]}
-        manifest["env"] = access.ENV
+        manifest |= {"env": KEPT_ENV, "s3_key_file": key_file.name}
         (folder / "manifest.json").write_text(json.dumps(manifest, indent=1) + "\n")
         archive = kit.HERE / f"data-{release}-{which}.tar.xz"
         kit.pack(archive, folder)
@@ -328,6 +334,8 @@ def live(which, brokers, logctl):
             act(user)
             number = 1 + (act is second)
             access.grant(user, number)
+            for part in (members, znodes, buckets, *([failover] if which == "three" else [])):
+                part.use(user, number)
             transactions.ended(user, number)
             for rules, then in ((1, "commit"), (2, "commit"), (number, "abort"), (3 - number, "fence")):
                 still_open |= transactions.leave_open(user, f"open-{number}-v{rules}-{then}", rules, then)
@@ -344,13 +352,16 @@ def live(which, brokers, logctl):
     for batch, offset in ((first_batch, 0), (last_batch, 2)):
         assert raw.produce(address, "last", 0, producer, epoch, *batch) == (0, offset)
     user.topic("bulk", 2, segment_bytes=2 << 20)
-    expected = kit.everything(user.bootstrap, len(brokers))
+    expected = {part.__name__: part.record(user) for part in (members, znodes, buckets)}
+    expected |= kit.everything(user.bootstrap, len(brokers))
     for name in still_open:
         del expected["topics"][name], expected["groups"][name]
     expected["access"] = access.listed(user.bootstrap) | {"logins": access.LOGINS}
-    still_open |= transactions.leave_open(user, "overdue", 2, "nothing", timeout=15000)
+    still_open |= transactions.leave_open(user, "overdue", 2, "nothing", timeout=60000)
     expected["transactions"] = {"open": still_open, "uncommitted": transactions.uncommitted(user.bootstrap)}
     expected["topics"]["bulk"]["partitions"] = written_once(user)
+    if which == "three":
+        expected["topics"][failover.TOPIC]["partitions"] = failover.leave_alone(user)
     expected["gone"] = {"topics": ["deleted"], "groups": ["deleted"]}
     expected["idempotent"] = {"topic": "last", "partition": 0, "producer": producer, "epoch": epoch, "sequence": 2, "value": "third",
                               "timestamp": THEN + 1, "offset": 2}
