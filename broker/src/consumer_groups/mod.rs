@@ -22,6 +22,7 @@ mod limits;
 mod membership;
 mod offsets;
 mod outbox;
+pub mod re2;
 mod record;
 mod staging;
 

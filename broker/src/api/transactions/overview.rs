@@ -5,6 +5,7 @@ use crate::access::{Kind, Operation, Resource};
 use crate::api::errors::told;
 use crate::api::level::admitted;
 use crate::api::{Context, Services};
+use crate::consumer_groups::re2::{Alphabet, translate};
 use crate::transactions::{Name, TransactionMetadata, TransactionState};
 use logd_proto::messages::describe_transactions_response::{self as described, TopicData};
 use logd_proto::messages::list_transactions_response as listed;
@@ -132,7 +133,7 @@ pub async fn list(
     })
 }
 
-/// A pattern for whole ids.
+/// A pattern for whole ids, in RE2's syntax.
 fn pattern(text: Option<&str>) -> Result<Option<Regex>, regex::Error> {
     let Some(text) = text.filter(|text| !text.is_empty()) else {
         return Ok(None);
@@ -140,6 +141,7 @@ fn pattern(text: Option<&str>) -> Result<Option<Regex>, regex::Error> {
     if text.len() > PATTERN_LENGTH_MAX {
         return Err(regex::Error::CompiledTooBig(PATTERN_LENGTH_MAX));
     }
+    let text = translate(text, Alphabet::Unicode).map_err(regex::Error::Syntax)?;
     let mut whole = RegexBuilder::new(&format!("^(?:{text})$"));
     whole.size_limit(PATTERN_BYTES_MAX).build().map(Some)
 }
@@ -153,6 +155,7 @@ mod tests {
         let matches = |text, id: &str| pattern(Some(text)).unwrap().unwrap().is_match(id);
         assert!(matches("pay.*", "pay-1") && matches("a|b", "b"));
         assert!(!matches("pay", "pay-1") && !matches("a|b", "ab"));
+        assert!(matches(r"[\w-.]+{1a}\Q*\E.", "pay-1.x{1a}*é") && !matches(r"\w", "é"));
         assert!(pattern(Some("(")).is_err() && pattern(Some("")).unwrap().is_none());
         assert!(pattern(Some("(a{1000}){1000}")).is_err(), "too large");
         let long = |letters| pattern(Some(&"a".repeat(letters)));

@@ -46,7 +46,7 @@ impl GroupConsumerBuilder {
     }
 
     /// Also subscribes to every topic, present or future, whose whole name matches this regular expression. With
-    /// [`GroupProtocol::Consumer`] the broker matches it, also against internal topics.
+    /// [`GroupProtocol::Consumer`] the broker matches it in RE2's syntax, also against internal topics.
     pub fn subscribe_pattern(mut self, pattern: impl Into<String>) -> Self {
         self.config.pattern = Some(pattern.into());
         self
