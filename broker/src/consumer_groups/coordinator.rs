@@ -65,12 +65,12 @@ impl Coordinator {
         })
     }
 
+    /// Compiles a subscription's regular expression in the background.
+    ///
     /// # Errors
     /// Why a subscription's regular expression is not accepted.
-    pub async fn check_regex(&self, regex: Name) -> Result<(), String> {
-        self.regex_checks
-            .run(move || compile_regex(&regex).map(drop))
-            .await
+    pub async fn check_regex(&self, regex: Name) -> Result<regex::bytes::Regex, String> {
+        self.regex_checks.run(move || compile_regex(&regex)).await
     }
 
     /// `__consumer_offsets`, created if necessary.

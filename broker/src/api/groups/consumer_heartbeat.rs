@@ -75,6 +75,7 @@ async fn admit(
         .map(|name| Assignor::from_name(name).ok_or_else(unsupported))
         .transpose()?;
     let regex = request.subscribed_topic_regex.as_ref().map(name);
+    let mut compiled_regex = None;
     if let Some(regex) = regex
         .clone()
         .filter(|regex| !regex.is_empty() && request.member_epoch >= JOIN_EPOCH)
@@ -85,7 +86,7 @@ async fn admit(
                 format!("invalid subscription pattern: {why}"),
             )
         };
-        services.groups.check_regex(regex).await.map_err(invalid)?;
+        compiled_regex = Some(services.groups.check_regex(regex).await.map_err(invalid)?);
     }
     let owned = request.topic_partitions.as_ref().map(|topics| {
         topics
@@ -120,6 +121,7 @@ async fn admit(
             .as_ref()
             .map(|topics| Arc::new(topics.iter().map(name).collect())),
         regex,
+        compiled_regex,
         assignor,
         owned,
     })

@@ -50,7 +50,13 @@ impl ConsumerGroup {
         cx.journal.check_capacity()?;
         self.upsert(id, request.apply_to(known), cx)?;
 
+        let assignment_epoch = self.assignment_epoch;
         let member = self.member_mut(id)?;
+        if request.regex.is_some() {
+            let is_needed =
+                member.subscription_epoch > assignment_epoch && !member.state.target.is_empty();
+            member.compiled_regex = request.compiled_regex.clone().filter(|_| is_needed);
+        }
         let before = member.state.current.clone();
         if member.state.metadata.regex.is_some() && member.requester != request.requester {
             member.requester.clone_from(&request.requester);

@@ -5,6 +5,7 @@ use crate::consumer_groups::record::Name;
 use crate::coordinators::Millis;
 use logd_proto::assignor::Assignor;
 use logd_proto::consumer_group_records::{CurrentAssignment, MemberMetadata, Partitions};
+use regex::bytes::Regex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -29,6 +30,8 @@ pub struct ConsumerHeartbeat {
     pub topics: Option<Arc<BTreeSet<Name>>>,
     /// The empty string removes the regular expression.
     pub regex: Option<Name>,
+    /// `regex`, compiled.
+    pub compiled_regex: Option<Regex>,
     pub assignor: Option<Assignor>,
     pub owned: Option<Partitions>,
 }

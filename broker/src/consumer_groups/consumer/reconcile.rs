@@ -1,10 +1,11 @@
 //! Moves a member towards its target assignment. A partition is assigned only while no member holds it.
 
-use super::messages::MemberState;
-use super::state::{ConsumerGroup, Context};
+use super::state::{ConsumerGroup, Context, Member};
 use crate::consumer_groups::catalog::Catalog;
 use crate::consumer_groups::event::Name;
-use logd_proto::consumer_group_records::{CurrentAssignment, PartitionEpochs, Partitions};
+use logd_proto::consumer_group_records::{
+    CurrentAssignment, PartitionEpochs, PartitionId, Partitions,
+};
 use logd_proto::message;
 use std::sync::Arc;
 
@@ -23,8 +24,8 @@ impl ConsumerGroup {
         else {
             return;
         };
-        let target = match self.epoch > self.assignment_epoch {
-            true => subscribed_target(&member.state, cx.catalog),
+        let target = match member.subscription_epoch > self.assignment_epoch {
+            true => subscribed_target(member, cx.catalog),
             false => member.state.target.clone(),
         };
         if let Some(next) = self.next_assignment(&member.state.current, &target, owned) {
@@ -78,14 +79,17 @@ impl ConsumerGroup {
 }
 
 /// An outdated target may have topics that the member has unsubscribed from.
-fn subscribed_target(member: &MemberState, catalog: &Catalog) -> Arc<Partitions> {
-    if member.metadata.regex.is_some() {
-        return member.target.clone();
-    }
-    let is_subscribed = |name| member.metadata.topics.contains::<str>(name);
-    let kept = member
-        .target
-        .iter()
-        .filter(|(topic, _)| catalog.name_of(topic).is_none_or(is_subscribed));
+fn subscribed_target(member: &Member, catalog: &Catalog) -> Arc<Partitions> {
+    let state = &member.state;
+    let matches_pattern = |name: &str, partition: &PartitionId| match &member.compiled_regex {
+        Some(regex) => regex.is_match(name.as_bytes()),
+        // Without the compiled pattern, as after a failover, the member keeps what it has and gets nothing new.
+        None => state.metadata.regex.is_some() && state.current.assigned.contains_key(partition),
+    };
+    let kept = state.target.iter().filter(|partition| {
+        catalog.name_of(&partition.0).is_none_or(|name| {
+            state.metadata.topics.contains::<str>(name) || matches_pattern(name, partition)
+        })
+    });
     Arc::new(kept.copied().collect())
 }

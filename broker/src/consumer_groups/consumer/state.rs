@@ -12,6 +12,7 @@ use logd_proto::assignor::Assignor;
 use logd_proto::consumer_group_records::{
     ConsumerRecord, CurrentAssignment, MemberMetadata, PartitionId, Partitions,
 };
+use regex::bytes::Regex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -33,6 +34,10 @@ pub(super) struct Member {
     pub state: MemberState,
     /// Unknown from a failover until the member's next heartbeat.
     pub requester: Option<Requester>,
+    /// The target follows the subscription once the assignment epoch has reached this group epoch.
+    pub subscription_epoch: i32,
+    /// The member's pattern, kept only while its target may be that of an earlier one.
+    pub compiled_regex: Option<Regex>,
     pub session_deadline: Millis,
     /// The deadline for revoking partitions or, for a classic member, for its next JoinGroup or SyncGroup.
     pub rebalance_deadline: Option<Millis>,
@@ -223,6 +228,7 @@ impl ConsumerGroup {
             id.clone(),
             Member {
                 state,
+                subscription_epoch: self.epoch,
                 ..Member::default()
             },
         );
@@ -327,6 +333,7 @@ impl ConsumerGroup {
         let inputs = |m: &MemberMetadata| (m.topics.clone(), m.regex.clone(), m.assignor.clone());
         if before.is_none_or(|before| inputs(&before) != inputs(&metadata)) {
             self.epoch = self.epoch.saturating_add(1);
+            self.member_mut(id)?.subscription_epoch = self.epoch;
             records.push(ConsumerRecord::GroupEpoch(Some(self.epoch)));
         }
         self.member_mut(id)?.last_change = cx.journal.append(records);

@@ -56,6 +56,14 @@ impl ConsumerGroup {
         }
         self.last_job_time = Some(cx.now);
         let mut epoch = result.group_epoch;
+        for member in self.members.values_mut() {
+            if member.subscription_epoch <= epoch {
+                member.compiled_regex = None;
+            } else if epoch == self.assignment_epoch && !result.changed.is_empty() {
+                // The job has not seen this subscription, and is about to take the next epoch.
+                member.subscription_epoch = self.epoch.saturating_add(1);
+            }
+        }
         if epoch == self.assignment_epoch {
             if result.changed.is_empty() {
                 return;

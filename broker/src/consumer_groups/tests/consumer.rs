@@ -276,6 +276,74 @@ fn a_regex_is_resolved_in_the_background_and_survives_a_failover() {
     assert_eq!(now(deleted), Ok(vec![Err(Refusal::Subscribed)]));
 }
 
+const OTHER: Uuid = Uuid::from_bytes([9; 16]);
+
+/// A static member's heartbeat with a pattern.
+fn with_pattern(pattern: &str, request: ConsumerHeartbeat) -> ConsumerHeartbeat {
+    ConsumerHeartbeat {
+        topics: None,
+        regex: Some(pattern.into()),
+        compiled_regex: compile_regex(pattern).ok(),
+        requester: Some(Requester {
+            principal: Principal::anonymous(),
+            host: [127, 0, 0, 1].into(),
+        }),
+        ..of_instance(request)
+    }
+}
+
+/// Member `a` has both partitions of `t` by a pattern, at epoch 2. Topic `u` has three.
+fn subscribed_by_pattern() -> World {
+    let mut world = World::with_partitions(2);
+    world.set_topics(&[("t", TOPIC, 2), ("u", OTHER, 3)]);
+    world.beat(with_pattern("t", request("a", 0, []))).unwrap();
+    world.run_job();
+    let assigned = world.beat(with_pattern("t", request("a", 1, [])));
+    assert_eq!(assigned, Ok((2, vec![0, 1])));
+    world
+}
+
+#[test]
+fn a_static_successor_inherits_only_what_its_own_pattern_matches() {
+    for (pattern, inherited, finally) in [("u", 0, 3), ("t|u", 2, 5)] {
+        let mut world = subscribed_by_pattern();
+        world.beat(of_instance(request("a", -2, []))).unwrap();
+        let assigned = |world: &mut World, epoch| {
+            let heartbeat = with_pattern(pattern, request("b", epoch, 0..inherited.min(epoch)));
+            world.beat(heartbeat).unwrap().1.len()
+        };
+        assert_eq!(assigned(&mut world, 0), inherited as usize, "{pattern}");
+        world.crash();
+        assert_eq!(assigned(&mut world, 2), inherited as usize, "{pattern}");
+        world.run_job();
+        assert_eq!(assigned(&mut world, 2), finally, "{pattern}");
+    }
+}
+
+#[test]
+fn a_changed_pattern_revokes_at_once_what_it_no_longer_matches() {
+    for (pattern, kept) in [("u", vec![]), ("t|u", vec![0, 1])] {
+        let changed = with_pattern(pattern, request("a", 2, 0..2));
+        assert_eq!(subscribed_by_pattern().beat(changed), Ok((2, kept)));
+    }
+}
+
+#[test]
+fn a_job_that_started_before_a_change_of_pattern_assigns_no_old_topic() {
+    let mut world = subscribed_by_pattern();
+    world.set_topics(&[("t", TOPIC, 4), ("u", OTHER, 3)]);
+    world
+        .beat(with_pattern("t", request("a", 2, 0..2)))
+        .unwrap();
+    let job = world.group.take_job().unwrap();
+    world
+        .beat(with_pattern("u", request("a", 2, 0..2)))
+        .unwrap();
+    world.step(Event::Assigned(job.run()));
+    let released = world.beat(with_pattern("u", request("a", 2, [])));
+    assert_eq!(released, Ok((3, vec![])));
+}
+
 #[test]
 fn a_failover_gives_a_pattern_no_topic_that_its_member_did_not_have() {
     let mut world = World::with_partitions(4);
