@@ -44,8 +44,14 @@ impl JwksSource {
         let location = config.jwks.clone();
         let (tls, keys) = match &location {
             JwksLocation::File(path) => {
-                let keys = read_keys(path).and_then(|keys| match keys.0.is_empty() {
-                    true => Err("it has no usable signing key".to_owned()),
+                let keys = read_keys(path).and_then(|keys| match keys.usable.is_empty() {
+                    true => {
+                        let reasons = keys.skipped.iter().map(|key| format!("; {key}"));
+                        Err(format!(
+                            "it has no usable signing key{}",
+                            String::from_iter(reasons)
+                        ))
+                    }
                     false => Ok(keys),
                 });
                 let unusable = |why| OAuthSetupError::Jwks(location.clone(), why);

@@ -46,9 +46,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
                     Algorithm::PS512 => &algorithms::RSA_PSS_2048_8192_SHA512,
                     _ => return Err(Error::new()),
                 };
-                // Some providers publish the modulus with a sign byte, which ring rejects.
-                let n = n.strip_prefix(&[0]).unwrap_or(n);
-                RsaPublicKeyComponents { n, e: &e[..] }.verify(parameters, message, signature)
+                RsaPublicKeyComponents { n, e }.verify(parameters, message, signature)
             }
             DecodingKeyKind::SecretOrDer(point) => {
                 let algorithm: &dyn algorithms::VerificationAlgorithm = match self.0 {

@@ -1,5 +1,5 @@
 use super::fetch::JwksSource;
-use super::keys::KeySet;
+use super::keys::{KeyError, KeySet};
 use super::token::validate;
 use super::*;
 use crate::config::start::{JwksLocation, OAuthConfig};
@@ -184,6 +184,53 @@ fn rsa_and_p384_keys_verify_the_algorithms_that_they_allow() {
     let kind = &signature::ECDSA_P384_SHA384_FIXED_SIGNING;
     let p384 = Signer::with("e", kind, "ES384", "P-384");
     assert!(check(&p384.token(json!({})), &[&rsa, &p384.jwk]).is_ok());
+}
+
+#[test]
+fn numbers_in_keys_may_have_any_length_and_either_base64_alphabet() {
+    let bytes = |text: &Value| BASE64.decode(text.as_str().unwrap()).unwrap();
+    let padded = |bytes: &[u8]| base64::engine::general_purpose::STANDARD.encode(bytes);
+    let mut signers = std::iter::repeat_with(|| Signer::new("k"));
+    let signer = signers.find(|s| bytes(&s.jwk["x"])[0] == 0).unwrap();
+    let mut ec = signer.jwk.clone();
+    ec["x"] = padded(&bytes(&ec["x"])[1..]).into();
+    ec["y"] = BASE64.encode([vec![0], bytes(&ec["y"])].concat()).into();
+    assert_eq!(check(&signer.token(json!({})), &[&ec]).err(), None);
+    let n = padded(&[vec![0, 0], bytes(&RSA_MODULUS.into())].concat()) + "\r\n";
+    let rsa = json!({"kty": "RSA", "kid": "r", "n": n, "e": "AAEAAQ=="});
+    assert_eq!(check(RS256_TOKEN, &[&rsa]).err(), None);
+}
+
+#[test]
+fn a_token_of_a_skipped_key_is_told_why() {
+    let signer = Signer::new("r");
+    let rsa = json!({"kty": "RSA", "kid": "r", "n": RSA_MODULUS, "e": "AQAB"});
+    let ec = &signer.jwk;
+    // 2040 bits, whose zero byte makes them as long as a modulus that is accepted.
+    let weak = BASE64.encode([[0].as_slice(), &[255; 255]].concat());
+    for (key, name, value, reason) in [
+        (&rsa, "use", json!("enc"), KeyError::NotForSignatures),
+        (&rsa, "key_ops", json!(["sign"]), KeyError::NotForSignatures),
+        (&rsa, "kty", json!("oct"), KeyError::Type("oct".into())),
+        (
+            &rsa,
+            "alg",
+            json!("HS256"),
+            KeyError::Algorithm("HS256".into()),
+        ),
+        (&rsa, "n", json!(weak), KeyError::ModulusSize(2040)),
+        (&rsa, "n", json!("?"), KeyError::Parameter("n")),
+        (&rsa, "e", json!("AQ"), KeyError::Parameter("e")),
+        (&rsa, "e", json!(65_537), KeyError::Malformed),
+        (ec, "crv", json!("P-521"), KeyError::Type("P-521".into())),
+        (ec, "x", json!(RSA_MODULUS), KeyError::Parameter("x")),
+        (ec, "y", json!("AQ"), KeyError::NotOnCurve),
+    ] {
+        let mut key = key.clone();
+        key[name] = value;
+        let expected = Err(TokenError::UnusableKey("r".into(), reason));
+        assert_eq!(check(RS256_TOKEN, &[&key]), expected, "{key}");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Validates one JWT against a key set and the settings. The caller gives the time.
 
-use super::keys::KeySet;
+use super::keys::{KeyError, KeySet};
 use crate::access::shortened;
 use crate::config::start::OAuthConfig;
 use base64::Engine as _;
@@ -30,6 +30,8 @@ pub enum TokenError {
     Algorithm(String),
     #[error("the token's key {0:?} is not among the usable keys of oauth.jwks")]
     UnknownKey(String),
+    #[error("the token's key {0:?} in oauth.jwks is unusable: {1}")]
+    UnusableKey(String, KeyError),
     #[error("the token has no key id, and no key of oauth.jwks verifies its signature")]
     NoMatchingKey,
     #[error("the token's algorithm {0:?} does not fit its key")]
@@ -99,7 +101,11 @@ fn verified_claims(token: &str, keys: &KeySet) -> Result<Claims, TokenError> {
     signature_only.required_spec_claims.clear();
     (signature_only.validate_exp, signature_only.validate_aud) = (false, false);
     let mut error = None;
-    for key in keys.0.iter().filter(|k| key_id.is_none() || k.id == key_id) {
+    for key in keys
+        .usable
+        .iter()
+        .filter(|k| key_id.is_none() || k.id == key_id)
+    {
         if !key.algorithms.contains(&algorithm) {
             error.get_or_insert(TokenError::KeyMismatch(algorithm));
             continue;
@@ -112,10 +118,16 @@ fn verified_claims(token: &str, keys: &KeySet) -> Result<Claims, TokenError> {
             Err(_) => return Err(TokenError::Malformed),
         }
     }
-    Err(match key_id {
-        Some(id) => error.unwrap_or_else(|| TokenError::UnknownKey(shortened(&id).to_owned())),
-        None => TokenError::NoMatchingKey,
-    })
+    let Some(id) = &key_id else {
+        return Err(TokenError::NoMatchingKey);
+    };
+    Err(error.unwrap_or_else(|| {
+        let id = shortened(id).to_owned();
+        match keys.skipped.iter().find(|key| key.id == key_id) {
+            Some(skipped) => TokenError::UnusableKey(id, skipped.reason.clone()),
+            None => TokenError::UnknownKey(id),
+        }
+    }))
 }
 
 fn check_claims(

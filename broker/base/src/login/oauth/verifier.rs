@@ -1,7 +1,7 @@
 //! Keeps the key set current, and validates tokens against it.
 
 use super::fetch::{JwksSource, OAuthSetupError};
-use super::keys::KeySet;
+use super::keys::{KeyError, KeySet};
 use super::ring_provider;
 use super::token::{TokenError, ValidToken, validate};
 use crate::config::start::OAuthConfig;
@@ -89,9 +89,11 @@ impl TokenVerifier {
                 let error = match missed.take() {
                     Some((tried, error)) if Arc::ptr_eq(&tried, &keys) => error,
                     _ => match validate(token, &keys, &self.config, unix_time()) {
-                        Err(error @ (TokenError::UnknownKey(_) | TokenError::NoMatchingKey)) => {
-                            error
-                        }
+                        Err(
+                            error @ (TokenError::UnknownKey(_)
+                            | TokenError::UnusableKey(..)
+                            | TokenError::NoMatchingKey),
+                        ) => error,
                         result => return Some(result),
                     },
                 };
@@ -146,14 +148,21 @@ impl JwksRefresher {
     fn log(&self, loaded: &Result<KeySet, String>) {
         let (before, jwks) = (self.state.borrow(), self.source.location());
         let was_loaded = before.finished > 0 && before.failure.is_none();
+        for key in loaded.iter().flat_map(|keys| &keys.skipped) {
+            match key.reason {
+                _ if was_loaded && before.keys.skipped.contains(key) => {}
+                KeyError::NotForSignatures => info!(%jwks, "oauth.jwks: {key}"),
+                _ => warn!(%jwks, "oauth.jwks: {key}"),
+            }
+        }
         match loaded {
             Err(error) if before.failure.as_ref() == Some(error) => {}
             Err(error) => {
-                let keys = before.keys.0.len();
+                let keys = before.keys.usable.len();
                 warn!(%jwks, error, keys, "oauth.jwks cannot be loaded; keeping the previous keys and retrying");
             }
             Ok(keys) if was_loaded && keys.ids() == before.keys.ids() => {}
-            Ok(keys) if keys.0.is_empty() => {
+            Ok(keys) if keys.usable.is_empty() => {
                 warn!(%jwks, "oauth.jwks has no usable signing key, so all tokens are rejected");
             }
             Ok(keys) => {
