@@ -5,6 +5,7 @@
 use logd_proto::message;
 use logd_proto::messages::create_acls_request::AclCreation;
 use logd_proto::messages::delete_acls_request::DeleteAclsFilter;
+use logd_proto::messages::describe_acls_response::DescribeAclsResource;
 use logd_proto::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
 use super::Admin;
@@ -65,6 +66,9 @@ words! {
         DescribeConfigs = 10 "describe-configs",
         AlterConfigs = 11 "alter-configs",
         IdempotentWrite = 12 "idempotent-write",
+        CreateTokens = 13 "create-tokens",
+        DescribeTokens = 14 "describe-tokens",
+        TwoPhaseCommit = 15 "two-phase-commit",
     }
 }
 
@@ -143,11 +147,19 @@ impl Acl {
 }
 
 impl Admin {
-    /// Lists all ACLs.
+    /// Lists all ACLs, except those with a resource type or an operation that is newer than this client.
     ///
     /// # Errors
     /// Returns [`ErrorCode::SecurityDisabled`](crate::ErrorCode::SecurityDisabled) if authorization is disabled.
     pub async fn acls(&self) -> Result<Vec<Acl>, AdminError> {
+        self.describe_acls(&mut Vec::new()).await
+    }
+
+    /// As [`acls`](Admin::acls), and describes in `omitted` what it leaves out.
+    pub(crate) async fn describe_acls(
+        &self,
+        omitted: &mut Vec<String>,
+    ) -> Result<Vec<Acl>, AdminError> {
         let request = message!(DescribeAclsRequest {
             resource_type_filter: ANY,
             resource_name_filter: None,
@@ -163,29 +175,7 @@ impl Admin {
             AdminError::check("ACLs", response.error_code, why)?;
             Ok::<_, AdminError>(response.resources)
         };
-        let found = self.cluster.retrying(ask).await?.into_iter();
-        // What this client does not know is left out: a newer broker may have more kinds.
-        let each = found.flat_map(|resource| {
-            let (name, is_prefix) = (
-                resource.resource_name.to_string(),
-                resource.pattern_type == PREFIXED,
-            );
-            let kind = ResourceKind::from_code(resource.resource_type);
-            resource.acls.into_iter().filter_map(move |acl| {
-                Some(Acl {
-                    principal: acl.principal.to_string(),
-                    allowed: acl.permission_type == ALLOW,
-                    operation: Operation::from_code(acl.operation)?,
-                    kind: kind?,
-                    name: name.clone(),
-                    is_prefix,
-                    host: acl.host.to_string(),
-                })
-            })
-        });
-        let mut acls: Vec<Acl> = each.collect();
-        acls.sort();
-        Ok(acls)
+        Ok(known_acls(&self.cluster.retrying(ask).await?, omitted))
     }
 
     /// Creates ACLs. An ACL that already exists is not an error.
@@ -249,6 +239,35 @@ impl Admin {
     }
 }
 
+fn known_acls(resources: &[DescribeAclsResource], omitted: &mut Vec<String>) -> Vec<Acl> {
+    let mut acls = Vec::new();
+    for resource in resources {
+        for acl in &resource.acls {
+            let kind = ResourceKind::from_code(resource.resource_type);
+            let is_known = matches!(resource.pattern_type, LITERAL | PREFIXED)
+                && matches!(acl.permission_type, ALLOW | DENY);
+            match (kind, Operation::from_code(acl.operation)) {
+                (Some(kind), Some(operation)) if is_known => acls.push(Acl {
+                    principal: acl.principal.to_string(),
+                    allowed: acl.permission_type == ALLOW,
+                    operation,
+                    kind,
+                    name: resource.resource_name.to_string(),
+                    is_prefix: resource.pattern_type == PREFIXED,
+                    host: acl.host.to_string(),
+                }),
+                _ => omitted.push(format!(
+                    "an ACL of {:?} on {:?} is of a kind that this client does not know",
+                    acl.principal.as_str(),
+                    resource.resource_name.as_str()
+                )),
+            }
+        }
+    }
+    acls.sort();
+    acls
+}
+
 fn subject(acl: &Acl) -> String {
     let (kind, name) = (acl.kind.name(), acl.pattern());
     format!(
@@ -261,6 +280,25 @@ fn subject(acl: &Acl) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use logd_proto::messages::describe_acls_response::AclDescription;
+
+    #[test]
+    fn every_operation_of_kafka_is_listed_and_a_later_one_is_reported() {
+        let acls = (2..=16).map(|operation| {
+            message!(AclDescription {
+                operation,
+                permission_type: DENY
+            })
+        });
+        let resource = message!(DescribeAclsResource {
+            resource_type: ResourceKind::User as i8,
+            pattern_type: LITERAL,
+            acls: acls.collect(),
+        });
+        let mut omitted = Vec::new();
+        let known = known_acls(&[resource], &mut omitted);
+        assert_eq!((known.len(), omitted.len()), (14, 1));
+    }
 
     #[test]
     fn a_star_behind_a_name_means_all_that_begin_so() {

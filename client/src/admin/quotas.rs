@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use logd_proto::messages::describe_client_quotas_response as described;
 use logd_proto::messages::{AlterClientQuotasRequest, DescribeClientQuotasRequest};
 use logd_proto::{ErrorCode, message};
 
@@ -64,6 +65,9 @@ impl FromStr for QuotaRate {
 }
 
 /// The limits of a user, a client id or an IP address, on each broker. A limit that is `None` is not set.
+///
+/// Because `*` stands for the default, the user or client id that is really named `*` is written `\*`. One named `\*` is
+/// written `\\*`, and so on. Backslashes in other names have no special meaning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Quota {
@@ -121,6 +125,14 @@ impl Admin {
     /// # Errors
     /// Fails if no broker responds or the client is not authorized.
     pub async fn quotas(&self) -> Result<Vec<Quota>, AdminError> {
+        self.describe_quotas(&mut Vec::new()).await
+    }
+
+    /// As [`quotas`](Admin::quotas), and describes in `omitted` the entities and limits that this client does not know.
+    pub(crate) async fn describe_quotas(
+        &self,
+        omitted: &mut Vec<String>,
+    ) -> Result<Vec<Quota>, AdminError> {
         let request = DescribeClientQuotasRequest::default();
         let ask = || async {
             let response = self.cluster.ask_any(&request, cap::NEWEST).await?;
@@ -128,31 +140,10 @@ impl Admin {
             AdminError::check("quotas", response.error_code, why)?;
             Ok::<_, AdminError>(response.entries.unwrap_or_default())
         };
-        let found = self.cluster.retrying(ask).await?.into_iter();
-        let quotas = found.map(|entry| {
-            let of = |kind: &str| {
-                let part = entry
-                    .entity
-                    .iter()
-                    .find(|part| &*part.entity_type == kind)?;
-                let name = part.entity_name.as_deref().unwrap_or(DEFAULT);
-                Some(name.to_owned())
-            };
-            let limit = |key: &str| {
-                let value = entry.values.iter().find(|value| &*value.key == key)?;
-                Some(value.value)
-            };
-            Quota {
-                user: of(USER),
-                client_id: of(CLIENT),
-                ip: of(IP),
-                produce: limit(PRODUCE).map(|bytes| bytes as u64),
-                consume: limit(CONSUME).map(|bytes| bytes as u64),
-                request_percentage: limit(REQUEST).and_then(QuotaRate::new),
-                mutation_rate: limit(MUTATION).and_then(QuotaRate::new),
-                connection_rate: limit(CONNECTION).map(|rate| rate as u32),
-            }
-        });
+        let entries = self.cluster.retrying(ask).await?;
+        let quotas = entries
+            .iter()
+            .filter_map(|entry| known_quota(entry, omitted));
         Ok(quotas.collect())
     }
 
@@ -205,7 +196,7 @@ impl Admin {
             let name = name.as_deref()?;
             Some(message!(EntityData {
                 entity_type: kind.into(),
-                entity_name: (name != DEFAULT).then(|| name.into()),
+                entity_name: entity_name(name).map(Into::into),
             }))
         });
         let limits = quota.limits().into_iter();
@@ -233,5 +224,94 @@ impl Admin {
             AdminError::check(&subject, result.error_code, result.error_message.as_deref())
         };
         self.cluster.retrying(alter).await
+    }
+}
+
+/// Whether a name is an asterisk after any number of backslashes.
+fn needs_escape(name: &str) -> bool {
+    name.trim_start_matches('\\') == DEFAULT
+}
+
+/// The protocol's name for one in a [`Quota`]. The default has none.
+fn entity_name(name: &str) -> Option<&str> {
+    match needs_escape(name) {
+        true => name.strip_prefix('\\'),
+        false => Some(name),
+    }
+}
+
+fn known_quota(entry: &described::EntryData, omitted: &mut Vec<String>) -> Option<Quota> {
+    let mut quota = Quota::default();
+    for part in &entry.entity {
+        let name = Some(match part.entity_name.as_deref() {
+            None => DEFAULT.to_owned(),
+            Some(name) if needs_escape(name) => format!("\\{name}"),
+            Some(name) => name.to_owned(),
+        });
+        match part.entity_type.as_str() {
+            USER => quota.user = name,
+            CLIENT => quota.client_id = name,
+            IP => quota.ip = name,
+            // Without this part, the quota would apply to more clients than it does.
+            other => {
+                omitted.push(format!("a quota has the unknown entity type {other:?}"));
+                return None;
+            }
+        }
+    }
+    for limit in &entry.values {
+        match limit.key.as_str() {
+            PRODUCE => quota.produce = Some(limit.value as u64),
+            CONSUME => quota.consume = Some(limit.value as u64),
+            REQUEST => quota.request_percentage = QuotaRate::new(limit.value),
+            MUTATION => quota.mutation_rate = QuotaRate::new(limit.value),
+            CONNECTION => quota.connection_rate = Some(limit.value as u32),
+            other => omitted.push(format!("a quota has the unknown limit {other:?}")),
+        }
+    }
+    Some(quota)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(entity_type: &str, name: Option<&str>, key: &str) -> described::EntryData {
+        message!(described::EntryData {
+            entity: vec![message!(described::EntityData {
+                entity_type: entity_type.into(),
+                entity_name: name.map(Into::into),
+            })],
+            values: vec![message!(described::ValueData {
+                key: key.into(),
+                value: 5.0,
+            })],
+        })
+    }
+
+    #[test]
+    fn the_default_and_every_name_have_a_spelling_of_their_own() {
+        for (name, spelling) in [
+            (None, "*"),
+            (Some("*"), r"\*"),
+            (Some(r"\*"), r"\\*"),
+            (Some(r"\ann*"), r"\ann*"),
+        ] {
+            let quota = known_quota(&entry(USER, name, PRODUCE), &mut Vec::new()).unwrap();
+            assert_eq!(quota.user.as_deref(), Some(spelling));
+            assert_eq!(entity_name(spelling), name);
+        }
+    }
+
+    #[test]
+    fn unknown_entities_and_limits_are_reported() {
+        let mut omitted = Vec::new();
+        assert_eq!(
+            known_quota(&entry("tenant", None, PRODUCE), &mut omitted),
+            None
+        );
+        let known = known_quota(&entry(USER, None, "storage"), &mut omitted);
+        assert_eq!(known, Some(Quota::of(Some("*"), None)));
+        assert!(omitted[0].contains("tenant") && omitted[1].contains("storage"));
     }
 }

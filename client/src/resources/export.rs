@@ -2,11 +2,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::file::parse;
 use super::model::{ExistingTopic, Snapshot, quota_limits, quota_names};
 use crate::admin::acls::{Acl, ResourceKind};
 use crate::admin::quotas::Quota;
 
-pub(super) fn render(cluster: &Snapshot) -> String {
+/// A cluster's resources as a file.
+#[derive(Debug)]
+pub struct Export {
+    pub toml: String,
+    /// Where the file differs from the cluster, or cannot be applied. It begins with these as comments.
+    pub warnings: Vec<String>,
+}
+
+pub(super) fn render(cluster: &Snapshot) -> Export {
+    let entries = entries(cluster);
+    let omitted = cluster.omitted.iter();
+    let mut warnings: Vec<_> = omitted
+        .map(|what| format!("not exported: {what}"))
+        .collect();
+    // Other brokers accept more than this format does, such as ACLs for host names.
+    let problems = parse(entries.as_bytes(), &|_| Ok(Vec::new())).err();
+    let problems = problems.into_iter().flatten();
+    warnings.extend(problems.map(|problem| format!("cannot be applied: {}", problem.message)));
+    let comments = warnings.iter().map(|warning| format!("# {warning}\n"));
+    let toml = comments.chain([entries]).collect();
+    Export { toml, warnings }
+}
+
+fn entries(cluster: &Snapshot) -> String {
     let topics = cluster.topics.iter().filter(|(_, topic)| !topic.internal);
     let topics = topics.map(|(name, existing)| topic(name, existing));
     let users = cluster.users.keys();

@@ -16,6 +16,7 @@ mod tests;
 
 pub use change::{Action, Change, Summary};
 pub use diff::Plan;
+pub use export::Export;
 pub use load::LoadError;
 pub use model::{Declared, Problem, Resources, Topic};
 pub use remote::{Mode, PlanError, execute, export, plan};

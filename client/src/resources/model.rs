@@ -82,6 +82,8 @@ pub(super) struct Snapshot {
     /// `None` if ACLs were not read, or authorization is off.
     pub acls: Option<BTreeSet<Acl>>,
     pub quotas: BTreeMap<QuotaEntity, Quota>,
+    /// What the cluster has and the fields above cannot express.
+    pub omitted: Vec<String>,
     /// The SASL user who asks.
     pub caller: Option<String>,
 }

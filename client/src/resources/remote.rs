@@ -7,7 +7,7 @@ use logd_proto::ErrorCode;
 
 use super::change::Change;
 use super::diff::{Plan, diff};
-use super::export::render;
+use super::export::{Export, render};
 use super::model::{
     ExistingTopic, Password, PasswordCheck, Problem, Resources, Snapshot, Topic, quota_entity,
 };
@@ -85,12 +85,12 @@ pub async fn plan(admin: &Admin, file: &Resources, mode: Mode) -> Result<Plan, P
 ///
 /// # Errors
 /// If the cluster cannot be read.
-pub async fn export(admin: &Admin) -> Result<String, AdminError> {
+pub async fn export(admin: &Admin) -> Result<Export, AdminError> {
     let mut cluster = Snapshot::default();
     read_topics(admin, &mut cluster, &|_| true).await?;
     read_users(admin, &mut cluster).await?;
     read_quotas(admin, &mut cluster).await?;
-    cluster.acls = match admin.acls().await {
+    cluster.acls = match admin.describe_acls(&mut cluster.omitted).await {
         Err(error) if error.kafka_code() == Some(ErrorCode::SecurityDisabled) => None,
         acls => Some(acls?.into_iter().collect()),
     };
@@ -165,31 +165,48 @@ async fn read_topics(
     for batch in admin.list_topics().await?.chunks(CONCURRENCY) {
         let read = |topic| read_topic(admin, topic, needs_config(topic));
         let reads: Vec<_> = batch.iter().map(read).collect();
-        cluster.topics.extend(try_join_all(reads).await?);
+        for (topic, (existing, omitted)) in batch.iter().zip(try_join_all(reads).await?) {
+            cluster.topics.insert(topic.name.clone(), existing);
+            cluster.omitted.extend(omitted);
+        }
     }
     Ok(())
 }
 
+/// Also returns what a file cannot say of the topic.
 async fn read_topic(
     admin: &Admin,
     topic: &TopicInfo,
     with_config: bool,
-) -> Result<(String, ExistingTopic), AdminError> {
-    let mut config = BTreeMap::new();
+) -> Result<(ExistingTopic, Vec<String>), AdminError> {
+    let (name, mut config, mut omitted) = (&topic.name, BTreeMap::new(), Vec::new());
     if with_config && !topic.internal {
-        let settings = admin.topic_settings(&topic.name).await?.into_iter();
-        let overrides = settings.filter(|setting| setting.is_own);
-        config.extend(overrides.filter_map(|setting| Some((setting.name, setting.value?))));
+        let settings = admin.topic_settings(name).await?.into_iter();
+        for setting in settings.filter(|setting| setting.is_own) {
+            match setting.value {
+                Some(value) => drop(config.insert(setting.name, value)),
+                None => omitted.push(format!(
+                    "the broker hides the value of {:?} of topic {name:?}",
+                    setting.name
+                )),
+            }
+        }
     }
     // A partition that is being reassigned lists both its old and its new replicas.
-    let replicas = topic.partitions.iter().map(|p| p.replicas.len()).min();
+    let counts = topic.partitions.iter().map(|p| p.replicas.len());
+    let (replicas, most) = (counts.clone().min().unwrap_or(0), counts.max().unwrap_or(0));
+    if most > replicas && !topic.internal {
+        omitted.push(format!(
+            "some partitions of topic {name:?} have {most} replicas, and its replication_factor is written as {replicas}"
+        ));
+    }
     let existing = ExistingTopic {
         internal: topic.internal,
         partitions: i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(replicas.unwrap_or(0)).unwrap_or(i16::MAX),
+        replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
         config,
     };
-    Ok((topic.name.clone(), existing))
+    Ok((existing, omitted))
 }
 
 async fn read_users(admin: &Admin, cluster: &mut Snapshot) -> Result<(), AdminError> {
@@ -199,7 +216,10 @@ async fn read_users(admin: &Admin, cluster: &mut Snapshot) -> Result<(), AdminEr
 }
 
 async fn read_quotas(admin: &Admin, cluster: &mut Snapshot) -> Result<(), AdminError> {
-    let quotas = admin.quotas().await?.into_iter();
+    let quotas = admin
+        .describe_quotas(&mut cluster.omitted)
+        .await?
+        .into_iter();
     cluster.quotas = quotas.map(|quota| (quota_entity(&quota), quota)).collect();
     Ok(())
 }

@@ -65,6 +65,7 @@ fn cluster() -> Snapshot {
         passwords: BTreeMap::new(),
         acls: Some(BTreeSet::from([read("User:ann"), read("User:bob")])),
         quotas: BTreeMap::from([(quota_entity(&quota), quota)]),
+        omitted: Vec::new(),
         caller: Some("ann".to_owned()),
     }
 }
@@ -232,7 +233,21 @@ fn an_export_with_unusual_names_applies_without_a_change() {
             cluster.acls.as_mut().unwrap().extend([acl, denied]);
         }
     }
-    let text = render(&cluster);
+    let export = render(&cluster);
+    assert_eq!(export.warnings, [""; 0]);
+    let text = export.toml;
     assert!(!text.contains(|c: char| c.is_control() && c != '\n'));
     assert_eq!(planned(&text, &cluster, true), [""; 0]);
+}
+
+#[test]
+fn an_export_says_what_it_lacks_and_what_cannot_be_applied() {
+    let mut cluster = cluster();
+    cluster.omitted.push("a limit".to_owned());
+    let acl = Acl::allow("Group:ops", Operation::Read, ResourceKind::Topic, "o");
+    cluster.acls = Some(BTreeSet::from([acl]));
+    let export = render(&cluster);
+    let comments = "# not exported: a limit\n# cannot be applied: invalid principal \"Group:ops\"";
+    assert!(export.toml.starts_with(comments), "{}", export.toml);
+    assert_eq!(export.warnings.len(), 2);
 }

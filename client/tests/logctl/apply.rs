@@ -165,3 +165,33 @@ fn without_scram_a_password_is_rewritten_but_is_no_difference() {
     let diff = apply(&["--diff"]);
     assert_eq!(changes(diff.code(0).says("SCRAM")), ["rewrite user ann"]);
 }
+
+#[test]
+fn an_export_keeps_every_acl_and_tells_the_default_quota_from_a_user_named_like_it() {
+    let broker = SecuredBroker::start();
+    let file = r"
+        acls = [
+            { principal = 'User:a', operations = ['create-tokens', 'describe-tokens'], resource = 'user', names = ['b'] },
+            { principal = 'User:a', operations = ['two-phase-commit'], resource = 'transactional-id', names = ['t'] },
+        ]
+        quotas = [{ user = '*', consume = 5000 }, { user = '\*', consume = 1024 }]";
+    write(&broker, "r.toml", file);
+    let created = changes(broker.run(ADMIN, "apply r.toml").code(0));
+    assert_eq!(created.len(), 5, "{created:?}");
+    let exported = broker.admin("export");
+    assert_eq!(exported["warnings"], json!([]));
+    write(
+        &broker,
+        "exported.toml",
+        exported["toml"].as_str().expect("a file"),
+    );
+
+    write(&broker, "empty.toml", "acls = []\nquotas = []");
+    broker.admin("apply empty.toml --prune --yes");
+    assert_eq!(broker.admin("quota list"), json!([]));
+    assert_eq!(
+        changes(broker.run(ADMIN, "apply exported.toml").code(0)),
+        created
+    );
+    broker.run(ADMIN, "apply r.toml --prune --diff").code(0);
+}

@@ -136,10 +136,19 @@ fn load(path: &Path) -> Result<Resources, Failure> {
 }
 
 pub async fn export(context: &Context) -> Result<Exit, Failure> {
-    let text = resources::export(&context.connect().await?.admin()).await?;
-    match context.out.format {
-        Format::Table => context.out.data(text.as_bytes())?,
-        Format::Json => context.out.show_json(&json!({ "toml": text }))?,
+    let export = resources::export(&context.connect().await?.admin()).await?;
+    for warning in &export.warnings {
+        context.out.warn(warning);
     }
+    match context.out.format {
+        Format::Table => context.out.data(export.toml.as_bytes())?,
+        Format::Json => {
+            let report = json!({ "toml": export.toml, "warnings": export.warnings });
+            context.out.show_json(&report)?;
+        }
+    }
+    context.out.note(
+        "an export has no passwords, access keys, buckets, or settings of brokers and groups; it has ACLs only while authorization is on",
+    );
     Ok(Exit::Done)
 }
