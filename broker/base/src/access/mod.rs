@@ -7,6 +7,7 @@
 mod access_keys;
 mod acl;
 mod certificate_rules;
+mod ip_range;
 mod java_regex;
 mod principal;
 mod quotas;
@@ -30,6 +31,7 @@ pub fn shortened(text: &str) -> &str {
 pub use access_keys::{AccessKey, AccessKeyChange, AccessKeyError, AccessKeys, MasterSecret};
 pub use acl::{Acl, AclFilter, AclMistake, Host, Kind, NameFilter, Operation, Pattern, Permission};
 pub use certificate_rules::{CertificateRules, RuleMistake};
+pub use ip_range::IpRange;
 pub use principal::{ANONYMOUS, Principal};
 pub use quotas::{
     Allowance, CONNECTION_RATE, CONSUMED, Entity, MUTATION_RATE, Meter, PRODUCED, QuotaChange,

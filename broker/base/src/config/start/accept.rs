@@ -2,7 +2,7 @@
 
 use super::error::ConfigError;
 use super::raw::{Listener, Raw};
-use crate::config::address::IpRange;
+use crate::access::IpRange;
 use std::net::IpAddr;
 
 /// The key in errors about a listener's own list of proxies.
