@@ -2,6 +2,7 @@
 
 use crate::common::Broker;
 use crate::common::access::*;
+use crate::common::members::until_seen;
 use crate::common::requests::*;
 use logd::access::{Kind, Operation};
 use logd_proto::messages::*;
@@ -326,4 +327,51 @@ async fn who_may_alter_users_cannot_become_a_super_user() {
     let refused = ErrorCode::ClusterAuthorizationFailed.code();
     let done = altered(&mut admin, &[], new.to_vec()).await;
     assert_eq!(done, [("ann".into(), 0), ("root".into(), refused)]);
+}
+
+#[tokio::test]
+async fn a_range_of_hosts_waits_for_its_feature_level_and_then_allows_and_denies() {
+    let mut broker = Broker::start_with(&[
+        ("LOGD_AUTH__ACLS", "on"),
+        ("LOGD_AUTH__SUPER_USERS", ""),
+        ("LOGD_AUTH__ALLOW_IF_NO_ACL", "true"),
+        ("LOGD_NODE__FEATURE_LEVEL_MAX", "10"),
+    ]);
+    let of = |permission, host: &str| {
+        let mut acl = acl(PEER, permission, Operation::All, Kind::Group, "g");
+        acl.host = host.into();
+        acl
+    };
+    let create = async |broker: &Broker, creations| {
+        let request = message!(CreateAclsRequest { creations });
+        let answer = ask(&mut broker.connect().await, &request, ACLS_VERSION).await;
+        Vec::from_iter(answer.results.iter().map(|result| result.error_code))
+    };
+    let is_denied = async |broker: &Broker, client| {
+        let request = message!(HeartbeatRequest {
+            group_id: "g".into()
+        });
+        let answer = ask(&mut connect_as(broker, client).await, &request, 4).await;
+        answer.error_code == ErrorCode::GroupAuthorizationFailed.code()
+    };
+    let limited = vec![of(ALLOW, "127.0.0.8"), of(DENY, "127.0.0.8/31")];
+    let too_new = ErrorCode::UnsupportedVersion.code();
+    assert_eq!(create(&broker, limited.clone()).await, [too_new; 2]);
+    assert!(!is_denied(&broker, 20).await, "the group still has no ACL");
+
+    broker.set("LOGD_NODE__FEATURE_LEVEL_MAX", "0");
+    broker.kill_and_restart();
+    let all = [limited, vec![of(ALLOW, "127.0.0.0/28")]].concat();
+    let created = async || create(&broker, all.clone()).await;
+    until_seen("the level has risen", created, |codes| *codes == [0; 3]).await;
+    broker.kill_and_restart();
+    // A filter for an address finds only the ACL of that address.
+    revoke(&mut broker.connect().await, &[9]).await;
+    for (client, expected) in [(7, false), (8, true), (9, true), (15, false), (16, true)] {
+        assert_eq!(
+            is_denied(&broker, client).await,
+            expected,
+            "127.0.0.{client}"
+        );
+    }
 }

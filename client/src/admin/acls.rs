@@ -98,7 +98,7 @@ pub struct Acl {
     pub name: String,
     /// Whether the pattern type is `PREFIXED` rather than `LITERAL`.
     pub is_prefix: bool,
-    /// The client address that the ACL applies to; `*` matches any host.
+    /// The client address that the ACL applies to, or a CIDR range such as `10.0.0.0/24`; `*` matches any host.
     pub host: String,
 }
 
@@ -130,7 +130,7 @@ impl Acl {
         self
     }
 
-    /// Restricts the ACL to clients that connect from this address.
+    /// Restricts the ACL to clients that connect from this address or CIDR range.
     #[must_use]
     pub fn from_host(mut self, host: &str) -> Acl {
         host.clone_into(&mut self.host);

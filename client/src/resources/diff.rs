@@ -9,7 +9,7 @@ use super::change::{Action, Change};
 use super::model::{
     Declared, ExistingTopic, PasswordCheck, Problem, Resources, Snapshot, Topic, User, quota_entity,
 };
-use crate::admin::acls::Acl;
+use crate::admin::acls::{Acl, ResourceKind};
 use crate::admin::quotas::Quota;
 
 /// Brokers add this override to new topics with two replicas, so its absence from the file means nothing.
@@ -40,7 +40,10 @@ pub(super) fn diff(file: &Resources, cluster: &Snapshot, prune: bool) -> (Plan, 
     let existing_acls = cluster.acls.as_ref().map(with_canonical_hosts);
     let existing_acls = &existing_acls.unwrap_or_default();
     if let Some(acls) = &declared_acls {
-        planner.acls(Change::CreateAcls, acls.difference(existing_acls));
+        let missing = acls.difference(existing_acls);
+        let (first, rest): (Vec<_>, Vec<_>) = missing.partition(|acl| must_be_created_first(acl));
+        planner.acls(Change::CreateAcls, first.into_iter());
+        planner.acls(Change::CreateAcls, rest.into_iter());
     }
     for quota in file.quotas.iter().flatten() {
         planner.quota(quota);
@@ -63,6 +66,12 @@ pub(super) fn diff(file: &Resources, cluster: &Snapshot, prune: bool) -> (Plan, 
         }
     }
     (planner.plan, planner.problems)
+}
+
+/// A broker without CIDR hosts refuses such a deny, but would create the allows of the same request. A deny on the cluster
+/// stays with them: as the cluster's first ACL, it could lock the caller out.
+fn must_be_created_first(acl: &Acl) -> bool {
+    !acl.allowed && acl.host.contains('/') && acl.kind != ResourceKind::Cluster
 }
 
 /// Brokers compare hosts as addresses, so deleting one spelling of an ACL would delete the declared one too.

@@ -309,8 +309,8 @@ fn acls(entry: AclEntry) -> Result<BTreeSet<Acl>, String> {
     )?;
     let host = entry.host.unwrap_or_else(|| "*".to_owned());
     require(
-        host == "*" || host.parse::<IpAddr>().is_ok(),
-        format!("host {host:?} is neither an IP address nor *"),
+        host == "*" || host.parse::<IpAddr>().is_ok() || is_cidr_range(&host),
+        format!("host {host:?} is not an IP address, a range such as 10.0.0.0/24, or *"),
     )?;
     let kinds = ResourceKind::ALL;
     let kind = variant("resource", &entry.resource, kinds, ResourceKind::name)?;
@@ -339,6 +339,17 @@ fn acls(entry: AclEntry) -> Result<BTreeSet<Acl>, String> {
         }
     }
     Ok(acls)
+}
+
+/// Brokers refuse a range of IPv4-mapped addresses, which would match no client.
+fn is_cidr_range(host: &str) -> bool {
+    let (network, bits) = host.split_once('/').unwrap_or_default();
+    let bits_max = match network.parse() {
+        Ok(IpAddr::V4(_)) => 32,
+        Ok(IpAddr::V6(network)) if network.to_ipv4_mapped().is_none() => 128,
+        _ => return false,
+    };
+    bits.len() <= 3 && !bits.starts_with('+') && bits.parse().is_ok_and(|bits: u8| bits <= bits_max)
 }
 
 fn quota(entry: QuotaEntry) -> Result<Quota, String> {

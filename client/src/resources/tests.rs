@@ -209,6 +209,26 @@ fn another_spelling_of_an_acls_host_is_no_difference() {
 }
 
 #[test]
+fn a_host_may_be_a_range_and_its_deny_precedes_the_allows() {
+    let file = |host: &str| {
+        let acl = "principal = 'User:a', resource = 'topic', names = ['o'], operations = ['read']";
+        format!("acls = [{{ {acl} }}, {{ {acl}, permission = 'deny', host = '{host}' }}]")
+    };
+    for host in ["10.0.0.0/8", "fd00::/128"] {
+        let (plan, _) = diff(&parsed(file(host)).unwrap(), &cluster(), false);
+        let requests: Vec<_> = plan.changes.iter().map(super::Change::summaries).collect();
+        assert_eq!(requests.len(), 2);
+        assert_eq!(
+            requests[0][0].detail,
+            format!("deny read on topic o from {host}")
+        );
+    }
+    for host in ["10.0.0.0/33", "10.0.0.0/", "::ffff:10.0.0.0/104", "h/8"] {
+        assert!(parsed(file(host)).is_err(), "{host}");
+    }
+}
+
+#[test]
 fn an_export_with_unusual_names_applies_without_a_change() {
     let mut cluster = cluster();
     cluster.caller = None;

@@ -172,7 +172,7 @@ fn an_export_keeps_every_acl_and_tells_the_default_quota_from_a_user_named_like_
     let file = r"
         acls = [
             { principal = 'User:a', operations = ['create-tokens', 'describe-tokens'], resource = 'user', names = ['b'] },
-            { principal = 'User:a', operations = ['two-phase-commit'], resource = 'transactional-id', names = ['t'] },
+            { principal = 'User:a', operations = ['two-phase-commit'], resource = 'transactional-id', names = ['t'], host = '10.0.0.0/8' },
         ]
         quotas = [{ user = '*', consume = 5000 }, { user = '\*', consume = 1024 }]";
     write(&broker, "r.toml", file);

@@ -2,6 +2,7 @@
 //!
 //! Invariant: [`Acl`] is a format. It stands in the metadata log and in its snapshots, so names stay as they are.
 
+use super::ip_range::IpRange;
 use super::principal::is_principal;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -107,7 +108,7 @@ pub struct Acl {
     pub pattern: Pattern,
     /// `User:ann`; `User:*` is everybody.
     pub principal: String,
-    /// An address, or `*`.
+    /// An address, a CIDR range, or `*`.
     pub host: String,
     pub operation: Operation,
     pub permission: Permission,
@@ -124,8 +125,12 @@ pub enum AclMistake {
     Cluster(String),
     #[error("{0:?} is no principal: write User:NAME, or User:* for everybody")]
     Principal(String),
-    #[error("{0:?} is not an IP address: write one such as 10.0.0.7, or `*` for every host")]
+    #[error(
+        "{0:?} is not an IP address or range: write one such as 10.0.0.7 or 10.0.0.0/24, or `*` for every host"
+    )]
     Host(String),
+    #[error("{0:?} would match no client: write a range of IPv4 addresses such as 10.0.0.0/24")]
+    MappedRange(String),
 }
 
 /// The name of the only resource of kind [`Kind::Cluster`].
@@ -165,10 +170,12 @@ impl Acl {
         if !is_principal(&self.principal) {
             return Err(AclMistake::Principal(self.principal.clone()));
         }
-        match Host::parse(&self.host) {
-            Some(_) => Ok(()),
-            None => Err(AclMistake::Host(self.host.clone())),
-        }
+        Host::parse(&self.host).map(drop)
+    }
+
+    /// Whether the host is written as a CIDR range.
+    pub fn has_host_range(&self) -> bool {
+        self.host.contains('/')
     }
 }
 
@@ -177,18 +184,33 @@ impl Acl {
 pub enum Host {
     Any,
     Address(IpAddr),
+    Range(IpRange),
 }
 
 impl Host {
     /// Different spellings of an address are the same: Java writes `0:0:0:0:0:0:0:1`.
-    pub fn parse(text: &str) -> Option<Self> {
-        match text {
-            "*" => Some(Host::Any),
-            _ => text
+    ///
+    /// # Errors
+    /// If the text could match no client.
+    pub fn parse(text: &str) -> Result<Self, AclMistake> {
+        let host = match text.split_once('/') {
+            None if text == "*" => Some(Host::Any),
+            None => text
                 .parse()
                 .ok()
                 .map(|ip: IpAddr| Host::Address(ip.to_canonical())),
-        }
+            // An IPv4 client counts as IPv4 on every socket, so it is in no range of IPv6 addresses.
+            Some((network, _))
+                if network
+                    .parse()
+                    .is_ok_and(|ip: IpAddr| ip != ip.to_canonical()) =>
+            {
+                return Err(AclMistake::MappedRange(text.to_owned()));
+            }
+            Some((_, bits)) if bits.len() > 3 || bits.starts_with('+') => None,
+            Some(_) => IpRange::parse(text).map(Host::Range),
+        };
+        host.ok_or_else(|| AclMistake::Host(text.to_owned()))
     }
 
     /// `address`: canonical, so that IPv4 is IPv4 on a socket of either kind.
@@ -196,6 +218,7 @@ impl Host {
         match self {
             Host::Any => true,
             Host::Address(own) => own == address,
+            Host::Range(range) => range.contains(address),
         }
     }
 }
@@ -227,8 +250,9 @@ impl AclFilter {
         fn fits<T: PartialEq>(wanted: Option<&T>, found: &T) -> bool {
             wanted.is_none_or(|wanted| wanted == found)
         }
+        // As in Kafka, a range is compared as text: it does not find the addresses and ranges inside it.
         let host = |wanted: &String| match (Host::parse(wanted), Host::parse(&acl.host)) {
-            (Some(wanted), Some(found)) => wanted == found,
+            (Ok(Host::Address(wanted)), Ok(Host::Address(found))) => wanted == found,
             _ => *wanted == acl.host,
         };
         let name = match &self.name {

@@ -128,7 +128,7 @@ struct Rule {
 impl Rule {
     /// `None` if the ACL's host is invalid.
     fn of(acl: &Arc<Acl>) -> Option<Self> {
-        let (acl, host) = (acl.clone(), Host::parse(&acl.host)?);
+        let (acl, host) = (acl.clone(), Host::parse(&acl.host).ok()?);
         Some(Self { acl, host })
     }
 

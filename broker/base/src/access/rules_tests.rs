@@ -120,6 +120,27 @@ fn hosts_are_addresses_however_they_are_written() {
     };
     assert!(from("0:0:0:0:0:0:0:1", "::1") && from("10.0.0.1", "::ffff:10.0.0.1"));
     assert!(from("::ffff:10.0.0.1", "10.0.0.1") && !from("10.0.0.1", "10.0.0.2"));
+    for (range, inside, outside) in [
+        ("10.0.0.0/24", "10.0.0.0", "10.0.1.0"),
+        ("10.0.0.9/24", "::ffff:10.0.0.255", "9.255.255.255"),
+        ("10.0.0.7/32", "10.0.0.7", "10.0.0.6"),
+        ("0.0.0.0/0", "255.255.255.255", "::1"),
+        ("2001:db8::/32", "2001:db8:ffff::1", "2001:db9::"),
+        ("::/0", "::1", "::ffff:10.0.0.1"),
+    ] {
+        assert!(from(range, inside) && !from(range, outside), "{range}");
+    }
+}
+
+#[test]
+fn a_range_that_is_invalid_or_matches_no_client_is_refused() {
+    let invalid = "/ /8 */0 10.0.0.0/ 10.0.0.0/33 ::/129 10.0.0.0/+8 10.0.0.0/0008 10.0.0.0/8/8 10/8 example.org/24";
+    for host in invalid.split(' ') {
+        assert_eq!(Host::parse(host), Err(AclMistake::Host(host.into())));
+    }
+    for host in ["::ffff:10.0.0.0/104", "::ffff:10.0.0.0/8"] {
+        assert_eq!(Host::parse(host), Err(AclMistake::MappedRange(host.into())));
+    }
 }
 
 #[test]

@@ -70,7 +70,7 @@ pub struct What {
     /// Apply --operation to the cluster resource
     #[arg(long, requires = "operation")]
     on_cluster: bool,
-    /// Client IP address that the ACLs apply to
+    /// Client IP address that the ACLs apply to, or a CIDR range such as 10.0.0.0/24
     #[arg(long, value_name = "ADDRESS", default_value = "*")]
     host: String,
 }
@@ -107,7 +107,7 @@ pub struct Filter {
     /// Only ACLs with this permission type
     #[arg(long, value_enum)]
     permission: Option<Permission>,
-    /// Only ACLs with exactly this host
+    /// Only ACLs with exactly this host; an address does not select the ranges that contain it
     #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
 }

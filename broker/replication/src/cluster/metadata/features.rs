@@ -64,6 +64,9 @@ impl Command {
             Command::AlterQuotas { changes } if !changes.iter().all(|c| c.is_byte_rate()) => {
                 FeatureLevel::ALL_QUOTAS
             }
+            Command::AlterAcls { add, .. } if add.iter().any(|acl| acl.has_host_range()) => {
+                FeatureLevel::CIDR_HOSTS
+            }
             Command::DeleteTopic { .. }
             | Command::AlterAcls { .. }
             | Command::AlterUsers { .. }

@@ -67,7 +67,7 @@ impl FeatureLevel {
     /// Builds below it cannot record that `resources.file` was applied.
     pub const DECLARED_RESOURCES: Self = Self(10);
 
-    /// Builds below it compare an ACL's host as text, so they would not apply a CIDR range.
+    /// Builds below it refuse to create an ACL with a CIDR range, and would ignore one that is stored.
     pub const CIDR_HOSTS: Self = Self(11);
 
     /// The level of data that names none.
