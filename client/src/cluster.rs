@@ -30,6 +30,7 @@ pub(crate) mod cap {
     pub const PRODUCE: i16 = 12;
     pub const FETCH: i16 = 12;
     pub const OFFSET_COMMIT: i16 = 9;
+    pub const TXN_OFFSET_COMMIT: i16 = 5;
     /// The first versions that name topics by id, for callers that know the ids.
     pub const FETCH_BY_ID: i16 = 13;
     pub const OFFSET_COMMIT_BY_ID: i16 = 10;

@@ -351,6 +351,19 @@ macro_rules! apis {
             apis.into_iter().map(advertised_version).collect()
         }
 
+        /// The answer to an ApiVersions request of a version we do not know, in version 0, which everybody
+        /// can read: the error, and the versions of ApiVersions itself to choose from.
+        ///
+        /// # Errors
+        /// Never in practice; as [`Response::encode`].
+        pub fn unsupported_api_versions(correlation_id: i32) -> Result<EncodedFrame, EncodeError> {
+            let response = message!(ApiVersionsResponse {
+                error_code: ErrorCode::UnsupportedVersion.code(),
+                api_keys: vec![advertised_version(ApiKey::ApiVersions)],
+            });
+            Response::from(response).encode(0, correlation_id)
+        }
+
         fn advertised_version(api: ApiKey) -> api_versions_response::ApiVersion {
             let versions = api.advertised();
             message!(api_versions_response::ApiVersion {
@@ -377,19 +390,6 @@ macro_rules! apis {
             }
         }
     };
-}
-
-/// The answer to an ApiVersions request of a version we do not know, in version 0, which everybody
-/// can read: the error, and the versions of ApiVersions itself to choose from.
-///
-/// # Errors
-/// Never in practice; as [`Response::encode`].
-pub fn unsupported_api_versions(correlation_id: i32) -> Result<EncodedFrame, EncodeError> {
-    let response = message!(ApiVersionsResponse {
-        error_code: ErrorCode::UnsupportedVersion.code(),
-        api_keys: vec![advertised_version(ApiKey::ApiVersions)],
-    });
-    Response::from(response).encode(0, correlation_id)
 }
 
 /// A client's side: one request as a frame, size and header included.
@@ -508,10 +508,13 @@ mod tests {
     }
 }
 
-/// The APIs of release 7423c59, followed by the rows that the caller adds. The ranges are Kafka 4.3's, where DeleteTopics and
-/// others have lost their oldest versions.
+/// The APIs of release 7423c59, followed by the rows that the caller adds. The ranges are Kafka 4's, where DeleteTopics and
+/// others have lost their oldest versions. The caller names the newest version of the APIs that have grown since: a program
+/// that negotiates with the released table must not get a version whose fields it does not fill.
 macro_rules! released_apis_and {
-    ($(#[$attribute:meta])* { $($added:tt)* }) => {
+    ($(#[$attribute:meta])*
+     ApiVersions to $api_versions:literal, TxnOffsetCommit to $txn_offset_commit:literal, DeleteGroups to $delete_groups:literal,
+     { $($added:tt)* }) => {
         apis! {
             $(#[$attribute])*
             Produce = 0, serves 3..=13, flexible from 9, ProduceRequest => ProduceResponse;
@@ -531,7 +534,7 @@ macro_rules! released_apis_and {
             ListGroups = 16, serves 0..=5, flexible from 3, ListGroupsRequest => ListGroupsResponse;
             SaslHandshake = 17, serves 0..=1, flexible from 32767,
                 SaslHandshakeRequest => SaslHandshakeResponse;
-            ApiVersions = 18, serves 0..=4, flexible from 3, ApiVersionsRequest => ApiVersionsResponse;
+            ApiVersions = 18, serves 0..=$api_versions, flexible from 3, ApiVersionsRequest => ApiVersionsResponse;
             CreateTopics = 19, serves 2..=7, flexible from 5, CreateTopicsRequest => CreateTopicsResponse;
             DeleteTopics = 20, serves 1..=6, flexible from 4, DeleteTopicsRequest => DeleteTopicsResponse;
             DeleteRecords = 21, serves 0..=2, flexible from 2,
@@ -547,7 +550,7 @@ macro_rules! released_apis_and {
             EndTxn = 26, serves 0..=5, flexible from 3, EndTxnRequest => EndTxnResponse;
             WriteTxnMarkers = 27, serves 1..=2, flexible from 1,
                 WriteTxnMarkersRequest => WriteTxnMarkersResponse;
-            TxnOffsetCommit = 28, serves 0..=5, flexible from 3,
+            TxnOffsetCommit = 28, serves 0..=$txn_offset_commit, flexible from 3,
                 TxnOffsetCommitRequest => TxnOffsetCommitResponse;
             DescribeAcls = 29, serves 1..=3, flexible from 2,
                 DescribeAclsRequest => DescribeAclsResponse;
@@ -563,7 +566,7 @@ macro_rules! released_apis_and {
                 SaslAuthenticateRequest => SaslAuthenticateResponse;
             CreatePartitions = 37, serves 0..=3, flexible from 2,
                 CreatePartitionsRequest => CreatePartitionsResponse;
-            DeleteGroups = 42, serves 0..=2, flexible from 2,
+            DeleteGroups = 42, serves 0..=$delete_groups, flexible from 2,
                 DeleteGroupsRequest => DeleteGroupsResponse;
             ElectLeaders = 43, serves 0..=2, flexible from 2,
                 ElectLeadersRequest => ElectLeadersResponse;
@@ -606,6 +609,6 @@ macro_rules! released_apis_and {
     };
 }
 
-released_apis_and!({});
+released_apis_and!(ApiVersions to 4, TxnOffsetCommit to 5, DeleteGroups to 2, {});
 
 pub mod served;

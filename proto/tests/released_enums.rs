@@ -16,6 +16,12 @@ fn later_apis_are_only_in_the_served_table() {
 }
 
 #[test]
+fn later_versions_are_only_in_the_served_table() {
+    assert_eq!(api::negotiate(api::ApiKey::TxnOffsetCommit, 0..=6), Some(5));
+    assert_eq!(served::ApiKey::TxnOffsetCommit.versions(), 0..=6);
+}
+
+#[test]
 fn later_peer_messages_are_unknown_to_the_released_envelope() {
     let as_released = |body| {
         let bytes = peer::Envelope {

@@ -210,6 +210,9 @@ fn only_the_newest_versions_are_unknown_to_the_other_side() {
                     | ApiKey::OffsetCommit
                     | ApiKey::OffsetFetch
                     | ApiKey::DescribeLogDirs
+                    | ApiKey::ApiVersions
+                    | ApiKey::TxnOffsetCommit
+                    | ApiKey::DeleteGroups
             ));
             // These are compared with Kafka's own bytes in golden.rs.
             assert_eq!((newest - known) as usize, gap, stringify!($api));

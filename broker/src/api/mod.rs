@@ -181,8 +181,14 @@ impl Handler for Api {
         let order = Order::of(&request).map(|order| (order, context.clone()));
         let answering = match request {
             Request::ApiVersions(r) => {
-                let view = services.cluster.view();
-                ready(versions::answer(&r, context.version, &view))
+                let cluster = &services.cluster;
+                let broker = (cluster.cluster_id(), cluster.node_id());
+                ready(versions::answer(
+                    &r,
+                    context.version,
+                    &cluster.view(),
+                    broker,
+                ))
             }
             Request::Metadata(r) => later(metadata::answer(services, context, r)),
             Request::Produce(r) => produce::take(services, context, r).await,

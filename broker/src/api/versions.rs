@@ -1,4 +1,4 @@
-//! ApiVersions: what we serve (KIP-35, KIP-511).
+//! ApiVersions: what we serve (KIP-35, KIP-511), and whether the client has reached the broker that it wanted (KIP-1242).
 
 use super::{errors, features};
 use crate::cluster::ClusterState;
@@ -9,16 +9,27 @@ use logd_proto::{ErrorCode, message};
 /// From this version on a client names its software.
 const NAMES_SOFTWARE: i16 = 3;
 
+const NO_NODE: i32 = -1;
+
 pub fn answer(
     request: &ApiVersionsRequest,
     version: i16,
     view: &ClusterState,
+    (cluster_id, node_id): (&str, i32),
 ) -> ApiVersionsResponse {
-    if version >= NAMES_SOFTWARE
-        && !(is_name(&request.client_software_name) && is_name(&request.client_software_version))
-    {
+    let is_named =
+        is_name(&request.client_software_name) && is_name(&request.client_software_version);
+    // Versions before 5 have neither id.
+    let refusal = match (request.cluster_id.as_deref(), request.node_id) {
+        _ if version >= NAMES_SOFTWARE && !is_named => Some(ErrorCode::InvalidRequest),
+        (None, NO_NODE) => None,
+        (None, _) | (_, NO_NODE) => Some(ErrorCode::InvalidRequest),
+        (Some(cluster), node) if (cluster, node) == (cluster_id, node_id) => None,
+        _ => Some(ErrorCode::RebootstrapRequired),
+    };
+    if let Some(code) = refusal {
         return message!(ApiVersionsResponse {
-            error_code: errors::told(ErrorCode::InvalidRequest)
+            error_code: errors::told(code)
         });
     }
     let mut response = message!(ApiVersionsResponse {
@@ -40,12 +51,35 @@ mod tests {
     use super::*;
     use crate::cluster::FeatureLevel;
 
+    const BROKER: (&str, i32) = ("cluster", 0);
+
+    #[test]
+    fn a_client_that_wanted_another_broker_is_sent_back_to_its_bootstrap_servers() {
+        for (cluster_id, node_id, expected) in [
+            (None, -1, ErrorCode::None),
+            (Some("cluster"), 0, ErrorCode::None),
+            (Some("cluster"), 1, ErrorCode::RebootstrapRequired),
+            (Some("other"), 0, ErrorCode::RebootstrapRequired),
+            (Some("cluster"), -1, ErrorCode::InvalidRequest),
+            (None, 0, ErrorCode::InvalidRequest),
+        ] {
+            let request = message!(ApiVersionsRequest {
+                client_software_name: "a".into(),
+                client_software_version: "1".into(),
+                cluster_id: cluster_id.map(Into::into),
+                node_id,
+            });
+            let response = answer(&request, 5, &ClusterState::default(), BROKER);
+            assert_eq!(response.error_code, expected.code(), "{request:?}");
+        }
+    }
+
     fn asked_by(name: &str, version: i16) -> i16 {
         let request = message!(ApiVersionsRequest {
             client_software_name: name.into(),
             client_software_version: "4.3.1".into()
         });
-        answer(&request, version, &ClusterState::default()).error_code
+        answer(&request, version, &ClusterState::default(), BROKER).error_code
     }
 
     #[test]
@@ -57,7 +91,12 @@ mod tests {
 
     #[test]
     fn trap_03_produce_is_announced_from_version_0() {
-        let response = answer(&ApiVersionsRequest::default(), 0, &ClusterState::default());
+        let response = answer(
+            &ApiVersionsRequest::default(),
+            0,
+            &ClusterState::default(),
+            BROKER,
+        );
         let produce = response.api_keys.iter().find(|k| k.api_key == 0).unwrap();
         assert_eq!(produce.min_version, 0);
     }
@@ -70,7 +109,7 @@ mod tests {
                 client_software_name: "a".into(),
                 client_software_version: "1".into()
             });
-            let response = answer(&request, version, view);
+            let response = answer(&request, version, view, BROKER);
             let supported = response.supported_features.iter().map(|f| f.name.clone());
             let finalized = response.finalized_features.iter().map(|f| f.name.clone());
             let names = supported.chain(finalized);

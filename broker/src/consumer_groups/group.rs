@@ -235,6 +235,7 @@ impl Group {
         staged_by: Option<Producer>,
     ) {
         let admitted = match commit.generation >= 0 && self.is_vacant() {
+            true if staged_by.is_some() => Err(Refusal::NotFound),
             true => Err(Refusal::IllegalGeneration),
             false => self
                 .membership

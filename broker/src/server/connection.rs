@@ -21,8 +21,9 @@ use crate::metrics;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{BoxStream, FuturesOrdered, StreamExt, select_all, unfold};
-use logd_proto::api::served::{ApiKey, HeaderError, Request, RequestHeader, split_request};
-use logd_proto::api::unsupported_api_versions;
+use logd_proto::api::served::{
+    ApiKey, HeaderError, Request, RequestHeader, split_request, unsupported_api_versions,
+};
 use logd_proto::frame::{FrameError, SIZE_BYTES};
 use parking_lot::Mutex;
 use std::future::Future;

@@ -85,7 +85,7 @@ async fn trap_27_a_successor_replaces_whoever_had_the_id() {
 #[tokio::test]
 async fn trap_34_transactions_in_every_version() {
     let broker = Broker::start();
-    topic(&broker).await;
+    let topic_id = topic(&broker).await;
     let hand = Hand::begin(broker.kafka, "t", Rules::Old).await;
     let ((id, epoch), name) = (hand.producer, StrBytes::from("t"));
     let partitions = || {
@@ -136,25 +136,40 @@ async fn trap_34_transactions_in_every_version() {
     })
     .await;
     assert!(added.iter().all(|r| r.error_code == 0), "{added:?}");
-    let staged = in_every_version(&broker, ApiKey::TxnOffsetCommit, |version| {
+    let commit = |version: i16, topic_id, generation_id_or_member_epoch| {
         let partition = message!(txn_offset_commit_request::TxnOffsetCommitRequestPartition {
             partition_index: 0,
             committed_offset: i64::from(version)
         });
-        let topic = message!(txn_offset_commit_request::TxnOffsetCommitRequestTopic {
-            name: TOPIC.into(),
-            partitions: vec![partition]
-        });
+        let mut topic = txn_offset_commit_request::TxnOffsetCommitRequestTopic::default();
+        topic.partitions = vec![partition];
+        match version {
+            ..6 => topic.name = TOPIC.into(),
+            _ => topic.topic_id = topic_id,
+        }
         message!(TxnOffsetCommitRequest {
             transactional_id: name.clone(),
             group_id: "g".into(),
             producer_id: id,
             producer_epoch: epoch,
-            generation_id_or_member_epoch: -1,
+            generation_id_or_member_epoch,
             topics: vec![topic]
         })
-    })
-    .await;
+    };
+    let unknown = logd_proto::Uuid::from_bytes([9; 16]);
+    for (version, topic_id, expected) in [
+        (5, logd_proto::Uuid::ZERO, ErrorCode::IllegalGeneration),
+        (6, topic_id, ErrorCode::GroupIdNotFound),
+        (6, unknown, ErrorCode::UnknownTopicId),
+    ] {
+        let (request, mut socket) = (commit(version, topic_id, 3), broker.connect().await);
+        let code = |r: &TxnOffsetCommitResponse| r.topics[0].partitions[0].error_code;
+        let refused = again(&mut socket, &request, version, code).await;
+        let refused = (refused.topics[0].topic_id, code(&refused));
+        assert_eq!(refused, (topic_id, expected.code()));
+    }
+    let staged = |version| commit(version, topic_id, -1);
+    let staged = in_every_version(&broker, ApiKey::TxnOffsetCommit, staged).await;
     let codes = staged.iter().map(|r| r.topics[0].partitions[0].error_code);
     assert!(codes.clone().all(|code| code == 0), "{staged:?}");
     for (stable, code, offset) in [(true, 88, -1), (false, 0, -1)] {
@@ -189,7 +204,7 @@ async fn trap_34_transactions_in_every_version() {
     let (end, mut socket) = (hand.ending(true), broker.connect().await);
     let refused = again(&mut socket, &end, 5, |r| r.error_code).await;
     assert_eq!(refused.error_code, ErrorCode::InvalidTxnState.code());
-    assert_eq!(offset_of(&broker, true).await, (0, 5));
+    assert_eq!(offset_of(&broker, true).await, (0, 6));
     let markers = in_every_version(&broker, ApiKey::WriteTxnMarkers, |_| {
         let topic = message!(write_txn_markers_request::WritableTxnMarkerTopic {
             name: TOPIC.into(),

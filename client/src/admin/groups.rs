@@ -93,7 +93,7 @@ impl Admin {
             let Some(result) = response.results.first() else {
                 return Err(AdminError::Missing { subject });
             };
-            AdminError::check(&subject, result.error_code, None)
+            AdminError::check(&subject, result.error_code, result.error_message.as_deref())
         };
         self.cluster.retrying(delete).await
     }

@@ -21,6 +21,10 @@ use logd_proto::messages::{
 };
 use logd_proto::{ErrorCode, message};
 
+/// From this version on topics are named by their ids, and a missing group and a stale member epoch have their own error
+/// codes (KIP-1319).
+const TOPIC_IDS_SINCE: i16 = 6;
+
 /// The same request without its transaction.
 fn plain(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
     let topics = request.topics.iter().map(|topic| {
@@ -34,6 +38,7 @@ fn plain(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
         });
         message!(OffsetCommitRequestTopic {
             name: topic.name.clone(),
+            topic_id: topic.topic_id,
             partitions: partitions.collect(),
         })
     });
@@ -57,6 +62,7 @@ fn in_transaction(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
         });
         message!(TxnOffsetCommitResponseTopic {
             name: topic.name,
+            topic_id: topic.topic_id,
             partitions: partitions.collect(),
         })
     });
@@ -79,6 +85,7 @@ pub(in crate::api) fn refused(
         });
         message!(TxnOffsetCommitResponseTopic {
             name: topic.name.clone(),
+            topic_id: topic.topic_id,
             partitions: partitions.collect(),
         })
     });
@@ -95,11 +102,17 @@ pub(in crate::api) async fn commit(
     services: &Services,
     readable: Question<'_>,
     request: &TxnOffsetCommitRequest,
+    version: i16,
     adds: bool,
 ) -> Result<TxnOffsetCommitResponse, Refused> {
     let group = &*request.group_id;
     let topics = services.cluster.view();
-    let weighed = Weighed::new(&*topics, readable, plain(request), false);
+    let weighed = Weighed::new(
+        &*topics,
+        readable,
+        plain(request),
+        version >= TOPIC_IDS_SINCE,
+    );
     if weighed.commit.offsets.is_empty() {
         return Ok(in_transaction(weighed.answer(Ok(Vec::new()))));
     }
@@ -123,9 +136,13 @@ pub(in crate::api) async fn commit(
         epoch,
     };
     let verdicts = outcome(services.groups.stage(group, staged).await).await;
-    if let Err(Refusal::TransactionOver) = verdicts {
-        return Err(Refused::Transaction(NotPart::NotAdded));
-    }
+    let verdicts = match verdicts {
+        Err(Refusal::TransactionOver) => return Err(Refused::Transaction(NotPart::NotAdded)),
+        Err(Refusal::NotFound | Refusal::StaleMemberEpoch) if version < TOPIC_IDS_SINCE => {
+            Err(Refusal::IllegalGeneration)
+        }
+        verdicts => verdicts,
+    };
     Ok(in_transaction(weighed.answer(verdicts)))
 }
 

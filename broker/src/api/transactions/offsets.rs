@@ -71,7 +71,7 @@ pub async fn commit_offsets(
     }
     let readable = services.question(&context, Operation::Read, Kind::Topic);
     let adds = context.version >= ADDS_SINCE;
-    match stage(&services, readable, &request, adds).await {
+    match stage(&services, readable, &request, context.version, adds).await {
         Ok(response) => response,
         Err(Refused::Group(code)) => refused(&request, code),
         Err(Refused::Transaction(why)) => refused(&request, not_part(why, context.version)),

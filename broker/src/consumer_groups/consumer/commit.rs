@@ -17,8 +17,7 @@ impl ConsumerGroup {
             return Ok(());
         }
         let member = self.member(&commit.member_id, None)?;
-        let expects_generation = transactional || member.is_classic();
-        if !expects_generation && !commit.supports_member_epoch {
+        if !transactional && !member.is_classic() && !commit.supports_member_epoch {
             return Err(Refusal::CommitVersionTooOld);
         }
         let current = &member.state.current;
@@ -37,7 +36,7 @@ impl ConsumerGroup {
         };
         if epoch >= 0 && (epoch == current.epoch || commit.offsets.iter().all(is_held_since)) {
             Ok(())
-        } else if expects_generation {
+        } else if member.is_classic() {
             Err(Refusal::IllegalGeneration)
         } else {
             Err(Refusal::StaleMemberEpoch)

@@ -226,7 +226,7 @@ fn an_older_epoch_commits_only_partitions_held_since_then() {
         let staged = now(world.ask(|ticket| Event::Stage(ticket, commit, (7, 0))));
         assert_eq!(
             staged.err(),
-            (!accepted).then_some(Refusal::IllegalGeneration)
+            (!accepted).then_some(Refusal::StaleMemberEpoch)
         );
     }
     assert_eq!(now(world.commit("b", 3, 1)), Err(Refusal::UnknownMember));

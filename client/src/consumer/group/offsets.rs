@@ -238,7 +238,11 @@ async fn send_transactional(
     });
     let coordinator = &membership.offset_coordinator;
     let response = coordinator
-        .call(&request, cap::NEWEST, membership.request_timeout())
+        .call(
+            &request,
+            cap::TXN_OFFSET_COMMIT,
+            membership.request_timeout(),
+        )
         .await?;
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.try_for_each(|partition| coordinator.check(partition.error_code))
