@@ -29,8 +29,8 @@ enum State {
     Following,
     TookOver {
         at: Instant,
-        /// By producer id, when its first gap was seen.
-        first_gaps: HashMap<i64, Instant>,
+        /// By producer id, the first missing sequence of its latest gap, and when that gap was first seen.
+        gaps: HashMap<i64, (i32, Instant)>,
     },
 }
 
@@ -57,7 +57,7 @@ impl TakeoverGrace {
         } else if role.serving && matches!(*state, State::Following) {
             *state = State::TookOver {
                 at: now,
-                first_gaps: HashMap::new(),
+                gaps: HashMap::new(),
             };
         }
     }
@@ -76,27 +76,31 @@ impl TakeoverGrace {
             Verdict::Midway => 0,
             _ => return verdict,
         };
-        match high_watermark > self.end_offset_at_open && self.covers(batch.producer_id, now) {
+        match high_watermark > self.end_offset_at_open
+            && self.covers(batch.producer_id, missing, now)
+        {
             true => Verdict::Behind { missing },
             false => verdict,
         }
     }
 
-    fn covers(&self, producer_id: i64, now: Instant) -> bool {
+    fn covers(&self, producer_id: i64, missing: i32, now: Instant) -> bool {
         let mut state = self.state.lock();
-        let State::TookOver { at, first_gaps } = &mut *state else {
+        let State::TookOver { at, gaps } = &mut *state else {
             return false;
         };
         if now >= *at + WINDOW {
             *state = State::Settled;
             return false;
         }
-        if first_gaps.len() < PRODUCERS_MAX {
-            first_gaps.entry(producer_id).or_insert(now);
+        if gaps.len() >= PRODUCERS_MAX && !gaps.contains_key(&producer_id) {
+            return false;
         }
-        first_gaps
-            .get(&producer_id)
-            .is_some_and(|first| now < *first + GRACE)
+        let gap = gaps.entry(producer_id).or_insert((missing, now));
+        if gap.0 != missing {
+            *gap = (missing, now);
+        }
+        now < gap.1 + GRACE
     }
 }
 
@@ -138,6 +142,18 @@ mod tests {
         assert_eq!(grace.weigh(GAP, &batch(7, 5), 11, now + GRACE), GAP);
         assert_eq!(grace.weigh(GAP, &batch(8, 5), 11, now + GRACE), POSTPONED);
         assert_eq!(grace.weigh(GAP, &batch(9, 5), 11, now + WINDOW), GAP);
+    }
+
+    /// Several requests to the previous leader can fail at different times.
+    #[tokio::test]
+    async fn each_gap_of_a_producer_has_its_own_grace() {
+        let now = Instant::now();
+        let grace = after(&[2, 1], now);
+        assert_eq!(grace.weigh(GAP, &batch(7, 5), 11, now), POSTPONED);
+        let (gap, later) = (Verdict::OutOfOrder { expected: 6 }, now + 5 * GRACE);
+        let postponed = Verdict::Behind { missing: 6 };
+        assert_eq!(grace.weigh(gap, &batch(7, 7), 11, later), postponed);
+        assert_eq!(grace.weigh(gap, &batch(7, 7), 11, later + GRACE), gap);
     }
 
     #[tokio::test]
