@@ -288,6 +288,15 @@ impl Disk {
         }
     }
 
+    /// The number of the oldest operation that waits for the device, if any does. While it stays the same, the device
+    /// completes nothing. An operation that waits for free space does not count. This does no I/O.
+    pub fn oldest_pending_write(&self) -> Option<u64> {
+        let engine = &self.0.engine;
+        let next = engine.durable_op.load(Ordering::Acquire) + 1;
+        let lacks_space = engine.committer_full.load(Ordering::Acquire);
+        (next <= engine.queue.last_op() && !lacks_space).then_some(next)
+    }
+
     /// More is staged than memory or the write-ahead log's budget allow for: hold new data back.
     pub fn is_saturated(&self) -> bool {
         self.0.engine.is_saturated()
