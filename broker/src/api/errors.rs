@@ -103,13 +103,14 @@ pub fn append(error: &AppendError) -> ErrorCode {
         AppendError::OutdatedCoordinator { .. } => ErrorCode::TransactionCoordinatorFenced,
         // On this code clients send a batch again, and it says that the batch is not in the log.
         AppendError::Behind { .. }
+        | AppendError::Overloaded
         | AppendError::TooFewReplicas { .. }
         | AppendError::SingleCopyForbidden
         | AppendError::NotPart(NotPart::Away) => ErrorCode::NotEnoughReplicas,
         AppendError::WrittenByTooFew { .. } => ErrorCode::NotEnoughReplicasAfterAppend,
         // Retriable, and what Kafka's own log layer answers when a disk refuses a write.
         AppendError::DiskFull | AppendError::Stopped(_) => ErrorCode::KafkaStorageError,
-        AppendError::Overloaded | AppendError::Unknown => ErrorCode::RequestTimedOut,
+        AppendError::Unknown => ErrorCode::RequestTimedOut,
     }
 }
 

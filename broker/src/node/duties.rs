@@ -42,7 +42,18 @@ pub(super) fn of_a_member(member: &Member, claims: &Arc<Claims>, tasks: &mut Joi
     tasks.spawn(cluster::replace_dead_controller(cluster.clone()));
     // A slow disk leads nothing while others can.
     let (syncs, disk) = (member.syncs.clone(), member.disk.clone());
-    tasks.spawn(cluster::avoid_slow_disk(cluster.clone(), syncs, disk));
+    let hearing = member.hearing.clone();
+    tasks.spawn(cluster::avoid_slow_disk(
+        hearing,
+        registry.clone(),
+        syncs.clone(),
+        disk.clone(),
+    ));
+    // A leader that cannot commit gives way.
+    let controller = cluster.clone();
+    let resign = move || drop(tokio::spawn(controller.clone().transfer_controller()));
+    tasks.spawn(cluster::watch_disk(cluster.clone(), syncs, disk, resign));
+    tasks.spawn(cluster::watch_writes(cluster.clone(), registry.clone()));
     // Replicas go where the metadata wants them, brokers that leave are emptied, and leaders return to where they belong.
     let moves = Moves {
         cluster: cluster.clone(),

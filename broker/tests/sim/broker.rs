@@ -11,6 +11,7 @@ use crate::dice::Dice;
 use crate::failover_host::{self, Controller, SimFailoverHost, open_replica};
 use crate::healing::{self, Notes};
 use crate::link::Links;
+use crate::liveness;
 use crate::net::{Answer, Outgoing};
 use crate::services::{Catalog, Services};
 use crate::{CLOCK_BEGINS_MS, COMPACTED, FOUNDERS, PARTITIONS, RETAINED, TOPIC, topic_config};
@@ -113,6 +114,10 @@ pub struct Broker {
     missed_ms: u64,
     /// The disk is given a turn this often.
     pub pace_ms: Range<u64>,
+    /// The disk completes nothing.
+    pub disk_hangs: bool,
+    /// By default some batches are longer, and are sent ahead of their appends.
+    pub inline_bytes_max: usize,
     next_turn: u64,
     clock: Arc<AtomicI64>,
     /// Its clock gains a millisecond this often.
@@ -151,6 +156,8 @@ impl Broker {
             paused_until: 0,
             missed_ms: 0,
             pace_ms: QUICK_DISK,
+            disk_hangs: false,
+            inline_bytes_max: 1_000,
             next_turn: 0,
             clock: Arc::new(AtomicI64::new(CLOCK_BEGINS_MS)),
             gains_every: dice.chance(300).then(|| dice.range(5_000..50_000)),
@@ -203,7 +210,7 @@ impl Broker {
             .max_blocking_threads(1)
             .build()
             .expect("a runtime");
-        let links = Links::new(self.replica(), self.start);
+        let links = Links::new(self.replica(), self.start, self.inline_bytes_max);
         let (heard, space) = (links.hearing.clone(), disk.clone());
         let exchange = Exchange::new(
             Arc::new(move |disk| heard.hears(disk)),
@@ -238,6 +245,7 @@ impl Broker {
             registry: up.registry.clone(),
         };
         up.runtime.spawn(takeover.run());
+        liveness::start_stall_detection(&up);
         let (settings, clock) = (self.compaction(), self.clock.clone());
         let compacts = keep_compacted(
             up.registry.clone(),
@@ -442,7 +450,7 @@ impl Broker {
         }
         let missed = std::mem::take(&mut self.missed_ms);
         let next = self.inbox.pop_front();
-        let disk_turn = now >= self.next_turn;
+        let disk_turn = now >= self.next_turn && !self.disk_hangs;
         if disk_turn {
             self.next_turn = now + self.dice.range(self.pace_ms.clone());
         }
@@ -545,9 +553,11 @@ impl Up {
                 });
                 return;
             }
-            Body::Ping(_) => {
-                hearing.heard(from, false, &[]);
-                self.exchange.keeps_up(from);
+            Body::Ping(ping) => {
+                hearing.heard(from, ping.disk_is_slow, &[]);
+                if !ping.disk_is_slow {
+                    self.exchange.keeps_up(from);
+                }
                 let start = self.links.start;
                 Body::Ping(Ping {
                     start,
@@ -555,8 +565,7 @@ impl Up {
                 })
             }
             Body::Orphans(orphans) => {
-                let hears = |disk| hearing.hears(disk);
-                Body::Outlooks(outlooks(&self.registry, hears, &self.links, &orphans))
+                Body::Outlooks(outlooks(&self.registry, &self.links, &orphans))
             }
             Body::ReplicaStatusRequest(_) | Body::Gossip(_) => {
                 let host = self.groups.lock().failover_host.clone();

@@ -22,7 +22,7 @@ impl World {
     }
 
     pub fn next_fault(&mut self) {
-        if self.fair_weather {
+        if self.fair_weather || self.has_scripted_faults {
             return;
         }
         if self.two_replicas.is_some() {
@@ -68,7 +68,7 @@ impl World {
         self.note_isolation();
     }
 
-    fn strike_for(&mut self, fault: Fault, lasts_ms: u64) {
+    pub fn strike_for(&mut self, fault: Fault, lasts_ms: u64) {
         match fault {
             Fault::Pause { broker } => self.brokers[broker].paused_until = self.now + lasts_ms,
             Fault::Storm => {
@@ -102,6 +102,15 @@ impl World {
                 Fault::Deaf { broker } if other != broker => cut[other][broker] = is_cut,
                 Fault::Mute { broker } if other != broker => cut[broker][other] = is_cut,
                 Fault::Split { a, b } => (cut[a][b], cut[b][a]) = (is_cut, is_cut),
+                Fault::CannotCall { broker, peer } if peer.is_none_or(|peer| peer == other) => {
+                    self.net.cannot_call[broker][other] = is_cut;
+                }
+                Fault::SlowReplication { broker, delay_ms }
+                    if broker.is_none_or(|b| b == other) =>
+                {
+                    self.net.append_delay_ms[other] = delay_ms * u64::from(is_cut);
+                }
+                Fault::HungDisk { broker } => self.brokers[broker].disk_hangs = is_cut,
                 _ => {}
             }
         }
@@ -121,7 +130,7 @@ impl World {
         self.note_isolation();
     }
 
-    fn note_isolation(&mut self) {
+    pub fn note_isolation(&mut self) {
         for broker in 0..BROKERS {
             let since = &mut self.cut_off_since[broker];
             *since = match (self.net.is_isolated(broker), *since) {
@@ -231,7 +240,8 @@ impl World {
     pub fn housekeeping(&mut self, broker: usize) {
         let wait = self.dice.range(400..2_500);
         self.schedule(wait, Event::Housekeeping { broker });
-        if self.brokers[broker].up.is_some() {
+        // A checkpoint drives the simulated disk itself.
+        if self.brokers[broker].up.is_some() && !self.brokers[broker].disk_hangs {
             self.note_whole(broker);
             let inbox = &mut self.brokers[broker].inbox;
             inbox.push_back(Inbound::Retain);
@@ -252,6 +262,7 @@ impl World {
             broker.fs.inject(DiskFault::PowerAfter(u64::MAX / 4));
             broker.fs.inject(DiskFault::SyncErrorOnce(u64::MAX / 4));
             broker.pace_ms = QUICK_DISK;
+            broker.disk_hangs = false;
             broker.paused_until = broker.paused_until.min(self.now);
         }
     }

@@ -47,6 +47,19 @@ pub enum Fault {
         a: usize,
         b: usize,
     },
+    /// Its own calls to `peer`, or to all, are lost, while it still answers theirs.
+    CannotCall {
+        broker: usize,
+        peer: Option<usize>,
+    },
+    /// The appends of one broker, or of all, arrive late.
+    SlowReplication {
+        broker: Option<usize>,
+        delay_ms: u64,
+    },
+    HungDisk {
+        broker: usize,
+    },
     /// Loss and delay everywhere.
     Storm,
     SlowDisk {
@@ -70,7 +83,7 @@ pub enum Fault {
 impl Fault {
     pub fn draw(dice: &mut Dice) -> Self {
         let broker = dice.index(BROKERS);
-        match dice.range(0..24) {
+        match dice.range(0..27) {
             0..=2 => Fault::PowerCut { broker },
             3..=4 => Fault::PowerAfter {
                 broker,
@@ -95,6 +108,15 @@ impl Fault {
                 broker,
                 partition: dice.index(PARTITIONS as usize) as u32,
             },
+            24 => Fault::CannotCall {
+                broker,
+                peer: dice.pick(&[None, Some((broker + 1) % BROKERS)]),
+            },
+            25 => Fault::SlowReplication {
+                broker: dice.pick(&[None, Some(broker)]),
+                delay_ms: dice.range(500..7_000),
+            },
+            26 => Fault::HungDisk { broker },
             _ => Fault::SyncFails {
                 broker,
                 syncs: dice.range(1..10),
@@ -109,6 +131,9 @@ impl Fault {
             Fault::Isolate { .. }
             | Fault::Deaf { .. }
             | Fault::Mute { .. }
+            | Fault::CannotCall { .. }
+            | Fault::SlowReplication { .. }
+            | Fault::HungDisk { .. }
             | Fault::Split { .. } => dice.range(500..12_000),
             Fault::Storm | Fault::SlowDisk { .. } | Fault::FullDisk { .. } => {
                 dice.range(1_000..8_000)

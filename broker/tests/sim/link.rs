@@ -27,6 +27,8 @@ const PING_EVERY: Duration = Duration::from_millis(200);
 pub struct Links {
     pub disk: DiskId,
     pub start: u64,
+    /// A longer payload is sent ahead of its append.
+    pub inline_bytes_max: usize,
     pub outbox: Outbox,
     pub hearing: Hearing,
     pub standings: watch::Sender<Standings>,
@@ -37,10 +39,11 @@ pub struct Links {
 }
 
 impl Links {
-    pub fn new(disk: DiskId, start: u64) -> Self {
+    pub fn new(disk: DiskId, start: u64, inline_bytes_max: usize) -> Self {
         Self {
             disk,
             start,
+            inline_bytes_max,
             outbox: Outbox::default(),
             hearing: Hearing::default(),
             standings: watch::channel(Standings::new()).0,
@@ -107,17 +110,21 @@ impl Links {
                 answered = answered => answered,
                 _ = ticks.tick() => {
                     // A process that was stopped for a while has heard nobody, and must not blame them.
-                    if ticked.elapsed() > SILENCE / 2 {
+                    let is_suspended = self.hearing.heartbeats_are_suspended();
+                    if ticked.elapsed() > SILENCE / 2 || is_suspended {
                         heard = Instant::now();
                     }
                     ticked = Instant::now();
+                    if is_suspended {
+                        continue;
+                    }
                     if heard.elapsed() > SILENCE {
                         self.is_dead(peer, "silent");
                     }
                     pinged = pinged.filter(|(sent, _)| sent.elapsed() < SILENCE);
                     if pinged.is_none() {
-                        let start = self.start;
-                        let ping = Body::Ping(Ping { start, ..Ping::default() });
+                        let (start, disk_is_slow) = (self.start, self.hearing.own_disk_is_slow());
+                        let ping = Body::Ping(Ping { start, disk_is_slow, ..Ping::default() });
                         pinged = Some((Instant::now(), self.ask(peer, ping)));
                     }
                     continue;
@@ -177,9 +184,8 @@ impl Transport for Links {
         })
     }
 
-    /// Some of the batches here are longer.
     fn together_bytes_max(&self, _: DiskId) -> usize {
-        1_000
+        self.inline_bytes_max
     }
 }
 
@@ -198,6 +204,10 @@ impl Neighbours for Links {
         subscribers.retain(|subscriber| !subscriber.is_closed());
         subscribers.push(sender);
         receiver
+    }
+
+    fn hearing(&self) -> &Hearing {
+        &self.hearing
     }
 
     fn leaderless_reported(&self) -> &Notify {

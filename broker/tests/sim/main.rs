@@ -41,6 +41,7 @@ mod group_members;
 mod healing;
 mod invariants;
 mod lies;
+mod liveness;
 mod said;
 mod scans;
 mod tally;

@@ -102,6 +102,10 @@ pub struct Net {
     pub weather: Weather,
     /// `cut[a][b]`: nothing gets from a to b.
     pub cut: [[bool; BROKERS]; BROKERS],
+    /// `cannot_call[a][b]`: a's calls to b are lost, while it still answers b's.
+    pub cannot_call: [[bool; BROKERS]; BROKERS],
+    /// The extra time that each broker's appends take. Heartbeats and votes are on time.
+    pub append_delay_ms: [u64; BROKERS],
     pub calls: BTreeMap<u64, Call>,
     /// Calls that nobody will ever answer; dropping these would tell the caller.
     pub silent: Vec<oneshot::Sender<Answer>>,
@@ -116,6 +120,8 @@ impl Net {
             dice,
             weather: FAIR,
             cut: Default::default(),
+            cannot_call: Default::default(),
+            append_delay_ms: Default::default(),
             calls: BTreeMap::new(),
             silent: Vec::new(),
             next_call: 0,
@@ -130,7 +136,11 @@ impl Net {
     }
 
     pub fn fate(&mut self, from: usize, to: usize) -> Fate {
-        if self.cut[from][to] || self.dice.chance(self.weather.lost_per_mille) {
+        self.fate_unless(self.cut[from][to])
+    }
+
+    fn fate_unless(&mut self, is_cut: bool) -> Fate {
+        if is_cut || self.dice.chance(self.weather.lost_per_mille) {
             // Silence is noticed within 1.5 s (raft.md); one in ten times nobody does.
             let noticed = self.dice.range(10..1_500);
             let noticed_after_ms = (!self.dice.chance(100)).then_some(noticed);
@@ -142,8 +152,10 @@ impl Net {
 
     /// As [`Net::fate`], but what is to stay in order on its way does so.
     pub fn fate_of(&mut self, now: u64, from: usize, to: usize, body: &Body) -> Fate {
-        match (self.fate(from, to), row(body)) {
+        let fate = self.fate_unless(self.cut[from][to] || self.cannot_call[from][to]);
+        match (fate, row(body)) {
             (Fate::Arrives { after_ms }, Some(group)) => {
+                let after_ms = after_ms + self.append_delay_ms[from];
                 let last = self.rows.entry((from, to, group)).or_default();
                 *last = (now + after_ms).max(*last);
                 let after_ms = *last - now;
@@ -175,6 +187,8 @@ impl Net {
     pub fn heal(&mut self) {
         self.weather = FAIR;
         self.cut = Default::default();
+        self.cannot_call = Default::default();
+        self.append_delay_ms = Default::default();
     }
 
     pub fn is_isolated(&self, broker: usize) -> bool {

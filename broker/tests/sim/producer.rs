@@ -138,7 +138,7 @@ impl Producer {
                 Some(Reply::Appended(Err(AppendError::NotLeader {
                     leader: Some(leader),
                     ..
-                }))) => *leader as usize - 1,
+                }))) if *leader as usize - 1 != self.target => *leader as usize - 1,
                 _ => self.dice.index(BROKERS),
             };
         }

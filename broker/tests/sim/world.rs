@@ -117,6 +117,10 @@ pub struct World {
     /// How far each replica has been looked at.
     pub looked: BTreeMap<(usize, u32), i64>,
     pub fair_weather: bool,
+    /// The test chooses the faults.
+    pub has_scripted_faults: bool,
+    /// When each partition last acknowledged a batch.
+    pub acknowledged_at: [u64; PARTITIONS as usize],
     pub two_replicas: Option<TwoReplicas>,
     /// Nobody uses the cluster, and nobody looks: what it promises does not hold any more, or others look.
     pub unwatched: bool,
@@ -162,6 +166,8 @@ impl World {
             cut_off_since: [None; BROKERS],
             looked: BTreeMap::new(),
             fair_weather: false,
+            has_scripted_faults: false,
+            acknowledged_at: Default::default(),
             two_replicas: None,
             unwatched: false,
             told: Vec::new(),
@@ -516,6 +522,7 @@ impl World {
         else {
             return Ok(());
         };
+        self.acknowledged_at[*partition as usize] = self.now;
         let replica = self.brokers[broker].partition(*partition);
         let is_alone = replica.as_ref().is_some_and(|p| p.is_alone());
         let term = replica.map_or(0, |p| i64::from(p.leadership().epoch));

@@ -42,6 +42,8 @@ pub use handle::{Cluster, ProducerIdError};
 pub use leaders::claims::Claims;
 pub use leaders::relay::fetch_relayed_claims;
 pub use leaders::slow_disk::{Syncs, avoid_slow_disk};
+pub use leaders::stalled_disk::watch_disk;
+pub use leaders::stalled_writes::watch_writes;
 pub use leaders::table::{Claim, Leaders, publish as publish_leaders};
 pub use leaders::takeover::{Neighbours, Takeover, outlooks};
 pub use load::report::{

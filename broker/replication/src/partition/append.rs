@@ -11,6 +11,7 @@ use super::joining::{Answered, InTransaction, NotPart};
 use super::line::Place;
 use super::producers::{Flights, Sequence, Verdict};
 use super::unnumbered::Origin;
+use super::write_activity::WaitingWrite;
 use super::{Leadership, Partition};
 use crate::metrics;
 use crate::raft::{Pending, Proposal, ProposeError};
@@ -114,26 +115,10 @@ const UNHEARD_PATIENCE: Duration = Duration::from_secs(1);
 /// How often a leader that was not heard for a moment looks whether it is heard again.
 const LISTEN_EVERY: Duration = Duration::from_millis(10);
 
-/// After a pause this long, openraft may refuse a proposal until a majority has confirmed the
-/// leader. It allows ten seconds; asking earlier costs one round trip.
-const LEASE_KEPT: Duration = Duration::from_secs(2);
-
-/// How long a majority may take to confirm the leader.
-const LEASE_PATIENCE: Duration = Duration::from_secs(2);
-
 /// Serialises judging and proposing.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     pub(super) flights: Flights,
-    /// The term and the time of the last proposal.
-    proposed: Option<(i32, Instant)>,
-}
-
-impl Queue {
-    /// The next proposal asks a majority first.
-    pub(super) fn forget_lease(&mut self) {
-        self.proposed = None;
-    }
 }
 
 /// A batch on its way. Dropping it does not take the batch back.
@@ -145,10 +130,9 @@ enum State {
         partition: Arc<Partition>,
         sender: Sender,
         pending: Pending,
+        aborted: WaitingWrite,
     },
     Waiting(Waiting),
-    /// A task holds the queue, renews the leader's lease and then proposes the batch.
-    RenewingLease(JoinHandle<Result<Appending, AppendError>>),
 }
 
 /// A batch that waits for earlier ones in flight, on a task of its own. Its owner may be a
@@ -180,23 +164,29 @@ impl Future for Appending {
             State::Waiting(waiting) => Pin::new(&mut waiting.0)
                 .poll(cx)
                 .map(|ended| ended.unwrap_or(Err(AppendError::Unknown))),
-            State::RenewingLease(task) => {
-                *self = ready!(Pin::new(task).poll(cx)).unwrap_or(Err(AppendError::Unknown))?;
-                self.poll(cx)
-            }
             State::Flying {
                 partition,
                 sender,
                 pending,
-            } => Pin::new(pending).poll(cx).map(|outcome| match outcome {
-                Ok(outcome) => Ok(partition.appended(outcome.base_offset, None)),
-                Err(error) => {
-                    let error = partition.append_failed(error);
-                    partition.note_refusal(*sender, &error);
-                    partition.lines.wake();
-                    Err(error)
-                }
-            }),
+                aborted,
+            } => {
+                let outcome = match Pin::new(pending).poll(cx) {
+                    Poll::Ready(outcome) => outcome,
+                    Poll::Pending => {
+                        ready!(Pin::new(aborted).poll(cx));
+                        Err(ProposeError::Unknown)
+                    }
+                };
+                Poll::Ready(match outcome {
+                    Ok(outcome) => Ok(partition.appended(outcome.base_offset, None)),
+                    Err(error) => {
+                        let error = partition.append_failed(error);
+                        partition.note_refusal(*sender, &error);
+                        partition.lines.wake();
+                        Err(error)
+                    }
+                })
+            }
         }
     }
 }
@@ -244,7 +234,12 @@ impl Partition {
         offered: Box<Offered>,
     ) -> Result<Appending, AppendError> {
         let sender = offered.sender;
-        let queued = self.try_queue_batch(offered).await;
+        let queued = tokio::select! {
+            biased;
+            queued = self.try_queue_batch(offered) => queued,
+            // Proposing is the last step, so a batch that is given up here was not proposed.
+            () = self.writes_aborted() => Err(not_leader(self.leadership())),
+        };
         queued.inspect_err(|error| self.note_refusal(sender, error))
     }
 
@@ -311,24 +306,7 @@ impl Partition {
         if offered.for_all {
             self.check_in_sync()?;
         }
-        if self.extend_lease(&mut queue, leadership) {
-            return self.propose_in_order(&mut queue, leadership, offered).await;
-        }
-        // The caller goes on with other partitions, instead of waiting a round trip for each idle one.
-        let partition = self.clone();
-        Ok(Appending(State::RenewingLease(tokio::spawn(async move {
-            let sender = offered.sender;
-            let proposed = match partition.keep_lease(&mut queue, leadership).await {
-                Ok(()) => {
-                    partition
-                        .propose_in_order(&mut queue, leadership, offered)
-                        .await
-                }
-                Err(error) => Err(error),
-            };
-            // Noted while the queue is held, so that the sender's next batch cannot overtake this one.
-            proposed.inspect_err(|error| partition.note_refusal(sender, error))
-        }))))
+        self.propose_in_order(&mut queue, leadership, offered).await
     }
 
     /// Proposes the batch, unless its sender's earlier batches make it a duplicate, a gap or too early.
@@ -347,7 +325,7 @@ impl Partition {
                 });
             }
             Sender::Unnumbered(_) | Sender::Unknown => {
-                let pending = self.propose(offered.batch).await?;
+                let pending = self.propose(offered.batch, leadership).await?;
                 return Ok(self.flying(pending, offered.sender));
             }
         };
@@ -363,7 +341,10 @@ impl Partition {
             }
         };
         match verdict {
-            Verdict::Append => self.take_off(queue, offered.batch, sequence).await,
+            Verdict::Append => {
+                self.take_off(queue, leadership, offered.batch, sequence)
+                    .await
+            }
             Verdict::Wait | Verdict::Ask => {
                 // The client may give this batch up while it waits. The note then keeps the next
                 // ones from being taken first.
@@ -412,39 +393,9 @@ impl Partition {
     /// a moment ago. That ends for all partitions at once, so a client's connection waits for it
     /// only once.
     async fn heard_again(&self) {
-        let lately = |voter| voter == self.replica || (self.heard_lately_by)(voter);
-        while self.leadership().serving && !self.is_heard() && self.group.has_majority(lately) {
+        while self.leadership().serving && !self.is_heard() && self.can_lead() {
             tokio::time::sleep(LISTEN_EVERY).await;
         }
-    }
-
-    /// Renews the leader's lease before the queue goes on. If a proposal were refused for lack of a
-    /// lease, it would leave a gap before the batches behind it.
-    pub(super) async fn keep_lease(
-        &self,
-        queue: &mut Queue,
-        leadership: Leadership,
-    ) -> Result<(), AppendError> {
-        if !self.extend_lease(queue, leadership) {
-            let asked = Instant::now();
-            let renewed = self.group.renew_lease(LEASE_PATIENCE).await;
-            renewed.map_err(|e| self.append_failed(e))?;
-            queue.proposed = Some((leadership.epoch, asked));
-        }
-        Ok(())
-    }
-
-    /// Counts a proposal that is about to be made. False if the lease must be renewed first.
-    fn extend_lease(&self, queue: &mut Queue, leadership: Leadership) -> bool {
-        let last = queue.proposed.take();
-        if self.group.is_alone() {
-            return true;
-        }
-        let now = Instant::now();
-        let kept =
-            last.is_some_and(|(epoch, at)| epoch == leadership.epoch && now - at < LEASE_KEPT);
-        queue.proposed = kept.then_some((leadership.epoch, now));
-        kept
     }
 
     pub(super) fn judge(
@@ -474,19 +425,25 @@ impl Partition {
     async fn take_off(
         self: &Arc<Self>,
         queue: &mut Queue,
+        leadership: Leadership,
         batch: ValidBatch,
         sequence: Sequence,
     ) -> Result<Appending, AppendError> {
-        let pending = self.propose(batch).await?;
+        let pending = self.propose(batch, leadership).await?;
         queue.flights.took_off(sequence, pending.refusal());
         self.sent_back.taken(&sequence);
         Ok(self.flying(pending, Sender::Numbered(sequence)))
     }
 
-    async fn propose(&self, batch: ValidBatch) -> Result<Pending, AppendError> {
+    /// Proposes the batch in the term in which its sequence was checked. In a later term, the batch before it may be lost.
+    pub(super) async fn propose(
+        &self,
+        batch: ValidBatch,
+        leadership: Leadership,
+    ) -> Result<Pending, AppendError> {
         let records = batch.records();
         let proposal = Proposal::data(batch.bytes, records, batch.header.max_timestamp);
-        let proposed = self.group.propose(proposal).await;
+        let proposed = self.group.propose_in_term(proposal, leadership.term).await;
         proposed.map_err(|e| self.append_failed(e))
     }
 
@@ -495,6 +452,7 @@ impl Partition {
             partition: self.clone(),
             sender,
             pending,
+            aborted: self.activity.waiting_write(),
         })
     }
 
@@ -509,7 +467,7 @@ impl Partition {
         let flying = timeout_at(deadline, self.turn(offered, sequence, &place)).await;
         // The batch is proposed, or never will be: the next in line may look.
         drop(place);
-        let flying = flying.unwrap_or(Err(AppendError::Unknown))?;
+        let flying = flying.unwrap_or(Err(AppendError::Overloaded))?;
         let landed = timeout_at(deadline, flying).await;
         landed.unwrap_or(Err(AppendError::Unknown))
     }
@@ -529,7 +487,7 @@ impl Partition {
             if place.is_first() {
                 let mut queue = self.queue.lock().await;
                 let leadership = self.leadership();
-                if !leadership.serving {
+                if !leadership.serving || !self.can_lead() {
                     return Err(not_leader(leadership));
                 }
                 let verdict = match self.judge(&mut queue, leadership, &sequence) {
@@ -540,7 +498,8 @@ impl Partition {
                 };
                 match (verdict, transaction) {
                     (Verdict::Append, _) => {
-                        return self.take_off(&mut queue, offered.batch, sequence).await;
+                        let batch = offered.batch;
+                        return self.take_off(&mut queue, leadership, batch, sequence).await;
                     }
                     (Verdict::Ask, Some(transaction)) => {
                         drop(queue);
@@ -602,9 +561,8 @@ impl Partition {
     pub(super) fn append_failed(&self, error: ProposeError) -> AppendError {
         match error {
             ProposeError::NotLeader { .. } => not_leader(self.leadership()),
-            ProposeError::LeaseExpired | ProposeError::Unknown | ProposeError::ChangeRefused(_) => {
-                AppendError::Unknown
-            }
+            ProposeError::LeaseExpired => AppendError::Overloaded,
+            ProposeError::Unknown | ProposeError::ChangeRefused(_) => AppendError::Unknown,
             ProposeError::Stopped(why) => AppendError::Stopped(why),
         }
     }

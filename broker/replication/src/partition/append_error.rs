@@ -42,7 +42,9 @@ pub enum AppendError {
     SingleCopyForbidden,
     #[error("the disk is full: free space or shorten retention")]
     DiskFull,
-    #[error("the disk does not keep up; try again")]
+    #[error(
+        "the batch was not written, because the broker or its disk does not keep up; try again"
+    )]
     Overloaded,
     #[error("the batch may or may not be committed")]
     Unknown,

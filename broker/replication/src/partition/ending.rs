@@ -121,6 +121,7 @@ impl Partition {
             return Ok(());
         };
         // That is known at the latest when the next leader's log is here, or the group stops.
+        let _waiting = self.activity.waiting_write();
         let ended = pending.await;
         drop(closing);
         ended.map(drop).map_err(|e| self.append_failed(e))
@@ -169,7 +170,6 @@ impl Partition {
                 };
             };
             self.check_copies()?;
-            self.keep_lease(&mut queue, leadership).await?;
             let batch = marker.batch((id, ending.epoch), ending.timestamp);
             let batch = batch.map_err(|e| AppendError::Stopped(e.to_string()))?;
             let proposal = Proposal::data(batch, 1, ending.timestamp);

@@ -30,11 +30,12 @@ impl Partition {
         batch: ValidBatch,
         class: WriteClass,
     ) -> Result<i64, AppendError> {
+        let _waiting = self.activity.waiting_write();
         let is_user_data = class == WriteClass::UserData;
         if is_user_data {
             self.check_capacity().await?;
         }
-        let mut queue = self.queue.lock().await;
+        let queue = self.queue.lock().await;
         let leadership = self.lead().await?;
         if leadership.epoch != epoch {
             return Err(not_leader(leadership));
@@ -43,7 +44,6 @@ impl Partition {
         if is_user_data {
             self.check_in_sync()?;
         }
-        self.keep_lease(&mut queue, leadership).await?;
         let records = batch.records();
         let proposal = Proposal::data(batch.bytes, records, batch.header.max_timestamp);
         let pending = self.group.propose_in_term(proposal, leadership.term).await;

@@ -19,6 +19,7 @@ mod in_sync;
 mod joining;
 #[cfg(test)]
 mod joining_tests;
+mod lease;
 mod line;
 mod lookup;
 mod marker_index;
@@ -42,6 +43,7 @@ mod transactions_tests;
 #[cfg(test)]
 mod trio_tests;
 mod unnumbered;
+mod write_activity;
 mod write_meter;
 
 pub use append::{AppendError, Appended, Appending, Client, ValidBatch};
@@ -65,6 +67,7 @@ pub use rounds::Rounds;
 pub use scrub::keep as keep_scrubbed;
 pub use timestamps::{LogPosition, record_timestamps};
 pub use transactions::Writer;
+pub use write_activity::WriteProgress;
 pub use write_meter::{WriteMeter, WriteRate};
 
 use crate::config::topic::{TopicConfig, TopicDefaults};
@@ -89,6 +92,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use takeover_grace::TakeoverGrace;
 use tokio::sync::{Mutex, watch};
 use unnumbered::Unnumbered;
+use write_activity::WriteActivity;
 
 /// Who leads, in Kafka's terms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,9 +129,6 @@ pub const OBJECT_DATA_TOPIC: &str = "__object_data";
 
 /// How long a leader that hands over waits for what is in flight.
 const SETTLE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
-
-/// How long a majority may take to say that it has elected nobody else.
-const CONFIRM_PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// The offsets that clients see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -207,7 +208,8 @@ pub struct Partition {
     heard_lately_by: HeardBy,
     lapses: Lapses,
     /// The term and the count of lapses at which a majority last confirmed this leader.
-    confirmed: parking_lot::Mutex<Option<(i32, u64)>>,
+    confirmed: Arc<parking_lot::Mutex<Option<(i32, u64)>>>,
+    activity: Arc<WriteActivity>,
     config: RwLock<Arc<TopicConfig>>,
     /// Caps `min.insync.replicas`; `usize::MAX` until the metadata has supplied it.
     replication_factor: AtomicUsize,
@@ -256,6 +258,8 @@ impl Partition {
         let epochs_after = spec.epochs_after;
         let takeover_grace = Arc::new(TakeoverGrace::new(log.bounds().end_offset));
         let observer = takeover_grace.clone();
+        let activity = Arc::new(WriteActivity::new(spec.topic_id, spec.index));
+        let active = activity.clone();
         let group = GroupSpec {
             name: format!("{}-{}", spec.topic, spec.index),
             replica: spec.replica,
@@ -273,6 +277,7 @@ impl Partition {
                 observer.observe(spec.replica, role, tokio::time::Instant::now());
                 told(role);
                 woken.wake();
+                active.mark();
             }),
         };
         let group = Group::open(group, log.clone(), replica).await?;
@@ -290,7 +295,8 @@ impl Partition {
             heard_by: spec.heard_by,
             heard_lately_by: spec.heard_lately_by,
             lapses: spec.lapses,
-            confirmed: parking_lot::Mutex::new(None),
+            confirmed: Arc::default(),
+            activity,
             config: RwLock::new(spec.config),
             replication_factor: AtomicUsize::new(usize::MAX),
             disk,
@@ -376,10 +382,15 @@ impl Partition {
     /// # Errors
     /// As [`Partition::add_learner`].
     pub async fn set_voters(&self, voters: BTreeSet<DiskId>) -> Result<(), ProposeError> {
-        // The leader's lease comes from the voters. A proposal between their change and their first
-        // answer would be refused, and leave a gap before a producer's next batches.
-        let mut queue = self.queue.lock().await;
-        queue.forget_lease();
+        let _no_transfer_meanwhile = self.queue.lock().await;
+        // openraft refuses proposals until a majority of the new voters has responded in this term. One that it
+        // refused just before would leave a gap before the producer's next batch.
+        let matched = self.members().matched;
+        let has_responded = |v: &&DiskId| **v == self.replica || matched.get(v) > Some(&0);
+        if 2 * voters.iter().filter(has_responded).count() <= voters.len() {
+            let why = "no majority of the new voters has responded to this leader";
+            return Err(ProposeError::ChangeRefused(why.into()));
+        }
         self.group.set_voters(voters).await
     }
 
@@ -463,6 +474,11 @@ impl Partition {
         self.group.electorates()
     }
 
+    /// The voters that the group is founded with.
+    pub fn founders(&self) -> &BTreeSet<DiskId> {
+        &self.founders
+    }
+
     pub fn key(&self) -> LogKey {
         self.log.key()
     }
@@ -483,14 +499,6 @@ impl Partition {
         self.group.take_over().await
     }
 
-    /// Lets `to` be elected at once.
-    ///
-    /// # Errors
-    /// If the group has stopped.
-    pub async fn make_way(&self, to: DiskId) -> Result<(), ProposeError> {
-        self.group.make_way(to).await
-    }
-
     /// Hands leadership to the most up-to-date voter of those that pass. Batches in flight are
     /// committed first, and new ones wait meanwhile, so no client sees a failure.
     ///
@@ -505,40 +513,6 @@ impl Partition {
                 "no other voter is reachable, in sync and has free disk space".into(),
             )),
         }
-    }
-
-    /// True if we lead as far as we know, and a majority has heard us a moment ago.
-    pub fn is_heard(&self) -> bool {
-        let heard = |voter| voter == self.replica || (self.heard_by)(voter);
-        self.group.is_serving() && self.group.has_majority(heard)
-    }
-
-    /// True if we lead and nobody else can have been elected: a majority was asked in this term, and has
-    /// heard us without a break since.
-    pub async fn is_current(&self) -> bool {
-        if self.is_alone() {
-            return self.group.is_serving();
-        }
-        // Read before a majority is asked: a lapse during the question makes the next caller ask again.
-        let now = (self.epoch_of(self.group.role().term), (self.lapses)());
-        if !self.is_heard() || self.is_transferring() {
-            return false;
-        }
-        if *self.confirmed.lock() == Some(now) {
-            return true;
-        }
-        if self.group.renew_lease(CONFIRM_PATIENCE).await.is_err() {
-            return false;
-        }
-        *self.confirmed.lock() = Some(now);
-        self.is_heard() && self.leadership().epoch == now.0 && !self.is_transferring()
-    }
-
-    /// Whether this leader has begun a leadership transfer. That ends its lease: the target is
-    /// elected without waiting for the lease to expire.
-    pub fn is_transferring(&self) -> bool {
-        let role = self.group.role();
-        role.serving && role.expected.is_some_and(|next| next != self.replica)
     }
 
     /// Waits until everything that the log holds now is committed; false if that takes longer.

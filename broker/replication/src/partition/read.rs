@@ -101,7 +101,7 @@ impl Partition {
         let leadership = self.leadership();
         fence(found, leadership.epoch)?;
         let heard = self.outlook().leader.is_some_and(|l| (self.heard_by)(l));
-        if !heard || self.misses_entries() {
+        if !heard || !self.group.hears_leader() || self.misses_entries() {
             return Err(ReadError::NotLeader {
                 leader: leadership.leader,
                 epoch: leadership.epoch,

@@ -1,9 +1,10 @@
 //! The partitions that this broker holds. One owner adds and removes them: the cluster's reconciler.
 
 use super::Partition;
+use super::write_activity::ActivePartitions;
 use logd_proto::Uuid;
 use parking_lot::RwLock;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -19,6 +20,7 @@ pub struct Registry {
     /// Partitions that should be here and cannot be opened, and why.
     failed: RwLock<HashMap<(Uuid, i32), String>>,
     changed: watch::Sender<()>,
+    active: Arc<ActivePartitions>,
 }
 
 impl Registry {
@@ -75,7 +77,8 @@ impl Registry {
     pub fn insert(&self, partition: Arc<Partition>) {
         let key = (partition.topic_id(), partition.index());
         self.failed.write().remove(&key);
-        self.by_key.write().insert(key, partition);
+        self.by_key.write().insert(key, partition.clone());
+        partition.activity.report_to(self.active.clone());
         self.changed.send_replace(());
     }
 
@@ -84,6 +87,16 @@ impl Registry {
         let removed = self.by_key.write().remove(&(*topic, index));
         self.changed.send_replace(());
         removed
+    }
+
+    /// Waits until a partition gets a write or changes its role.
+    pub async fn until_active(&self) {
+        self.active.until_any().await;
+    }
+
+    /// The partitions that got a write or changed their role since the last call.
+    pub fn take_active(&self) -> BTreeSet<(Uuid, i32)> {
+        self.active.take()
     }
 
     /// Notifies when a replica is added or removed.

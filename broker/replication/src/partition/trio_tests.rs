@@ -196,20 +196,6 @@ async fn committed_readers_go_on_though_a_recovered_replica_had_only_a_part() {
     assert_eq!(read_all(&alone, start, 1).await, (vec![4], start + 1));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lease_whose_renewal_was_given_up_is_renewed_by_the_next() {
-    let trio = Trio::open().await;
-    let leadership = trio.leader.leadership();
-    let mut queue = trio.leader.queue.lock().await;
-    queue.forget_lease();
-    trio.wires.cut.write().extend([2, 3]);
-    for _ in 0..2 {
-        let renewing = trio.leader.keep_lease(&mut queue, leadership);
-        let early = renewing.now_or_never();
-        assert!(early.is_none(), "nobody has confirmed it: {early:?}");
-    }
-}
-
 /// One that was refused, and one that was on its way behind it by then.
 #[tokio::test]
 async fn what_an_unnumbered_producer_had_sent_behind_a_refused_batch_does_not_overtake_it() {
@@ -375,24 +361,68 @@ async fn the_lease_ends_when_a_leadership_transfer_begins() {
 }
 
 #[tokio::test]
-async fn a_lease_renewal_keeps_the_order_without_blocking_the_caller() {
+async fn a_leader_takes_a_batch_after_any_time_without_appends() {
     let trio = Trio::open().await;
-    let first = trio
-        .leader
-        .append_from(batch(b"first"), client(false), None)
-        .now_or_never();
-    // As with acks=0 and a closed connection: the batch is appended all the same.
-    drop(first.expect("the caller waits for no round trip").unwrap());
-    assert_eq!(trio.append(b"second").await, Ok(1));
+    let first = fate(&trio.leader, numbered(9, 0)).await.unwrap();
+    for (pauses, seconds) in [(30, 1), (1, 40 * 24 * 3_600)] {
+        for _ in 0..pauses {
+            tokio::time::pause();
+            tokio::time::advance(Duration::from_secs(seconds)).await;
+            tokio::time::resume();
+            let duplicate = fate(&trio.leader, numbered(9, 0)).await.unwrap();
+            assert_eq!(duplicate.base_offset, first.base_offset);
+        }
+        assert!(trio.append(b"new").await.is_ok());
+    }
+}
+
+/// Its predecessor in the same term may have been lost.
+#[tokio::test]
+async fn a_batch_is_not_appended_in_a_later_term_than_it_was_checked_in() {
+    let trio = Trio::open().await;
+    let (checked, other) = (trio.leader.leadership(), &trio.others[0].1);
+    trio.leader.hand_over(|disk| disk == 2).await.unwrap();
+    other.serving(PATIENCE).await.unwrap();
+    until("it has them all", || other.members().lag(1) == 0).await;
+    other.hand_over(|disk| disk == 1).await.unwrap();
+    trio.leader.serving(PATIENCE).await.unwrap();
+    let pending = trio.leader.propose(batch(b"late"), checked).await.unwrap();
+    let refusal = pending.refusal();
+    assert!(pending.await.is_err() && refusal.is_certain());
+    assert_eq!(trio.leader.offsets().log_end, 0);
 }
 
 #[tokio::test]
-async fn a_lease_is_renewed_over_a_slow_network() {
+async fn a_voter_that_has_not_responded_is_not_made_essential() {
     let trio = Trio::open().await;
-    *trio.wires.latency.write() = Some(Duration::from_millis(900));
+    trio.leader.add_learner(4).await.unwrap();
+    let refused = trio.leader.set_voters([1, 4].into()).await;
+    assert!(matches!(refused, Err(ProposeError::ChangeRefused(_))));
+    assert_eq!(trio.append(b"value").await, Ok(0));
+}
+
+#[tokio::test]
+async fn aborted_writes_say_whether_they_were_proposed() {
+    let trio = Trio::open().await;
+    trio.wires.cut.write().extend([2, 3]);
+    let proposed = trio.leader.append(batch(b"first")).await.unwrap();
+    let transfer = trio.leader.queue.lock().await;
+    let mut queued = Box::pin(trio.leader.append(batch(b"second")));
+    assert!((&mut queued).now_or_never().is_none());
+    trio.leader.abort_writes();
+    assert_eq!(proposed.await, Err(AppendError::Unknown));
+    assert!(matches!(queued.await, Err(AppendError::NotLeader { .. })));
+    drop(transfer);
+    trio.wires.cut.write().clear();
+    assert_eq!(trio.append(b"third").await, Ok(1));
+}
+
+#[tokio::test]
+async fn a_confirmation_that_is_too_late_for_one_read_serves_the_next() {
+    let trio = Trio::open().await;
+    *trio.wires.latency.write() = Some(Duration::from_secs(3));
     tokio::time::pause();
-    assert_eq!(
-        trio.leader.group.renew_lease(Duration::from_secs(2)).await,
-        Ok(())
-    );
+    assert!(!trio.leader.is_current().await);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert!(trio.leader.is_current().await);
 }

@@ -39,6 +39,8 @@ struct Times {
 pub struct Hearing {
     peers: Arc<RwLock<HashMap<DiskId, Times>>>,
     own_disk_is_slow: Arc<AtomicBool>,
+    own_disk_is_stalled: Arc<AtomicBool>,
+    heartbeats_suspended: Arc<AtomicBool>,
     /// How often a peer did not hear us for so long that it may have voted for another leader.
     lapses: Arc<AtomicU64>,
 }
@@ -75,7 +77,35 @@ impl Hearing {
     }
 
     pub fn own_disk_is_slow(&self) -> bool {
-        self.own_disk_is_slow.load(Ordering::Acquire)
+        self.own_disk_is_slow.load(Ordering::Acquire) || self.own_disk_is_stalled()
+    }
+
+    pub fn set_own_disk_stalled(&self, stalled: bool) {
+        self.own_disk_is_stalled.store(stalled, Ordering::Release);
+    }
+
+    /// This broker's disk has completed no write for seconds.
+    pub fn own_disk_is_stalled(&self) -> bool {
+        self.own_disk_is_stalled.load(Ordering::Acquire)
+    }
+
+    /// Without heartbeats this broker's leases expire, and its peers replace it. Returns the previous value.
+    pub fn suspend_heartbeats(&self, suspended: bool) -> bool {
+        self.heartbeats_suspended.swap(suspended, Ordering::AcqRel)
+    }
+
+    pub fn heartbeats_are_suspended(&self) -> bool {
+        self.heartbeats_suspended.load(Ordering::Acquire)
+    }
+
+    /// A peer reported a slow disk and then fell silent, as one does whose disk hangs.
+    pub fn disk_is_stalled(&self, disk: DiskId) -> bool {
+        self.disk_is_slow(disk) && !self.hears(disk)
+    }
+
+    /// A peer's process was reachable once, and has not refused a connection since.
+    pub fn may_be_running(&self, disk: DiskId) -> bool {
+        self.peers.read().contains_key(&disk)
     }
 
     /// A peer's last ping said that its disk is slow, or has no room.

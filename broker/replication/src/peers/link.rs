@@ -494,10 +494,14 @@ impl Dialler {
                 _ = ticks.tick() => {
                     // If this process was stopped for a while, it heard nobody: that is not the
                     // peer's silence.
-                    if ticked.elapsed() > SILENCE / 2 {
+                    let is_suspended = self.hearing.heartbeats_are_suspended();
+                    if ticked.elapsed() > SILENCE / 2 || is_suspended {
                         heard = Instant::now();
                     }
                     ticked = Instant::now();
+                    if is_suspended {
+                        continue;
+                    }
                     if heard.elapsed() > SILENCE {
                         let why = format!("silent for {SILENCE:?}");
                         self.stands(Standing::Dead { why: why.clone() }, false);

@@ -57,7 +57,7 @@ pub(super) struct Registration {
 pub struct Exchange {
     groups: Arc<RwLock<HashMap<LogKey, Arc<dyn Member>>>>,
     parcels: Parcels,
-    hears: Hears,
+    pub(super) hears: Hears,
     vetted: Vetted,
     room: Room,
     spare: Room,
@@ -299,6 +299,8 @@ impl<A: Apply> Member for GroupEndpoint<A> {
                 if let Some(why) = self.refusal(request) {
                     return Box::pin(std::future::ready(Kind::Refused(why)));
                 }
+                // The lease was checked above. openraft's own never expires in such a group.
+                request.transfer |= self.timers == Timers::None;
             }
             Kind::Transfer(request) => {
                 let is_heir = request.to == self.replica;

@@ -21,6 +21,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+/// A century.
+const NEVER_MS: u64 = 100 * 365 * 24 * 3_600_000;
+
 /// How a group reaches its peers, and they it.
 #[derive(Clone)]
 pub struct Links {
@@ -365,9 +368,12 @@ impl<A: Apply> Group<A> {
 
 fn config(spec: &GroupSpec) -> Result<Arc<Config>, String> {
     let ticks = spec.timers == Timers::Own;
-    // Without ticks these set how long a heartbeat may take, and the lease: how long a leader goes on
-    // without hearing from a majority. Nothing repeats a heartbeat, so it gets as long as a lease renewal.
-    let (heartbeat, election) = if ticks { (250, 1_000) } else { (2_000, 5_000) };
+    // Without ticks, the first is the timeout of a heartbeat, and the second that of a vote request. openraft takes the
+    // third as its lease, which only writes would renew. The brokers' heartbeats provide the lease instead.
+    let (heartbeat, election_min, election_max) = match ticks {
+        true => (250, 1_000, 2_000),
+        false => (4_000, 5_000, NEVER_MS),
+    };
     let config = Config {
         cluster_name: spec.name.clone(),
         enable_tick: ticks,
@@ -378,8 +384,8 @@ fn config(spec: &GroupSpec) -> Result<Arc<Config>, String> {
         enable_leader_restore: Some(restores_leaders()),
         enable_pre_vote: Some(true),
         heartbeat_interval: heartbeat,
-        election_timeout_min: election,
-        election_timeout_max: 2 * election,
+        election_timeout_min: election_min,
+        election_timeout_max: election_max,
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: 0,
         max_payload_entries: 1_024,

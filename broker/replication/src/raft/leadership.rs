@@ -1,8 +1,7 @@
 //! Taking and giving leadership of a group whose leader is watched from outside.
 //!
 //! Without ticks nobody inside a group notices that its leader is gone. Whoever watches the brokers
-//! calls [`Group::take_over`] on the replica with the longest log, and [`Group::make_way`] on the
-//! others.
+//! calls [`Group::take_over`] on the replica with the longest log.
 //! Invariant: a broker that hears a group's leader votes for nobody else (see `exchange`), so an
 //! election needs a majority that lost the leader, whatever a single broker believes.
 //! Not here: who is dead, and who should lead.
@@ -12,13 +11,14 @@ use super::proposal::ProposeError;
 use super::role::RoleCell;
 use super::state_machine::Apply;
 use super::types::{DiskId, LeaderId, Outcome, Proposal, RaftVote, TypeConfig, log_id};
-use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{Fatal, RaftError};
+use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use openraft::vote::RaftLeaderId;
+use openraft::{LinearizerOption, ReadPolicy, ServerState};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::sleep;
 
 /// How long a hand-over may take before the leader steps down.
 const HAND_OVER: Duration = Duration::from_secs(2);
@@ -29,8 +29,11 @@ const HEIR_PATIENCE: Duration = Duration::from_secs(1);
 /// A leader that could not step down yet tries again after this.
 const STEP_DOWN_AGAIN: Duration = Duration::from_millis(100);
 
+/// How long the caller of a failed hand-over waits for the next term.
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// How long a majority may take to say that it follows this leader.
-const LEASE_PATIENCE: Duration = Duration::from_secs(2);
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time limit for rare proposals. Their callers go from group to group: a group that has lost
 /// its majority must not hold up the others.
@@ -56,10 +59,6 @@ fn stopped(error: Fatal<TypeConfig>) -> ProposeError {
     ProposeError::Stopped(error.to_string())
 }
 
-fn stopped_in(error: RaftError<TypeConfig>) -> ProposeError {
-    ProposeError::Stopped(error.to_string())
-}
-
 /// Waits until another replica leads in a later term.
 async fn elsewhere(role: &RoleCell, me: DiskId, term: u64) {
     let mut changes = role.changes();
@@ -78,7 +77,7 @@ impl<A: Apply> Group<A> {
         let role = self.role();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let leads = metrics.state == ServerState::Leader;
+        let leads = metrics.state == ServerState::Leader && !self.role.has_resigned();
         let last = self.last_entry();
         let votes = !matches!(metrics.state, ServerState::Learner | ServerState::Shutdown);
         Outlook {
@@ -164,43 +163,20 @@ impl<A: Apply> Group<A> {
     /// # Errors
     /// If the group's core has ended.
     pub async fn take_over(&self) -> Result<(), ProposeError> {
-        let own_vote = self
-            .raft
-            .metrics()
-            .borrow_watched()
-            .vote
-            .leader_id
-            .voted_for
-            == self.replica;
-        if self.is_fresh() || own_vote {
+        let vote = self.raft.metrics().borrow_watched().vote;
+        if self.is_fresh() || vote.leader_id.voted_for == self.replica {
             // A transfer must come from a leader, and here there is none to name: nothing was
             // flushed in this process yet, or the last vote was for this replica itself, which has
             // restarted or has not won.
             return self.raft.trigger().elect(false).await.map_err(stopped);
         }
-        let transfer = self.transfer_to_whom(self.replica);
+        let transfer = TransferLeaderRequest::new(vote, self.replica, None);
         let taken = self.raft.handle_transfer_leader(transfer).await;
         match taken.map_err(stopped)? {
             Ok(()) => Ok(()),
             // Somebody was elected meanwhile, or our own vote is on its way to the disk.
             Err(error) => Err(ProposeError::ChangeRefused(error.to_string())),
         }
-    }
-
-    /// Ends the lease that a lost leader still has here, so that `to` can be elected.
-    ///
-    /// # Errors
-    /// If the group's core has ended.
-    pub async fn make_way(&self, to: DiskId) -> Result<(), ProposeError> {
-        let transfer = self.transfer_to_whom(to);
-        let made = self.raft.handle_transfer_leader(transfer).await;
-        made.map(drop).map_err(stopped)
-    }
-
-    fn transfer_to_whom(&self, to: DiskId) -> TransferLeaderRequest<TypeConfig> {
-        let metrics = self.raft.metrics();
-        let vote = metrics.borrow_watched().vote;
-        TransferLeaderRequest::new(vote, to, None)
     }
 
     /// Hands leadership to a voter that has caught up, and waits until another replica leads. If
@@ -217,36 +193,20 @@ impl<A: Apply> Group<A> {
             });
         }
         self.role.hands_over(before.term, self.replica, to);
-        let transfer = self.raft.trigger().transfer_leader(to).await;
-        transfer.map_err(stopped)?;
-        let (role, raft, log) = (
-            self.role.clone(),
-            self.raft.clone(),
-            self.machine.log().clone(),
-        );
+        let (role, raft) = (self.role.clone(), self.raft.clone());
         let (me, term) = (self.replica, before.term);
+        let step_down = self.step_down(term, to);
         let handed = tokio::spawn(async move {
-            let moved = tokio::time::timeout(HAND_OVER, elsewhere(&role, me, term));
-            if moved.await.is_ok() {
-                return Ok(());
-            }
-            // Steps down by a vote of the next term, as if the heir had asked for it. Whoever
-            // watches the brokers then finds a group without a leader, and a replica to lead it.
-            let next = RaftVote {
-                leader_id: LeaderId::new(term + 1, to),
-                committed: false,
+            let moved = async {
+                raft.trigger().transfer_leader(to).await.map_err(stopped)?;
+                elsewhere(&role, me, term).await;
+                Ok(())
             };
-            while role.role().term == term {
-                // A vote needs the whole log. What was proposed before the hand-over may have been
-                // written only since.
-                let last = log.bounds().last.map(|id| log_id(id.term, id.index));
-                let mut vote = VoteRequest::new(next, last);
-                vote.leadership_transfer = true;
-                if raft.vote(vote).await.map_err(stopped_in)?.vote_granted {
-                    break;
-                }
-                tokio::time::sleep(STEP_DOWN_AGAIN).await;
+            if let Ok(moved) = tokio::time::timeout(HAND_OVER, moved).await {
+                return moved;
             }
+            // The new term needs the disk, which may hang.
+            drop(tokio::time::timeout(STEP_DOWN_TIMEOUT, tokio::spawn(step_down)).await);
             Err(ProposeError::ChangeRefused(format!(
                 "replica {to} did not take the leadership over within {HAND_OVER:?}"
             )))
@@ -254,6 +214,43 @@ impl<A: Apply> Group<A> {
         handed
             .await
             .unwrap_or_else(|e| Err(ProposeError::Stopped(e.to_string())))
+    }
+
+    /// Gives up the leadership at once, without waiting for a successor. `successor` gets this replica's next vote.
+    pub fn resign(&self, successor: DiskId) {
+        let term = self.role().term;
+        self.role.resign(term);
+        tokio::spawn(self.step_down(term, successor));
+    }
+
+    /// Ends the leadership of `term` by a vote in the next one, as if `successor` had asked for it. Whoever watches the
+    /// brokers then finds a group without a leader.
+    fn step_down(&self, term: u64, successor: DiskId) -> impl Future<Output = ()> + use<A> {
+        let (role, raft) = (self.role.clone(), self.raft.clone());
+        let log = self.machine.log().clone();
+        let next = RaftVote {
+            leader_id: LeaderId::new(term + 1, successor),
+            committed: false,
+        };
+        async move {
+            role.resign(term);
+            while role.role().term == term {
+                // A vote needs the whole log. Earlier proposals may have been written only since.
+                let last = log.bounds().last.map(|id| log_id(id.term, id.index));
+                let mut vote = VoteRequest::new(next, last);
+                vote.leadership_transfer = true;
+                match raft.vote(vote).await {
+                    Ok(response) if !response.vote_granted => sleep(STEP_DOWN_AGAIN).await,
+                    _ => return,
+                }
+            }
+        }
+    }
+
+    /// Whether the heartbeats of this replica's leader arrive.
+    pub fn hears_leader(&self) -> bool {
+        let leader = self.role().leader;
+        leader.is_some_and(|leader| (self.exchange.hears)(leader))
     }
 
     /// Sends every member a heartbeat: it learns who leads, and the leader learns what it lacks.
@@ -270,36 +267,42 @@ impl<A: Apply> Group<A> {
     /// As [`Group::propose`] and its answer; also if no majority follows this replica, or commits
     /// the entry in time.
     pub async fn propose_seldom(&self, proposal: Proposal) -> Result<Outcome, ProposeError> {
-        self.assure_lease().await?;
+        self.check_majority().await?;
         let done = async { self.propose(proposal).await?.await };
         tokio::time::timeout(SELDOM_PATIENCE, done)
             .await
             .unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// For rare proposals: a group that nobody writes to has no lease, and openraft refuses
-    /// proposals without one.
-    pub(super) async fn assure_lease(&self) -> Result<(), ProposeError> {
+    /// For rare proposals, which a leader without a majority should refuse instead of appending them.
+    pub(super) async fn check_majority(&self) -> Result<(), ProposeError> {
         if self.is_alone() {
             return Ok(());
         }
-        self.renew_lease(LEASE_PATIENCE).await
+        self.confirm_leadership(MAJORITY_TIMEOUT).await
     }
 
-    /// Makes sure that the leader may propose: after a silence openraft first wants to hear from a
-    /// majority.
+    /// Asks a majority whether it still follows this leader (Raft's ReadIndex).
     ///
     /// # Errors
     /// If no majority answers in time, or this replica does not lead.
-    pub async fn renew_lease(&self, patience: Duration) -> Result<(), ProposeError> {
-        let policy = openraft::ReadPolicy::ReadIndex;
-        match tokio::time::timeout(patience, self.raft.get_read_log_id(policy)).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(openraft::errors::RaftError::Fatal(error))) => Err(stopped(error)),
-            Ok(Err(_)) => Err(ProposeError::NotLeader {
-                leader: self.role().leader,
-            }),
-            Err(_) => Err(ProposeError::LeaseExpired),
+    pub fn confirm_leadership(
+        &self,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), ProposeError>> + use<A> {
+        let (raft, role) = (self.raft.clone(), self.role.clone());
+        let read_index = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(timeout);
+        async move {
+            let confirmed = tokio::time::timeout(timeout, raft.get_read_log_id(read_index)).await;
+            match confirmed {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(RaftError::Fatal(error))) => Err(stopped(error)),
+                Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
+                    let leader = role.role().leader;
+                    Err(ProposeError::NotLeader { leader })
+                }
+                Ok(Err(_)) | Err(_) => Err(ProposeError::LeaseExpired),
+            }
         }
     }
 }

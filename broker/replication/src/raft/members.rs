@@ -103,7 +103,7 @@ impl<A: Apply> Group<A> {
     }
 
     async fn change(&self, change: ChangeMembers<DiskId, BasicNode>) -> Result<(), ProposeError> {
-        self.assure_lease().await?;
+        self.check_majority().await?;
         let changed = self.raft.change_membership(change, false).await;
         changed.map(drop).map_err(|error| match error {
             RaftError::APIError(error) => change_refused(error),

@@ -13,7 +13,7 @@ use super::commit_delay::CommitDelay;
 use super::exchange::Exchange;
 use super::files::{self, SendError, Travelling};
 use super::parcels;
-use super::room::{FullDisks, NO_ROOM};
+use super::room::{FullDisks, NO_ROOM, id_of};
 use super::throttle::Throttle;
 use super::types::{CallError, DiskId, LogId, RaftVote, TypeConfig};
 use super::wire::{self, WireError};
@@ -35,11 +35,15 @@ use openraft::raft::{
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// How long an append may take before it is sent again, to a peer that is there.
 const APPEND_DEADLINE: Duration = Duration::from_secs(10);
+
+/// The deadline of an append that follows a late one.
+const LATE_APPEND_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Appends that are on their way to one replica of one group at most; each is a megabyte or one batch.
 const IN_A_ROW: usize = 4;
@@ -110,6 +114,8 @@ pub(super) struct Peer {
     throttle: Throttle,
     log: Log,
     delays_commits: Arc<AtomicBool>,
+    /// The last append took more than half of its deadline.
+    is_late: AtomicBool,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -126,6 +132,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             throttle: self.throttle.clone(),
             log: self.log.clone(),
             delays_commits: self.delays_commits.clone(),
+            is_late: AtomicBool::new(false),
         }
     }
 }
@@ -177,6 +184,9 @@ impl Peer {
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
         let mut request = wire::append_out(request).map_err(not_understood)?;
+        if !follows && self.has_entries_of_earlier_terms(&request).await? {
+            return Ok(Prepared::Answered(AppendEntriesResponse::Success));
+        }
         let bytes = request.entries.iter().map(|e| e.head.len() + e.body.len());
         self.pace(bytes.sum::<usize>() as u64).await;
         let together = self.transport.together_bytes_max(self.to);
@@ -187,9 +197,9 @@ impl Peer {
             return Ok(Prepared::Whole(request));
         }
         if !follows {
-            let answer = self.try_without_entries(&request).await?;
+            let answer = self.probe(&request, request.previous).await?;
             if !matches!(answer, AppendEntriesResponse::Success) {
-                return Ok(Prepared::Refused(answer));
+                return Ok(Prepared::Answered(answer));
             }
         }
         if let Some(entry) = request.entries.last_mut() {
@@ -198,19 +208,33 @@ impl Peer {
         Ok(Prepared::Whole(request))
     }
 
-    /// An append without entries tells whether the logs diverge, or this replica does not lead any
-    /// more, before megabytes are sent for it.
-    async fn try_without_entries(
+    /// A new leader finds the end of a follower's log by sending it old entries, again and again. Most of them are
+    /// there, which a probe shows without waiting behind records.
+    async fn has_entries_of_earlier_terms(
         &self,
         request: &rpc::AppendRequest,
+    ) -> Result<bool, RPCError<TypeConfig>> {
+        let term = request.vote.map_or(0, |vote| vote.term);
+        let Some(last) = request.entries.last().filter(|last| last.term < term) else {
+            return Ok(false);
+        };
+        let answer = self.probe(request, Some(id_of(last))).await?;
+        Ok(matches!(answer, AppendEntriesResponse::Success))
+    }
+
+    /// An append without entries tells whether the follower has `previous`, and whether this replica still leads,
+    /// before megabytes are sent for it.
+    async fn probe(
+        &self,
+        request: &rpc::AppendRequest,
+        previous: Option<rpc::LogId>,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let question = rpc::AppendRequest {
+            previous,
             entries: Vec::new(),
-            ..request.clone()
+            ..*request
         };
-        let message = self.message(Kind::Append(question), true);
-        let answer = self.transport.call(message, APPEND_DEADLINE).await;
-        self.appended(answer.map_err(failed)?)
+        self.appended(self.call(Kind::Append(question), APPEND_DEADLINE).await?)
     }
 
     fn appended(
@@ -244,22 +268,30 @@ impl Peer {
     /// Sends one append of a row now; the future is its answer.
     fn append_in_row(
         &self,
-        previous: Option<LogId>,
-        last: Option<LogId>,
+        (previous, last): (Option<LogId>, Option<LogId>),
         request: Result<Prepared, RPCError<TypeConfig>>,
+        in_order: bool,
     ) -> BoxFuture<'_, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         let request = match request {
             Ok(Prepared::Whole(request)) => request,
-            Ok(Prepared::Refused(answer)) => {
+            Ok(Prepared::Answered(answer)) => {
                 let answer = answer.into_stream_result(previous, last);
                 return Box::pin(std::future::ready(Ok(answer)));
             }
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
-        let message = self.message(Kind::Append(request), true);
-        let answer = self.transport.call(message, APPEND_DEADLINE);
+        let message = self.message(Kind::Append(request), in_order);
+        // Without the longer deadline, a follower that is always late would never be counted.
+        let deadline = match self.is_late.load(Ordering::Relaxed) {
+            true => LATE_APPEND_DEADLINE,
+            false => APPEND_DEADLINE,
+        };
+        let (sent, answer) = (Instant::now(), self.transport.call(message, deadline));
         Box::pin(async move {
-            let answer = answer.await.map_err(|error| self.failed(error))?;
+            let answer = answer.await;
+            let is_late = sent.elapsed() > APPEND_DEADLINE / 2;
+            self.is_late.store(is_late, Ordering::Relaxed);
+            let answer = answer.map_err(|error| self.failed(error))?;
             let response = self.appended(answer)?;
             Ok(response.into_stream_result(previous, last))
         })
@@ -272,11 +304,11 @@ impl Peer {
     }
 }
 
-/// An append that is ready to go, or was refused before it went.
+/// An append that is ready to go, or that a probe has made unnecessary.
 enum Prepared {
     Whole(rpc::AppendRequest),
-    /// The replica would not take it, for this reason.
-    Refused(AppendEntriesResponse<TypeConfig>),
+    /// What the replica would answer.
+    Answered(AppendEntriesResponse<TypeConfig>),
 }
 
 /// Whether an append follows an entry below the last purged one: the log cannot go on from there.
@@ -338,7 +370,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             Prepared::Whole(request) => {
                 self.appended(self.call(Kind::Append(request), APPEND_DEADLINE).await?)
             }
-            Prepared::Refused(answer) => Ok(answer),
+            Prepared::Answered(answer) => Ok(answer),
         }
     }
 
@@ -355,10 +387,17 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let input = input.enumerate().then(move |(nth, request)| async move {
             let previous = request.prev_log_id;
             let last = request.entries.last().map(|e| e.log_id()).or(previous);
-            (previous, last, peer.prepared(request, nth > 0).await)
+            // A heartbeat is a stream of one empty request. It must not wait behind records.
+            let in_order = nth > 0 || !request.entries.is_empty();
+            (
+                previous,
+                last,
+                peer.prepared(request, nth > 0).await,
+                in_order,
+            )
         });
-        let answers = input.map(move |(previous, last, request)| {
-            peer.append_in_row(previous, last, request)
+        let answers = input.map(move |(previous, last, request, in_order)| {
+            peer.append_in_row((previous, last), request, in_order)
                 .map(move |answer| (last, answer))
         });
         let replies = until_failure(answers.buffered(IN_A_ROW));

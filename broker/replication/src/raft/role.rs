@@ -85,6 +85,18 @@ impl RoleCell {
         }
     }
 
+    /// This replica stops acting as the leader of `term`. Unlike a new vote, that needs no disk.
+    pub fn resign(&self, term: u64) {
+        if self.leads_in(term) {
+            self.abandoned.fetch_max(term, Ordering::AcqRel);
+            self.tell();
+        }
+    }
+
+    pub fn has_resigned(&self) -> bool {
+        self.leads_in(self.abandoned.load(Ordering::Acquire))
+    }
+
     /// A disk says that it leads a term: the news that it had stopped leading was older.
     pub fn leads_after_all(&self, leader: DiskId, term: u64) {
         let is_elected = *self.vote.lock() == (term, Some(leader));
@@ -194,13 +206,14 @@ impl RoleCell {
     }
 
     pub fn is_serving(&self) -> bool {
-        self.leads_in(self.began.load(Ordering::Acquire))
+        let term = self.began.load(Ordering::Acquire);
+        self.leads_in(term) && term > self.abandoned.load(Ordering::Acquire)
     }
 
     pub fn role(&self) -> Role {
         let (term, leader) = *self.vote.lock();
         let abandoned = term <= self.abandoned.load(Ordering::Acquire);
-        let leader = leader.filter(|l| *l == self.me || !abandoned);
+        let leader = leader.filter(|_| !abandoned);
         let serving = leader == Some(self.me) && self.began.load(Ordering::Acquire) == term;
         let candidate = self.candidate.lock().filter(|_| !abandoned);
         let candidate = candidate.filter(|c| c.term == term && c.since.elapsed() < HOPEFUL);

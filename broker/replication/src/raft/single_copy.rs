@@ -22,6 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Fence {
     /// The term of the durable vote for the controller.
     pub term: u64,
+    /// This replica served as the leader of the term before.
+    pub was_leader: bool,
     /// Term and index of the last entry, which is durable.
     pub last: (u64, u64),
     /// The term of the last membership entry.
@@ -54,6 +56,7 @@ impl<A: Apply> Group<A> {
     /// If the group's core has ended.
     pub async fn fence(&self) -> Result<Fence, ProposeError> {
         self.role.set_fenced(true);
+        let before = self.role();
         let term = loop {
             let term = self.current_term().await? + 1;
             let any_log = Some(log_id(u64::MAX, u64::MAX));
@@ -72,6 +75,7 @@ impl<A: Apply> Group<A> {
         let membership = stored.membership();
         Ok(Fence {
             term,
+            was_leader: before.serving && before.term + 1 == term,
             last: self.last_entry(),
             membership_term: stored.log_id().as_ref().map_or(0, |id| entry_id(id).term),
             voter_sets: membership.get_joint_config().clone(),

@@ -304,13 +304,14 @@ impl TwoReplicas {
     }
 
     fn fence(&self, replica: &mut Replica) {
-        let term = replica.disk.term + 1;
+        let (term, was_leader) = (replica.disk.term + 1, replica.committed > 0);
         if self.has(Rule::Fence) {
             replica.step_down();
             (replica.disk.term, replica.disk.term_has_leader) = (term, false);
         }
         replica.fence = Some(Fence {
             term,
+            was_leader,
             last: replica.disk.last(),
             membership_term: replica.disk.log[replica.disk.membership().0].0,
             voter_sets: replica.disk.voter_sets(),

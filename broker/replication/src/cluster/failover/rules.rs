@@ -120,13 +120,14 @@ fn before_failover(replica: &ReplicaState<'_>, failover: &Failover) -> Action {
 }
 
 /// Whether a replica that is now fenced may request a failover. `may_hold_lease` must be observed after the fence:
-/// before it, the partner could renew its lease and go on serving reads.
+/// before it, the partner could renew its lease and go on serving reads. The partner of the last leader holds no lease.
 pub(super) fn may_request(
     disk: DiskId,
     fence: &Fence,
     may_hold_lease: impl Fn(DiskId) -> bool,
 ) -> bool {
-    partner(disk, &fence.voter_sets).is_some_and(|partner| !may_hold_lease(partner))
+    partner(disk, &fence.voter_sets)
+        .is_some_and(|partner| fence.was_leader || !may_hold_lease(partner))
 }
 
 /// Whether `failover` lets this fenced replica continue alone.

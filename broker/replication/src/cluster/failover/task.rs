@@ -6,6 +6,7 @@
 use super::host::{FailoverHost, has_controller};
 use super::rules::{Action, Obstacle, is_granted, may_request, partner};
 use super::status::{action_of, is_concerned};
+use crate::cluster::leaders::silence::{HEARTBEAT_CHECK, SilentPeers};
 use crate::cluster::metadata::command::{
     Command, FailoverEnd, FailoverRequest, PartitionFence, TopicId,
 };
@@ -20,18 +21,11 @@ use logd_proto::rpc::v1 as rpc;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 /// Partitions in one metadata command or peer message.
 const BATCH_MAX: usize = 2_000;
-
-/// How often heartbeats are checked. Their absence wakes nobody.
-const HEARTBEAT_CHECK: Duration = Duration::from_millis(100);
-
-/// How long a peer that still answers must have sent no heartbeat, beyond the lease. After a pause of this process,
-/// every peer seems silent for a moment.
-const SILENCE_CONFIRMED: Duration = Duration::from_millis(600);
 
 /// The interval between rounds while nothing changes.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,7 +38,10 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// What a failover waits for, apart from the replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Connectivity {
+    /// Peers whose heartbeats have stopped.
     suspects: BTreeSet<DiskId>,
+    /// Peers that this broker cannot call.
+    unreachable: BTreeSet<DiskId>,
     has_controller: bool,
 }
 
@@ -64,7 +61,7 @@ pub struct FailoverTask {
     /// The metadata's lineage when this process began pairing.
     lineage: u32,
     last_request: u64,
-    silent_since: BTreeMap<DiskId, Instant>,
+    silent: SilentPeers,
 }
 
 impl FailoverTask {
@@ -75,7 +72,7 @@ impl FailoverTask {
             registry,
             lineage,
             last_request: 0,
-            silent_since: BTreeMap::new(),
+            silent: SilentPeers::default(),
         }
     }
 
@@ -112,18 +109,12 @@ impl FailoverTask {
 
     fn connectivity(&mut self) -> Connectivity {
         let standings = self.host.standings().borrow().clone();
-        let hearing = self.host.hearing();
-        self.silent_since
-            .retain(|disk, _| standings.contains_key(disk) && !hearing.hears(*disk));
-        let mut suspects = BTreeSet::new();
-        for (disk, standing) in standings.iter().filter(|(d, _)| !hearing.hears(**d)) {
-            let since = self.silent_since.entry(*disk).or_insert_with(Instant::now);
-            if matches!(standing, Standing::Dead { .. }) || since.elapsed() >= SILENCE_CONFIRMED {
-                suspects.insert(*disk);
-            }
-        }
+        let dead = standings
+            .iter()
+            .filter(|(_, s)| matches!(s, Standing::Dead { .. }));
         Connectivity {
-            suspects,
+            suspects: self.silent.update(&standings, self.host.hearing()),
+            unreachable: dead.map(|(disk, _)| *disk).collect(),
             has_controller: has_controller(&*self.host),
         }
     }
@@ -181,10 +172,14 @@ impl FailoverTask {
         require_last_failover(state, &partition);
         work.ends.extend(end_of(state, topic, &partition));
         let hearing = self.host.hearing();
-        // A leader that reaches its follower keeps two copies, even if the follower cannot connect to it.
         let is_suspect = |disk| {
+            let is_silent = connectivity.suspects.contains(&disk);
             let is_replaced = state.node_of(disk).is_none() && !hearing.hears(disk);
-            (connectivity.suspects.contains(&disk) || is_replaced) && !partition.is_heard()
+            let is_unreachable =
+                connectivity.unreachable.contains(&disk) && partition.leadership().serving;
+            // A leader that reaches its follower keeps two copies, even if the follower cannot connect to it.
+            let is_lost = (is_silent || is_replaced || is_unreachable) && !partition.is_heard();
+            is_lost || is_silent && hearing.disk_is_stalled(disk)
         };
         let controller = connectivity.has_controller;
         let next = || {

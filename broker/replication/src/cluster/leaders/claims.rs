@@ -64,7 +64,7 @@ fn claim(cluster: &Cluster, standings: &Standings, partition: &Partition) {
     let members = partition.members();
     let keeps_up = |r: &u64| {
         let alive = standings.get(r).is_some_and(Standing::is_alive);
-        *r == me || (alive && members.lag(*r) <= LAG_MAX)
+        *r == me || (alive && members.lag(*r) <= LAG_MAX && !cluster.hearing().disk_is_stalled(*r))
     };
     let claim = Claim {
         generation: partition.generation(),

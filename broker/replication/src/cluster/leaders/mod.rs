@@ -5,9 +5,13 @@
 
 pub(super) mod away;
 pub(super) mod claims;
+pub(super) mod election;
 pub(super) mod flapping;
 pub(super) mod relay;
+pub(super) mod silence;
 pub(super) mod slow_disk;
+pub(super) mod stalled_disk;
+pub(super) mod stalled_writes;
 pub(super) mod table;
 pub(super) mod takeover;
 pub(super) mod transfer;

@@ -3,9 +3,10 @@
 //! A slow leader delays all its partitions. A slow follower delays none, as the other replicas are
 //! a majority. So leadership moves to where disks keep up, and the pings say which brokers should
 //! not be given any.
-//! Not here: a disk that has failed (the process ends).
+//! Not here: a disk that hangs (`stalled_disk`), or has failed (the process ends).
 
-use crate::cluster::handle::Cluster;
+use crate::partition::Registry;
+use crate::peers::Hearing;
 use futures_util::StreamExt;
 use logd_storage::Disk;
 use parking_lot::Mutex;
@@ -33,12 +34,15 @@ const AT_ONCE: usize = 64;
 
 /// The last syncs of this broker's disk.
 #[derive(Debug, Default)]
-pub struct Syncs(Mutex<VecDeque<(Instant, Duration)>>);
+pub struct Syncs {
+    last: Mutex<VecDeque<(Instant, Duration)>>,
+    stalled_at: Mutex<Option<Instant>>,
+}
 
 impl Syncs {
     /// A sync has ended. Called on the committer's thread: quick.
     pub fn took(&self, time: Duration) {
-        let mut last = self.0.lock();
+        let mut last = self.last.lock();
         if last.len() == OF {
             last.pop_front();
         }
@@ -47,26 +51,43 @@ impl Syncs {
 
     /// The mean duration of the recent syncs, if there were any.
     pub fn mean(&self) -> Option<Duration> {
-        let last = self.0.lock();
+        let last = self.last.lock();
         let recent = last.iter().filter(|(at, _)| at.elapsed() < REMEMBERED);
         let (sum, count) = recent.fold((Duration::ZERO, 0), |(sum, n), (_, t)| (sum + *t, n + 1));
         sum.checked_div(count)
     }
 
+    /// A sync is overdue. That alone makes the disk slow for a while.
+    pub(super) fn note_stall(&self) {
+        *self.stalled_at.lock() = Some(Instant::now());
+    }
+
     pub fn are_slow(&self) -> bool {
-        let last = self.0.lock();
+        if self
+            .stalled_at
+            .lock()
+            .is_some_and(|at| at.elapsed() < REMEMBERED)
+        {
+            return true;
+        }
+        let last = self.last.lock();
         let recent = last.iter().filter(|(at, _)| at.elapsed() < REMEMBERED);
         recent.filter(|(_, time)| *time >= SLOW).count() >= MANY
     }
 }
 
 /// Hands over what this broker leads while its disk is slow or full and another's is not.
-pub async fn avoid_slow_disk(cluster: Arc<Cluster>, syncs: Arc<Syncs>, disk: Disk) {
-    let hearing = cluster.hearing().clone();
+pub async fn avoid_slow_disk(
+    hearing: Hearing,
+    registry: Arc<Registry>,
+    syncs: Arc<Syncs>,
+    disk: Disk,
+) {
+    let mut slow = false;
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let full = !disk.space().accepting;
-        let (slow, was) = (full || syncs.are_slow(), hearing.own_disk_is_slow());
+        let was = std::mem::replace(&mut slow, full || syncs.are_slow());
         hearing.set_own_disk_slow(slow);
         match (was, slow) {
             (false, true) => warn!(
@@ -78,8 +99,7 @@ pub async fn avoid_slow_disk(cluster: Arc<Cluster>, syncs: Arc<Syncs>, disk: Dis
             _ => {}
         }
         if slow {
-            let led: Vec<_> = cluster
-                .registry
+            let led: Vec<_> = registry
                 .all()
                 .into_iter()
                 .filter(|p| p.outlook().leads && !p.is_alone())

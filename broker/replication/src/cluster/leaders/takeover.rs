@@ -1,19 +1,21 @@
 //! Finding leaders for groups that have lost theirs.
 //!
 //! Partition groups have no timers: an idle one costs nothing, and notices nothing. This watches the
-//! brokers instead. When one is dead, or has restarted, the groups it led are orphans; so is every group
-//! after a full restart. Those who vote in an orphan tell each other how long their logs are, in one
+//! brokers instead. When one stops sending heartbeats, or has restarted, the groups it led are orphans; so is
+//! every group after a full restart. Those who vote in an orphan tell each other how long their logs are, in one
 //! message per pair of brokers, and the one with the longest log asks for the votes.
 //! Invariant: this only ever starts elections. Raft decides who wins, and that acknowledged entries
 //! survive. The exchange is Raft's pre-vote: a replica raises its term only if a majority of the
 //! voters has answered and none of them has a leader. An isolated broker therefore keeps its terms,
 //! and deposes no leader when it returns.
 //! A replica that is written again after damage asks in the same way, so that its leader notices.
-//! Not here: who is dead (`peers`), the metadata group (it has timers).
+//! Not here: who is dead (`peers`), who campaigns when (`election`), the metadata group (it has timers).
 
+use super::election::{Candidate, ElectionTimer, PreVote};
+use super::silence::{HEARTBEAT_CHECK, SilentPeers};
 use crate::cluster::handle::Cluster;
 use crate::partition::{Partition, Registry};
-use crate::peers::{Standing, Standings};
+use crate::peers::{Hearing, Standing, Standings};
 use crate::raft::{CallError, DiskId, Outlook};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -32,6 +34,9 @@ const AT_ONCE: usize = 256;
 
 /// How long the others may take to say how long their logs are. Who does not answer does not vote either.
 const PATIENCE: Duration = Duration::from_millis(500);
+
+/// The same once an orphan has waited this long: the brokers may be overloaded.
+const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Groups in one question.
 const GROUPS_MAX: usize = 4_096;
@@ -53,33 +58,6 @@ const REPORT_DELAY: Duration = Duration::from_millis(100);
 /// A group that nobody has founded is left to its founder for this long.
 const FOUNDER_FIRST: Duration = Duration::from_secs(3);
 
-/// What candidates are compared by; the greatest asks for the votes. The longest log comes first,
-/// then one that need not wait for leases, then the preferred order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Candidate {
-    last: (u64, u64),
-    seasoned: bool,
-    preference: std::cmp::Reverse<usize>,
-}
-
-/// Who should ask for the votes; `None` if somebody leads.
-fn choose(candidates: &[(DiskId, Outlook, usize)], led: bool) -> Option<DiskId> {
-    let candidate = |(_, outlook, preference): &&(DiskId, Outlook, usize)| Candidate {
-        last: outlook.last,
-        seasoned: !outlook.fresh,
-        preference: std::cmp::Reverse(*preference),
-    };
-    let voters = candidates.iter().filter(|(_, o, _)| o.votes);
-    let best = voters.max_by_key(candidate)?;
-    (!led).then_some(best.0)
-}
-
-/// Whether `granting` holds a majority of each voter set. There are two sets during joint consensus.
-fn is_quorum(voter_sets: &[BTreeSet<DiskId>], granting: &BTreeSet<DiskId>) -> bool {
-    let has_majority = |set: &BTreeSet<DiskId>| 2 * set.intersection(granting).count() > set.len();
-    voter_sets.iter().all(has_majority)
-}
-
 /// Whether the sender of `answer` would take part in an election. A broker answers with the default
 /// if its replica is not open or must not vote. The field `votes` cannot decide this: a learner
 /// that has not yet received its promotion also grants votes.
@@ -95,11 +73,10 @@ fn election_intervened(before: &Outlook, now: &Outlook) -> bool {
 /// What this broker knows of groups for which another broker sees no leader.
 pub fn outlooks(
     registry: &Registry,
-    hears: impl Fn(DiskId) -> bool,
     neighbours: &dyn Neighbours,
     orphans: &rpc::Orphans,
 ) -> rpc::Outlooks {
-    let vetted = neighbours.vetted();
+    let (vetted, hearing) = (neighbours.vetted(), neighbours.hearing());
     let one = |group: &rpc::GroupId| {
         let topic = <[u8; 16]>::try_from(&group.topic_id[..]).ok()?;
         let index = group.partition as i32;
@@ -120,6 +97,10 @@ pub fn outlooks(
         partition.abandoned_by(orphans.disk);
         let outlook = partition.outlook();
         if outlook.leads {
+            // A leader that reaches no majority must not prevent the election of its successor.
+            if !partition.reaches_majority() {
+                return None;
+            }
             // The member does not know that we lead, or lacks entries that we think it has. A
             // message from us mends both.
             tokio::spawn(async move {
@@ -133,9 +114,10 @@ pub fn outlooks(
                 ..rpc::Outlook::default()
             });
         }
-        let led = outlook.leader.is_some_and(&hears);
+        let led = outlook.leader.is_some_and(|leader| hearing.hears(leader));
         if !led {
-            if !vetted || partition.misses_entries() || partition.failure().is_some() {
+            let is_unfit = partition.misses_entries() || partition.failure().is_some();
+            if !vetted || is_unfit || abstains(&partition, hearing) {
                 return None;
             }
             neighbours.leaderless_reported().notify_one();
@@ -159,15 +141,9 @@ pub fn outlooks(
     }
 }
 
-fn outlook_of(said: &rpc::Outlook) -> Outlook {
-    Outlook {
-        votes: said.votes,
-        leader: None,
-        leads: false,
-        term: said.term,
-        last: said.last.map_or((0, 0), |id| (id.term, id.index)),
-        fresh: said.fresh,
-    }
+/// Whether a replica stays out of an election, because it could not save a vote or has just failed as the leader.
+fn abstains(partition: &Partition, hearing: &Hearing) -> bool {
+    hearing.own_disk_is_stalled() || partition.has_just_resigned()
 }
 
 /// The other brokers, as far as a takeover needs them.
@@ -179,6 +155,8 @@ pub trait Neighbours: Send + Sync + 'static {
     fn vetted(&self) -> bool;
 
     fn standings(&self) -> watch::Receiver<Standings>;
+
+    fn hearing(&self) -> &Hearing;
 
     /// Notified when a peer asks about a group that has no leader on this broker either.
     fn leaderless_reported(&self) -> &Notify;
@@ -206,6 +184,10 @@ impl Neighbours for Cluster {
 
     fn standings(&self) -> watch::Receiver<Standings> {
         self.peers.standings()
+    }
+
+    fn hearing(&self) -> &Hearing {
+        Cluster::hearing(self)
     }
 
     fn leaderless_reported(&self) -> &Notify {
@@ -247,24 +229,28 @@ impl Takeover {
     pub async fn run(self) {
         let mut standings = self.neighbours.standings();
         let mut starts: BTreeMap<DiskId, u64> = BTreeMap::new();
-        let mut since: BTreeMap<(Uuid, i32), Instant> = BTreeMap::new();
+        let mut timers: BTreeMap<(Uuid, i32), ElectionTimer> = BTreeMap::new();
         let room = Arc::new(Semaphore::new(AT_ONCE));
+        let (hearing, mut silence) = (self.neighbours.hearing(), SilentPeers::default());
         let mut peers_changed = false;
         loop {
             let now = standings.borrow_and_update().clone();
             self.note_restarts(&now, &mut starts);
-            let orphans = self.orphans(&now);
-            let known = std::mem::take(&mut since);
-            for key in orphans.iter().map(Orphan::key) {
-                let from = known.get(&key).copied();
-                since.insert(key, from.unwrap_or_else(Instant::now));
-            }
+            let silent = silence.update(&now, hearing);
+            let orphans = self.orphans(&now, &silent);
+            let keys: BTreeSet<_> = orphans.iter().map(Orphan::key).collect();
+            timers.retain(|key, _| keys.contains(key));
             let any = !orphans.is_empty();
             if any && self.neighbours.vetted() {
                 for part in orphans.chunks(GROUPS_MAX) {
-                    self.settle(part, &now, &since, &room).await;
+                    self.settle(part, &now, &mut timers, &room).await;
                 }
             }
+            let silence_changed = async {
+                while silence.update(&now, hearing) == silent {
+                    tokio::time::sleep(HEARTBEAT_CHECK).await;
+                }
+            };
             // A returning peer of an older build may depose leaders just after it reconnects.
             let again = if any || std::mem::take(&mut peers_changed) {
                 LOOK_AGAIN
@@ -281,6 +267,7 @@ impl Takeover {
                     Ok(()) => peers_changed = true,
                     Err(_) => return,
                 },
+                () = silence_changed, if !now.is_empty() => peers_changed = true,
                 // Only while idle: two brokers with orphans would otherwise keep waking each other.
                 () = reported, if !any => {}
                 () = tokio::time::sleep(again) => {}
@@ -309,10 +296,10 @@ impl Takeover {
         }
     }
 
-    fn orphans(&self, standings: &Standings) -> Vec<Orphan> {
+    fn orphans(&self, standings: &Standings, silent: &BTreeSet<DiskId>) -> Vec<Orphan> {
         let me = self.neighbours.disk();
         // A disk that no broker has any more counts as dead.
-        let alive = |disk| disk == me || standings.get(&disk).is_some_and(|s| !is_dead(s));
+        let alive = |disk| disk == me || standings.contains_key(&disk) && !silent.contains(&disk);
         let all = self.registry.all().into_iter();
         let looked = all.map(|partition| {
             let own = partition.outlook();
@@ -334,43 +321,73 @@ impl Takeover {
         &self,
         orphans: &[Orphan],
         standings: &Standings,
-        since: &BTreeMap<(Uuid, i32), Instant>,
+        timers: &mut BTreeMap<(Uuid, i32), ElectionTimer>,
         room: &Arc<Semaphore>,
     ) {
-        let me = self.neighbours.disk();
         let groups: Vec<_> = orphans.iter().map(Orphan::group).collect();
-        let answers = ask_all(&*self.neighbours, standings, &groups).await;
+        let is_overdue = |orphan: &Orphan| {
+            let timer = timers.get(&orphan.key());
+            timer.is_some_and(|timer| timer.began.elapsed() >= SLOW_PEER_TIMEOUT)
+        };
+        let timeout = match orphans.iter().all(is_overdue) {
+            true => SLOW_PEER_TIMEOUT,
+            false => PATIENCE,
+        };
+        let answers = ask_all(&*self.neighbours, standings, &groups, timeout).await;
+        let now = Instant::now();
         for (n, orphan) in orphans.iter().enumerate() {
-            let order = self.neighbours.preference(&orphan.partition);
-            let rank = |disk| order.iter().position(|d| *d == disk).unwrap_or(order.len());
-            let mut candidates = vec![(me, orphan.own, rank(me))];
-            let mut led = false;
-            let mut granting = BTreeSet::from([me]);
-            for (disk, outlooks) in &answers {
-                if let Some(said) = outlooks.outlooks.get(n) {
-                    led |= said.led;
-                    if said.led {
-                        // This counts only if the disk was elected in that term: then it says
-                        // itself that it leads.
-                        orphan.partition.leads_after_all(*disk, said.term);
-                    }
-                    if grants_pre_vote(said) {
-                        granting.insert(*disk);
-                    }
-                    candidates.push((*disk, outlook_of(said), rank(*disk)));
-                }
-            }
-            let Some(chosen) = choose(&candidates, led) else {
+            let answers = answers.iter();
+            let answers = answers.filter_map(|(disk, all)| Some((*disk, all.outlooks.get(n)?)));
+            let answers: Vec<_> = answers.collect();
+            let terms = answers.iter().map(|(_, answer)| answer.term);
+            let term = terms.fold(orphan.own.term, u64::max);
+            let timer = timers.entry(orphan.key());
+            let timer = timer.or_insert_with(|| ElectionTimer::new(term, now));
+            timer.observe(term, now);
+            let Some(position) = self.pre_vote(orphan, &answers) else {
+                timer.postpone(now);
                 continue;
             };
-            if chosen == me && !is_quorum(&orphan.partition.electorates(), &granting) {
-                continue;
+            let may_begin = orphan.own.votes || now - timer.began >= FOUNDER_FIRST;
+            if may_begin && timer.start_if_due(position, now) {
+                tokio::spawn(campaign(orphan.clone(), room.clone()));
             }
-            let patient = since
-                .get(&orphan.key())
-                .is_some_and(|s| s.elapsed() < FOUNDER_FIRST);
-            tokio::spawn(act(orphan.clone(), me, chosen, patient, room.clone()));
         }
+    }
+
+    /// This replica's position among the candidates, if it could win an election.
+    fn pre_vote(&self, orphan: &Orphan, answers: &[(DiskId, &rpc::Outlook)]) -> Option<usize> {
+        let Orphan { partition, own } = orphan;
+        // This counts only if the disk was elected in that term: then it says itself that it leads.
+        for (disk, answer) in answers.iter().filter(|(_, answer)| answer.led) {
+            partition.leads_after_all(*disk, answer.term);
+        }
+        // A leader names no log position. A follower that still hears one only withholds its vote.
+        let has_leader = answers.iter().any(|(_, a)| a.led && a.last.is_none());
+        let hearing = self.neighbours.hearing();
+        if has_leader || abstains(partition, hearing) {
+            return None;
+        }
+        let voter_sets = if own.votes {
+            partition.electorates()
+        } else {
+            // A founder that is still opening its replica founds the group itself.
+            let founders = partition.founders();
+            let mut present = answers.iter().filter(|(disk, _)| founders.contains(disk));
+            (partition.may_found() && present.all(|(_, a)| grants_pre_vote(a))).then_some(())?;
+            vec![founders.clone()]
+        };
+        let order = self.neighbours.preference(partition);
+        let candidate = |disk, last, fresh| {
+            let rank = order.iter().position(|d| *d == disk);
+            Candidate::new(disk, last, fresh, rank.unwrap_or(order.len()))
+        };
+        let mut pre_vote = PreVote::new(candidate(self.neighbours.disk(), own.last, own.fresh));
+        for (disk, answer) in answers.iter().filter(|(_, a)| grants_pre_vote(a)) {
+            let last = answer.last.map_or((0, 0), |id| (id.term, id.index));
+            pre_vote.add(candidate(*disk, last, answer.fresh), answer.votes);
+        }
+        pre_vote.position(&voter_sets)
     }
 }
 
@@ -401,12 +418,8 @@ pub async fn give_up(neighbours: &dyn Neighbours, led: &[((Uuid, i32), u32)]) {
         .map(|(key, generation)| group_id(*key, *generation));
     let groups: Vec<_> = groups.collect();
     for part in groups.chunks(GROUPS_MAX) {
-        ask_all(neighbours, &standings, part).await;
+        ask_all(neighbours, &standings, part, PATIENCE).await;
     }
-}
-
-fn is_dead(standing: &Standing) -> bool {
-    matches!(standing, Standing::Dead { .. })
 }
 
 /// Asks all brokers that are there about groups without a leader.
@@ -414,9 +427,10 @@ async fn ask_all(
     neighbours: &dyn Neighbours,
     standings: &Standings,
     groups: &[rpc::GroupId],
+    timeout: Duration,
 ) -> Vec<(DiskId, rpc::Outlooks)> {
     let there = standings.iter().filter(|(_, s)| s.is_alive());
-    let asked = there.map(|(disk, _)| ask(neighbours, *disk, groups));
+    let asked = there.map(|(disk, _)| ask(neighbours, *disk, groups, timeout));
     join_all(asked).await.into_iter().flatten().collect()
 }
 
@@ -424,12 +438,13 @@ async fn ask(
     neighbours: &dyn Neighbours,
     disk: DiskId,
     groups: &[rpc::GroupId],
+    timeout: Duration,
 ) -> Option<(DiskId, rpc::Outlooks)> {
     let question = rpc::Orphans {
         disk: neighbours.disk(),
         groups: groups.to_vec(),
     };
-    match neighbours.outlooks(disk, question, PATIENCE).await {
+    match neighbours.outlooks(disk, question, timeout).await {
         Ok(outlooks) => Some((disk, outlooks)),
         Err(error) => {
             debug!(%error, "a broker did not answer about groups without a leader");
@@ -438,8 +453,8 @@ async fn ask(
     }
 }
 
-/// Asks for the votes, or makes way for the candidate that was chosen.
-async fn act(orphan: Orphan, me: DiskId, chosen: DiskId, patient: bool, room: Arc<Semaphore>) {
+/// Asks for the votes, or founds the group in place of its founder.
+async fn campaign(orphan: Orphan, room: Arc<Semaphore>) {
     let Ok(_one) = room.acquire_owned().await else {
         return;
     };
@@ -448,14 +463,9 @@ async fn act(orphan: Orphan, me: DiskId, chosen: DiskId, patient: bool, room: Ar
     if election_intervened(&own, &partition.outlook()) {
         return;
     }
-    let done = if chosen != me {
-        partition.make_way(chosen).await
-    } else if partition.outlook().votes {
-        partition.take_over().await
-    } else if patient {
-        return;
-    } else {
-        partition.found_late().await
+    let done = match own.votes {
+        true => partition.take_over().await,
+        false => partition.found_late().await,
     };
     if let Err(error) = done {
         debug!(topic = partition.topic(), partition = partition.index(), %error, "no election yet");
@@ -465,70 +475,6 @@ async fn act(orphan: Orphan, me: DiskId, chosen: DiskId, patient: bool, room: Ar
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn outlook(last: (u64, u64), fresh: bool) -> Outlook {
-        Outlook {
-            votes: true,
-            last,
-            fresh,
-            ..Outlook::default()
-        }
-    }
-
-    #[test]
-    fn the_longest_log_goes_first_whoever_is_preferred() {
-        let all = [
-            (1, outlook((3, 9), false), 0),
-            (2, outlook((3, 10), true), 1),
-        ];
-        assert_eq!(choose(&all, false), Some(2));
-        let later_term = [
-            (1, outlook((3, 10), false), 0),
-            (2, outlook((4, 1), false), 1),
-        ];
-        assert_eq!(choose(&later_term, false), Some(2));
-    }
-
-    #[test]
-    fn among_equals_one_that_need_not_wait_and_then_the_preferred() {
-        let all = [
-            (1, outlook((3, 9), true), 0),
-            (2, outlook((3, 9), false), 1),
-        ];
-        assert_eq!(choose(&all, false), Some(2));
-        let equal = [
-            (7, outlook((3, 9), false), 2),
-            (2, outlook((3, 9), false), 1),
-        ];
-        assert_eq!(choose(&equal, false), Some(2));
-    }
-
-    #[test]
-    fn nobody_goes_while_anybody_hears_a_leader() {
-        assert_eq!(choose(&[(1, outlook((3, 9), false), 0)], true), None);
-    }
-
-    #[test]
-    fn a_learner_does_not_go() {
-        let learner = Outlook {
-            votes: false,
-            ..outlook((9, 9), false)
-        };
-        let all = [(1, learner, 0), (2, outlook((3, 9), false), 1)];
-        assert_eq!(choose(&all, false), Some(2));
-    }
-
-    #[test]
-    fn a_pre_vote_needs_a_majority_of_each_voter_set() {
-        let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 4, 5]));
-        let (single, joint) = ([old.clone()], [old, new]);
-        assert!(!is_quorum(&single, &[1].into()));
-        assert!(!is_quorum(&single, &[1, 4, 5].into()), "non-voters");
-        assert!(is_quorum(&single, &[1, 3].into()));
-        assert!(!is_quorum(&joint, &[1, 2, 3].into()));
-        assert!(is_quorum(&joint, &[1, 2, 5].into()));
-        assert!(!is_quorum(&[[1, 2].into()], &[1].into()), "half");
-    }
 
     #[test]
     fn a_learner_grants_a_pre_vote_and_a_broker_without_the_replica_does_not() {
@@ -560,7 +506,11 @@ mod tests {
 
     /// Disk 1 among others, of which 3 is dead. Notes what they are asked.
     #[derive(Default)]
-    struct Asked(parking_lot::Mutex<Vec<(DiskId, rpc::Orphans)>>, Notify);
+    struct Asked(
+        parking_lot::Mutex<Vec<(DiskId, rpc::Orphans)>>,
+        Notify,
+        Hearing,
+    );
 
     impl Neighbours for Asked {
         fn disk(&self) -> DiskId {
@@ -582,6 +532,10 @@ mod tests {
             let dead = Standing::Dead { why };
             let all = Standings::from([(2, alive.clone()), (3, dead), (4, alive)]);
             watch::channel(all).1
+        }
+
+        fn hearing(&self) -> &Hearing {
+            &self.2
         }
 
         fn leaderless_reported(&self) -> &Notify {

@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -93,6 +94,16 @@ impl Cluster {
                 partition.hand_over(is_eligible).await
             }
             outcome => outcome,
+        }
+    }
+
+    /// Transfers the metadata group's leadership to a broker whose disk keeps up, if this broker has it.
+    pub async fn transfer_controller(self: Arc<Self>) {
+        if self.group.is_serving()
+            && let Some(heir) = self.group.heir(|disk| self.hearing().may_lead(disk)).await
+        {
+            // After a failed transfer this broker steps down, and the others hold an election.
+            drop(self.group.hand_over(heir).await);
         }
     }
 

@@ -236,15 +236,7 @@ impl Household for PeerRequests {
 
     fn outlooks(&self, orphans: rpc::Orphans) -> rpc::Outlooks {
         match self.cluster() {
-            Some(cluster) => {
-                let hears = |leader| cluster.peers.hearing().hears(leader);
-                crate::cluster::leaders::takeover::outlooks(
-                    &cluster.registry,
-                    hears,
-                    &*cluster,
-                    &orphans,
-                )
-            }
+            Some(cluster) => crate::cluster::outlooks(&cluster.registry, &*cluster, &orphans),
             None => rpc::Outlooks::default(),
         }
     }

@@ -55,7 +55,9 @@ pub async fn keep_preferred_leaders(cluster: Arc<Cluster>, registry: Arc<Registr
         let filling = cluster.leaders().learners();
         let stayed = |disk| {
             let since = there.get(&disk).map(|(_, since)| since.elapsed());
-            since.is_some_and(|since| since >= STAYED) && !filling.contains(&disk)
+            since.is_some_and(|since| since >= STAYED)
+                && !filling.contains(&disk)
+                && cluster.hearing().may_lead(disk)
         };
         let state = cluster.view();
         let all = registry.all().into_iter();
