@@ -99,7 +99,7 @@ async fn locate(
             "the coordinator is not known yet".to_owned(),
         )
     };
-    let leadership = services.leadership(&topic.id, index);
+    let leadership = services.leadership_for_clients(&topic.id, index);
     let leader = leadership
         .and_then(|l| l.leader)
         .filter(|_| services.may_be_led(&topic.id, index, &services.cluster.away()))

@@ -301,7 +301,7 @@ pub(super) fn partition(
 ) -> MetadataResponsePartition {
     let replicas = topic.replicas(index);
     // A leader is named once it serves: a topic can be used the instant it is announced.
-    let leadership = services.leadership(&topic.id, index);
+    let leadership = services.leadership_for_clients(&topic.id, index);
     // While leaders change, the next one is named: a client that is told of none asks again a
     // second later.
     let (leader, leader_epoch) =

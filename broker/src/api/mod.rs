@@ -295,6 +295,22 @@ impl Services {
         }
     }
 
+    /// As [`Services::leadership`], but a broker that has lost its majority does not name itself. Clients ask the
+    /// broker that they used last, so it names another replica, which leads by now or knows who does. It keeps the old
+    /// epoch, so that any newer answer wins.
+    fn leadership_for_clients(&self, topic: &Uuid, index: i32) -> Option<Leadership> {
+        let known = self.leadership(topic, index)?;
+        let own = self.partitions.get(topic, index);
+        let lost =
+            own.filter(|own| known.leader == Some(self.cluster.node_id()) && !own.can_lead());
+        Some(lost.map_or(known, |own| Leadership {
+            leader: self.cluster.possible_successor(&own),
+            expected: None,
+            serving: false,
+            ..known
+        }))
+    }
+
     /// False if most voters of the partition's group are away, or a failover has ended the last known
     /// leadership: then nobody leads it, whatever was last heard.
     fn may_be_led(&self, topic: &Uuid, index: i32, away: &BTreeSet<i32>) -> bool {

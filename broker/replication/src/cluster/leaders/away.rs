@@ -9,9 +9,14 @@
 
 use super::table::Claim;
 use crate::cluster::handle::Cluster;
+use crate::partition::Partition;
 use crate::peers::Standing;
 use logd_proto::Uuid;
 use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+/// Long enough for a client to reach the broker that it was told of.
+const SUCCESSOR_ROTATION: Duration = Duration::from_secs(3);
 
 /// What is known of a broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +57,18 @@ impl Cluster {
             (broker.id, known)
         });
         away(&known.collect::<Vec<_>>())
+    }
+
+    /// Another voter that may have been elected without this broker's knowledge. The choice rotates, because the
+    /// voter may be down.
+    pub fn possible_successor(&self, partition: &Partition) -> Option<i32> {
+        let (view, voters) = (self.view(), partition.members().voters);
+        let others = voters.into_iter().filter(|disk| *disk != self.disk());
+        let running = others.filter(|disk| self.hearing().may_be_running(*disk));
+        let nodes: Vec<i32> = running.filter_map(|disk| view.node_of(disk)).collect();
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let turn = (now.as_secs() / SUCCESSOR_ROTATION.as_secs()) as usize;
+        Some(nodes[turn.checked_rem(nodes.len())?])
     }
 
     /// The last claim of a partition's leader, if this broker hears that leader and a majority of
