@@ -61,6 +61,15 @@ groups:
           description: "Their new records are on one disk and are lost with it. Start or replace the other broker. `logctl cluster health` lists the partitions."
           runbook: "docs/alerts.md#logdsinglecopy"
 
+      - alert: LogdPartitionStalled
+        expr: logd_partitions_stalled{job="logd"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions on {{ $labels.instance }} commit none of their writes"
+          description: "Their leader has no majority with working disks. `logctl cluster health` lists the partitions, and any dead brokers or slow disks."
+          runbook: "docs/alerts.md#logdpartitionstalled"
+
       - alert: LogdPartitionFailed
         expr: logd_partitions_failed{job="logd"} > 0
         labels: { severity: critical }

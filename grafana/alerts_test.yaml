@@ -175,6 +175,22 @@ tests:
               description: "See the dashboard panels for Produce latency by stage and WAL fsync latency."
               runbook: docs/alerts.md#logdproducep99high
 
+  - name: writes that are not committed
+    interval: 30s
+    input_series:
+      # A failover, and later a stall that lasts.
+      - { series: 'logd_partitions_stalled{job="logd",instance="a"}', values: "0 3 0x7 2x10" }
+    alert_rule_test:
+      - { alertname: LogdPartitionStalled, eval_time: 2m }
+      - alertname: LogdPartitionStalled
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { job: logd, instance: a, severity: critical }
+            exp_annotations:
+              summary: "2 partitions on a commit none of their writes"
+              description: "Their leader has no majority with working disks. `logctl cluster health` lists the partitions, and any dead brokers or slow disks."
+              runbook: docs/alerts.md#logdpartitionstalled
+
   - name: leaders that change
     interval: 1m
     input_series:

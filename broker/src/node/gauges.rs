@@ -77,6 +77,7 @@ pub(super) fn sample(services: &Arc<Services>, limits: &Limits, disk: &Disk) -> 
                 now.under_replicated += 1;
             }
             now.single_copy += usize::from(cluster.is_single_copy(&view, &partition));
+            now.stalled += usize::from(partition.is_stalled());
             now.unpaired += usize::from(is_unpaired(&view, &partition));
             now.failed += usize::from(failed);
             now.producers += partition.producers();

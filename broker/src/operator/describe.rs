@@ -87,7 +87,10 @@ impl Ready {
 
     fn failed_here(&self) -> Vec<api::FailedReplica> {
         let (view, node_id) = (self.cluster.view(), self.cluster.node_id());
-        let failed = self.registry.in_trouble().into_iter();
+        let stalled = self.registry.all().into_iter().filter(|p| p.is_stalled());
+        let stalled =
+            stalled.map(|p| (p.topic_id(), p.index(), api::FailedReplica::STALLED.into()));
+        let failed = self.registry.in_trouble().into_iter().chain(stalled);
         let named = failed.filter_map(|(topic, partition, why)| {
             Some(api::FailedReplica {
                 topic: view.topic_by_id(&topic)?.name.clone(),

@@ -62,6 +62,16 @@ pub mod peer {
 )]
 pub mod admin {
     tonic::include_proto!("logd.admin.v1");
+
+    impl FailedReplica {
+        /// The reason given for a leader that has writes waiting and commits none.
+        pub const STALLED: &str = "stalled: writes are waiting and none is committed";
+
+        /// Whether this is a stalled leader, which may recover, and not a replica that stopped.
+        pub fn is_stalled(&self) -> bool {
+            self.why.starts_with("stalled:")
+        }
+    }
 }
 
 /// Streams between brokers that each carry one client's connection.

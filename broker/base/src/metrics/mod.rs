@@ -455,6 +455,7 @@ pub struct Partitions {
     pub leaderless: usize,
     pub under_replicated: usize,
     pub single_copy: usize,
+    pub stalled: usize,
     pub unpaired: usize,
     pub failed: usize,
     pub producers: usize,
@@ -473,6 +474,7 @@ pub fn set_partitions(now: Partitions) {
         now.under_replicated as f64,
     );
     set(&PARTITIONS_SINGLE_COPY, &[], now.single_copy as f64);
+    set(&PARTITIONS_STALLED, &[], now.stalled as f64);
     set(&PARTITIONS_UNPAIRED, &[], now.unpaired as f64);
     set(&PARTITIONS_FAILED, &[], now.failed as f64);
     set(&PRODUCERS, &[], now.producers as f64);

@@ -165,6 +165,11 @@ pub const PARTITIONS_UNDER_REPLICATED: Metric = gauge(
     &[],
     "partitions led by this broker with an assigned replica outside the ISR; excludes offline partitions",
 );
+pub const PARTITIONS_STALLED: Metric = gauge(
+    "logd_partitions_stalled",
+    &[],
+    "partitions led by this broker that have writes waiting and have committed none for 4 s",
+);
 pub const PARTITIONS_SINGLE_COPY: Metric = gauge(
     "logd_partitions_single_copy",
     &[],
@@ -575,6 +580,7 @@ pub const TABLE: &[Metric] = &[
     PARTITIONS_LEADING,
     PARTITIONS_LEADERLESS,
     PARTITIONS_UNDER_REPLICATED,
+    PARTITIONS_STALLED,
     PARTITIONS_SINGLE_COPY,
     PARTITIONS_UNPAIRED,
     PARTITIONS_FAILED,

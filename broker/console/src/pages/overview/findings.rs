@@ -125,13 +125,19 @@ fn findings(health: &HealthResponse, failovers: &[FailoverReplica]) -> Vec<Findi
             Command::new("topic describe").arg(&first.topic),
         );
     }
-    if let Some(first) = health.failed.first() {
-        let partition = format!("{}/{}", first.topic, first.partition);
-        add(
-            format!("{} failed", count(health.failed.len(), "replica")),
-            format!("{partition} on broker {}: {}", first.node_id, first.why),
-            Command::new("partition describe").arg(partition),
-        );
+    let (stalled, failed): (Vec<_>, Vec<_>) = health.failed.iter().partition(|r| r.is_stalled());
+    for (replicas, noun, state) in [
+        (failed, "replica", "failed"),
+        (stalled, "partition", "stalled"),
+    ] {
+        if let Some(first) = replicas.first() {
+            let partition = format!("{}/{}", first.topic, first.partition);
+            add(
+                format!("{} {state}", count(replicas.len(), noun)),
+                format!("{partition} on broker {}: {}", first.node_id, first.why),
+                Command::new("partition describe").arg(partition),
+            );
+        }
     }
     if let Some(first) = health.slow_disks.first() {
         let ids = first_few(&health.slow_disks, |id| format!("broker {id}"));

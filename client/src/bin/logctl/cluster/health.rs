@@ -63,6 +63,8 @@ struct Health {
     leaderless: Vec<Named>,
     under_replicated: Vec<Named>,
     failed: Vec<Failed>,
+    /// Partitions that have writes waiting and commit none.
+    stalled: Vec<Named>,
     /// Partitions that run on a single copy, or cannot fail over.
     failovers: Vec<FailoverReplica>,
     moving: u32,
@@ -77,7 +79,15 @@ impl From<api::HealthResponse> for Health {
             });
             named.collect()
         };
-        let failed = told.failed.into_iter().map(|failed| Failed {
+        let (stalled, failed): (Vec<_>, Vec<_>) = told
+            .failed
+            .into_iter()
+            .partition(api::FailedReplica::is_stalled);
+        let stalled = stalled.into_iter().map(|leader| Named {
+            topic: leader.topic,
+            partition: leader.partition,
+        });
+        let failed = failed.into_iter().map(|failed| Failed {
             topic: failed.topic,
             partition: failed.partition,
             node: failed.node_id,
@@ -92,6 +102,7 @@ impl From<api::HealthResponse> for Health {
             leaderless: named(told.leaderless),
             under_replicated: named(told.under_replicated),
             failed: failed.collect(),
+            stalled: stalled.collect(),
             failovers: Vec::new(),
             moving: told.moving,
         }
@@ -103,6 +114,7 @@ impl Health {
     fn summary(&self) -> String {
         let kinds = [
             (&self.leaderless, "without a leader"),
+            (&self.stalled, "stalled"),
             (&self.under_replicated, "under-replicated"),
         ];
         let mut words = Vec::new();
@@ -189,6 +201,10 @@ impl Shown for Health {
         row("metadata", ill, detail);
         let leaderless = &self.leaderless;
         row("leaders", !leaderless.is_empty(), some(leaderless));
+        if !self.stalled.is_empty() {
+            let detail = format!("waiting, and none is committed: {}", some(&self.stalled));
+            row("writes", true, detail);
+        }
         let under = &self.under_replicated;
         // Only a leader tracks the ISR, so offline partitions are not listed as under-replicated.
         let offline = count(leaderless.len() as u64, "offline partition");
@@ -314,9 +330,26 @@ mod tests {
             leaderless: vec![],
             under_replicated: vec![],
             failed: vec![],
+            stalled: vec![],
             failovers: vec![],
             moving: 1,
         }
+    }
+
+    #[test]
+    fn a_stalled_partition_is_no_failed_replica() {
+        let health = Health::from(api::HealthResponse {
+            failed: vec![api::FailedReplica {
+                topic: "orders".into(),
+                partition: 3,
+                node_id: 1,
+                why: api::FailedReplica::STALLED.into(),
+            }],
+            ..api::HealthResponse::default()
+        });
+        assert_eq!(health.summary(), "unhealthy: 1 partition stalled");
+        let row = "writes    bad    waiting, and none is committed: orders/3";
+        assert!(health.table().contains(row), "{}", health.table());
     }
 
     #[test]

@@ -318,7 +318,10 @@ fn partitions(check: &'static str, cluster: &Cluster) -> Finding {
     if let Some(failed) = health.failed.first() {
         let name = format!("{}/{}", failed.topic, failed.partition);
         let (node, why) = (failed.node_id, &failed.why);
-        found.push(format!("{name} failed on broker {node}: {why}"));
+        found.push(match failed.is_stalled() {
+            true => format!("{name} on broker {node} is {why}"),
+            false => format!("{name} failed on broker {node}: {why}"),
+        });
     }
     Finding::of(check, found, ADVICE, String::new())
 }
