@@ -67,7 +67,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} commit none of their writes"
-          description: "Their leader has no majority with working disks. `logctl cluster health` lists the partitions, and any dead brokers or slow disks."
+          description: "This broker reaches no majority with working disks. `logctl cluster health` lists the partitions, and any dead brokers or slow disks."
           runbook: "docs/alerts.md#logdpartitionstalled"
 
       - alert: LogdPartitionFailed

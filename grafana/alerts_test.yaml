@@ -188,7 +188,7 @@ tests:
           - exp_labels: { job: logd, instance: a, severity: critical }
             exp_annotations:
               summary: "2 partitions on a commit none of their writes"
-              description: "Their leader has no majority with working disks. `logctl cluster health` lists the partitions, and any dead brokers or slow disks."
+              description: "This broker reaches no majority with working disks. `logctl cluster health` lists the partitions, and any dead brokers or slow disks."
               runbook: docs/alerts.md#logdpartitionstalled
 
   - name: leaders that change

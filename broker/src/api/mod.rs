@@ -303,11 +303,15 @@ impl Services {
         let own = self.partitions.get(topic, index);
         let lost =
             own.filter(|own| known.leader == Some(self.cluster.node_id()) && !own.can_lead());
-        Some(lost.map_or(known, |own| Leadership {
-            leader: self.cluster.possible_successor(&own),
-            expected: None,
-            serving: false,
-            ..known
+        Some(lost.map_or(known, |own| {
+            Leadership {
+                leader: self
+                    .cluster
+                    .possible_successor(&own, std::time::SystemTime::now()),
+                expected: None,
+                serving: false,
+                ..known
+            }
         }))
     }
 

@@ -11,7 +11,7 @@ use super::joining::{Answered, InTransaction, NotPart};
 use super::line::Place;
 use super::producers::{Flights, Sequence, Verdict};
 use super::unnumbered::Origin;
-use super::write_activity::WaitingWrite;
+use super::write_activity::{WaitingWrite, WriteStage};
 use super::{Leadership, Partition};
 use crate::metrics;
 use crate::raft::{Pending, Proposal, ProposeError};
@@ -452,7 +452,7 @@ impl Partition {
             partition: self.clone(),
             sender,
             pending,
-            aborted: self.activity.waiting_write(),
+            aborted: self.activity.waiting_write(WriteStage::Proposed),
         })
     }
 

@@ -6,6 +6,7 @@
 
 use super::append::{AppendError, OUTCOME_DEADLINE, not_leader};
 use super::rounds::{Rounds, UNKNOWN};
+use super::write_activity::WriteStage;
 use super::{Leadership, Partition, Writer};
 use crate::raft::{Pending, Proposal};
 use logd_proto::record_batch::Marker;
@@ -121,7 +122,7 @@ impl Partition {
             return Ok(());
         };
         // That is known at the latest when the next leader's log is here, or the group stops.
-        let _waiting = self.activity.waiting_write();
+        let _waiting = self.activity.waiting_write(WriteStage::Proposed);
         let ended = pending.await;
         drop(closing);
         ended.map(drop).map_err(|e| self.append_failed(e))

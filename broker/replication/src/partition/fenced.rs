@@ -4,6 +4,7 @@
 //! epoch another leader may have written in between, so the write must not land there.
 
 use super::append::{AppendError, ValidBatch, not_leader};
+use super::write_activity::WriteStage;
 use super::{Partition, ReadError, RecordBatches, ReplayCursors, StandbyState};
 use crate::raft::Proposal;
 
@@ -30,7 +31,7 @@ impl Partition {
         batch: ValidBatch,
         class: WriteClass,
     ) -> Result<i64, AppendError> {
-        let _waiting = self.activity.waiting_write();
+        let _waiting = self.activity.waiting_write(WriteStage::Proposed);
         let is_user_data = class == WriteClass::UserData;
         if is_user_data {
             self.check_capacity().await?;

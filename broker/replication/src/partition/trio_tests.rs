@@ -417,6 +417,18 @@ async fn aborted_writes_say_whether_they_were_proposed() {
     assert_eq!(trio.append(b"third").await, Ok(1));
 }
 
+/// Its connection may be held up by another partition.
+#[tokio::test]
+async fn a_committed_batch_that_nobody_has_looked_at_is_no_waiting_write() {
+    let trio = Trio::open().await;
+    let _unpolled = trio.leader.append(batch(b"value")).await.unwrap();
+    until("it is committed", || {
+        trio.leader.offsets().high_watermark == 1
+    })
+    .await;
+    assert!(!trio.leader.take_write_progress().is_waiting);
+}
+
 #[tokio::test]
 async fn a_confirmation_that_is_too_late_for_one_read_serves_the_next() {
     let trio = Trio::open().await;

@@ -42,7 +42,8 @@ pub(super) struct WriteActivity {
     active: OnceLock<Arc<ActivePartitions>>,
     /// The key is in `active`, so further writes need not take its lock.
     is_marked: AtomicBool,
-    waiting: AtomicUsize,
+    /// The number of waiting writes in each [`WriteStage`].
+    waiting: [AtomicUsize; 2],
     abort: Arc<Notify>,
     is_stalled: AtomicBool,
     resigned_at: Mutex<Option<Instant>>,
@@ -54,7 +55,7 @@ impl WriteActivity {
             key: (topic, index),
             active: OnceLock::new(),
             is_marked: AtomicBool::new(false),
-            waiting: AtomicUsize::new(0),
+            waiting: Default::default(),
             abort: Arc::default(),
             is_stalled: AtomicBool::new(false),
             resigned_at: Mutex::new(None),
@@ -77,18 +78,31 @@ impl WriteActivity {
         }
     }
 
-    pub fn waiting_write(self: &Arc<Self>) -> WaitingWrite {
-        self.waiting.fetch_add(1, SeqCst);
+    fn has(&self, stage: WriteStage) -> bool {
+        self.waiting[stage as usize].load(SeqCst) > 0
+    }
+
+    pub fn waiting_write(self: &Arc<Self>, stage: WriteStage) -> WaitingWrite {
+        self.waiting[stage as usize].fetch_add(1, SeqCst);
         self.mark();
         WaitingWrite {
+            stage,
             activity: self.clone(),
             aborted: Box::pin(self.abort.clone().notified_owned()),
         }
     }
 }
 
+#[derive(Debug, Clone, Copy)]
+pub(super) enum WriteStage {
+    Queued,
+    /// It may be committed already: its connection looks only when it is done with the next request.
+    Proposed,
+}
+
 /// Counts a write as waiting until it is dropped. Resolves when the write's client should try elsewhere.
 pub(super) struct WaitingWrite {
+    stage: WriteStage,
     activity: Arc<WriteActivity>,
     aborted: Pin<Box<OwnedNotified>>,
 }
@@ -103,7 +117,7 @@ impl Future for WaitingWrite {
 
 impl Drop for WaitingWrite {
     fn drop(&mut self) {
-        self.activity.waiting.fetch_sub(1, SeqCst);
+        self.activity.waiting[self.stage as usize].fetch_sub(1, SeqCst);
     }
 }
 
@@ -125,16 +139,21 @@ impl Partition {
     /// Resolves when a write that is not proposed yet should stop waiting: at once if this replica cannot lead.
     pub(super) async fn writes_aborted(&self) {
         if self.can_lead() {
-            self.activity.waiting_write().await;
+            self.activity.waiting_write(WriteStage::Queued).await;
         }
     }
 
     /// The partition counts as active again with its next write.
     pub fn take_write_progress(&self) -> WriteProgress {
         self.activity.is_marked.store(false, SeqCst);
-        let has_clients = self.activity.waiting.load(SeqCst) > 0;
+        let has_proposals = self.activity.has(WriteStage::Proposed);
+        if has_proposals {
+            // They may not have reached the log yet.
+            self.activity.mark();
+        }
         let (role, offsets) = (self.group.role(), self.offsets());
         let leads = role.leader == Some(self.replica) && self.outlook().leads;
+        let leads_majority = leads && self.reaches_majority();
         let has_uncommitted = !role.serving || offsets.log_end > offsets.high_watermark;
         let next_batch =
             (leads && has_uncommitted).then(|| self.log.row_at_offset(offsets.high_watermark));
@@ -142,9 +161,11 @@ impl Partition {
             term: role.term,
             serving: role.serving,
             high_watermark: offsets.high_watermark,
-            is_waiting: has_clients || leads && has_uncommitted,
+            is_waiting: self.activity.has(WriteStage::Queued)
+                || leads && has_uncommitted
+                || has_proposals && !leads_majority,
             leads,
-            leads_majority: leads && self.reaches_majority(),
+            leads_majority,
             next_batch_bytes: next_batch.flatten().map_or(0, |row| row.length),
         }
     }

@@ -61,12 +61,14 @@ impl Cluster {
 
     /// Another voter that may have been elected without this broker's knowledge. The choice rotates, because the
     /// voter may be down.
-    pub fn possible_successor(&self, partition: &Partition) -> Option<i32> {
+    pub fn possible_successor(&self, partition: &Partition, now: SystemTime) -> Option<i32> {
         let (view, voters) = (self.view(), partition.members().voters);
         let others = voters.into_iter().filter(|disk| *disk != self.disk());
         let running = others.filter(|disk| self.hearing().may_be_running(*disk));
         let nodes: Vec<i32> = running.filter_map(|disk| view.node_of(disk)).collect();
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now = now
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default();
         let turn = (now.as_secs() / SUCCESSOR_ROTATION.as_secs()) as usize;
         Some(nodes[turn.checked_rem(nodes.len())?])
     }

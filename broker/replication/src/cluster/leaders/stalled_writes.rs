@@ -67,7 +67,8 @@ impl StallDetector {
     ) -> StallVerdict {
         let position = (progress.term, progress.serving, progress.high_watermark);
         let before = self.waits.remove(&key);
-        if let Some(ended) = before.filter(|w| w.position != position && w.position.0 == position.0)
+        if let Some(ended) = before
+            .filter(|w| progress.leads && w.position != position && w.position.0 == position.0)
         {
             self.note_commit(ended.replaceable, now);
         }

@@ -373,7 +373,9 @@ impl Takeover {
         } else {
             // A founder that is still opening its replica founds the group itself.
             let founders = partition.founders();
-            let mut present = answers.iter().filter(|(disk, _)| founders.contains(disk));
+            let mut present = answers
+                .iter()
+                .filter(|(disk, _)| founders.contains(disk) && !hearing.disk_is_stalled(*disk));
             (partition.may_found() && present.all(|(_, a)| grants_pre_vote(a))).then_some(())?;
             vec![founders.clone()]
         };
