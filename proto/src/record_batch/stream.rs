@@ -104,6 +104,25 @@ impl<'a> RecordStream<'a> {
         Some(passed.map_err(|stuck| self.end(index, stuck)))
     }
 
+    /// Reads on to the next record that is longer than `bytes_max`, and returns its index.
+    ///
+    /// # Errors
+    /// If a record before it cannot be read.
+    pub fn find_longer(mut self, bytes_max: usize) -> Result<Option<i32>, RecordsError> {
+        while let Some(index) = self.begin().transpose()? {
+            let is_longer = Pieces::record(&mut self.bytes).and_then(|mut record| {
+                match record.left > bytes_max {
+                    true => Ok(true),
+                    false => record.each(record.left, &mut |_| Ok(())).map(|()| false),
+                }
+            });
+            if is_longer.map_err(|stuck| self.end(index, stuck))? {
+                return Ok(Some(index));
+            }
+        }
+        Ok(None)
+    }
+
     /// The index of the next record, if there is one.
     #[inline]
     fn begin(&mut self) -> Option<Result<i32, RecordsError>> {
