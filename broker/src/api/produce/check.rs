@@ -13,8 +13,8 @@ use crate::partition::{Partition, ValidBatch};
 use bytes::Bytes;
 use logd_proto::produce::{ProducePartitionResponse, RecordError};
 use logd_proto::record_batch::{
-    BatchError, BatchHeader, BatchLimits, Compression, CompressionError, RecordRules, RecordsError,
-    RecordsSummary, recompressed, validate, validate_records, with_log_append_time,
+    BatchError, BatchHeader, BatchLimits, Compression, CompressionError, RecordRules, RecordStream,
+    RecordsError, RecordsSummary, recompressed, validate, validate_records, with_log_append_time,
     with_max_timestamp,
 };
 use logd_proto::{ErrorCode, StrBytes};
@@ -59,6 +59,12 @@ pub(super) async fn check(
         None => in_time(until, Box::pin(look_in_turn(services, &records, rules))).await?,
     };
     let found = found.map_err(|e| unfit(&e))?;
+    let is_compressed = header.attributes.compression() != Some(Compression::None);
+    let limit = config.max_decompressed_bytes();
+    if is_compressed && found.bytes > limit {
+        let sizes = check_record_sizes(services, &records, found.bytes, limit);
+        in_time(until, Box::pin(sizes)).await?;
+    }
     let (bytes, append_time) = if config.log_append_time() {
         (with_log_append_time(&records, now), now)
     } else if found.max_timestamp != header.max_timestamp {
@@ -127,6 +133,35 @@ async fn look_in_turn(
     found.map_err(|e| explained(0, ErrorCode::UnknownServerError, &e.to_string()))
 }
 
+fn turn_for(records_bytes: usize) -> Turn {
+    match records_bytes <= SHORT_TURN_BYTES_MAX {
+        true => Turn::Short,
+        false => Turn::Long,
+    }
+}
+
+/// Enforces `max.decompressed.message.bytes`. Only a batch that is larger as a whole needs this second pass.
+async fn check_record_sizes(
+    services: &Services,
+    batch: &Bytes,
+    records_bytes: usize,
+    limit: usize,
+) -> Result<(), ProducePartitionResponse> {
+    let batch = batch.clone();
+    let work = move |wanted: &dyn Fn() -> bool| {
+        RecordStream::open(&batch, &|_| wanted())?.find_longer(limit)
+    };
+    let found = services.repacking.work(turn_for(records_bytes), work).await;
+    let found = found.map_err(|e| explained(0, ErrorCode::UnknownServerError, &e.to_string()))?;
+    let Some(index) = found.map_err(|e| unfit(&e))? else {
+        return Ok(());
+    };
+    let why = format!(
+        "decompressed, record {index} is larger than the topic's max.decompressed.message.bytes of {limit}"
+    );
+    Err(explained(0, ErrorCode::InvalidRecord, &why))
+}
+
 /// The batch in the codec of its topic.
 async fn repacked(
     services: &Services,
@@ -139,10 +174,7 @@ async fn repacked(
         return Ok(batch);
     };
     let limit = config.max_message_bytes();
-    let turn = match records_bytes <= SHORT_TURN_BYTES_MAX {
-        true => Turn::Short,
-        false => Turn::Long,
-    };
+    let turn = turn_for(records_bytes);
     let asked = Instant::now();
     let work = move |wanted: &dyn Fn() -> bool| {
         let begun = Instant::now();

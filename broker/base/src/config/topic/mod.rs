@@ -127,6 +127,7 @@ pub struct TopicConfig {
     stored_as: Option<Codec>,
     timestamp_before_ms_max: i64,
     timestamp_after_ms_max: i64,
+    max_decompressed_bytes: usize,
     /// With the topic's own values in place of the broker's.
     effective: TopicDefaults,
 }
@@ -189,6 +190,7 @@ impl TopicConfig {
             log_append_time: text("message.timestamp.type") == "LogAppendTime",
             timestamp_before_ms_max: number("message.timestamp.before.max.ms"),
             timestamp_after_ms_max: number("message.timestamp.after.max.ms"),
+            max_decompressed_bytes: number("max.decompressed.message.bytes") as usize,
             effective: TopicDefaults {
                 max_message_bytes: usize::try_from(number("max.message.bytes")).unwrap_or(0),
                 segment_bytes: u32::try_from(number("segment.bytes")).unwrap_or(u32::MAX),
@@ -238,6 +240,11 @@ impl TopicConfig {
     /// The largest batch, as the producer sent it. A topic may allow more than any disk takes in one piece.
     pub fn max_message_bytes(&self) -> usize {
         self.effective.max_message_bytes.min(PAYLOAD_BYTES_MAX)
+    }
+
+    /// The largest record in a compressed batch, after decompression.
+    pub fn max_decompressed_bytes(&self) -> usize {
+        self.max_decompressed_bytes
     }
 
     /// The latest timestamp a record may have at `now`. A broker that stamps records itself accepts

@@ -18,6 +18,9 @@ const TWO_REPLICAS: u32 = 9;
 /// From here on PLAIN and OAUTHBEARER are SASL mechanisms.
 const CLEARTEXT_MECHANISMS: u32 = 10;
 
+/// From here on the topic settings that Kafka 4.4 added are known.
+const KAFKA_4_4_SETTINGS: u32 = 11;
+
 /// Builds below that level keep no larger batch.
 const BATCH_BYTES_MAX_BELOW: usize = 48 << 20;
 
@@ -38,6 +41,7 @@ pub fn since(name: &str, value: &str) -> u32 {
     let is_it = |row: &&Row| row.name == name || row.broker_name == name;
     let row = table::TABLE.iter().find(is_it);
     let is_new = match row.filter(|row| row.check(value).is_ok()) {
+        Some(row) if row.needs_level_11 => return KAFKA_4_4_SETTINGS,
         Some(row) => !row.was_taken_at_first(value),
         None => name.ends_with(THROTTLED),
     };
@@ -89,6 +93,11 @@ mod tests {
             ("leader.replication.throttled.replicas", "", 1),
             ("leader.replication.throttled.replicas", "0:1", 3),
             ("leader.replication.throttled.rate", "1000", 3),
+            ("errors.deadletterqueue.group.enable", "false", 11),
+            ("max.decompressed.message.bytes", "2147483639", 11),
+            ("remote.copy.lag.bytes", "-1", 11),
+            ("remote.copy.lag.ms", "0", 11),
+            ("log.remote.copy.lag.ms", "0", 11),
         ] {
             assert_eq!(since(name, value), level, "{name}={value}");
         }

@@ -13,6 +13,9 @@ const SEGMENT_BYTES_MIN: i64 = 16 << 10;
 /// Positions in a segment stay below what Kafka's own tools read.
 const SEGMENT_BYTES_MAX: i64 = i32::MAX as i64;
 
+/// The longest array that Java allocates.
+const RECORD_BYTES_MAX: i64 = i32::MAX as i64 - 8;
+
 /// What a value is, as Kafka tells its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -40,6 +43,8 @@ pub struct Row {
     pub is_unused: bool,
     /// What builds of the first feature levels take, where that is less.
     pub at_first: Option<Rule>,
+    /// Builds below feature level 11 do not know the name.
+    pub needs_level_11: bool,
     /// The brokers' setting accepts numbers below the least one, and treats them as that one.
     pub brokers_take_less: bool,
 }
@@ -61,6 +66,7 @@ const fn row(
         meaning,
         is_unused: false,
         at_first: None,
+        needs_level_11: false,
         brokers_take_less: false,
     }
 }
@@ -73,6 +79,11 @@ impl Row {
 
     const fn less_of_brokers(mut self) -> Self {
         self.brokers_take_less = true;
+        self
+    }
+
+    const fn since_level_11(mut self) -> Self {
+        self.needs_level_11 = true;
         self
     }
 
@@ -144,6 +155,16 @@ pub const TABLE: &[Row] = &[
         Rule::Int(0, i64::MAX),
         "how long a tombstone is retained after the first compaction that sees it",
     ),
+    row(
+        "errors.deadletterqueue.group.enable",
+        "",
+        Kind::Boolean,
+        "false",
+        FLAG,
+        "there are no share groups",
+    )
+    .unused()
+    .since_level_11(),
     row(
         "file.delete.delay.ms",
         "log.segment.delete.delay.ms",
@@ -234,9 +255,19 @@ pub const TABLE: &[Row] = &[
         Kind::Long,
         FOREVER,
         Rule::Int(1, i64::MAX),
-        "maximum age of a record before it is compacted, regardless of the dirty ratio; segments \
-         roll in time for that",
+        "age at which a record is due for compaction, regardless of the dirty ratio. The active \
+         segment is never compacted and rolls only on a write, so an idle partition keeps its last \
+         records",
     ),
+    row(
+        "max.decompressed.message.bytes",
+        "max.decompressed.message.bytes",
+        Kind::Int,
+        "2147483639",
+        Rule::Int(1, RECORD_BYTES_MAX),
+        "maximum size of one record in a compressed batch, after decompression; checked on Produce",
+    )
+    .since_level_11(),
     row(
         "max.message.bytes",
         "message.max.bytes",
@@ -307,6 +338,26 @@ pub const TABLE: &[Row] = &[
     )
     .unused()
     .at_first(Rule::Word(&["true"])),
+    row(
+        "remote.copy.lag.bytes",
+        "log.remote.copy.lag.bytes",
+        Kind::Long,
+        "-1",
+        Rule::Int(-1, i64::MAX),
+        NO_TIERS,
+    )
+    .unused()
+    .since_level_11(),
+    row(
+        "remote.copy.lag.ms",
+        "log.remote.copy.lag.ms",
+        Kind::Long,
+        "0",
+        Rule::Int(-1, i64::MAX),
+        NO_TIERS,
+    )
+    .unused()
+    .since_level_11(),
     row(
         "remote.log.copy.disable",
         "",

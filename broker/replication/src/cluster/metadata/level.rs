@@ -12,7 +12,7 @@
 //! | 8 | the ZooKeeper tree: its internal topic, and the relay of its clients between brokers |
 //! | 9 | failover with two replicas; witnesses; gossip of load; the object store and its access keys |
 //! | 10 | quotas on request time, connection rate and partition mutations; client connections relayed between brokers; first users; PLAIN and OAUTHBEARER in dynamic configuration; `resources.file` |
-//! | 11 | CIDR hosts in ACLs |
+//! | 11 | CIDR hosts in ACLs; the topic settings of Kafka 4.4 (`topic_config::since`) |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
