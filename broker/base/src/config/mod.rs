@@ -6,6 +6,7 @@
 pub mod address;
 pub mod group;
 pub mod live;
+pub mod replication;
 pub mod start;
 mod table;
 pub mod topic;

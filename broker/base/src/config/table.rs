@@ -169,6 +169,22 @@ pub const TABLE: &[Row] = &[
         "Number of partitions that __transaction_state is created with.",
     ),
     row(
+        "topics.offsets_replication_factor",
+        "offsets.topic.replication.factor",
+        Kind::Short,
+        Applies::AtRestart,
+        "Minimum replication factor that __consumer_offsets is created with, capped at the number \
+         of brokers; 0: the default for new topics.",
+    ),
+    row(
+        "topics.transactions_replication_factor",
+        "transaction.state.log.replication.factor",
+        Kind::Short,
+        Applies::AtRestart,
+        "Minimum replication factor that __transaction_state is created with, capped at the number \
+         of brokers; 0: the default for new topics.",
+    ),
+    row(
         "topics.max_message_bytes",
         "message.max.bytes",
         Kind::Int,

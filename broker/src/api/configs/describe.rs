@@ -107,10 +107,13 @@ fn find(services: &Services, kind: i8, name: &str) -> Result<Vec<Described>, Des
             Ok(here.described())
         }
         BROKER => match broker_named(name) {
-            Ok(None) => Ok(services.settings.now().described_for_all()),
+            Ok(None) => Ok(services
+                .settings
+                .now()
+                .described_for_all(services.cluster.size())),
             Ok(Some(id)) if id == me => {
                 let now = services.settings.now();
-                Ok(now.described(&services.identity.described))
+                Ok(now.described(&services.identity.described, services.cluster.size()))
             }
             Ok(Some(_)) | Err(_) => Err(DescribeConfigsError::OtherBroker {
                 asked: name.to_owned(),

@@ -6,6 +6,7 @@
 
 use super::now::Now;
 use super::throttled::{THROTTLES, UNLIMITED};
+use crate::config::replication::{ClusterSize, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::config::start::{Raw, texts};
 use crate::config::table::{Applies, FIXED, Row, TABLE};
 use crate::config::topic::{Described, Kind, Layer, Source, UNUSED, names_of_broker, of_broker};
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What a broker reports that is not a setting: some is found out at the start, some follows from
 /// settings.
-const DERIVED: [&str; 8] = [
+const DERIVED: [&str; 7] = [
     "advertised.listeners",
     "broker.id",
     "listeners",
@@ -22,7 +23,6 @@ const DERIVED: [&str; 8] = [
     "logd.s3.endpoint",
     "logd.zookeeper.address",
     "node.id",
-    "offsets.topic.replication.factor",
 ];
 
 pub(super) fn is_derived(name: &str) -> bool {
@@ -34,21 +34,22 @@ struct Values {
     now: BTreeMap<String, String>,
     started: BTreeMap<String, String>,
     usual: BTreeMap<String, String>,
+    size: ClusterSize,
 }
 
 impl Now {
     /// Every setting, and what else the broker reports about itself, by name.
-    pub fn described(&self, identity: &[Described]) -> Vec<Described> {
+    pub fn described(&self, identity: &[Described], size: ClusterSize) -> Vec<Described> {
         let values = Values {
             now: texts(&self.raw),
             started: texts(&self.started),
             usual: texts(&Raw::default()),
+            size,
         };
         let of_topics: Vec<&str> = names_of_broker().map(|(name, _)| name).collect();
         let own = TABLE.iter().filter(|row| !of_topics.contains(&row.name));
         let mut all: Vec<Described> = own.map(|row| self.describe(row, &values)).collect();
         all.extend(of_broker(&self.topics).into_iter().map(noted));
-        all.extend(self.derived());
         all.extend(THROTTLES.map(|(name, meaning)| self.throttle(name, meaning)));
         all.extend(self.unused());
         all.extend_from_slice(identity);
@@ -57,8 +58,8 @@ impl Now {
     }
 
     /// What was set for all brokers while they ran, and nothing else.
-    pub fn described_for_all(&self) -> Vec<Described> {
-        let known = self.described(&[]);
+    pub fn described_for_all(&self, size: ClusterSize) -> Vec<Described> {
+        let known = self.described(&[], size);
         let set = self.said.all.iter();
         set.map(|(name, value)| {
             let known = known.iter().find(|d| d.name == *name);
@@ -97,6 +98,11 @@ impl Now {
         if let (Some(first), Some(here)) = (layers.first_mut(), values.now.get(row.key)) {
             first.value.clone_from(here);
         }
+        for layer in &mut layers {
+            if let Some(effective) = self.effective(row.key, &layer.value, values.size) {
+                layer.value = effective;
+            }
+        }
         Described {
             name: row.name.to_owned(),
             kind: row.kind,
@@ -104,6 +110,34 @@ impl Now {
             documentation: format!("{} {}", row.meaning, row.applies.note()),
             layers,
         }
+    }
+
+    /// What a value amounts to, if Kafka's tools would misread it under Kafka's name.
+    fn effective(&self, key: &str, value: &str, size: ClusterSize) -> Option<String> {
+        let mut topics = self.raw.topics.clone();
+        let topic = match (key, value) {
+            ("kafka.connection_rate_max", "0") => return Some(i32::MAX.to_string()),
+            ("tls.client_certificates", "auto") => {
+                let tls = &self.raw.tls;
+                let asks =
+                    tls.mode != "off" && !tls.cert_file.is_empty() && !tls.ca_file.is_empty();
+                return Some(if asks { "requested" } else { "none" }.to_owned());
+            }
+            ("topics.default_replication_factor", "0") => {
+                return Some(size.automatic_factor.to_string());
+            }
+            ("topics.offsets_replication_factor", _) => {
+                topics.offsets_replication_factor = value.parse().ok()?;
+                OFFSETS_TOPIC
+            }
+            ("topics.transactions_replication_factor", _) => {
+                topics.transactions_replication_factor = value.parse().ok()?;
+                TRANSACTIONS_TOPIC
+            }
+            _ => return None,
+        };
+        let raised = size.raised_factor(&topics, topic);
+        Some(raised.unwrap_or(size.default_factor(&topics)).to_string())
     }
 
     fn throttle(&self, name: &str, meaning: &str) -> Described {
@@ -145,23 +179,6 @@ impl Now {
             layers: self.layers(unused.name).collect(),
         }
     }
-
-    fn derived(&self) -> [Described; 1] {
-        let replication = self.config.topics.default_replication_factor.to_string();
-        let given = |name: &str, kind, value: &str, meaning: &str| Described {
-            name: name.to_owned(),
-            kind,
-            read_only: true,
-            documentation: format!("{meaning} {FIXED}"),
-            layers: vec![layer(name, value, Source::Default)],
-        };
-        [given(
-            "offsets.topic.replication.factor",
-            Kind::Short,
-            &replication,
-            "Replicas of __consumer_offsets, when it is created: default.replication.factor.",
-        )]
-    }
 }
 
 fn layer(name: &str, value: &str, source: Source) -> Layer {
@@ -198,7 +215,11 @@ mod tests {
         let config = Config::try_from(raw).unwrap();
         let (now, left_out) = Now::resolve(&config, Some(3), Arc::new(said));
         assert_eq!(left_out, [""; 0]);
-        now.described(&[])
+        let size = ClusterSize {
+            automatic_factor: 3,
+            brokers: 4,
+        };
+        now.described(&[], size)
     }
 
     fn of<'a>(all: &'a [Described], name: &str) -> Vec<(&'a str, Source)> {
@@ -228,6 +249,35 @@ mod tests {
             of(&retention, "log.retention.ms")[0],
             ("1000", Source::Broker)
         );
+    }
+
+    #[test]
+    fn kafkas_names_show_effective_values_instead_of_sentinels() {
+        let all = shown(|_| {}, Said::default());
+        for (name, value) in [
+            ("default.replication.factor", "3"),
+            ("offsets.topic.replication.factor", "3"),
+            ("transaction.state.log.replication.factor", "3"),
+            ("max.connection.creation.rate", "2147483647"),
+            ("ssl.client.auth", "none"),
+        ] {
+            assert_eq!(of(&all, name), [(value, Source::Default)], "{name}");
+        }
+        let change = |r: &mut Raw| {
+            r.topics.default_replication_factor = 2;
+            r.topics.offsets_replication_factor = 5;
+            (r.tls.cert_file, r.tls.ca_file) = ("/keys.p12".into(), "/ca.crt".into());
+        };
+        let all = shown(change, Said::default());
+        assert_eq!(
+            of(&all, "default.replication.factor"),
+            [("2", Source::Broker), ("3", Source::Default)]
+        );
+        assert_eq!(
+            of(&all, "offsets.topic.replication.factor"),
+            [("4", Source::Broker), ("2", Source::Default)]
+        );
+        assert_eq!(of(&all, "ssl.client.auth")[0].0, "requested");
     }
 
     #[test]

@@ -276,6 +276,9 @@ pub struct Topics {
     pub offsets_partitions: i32,
     /// Partitions of `__transaction_state`, when it is created.
     pub transactions_partitions: i32,
+    /// The least replicas of these two topics, when they are created; 0: no minimum.
+    pub offsets_replication_factor: i16,
+    pub transactions_replication_factor: i16,
     /// For topics that do not set it themselves: largest batch, segment size, retention (-1: no
     /// limit).
     pub max_message_bytes: usize,
@@ -294,6 +297,8 @@ impl Default for Topics {
             single_copy: false,
             offsets_partitions: 50,
             transactions_partitions: 50,
+            offsets_replication_factor: 0,
+            transactions_replication_factor: 0,
             max_message_bytes: 1_048_588,
             segment_bytes: 128 << 20,
             retention_ms: 604_800_000,

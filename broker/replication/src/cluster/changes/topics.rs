@@ -12,6 +12,7 @@ use crate::cluster::metadata::headroom::Headroom;
 use crate::cluster::metadata::level::{AboveLevel, FeatureLevel};
 use crate::cluster::metadata::placement::{PlacementError, USUAL_REPLICATION, place};
 use crate::cluster::metadata::state::ClusterState;
+use crate::config::replication::ClusterSize;
 use crate::config::topic::{SINGLE_COPY, TopicConfig};
 use crate::partition::epoch_of;
 use logd_proto::Uuid;
@@ -335,6 +336,15 @@ fn assigned(
 }
 
 impl Cluster {
+    pub fn size(&self) -> ClusterSize {
+        let state = self.view();
+        let seeds = self.settings.now().config.node.seeds.len();
+        ClusterSize {
+            automatic_factor: default_replication(&state, 0),
+            brokers: state.data_brokers().count() + seeds.saturating_sub(state.brokers.len()),
+        }
+    }
+
     /// Creates topics; an answer comes once the partitions serve, or at the deadline.
     pub async fn create_topics(
         &self,
@@ -381,12 +391,19 @@ impl Cluster {
 
     async fn create_topic(
         &self,
-        topic: NewTopic,
+        mut topic: NewTopic,
         validate_only: bool,
         room: &mut i32,
         quota: PartitionQuota<'_>,
     ) -> Result<CreatedTopic, CreateTopicError> {
         let state = self.view();
+        if topic.internal && topic.assignments.is_empty() {
+            let settings = self.settings.now();
+            let raised = self
+                .size()
+                .raised_factor(&settings.config.topics, &topic.name);
+            topic.replication = topic.replication.max(raised);
+        }
         let (mut record, mut created) = plan(
             &state,
             topic,

@@ -1,0 +1,60 @@
+//! The replication factor of a new topic whose creator does not choose one.
+
+use super::start::Topics;
+
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+
+/// What the replication factors depend on, apart from the settings.
+#[derive(Debug, Clone, Copy)]
+pub struct ClusterSize {
+    /// The default replication factor if none is configured.
+    pub automatic_factor: i16,
+    /// The brokers that hold partitions, including seeds that have yet to register.
+    pub brokers: usize,
+}
+
+impl ClusterSize {
+    pub fn default_factor(self, topics: &Topics) -> i16 {
+        match topics.default_replication_factor {
+            0 => self.automatic_factor,
+            configured => configured,
+        }
+    }
+
+    /// The replication factor of an internal topic, if it is above the default.
+    pub fn raised_factor(self, topics: &Topics, topic: &str) -> Option<i16> {
+        let minimum = match topic {
+            OFFSETS_TOPIC => topics.offsets_replication_factor,
+            TRANSACTIONS_TOPIC => topics.transactions_replication_factor,
+            _ => 0,
+        };
+        let possible = minimum.min(i16::try_from(self.brokers).unwrap_or(i16::MAX));
+        (possible > self.default_factor(topics)).then_some(possible)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_minimum_raises_its_own_topic_as_far_as_there_are_brokers() {
+        let topics = Topics {
+            default_replication_factor: 1,
+            offsets_replication_factor: 3,
+            transactions_replication_factor: 2,
+            ..Topics::default()
+        };
+        let raised = |brokers| {
+            let size = ClusterSize {
+                automatic_factor: 3,
+                brokers,
+            };
+            [OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "other"].map(|t| size.raised_factor(&topics, t))
+        };
+        assert_eq!(raised(1), [None; 3]);
+        assert_eq!(raised(2), [Some(2), Some(2), None]);
+        assert_eq!(raised(5), [Some(3), Some(2), None]);
+    }
+}
