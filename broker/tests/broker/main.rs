@@ -35,6 +35,7 @@ mod fetch_traps;
 mod group_configs;
 mod group_lag;
 mod in_sync_replicas;
+mod kafka_settings;
 mod kafkas_answers;
 mod key_value_service;
 mod large_records;

@@ -60,12 +60,8 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
          listener",
     ),
     (
-        "offsets.topic.replication.factor",
-        "__consumer_offsets uses default.replication.factor",
-    ),
-    (
-        "transaction.state.log.replication.factor",
-        "__transaction_state uses default.replication.factor",
+        "transaction.partition.verification.enable",
+        "transaction partition verification is always enabled",
     ),
     ("transaction.state.log.", TRANSACTIONS_TOPIC),
     (
@@ -105,11 +101,6 @@ const INSTEAD: &[(&str, &str)] = &[
 
 /// Names with only one possible value, and why.
 const FIXED: &[(&str, &str, &str)] = &[
-    (
-        "transaction.partition.verification.enable",
-        "true",
-        "transaction partition verification is always enabled",
-    ),
     (
         "transaction.two.phase.commit.enable",
         "false",

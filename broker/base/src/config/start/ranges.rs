@@ -8,7 +8,7 @@ use super::raw::Raw;
 use crate::config::units::Unit;
 
 /// The longest time that a setting may have: beyond it, clocks overflow.
-const YEAR_MS: i128 = 366 * 24 * 3600 * 1000;
+pub(super) const YEAR_MS: i128 = 366 * 24 * 3600 * 1000;
 
 struct Row {
     key: &'static str,
@@ -85,6 +85,13 @@ pub fn range_of(key: &str, raw: &Raw) -> Option<String> {
     Some(row.allowed(|n| with_unit(key, n).unwrap_or_else(|| n.to_string())))
 }
 
+/// The least and the greatest value of a number, while the other settings have their defaults.
+pub(super) fn bounds_of(key: &str) -> Option<(i64, i64)> {
+    let row = rows(&Raw::default()).find(|row| row.key == key)?;
+    let max = row.max.map_or(Ok(i64::MAX), i64::try_from);
+    i64::try_from(row.min).ok().zip(max.ok())
+}
+
 fn with_unit(key: &str, number: i128) -> Option<String> {
     Unit::of(key)?.shown(i64::try_from(number).ok()?)
 }
@@ -124,6 +131,16 @@ fn topics(raw: &Raw) -> Vec<Row> {
             32,
         ),
         from_to("topics.offsets_partitions", t.offsets_partitions, 1, 1_000),
+        at_least(
+            "topics.offsets_replication_factor",
+            t.offsets_replication_factor,
+            0,
+        ),
+        at_least(
+            "topics.transactions_replication_factor",
+            t.transactions_replication_factor,
+            0,
+        ),
         from_to(
             "topics.transactions_partitions",
             t.transactions_partitions,

@@ -1,10 +1,11 @@
 //! The properties that are not about listeners: the data directory, retention, topic defaults, and all that remain.
 
-use super::properties::Property;
-use super::sources::JAAS_FILE;
+use super::properties::{JAAS_FILE, Property};
 use super::translator::Translator;
 use crate::config::start::kafka_names::{self, Meaning, SECTION};
 use crate::config::start::origin::{LoadError, Origin};
+use crate::config::start::ranges::YEAR_MS;
+use crate::config::start::raw::Limits;
 use std::path::Path;
 
 /// Properties that set the same thing, the strongest first.
@@ -23,6 +24,11 @@ const UNLIMITED_IF_NEGATIVE: [&str; 2] = ["log.retention.ms", "log.retention.byt
 
 /// The default data directories of the Confluent and Bitnami images.
 const IMAGE_LOG_DIRS: [&str; 2] = ["/var/lib/kafka/data", "/bitnami/kafka/data"];
+
+const TRANSACTIONS_FACTOR: &str = "transaction.state.log.replication.factor";
+
+/// Kafka's default replication factor of `__consumer_offsets` and `__transaction_state`.
+const KAFKA_INTERNAL_FACTOR: i64 = 3;
 
 const JVM: &str = "logd does not run on a JVM";
 const NOT_USED: &str = "no listener uses it";
@@ -104,6 +110,38 @@ const IGNORED: &[(&str, &str)] = &[
 const JAVA_CLASS: &str = "logd cannot run Java classes: remove it";
 const UNSUPPORTED: &str = "logd has no such security setting: remove it if that is acceptable";
 const RETENTION: &str = "logd has no such retention setting: see log.retention.ms, log.retention.bytes and log.cleanup.policy";
+const IN_A_FILE: &str = "logd does not read this property from a file of its own: write its value";
+
+/// Kafka's own classes, which do what logd does anyway.
+const STOCK_CLASSES: [(&str, &str); 3] = [
+    (
+        "replica.selector.class",
+        "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+    ),
+    (
+        "principal.builder.class",
+        "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
+    ),
+    (
+        "ssl.engine.factory.class",
+        "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory",
+    ),
+];
+
+/// What a listener may have for itself in Kafka without being more secure for it.
+const LISTENER_TUNING: [&str; 4] = [
+    "connections.max.idle.ms",
+    "max.connection.creation.rate",
+    "max.connections",
+    "num.network.threads",
+];
+
+/// Errors under `[kafka_names]`, but nothing is weaker without them.
+const OPTIONAL: [&str; 3] = [
+    "follower.replication.throttled.rate",
+    "leader.replication.throttled.rate",
+    "transaction.two.phase.commit.enable",
+];
 
 /// Names, or families, that stop the start unless they were translated.
 const REFUSED: &[(&str, &str)] = &[
@@ -122,10 +160,8 @@ const REFUSED: &[(&str, &str)] = &[
         "ssl.cipher.suites",
         "logd has a fixed list of AEAD cipher suites with forward secrecy: remove it",
     ),
-    (
-        "max.connections.per.ip.overrides",
-        "logd has one limit for all addresses: use max.connections.per.ip",
-    ),
+    ("listeners.", IN_A_FILE),
+    ("listener.security.", IN_A_FILE),
     (
         "listener.name.",
         "logd cannot set this for one listener: remove it, or its prefix",
@@ -154,23 +190,29 @@ pub(super) fn translate(t: &mut Translator<'_>) {
         };
         for property in weaker {
             t.properties.get(&property.name);
+            let are_variables = [&strongest, &property].map(|p| matches!(p.origin, Origin::Env(_)));
+            // Each image reads only one of the two.
+            if are_variables == [true; 2]
+                && strongest.is_bitnami_variable() != property.is_bitnami_variable()
+            {
+                let why = format!("{} sets the same: remove one of the two", strongest.label());
+                t.refuse(&property, why);
+            }
             t.ignore(&property, &format!("{} takes precedence", strongest.name));
         }
     }
     data_dir(t);
     replication(t);
-    let mut unknown = Vec::new();
     for property in t.properties.unused() {
-        if !translate_one(t, &property) {
-            unknown.push(property.label());
-        }
+        translate_one(t, &property);
     }
-    if !unknown.is_empty() {
-        let names = unknown.join(", ");
-        t.result
-            .warnings
-            .push(format!("ignoring {names}: logd has no equivalent"));
-    }
+}
+
+/// Whether a property has no effect, whatever its value and the other properties are.
+pub(super) fn is_always_ignored(name: &str) -> bool {
+    // The listed families also have the members that name the other nodes.
+    let names_nodes = name.starts_with("controller.quorum.") || name == "zookeeper.connect";
+    listed(IGNORED, name).is_some() && !names_nodes
 }
 
 fn matches(pattern: &str, name: &str) -> bool {
@@ -183,25 +225,77 @@ fn listed(list: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
 }
 
 /// Why a security-like property is safe to ignore, if it is.
-fn harmless(name: &str) -> Option<&'static str> {
-    let Some(rest) = name.strip_prefix("listener.name.") else {
-        return listed(HARMLESS, name);
-    };
-    let mut suffixes = rest.match_indices('.').map(|(at, _)| &rest[at + 1..]);
-    let is_session = name.ends_with(".connections.max.reauth.ms");
-    let found = suffixes.find_map(|suffix| listed(HARMLESS, suffix));
-    found.or(is_session.then_some(NOT_USED))
+fn harmless(property: &Property) -> Option<&'static str> {
+    let is_session = property.name.ends_with(".connections.max.reauth.ms");
+    let is_stock = |(name, class): &(&str, &str)| property.is(name) && property.value == *class;
+    let found = property.names().find_map(|name| listed(HARMLESS, name));
+    let found = found.or(is_session.then_some(NOT_USED));
+    found.or(STOCK_CLASSES
+        .iter()
+        .any(is_stock)
+        .then_some("logd behaves like this class"))
 }
 
-/// Returns whether the property is known.
-fn translate_one(t: &mut Translator<'_>, property: &Property) -> bool {
+/// What to do about a value with which Kafka keeps records, or rejects clients, that logd would not.
+fn stricter_in_kafka(t: &Translator<'_>, property: &Property) -> Option<&'static str> {
+    let value = property.value.to_lowercase();
+    match (property.name.as_str(), value.as_str()) {
+        ("remote.log.storage.system.enable", "true") => {
+            Some("logd has no tiered storage, so all retained data stays on local disks: remove it")
+        }
+        ("log.cleaner.threads", "0") => {
+            Some("topics with cleanup.policy=compact are always compacted: remove it")
+        }
+        ("offsets.retention.check.interval.ms", interval) => {
+            let is_never = interval.parse().is_ok_and(|ms: i128| ms > YEAR_MS);
+            is_never
+                .then_some("logd always expires offsets: raise offsets.retention.minutes instead")
+        }
+        ("max.connections.per.ip.overrides", _) => {
+            let shared = t.properties.peek("max.connections.per.ip").map(|p| p.value);
+            let shared = t
+                .native
+                .get("limits.max_connections_per_address")
+                .or(shared.as_deref());
+            let shared = shared.and_then(|n| n.parse().ok());
+            let shared = shared.unwrap_or(Limits::default().max_connections_per_address);
+            let limit = |item: &str| item.rsplit_once(':')?.1.trim().parse::<usize>().ok();
+            let is_lower = property.items().any(|item| limit(item) < Some(shared));
+            is_lower.then_some("logd has one limit for all addresses: use max.connections.per.ip")
+        }
+        ("transaction.state.log.min.isr", wanted) => {
+            let replicas = t.properties.peek(TRANSACTIONS_FACTOR);
+            let replicas = replicas.and_then(|p| p.value.parse().ok());
+            let majority = replicas.unwrap_or(KAFKA_INTERNAL_FACTOR) / 2 + 1;
+            let is_above = wanted
+                .parse()
+                .is_ok_and(|wanted: i64| wanted > majority.max(2));
+            is_above.then_some(
+                "logd waits for a majority: remove it, and set min.insync.replicas on the topic __transaction_state",
+            )
+        }
+        _ => None,
+    }
+}
+
+fn translate_one(t: &mut Translator<'_>, property: &Property) {
     let name = property.name.as_str();
-    if let Some(why) = harmless(name).or_else(|| listed(IGNORED, name)) {
-        t.ignore(property, why);
-        return true;
+    if let Some(why) = harmless(property).or_else(|| listed(IGNORED, name)) {
+        return t.ignore(property, why);
+    }
+    if let Some(why) = stricter_in_kafka(t, property) {
+        return t.refuse(property, why);
+    }
+    let is_tuning = name.starts_with("listener.name.")
+        && LISTENER_TUNING.iter().any(|known| property.is(known))
+        // With 0 connections, the listener admits nobody.
+        && !(property.is("max.connections") && property.value == "0");
+    if is_tuning || OPTIONAL.contains(&name) {
+        return t.unsupported(property);
     }
     let value = match property.value.to_lowercase() {
         flag if flag == "true" || flag == "false" => flag,
+        word if name == "group.consumer.migration.policy" => word,
         // In Kafka, every negative retention is unlimited.
         number
             if UNLIMITED_IF_NEGATIVE.contains(&name)
@@ -224,15 +318,8 @@ fn translate_one(t: &mut Translator<'_>, property: &Property) -> bool {
         (Some(Ok(Meaning::Nothing(why))), _) => t.ignore(property, why),
         (Some(Err(why)), _) => t.refuse(property, why),
         (None, Some(why)) => t.refuse(property, why),
-        (None, None) if name == "remote.log.storage.system.enable" && value == "true" => {
-            t.refuse(
-                property,
-                "logd has no tiered storage, so all retained data stays on local disks: remove it",
-            );
-        }
-        (None, None) => return false,
+        (None, None) => t.unsupported(property),
     }
-    true
 }
 
 fn data_dir(t: &mut Translator<'_>) {
@@ -292,25 +379,22 @@ fn replication(t: &mut Translator<'_>) {
             "every write already needs a majority, which is at least two of two or more replicas",
         );
     }
-    let factor = |p: &Property| p.value.parse::<u16>().ok();
-    let default = t.properties.peek("default.replication.factor");
-    let default = default.filter(|_| !t.native.has("topics.default_replication_factor"));
-    let Some(default) = default.as_ref().and_then(factor) else {
+    // Kafka's internal topics do not follow default.replication.factor.
+    let Some(source) = t.properties.peek("default.replication.factor") else {
         return;
     };
-    for name in [
-        "offsets.topic.replication.factor",
-        "transaction.state.log.replication.factor",
+    for (name, key) in [
+        (
+            "offsets.topic.replication.factor",
+            "topics.offsets_replication_factor",
+        ),
+        (
+            TRANSACTIONS_FACTOR,
+            "topics.transactions_replication_factor",
+        ),
     ] {
-        if let Some(higher) = t
-            .properties
-            .peek(name)
-            .filter(|p| factor(p) > Some(default))
-        {
-            let why = format!(
-                "logd's internal topics use default.replication.factor, which is only {default}: raise or remove that"
-            );
-            t.refuse(&higher, why);
+        if t.properties.peek(name).is_none() {
+            t.imply(key, KAFKA_INTERNAL_FACTOR, &source.origin);
         }
     }
 }

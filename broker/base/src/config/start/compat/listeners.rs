@@ -51,15 +51,17 @@ impl Address {
 
     /// With this machine's name in place of a wildcard.
     pub fn reachable(&self, t: &Translator<'_>) -> Self {
-        let is_wildcard = self
-            .host
-            .parse()
-            .is_ok_and(|ip: IpAddr| ip.is_unspecified());
-        let host = is_wildcard.then(|| t.host.name());
+        let host = self.is_wildcard().then(|| t.host.name());
         Self {
             host: host.unwrap_or_else(|| self.host.clone()),
             port: self.port,
         }
+    }
+
+    pub fn is_wildcard(&self) -> bool {
+        self.host
+            .parse()
+            .is_ok_and(|ip: IpAddr| ip.is_unspecified())
     }
 
     pub fn is_loopback(&self) -> bool {
@@ -156,11 +158,17 @@ pub(super) fn parse(t: &mut Translator<'_>) -> Option<Listeners> {
     Some(listeners)
 }
 
-/// logd's default listener stays, unless the map secures Kafka's default one.
+/// logd's default listener stays, unless the configuration restricts Kafka's default one.
 fn without_listeners(
     t: &mut Translator<'_>,
     map: &BTreeMap<String, Protocol>,
 ) -> Option<Listeners> {
+    // Before Kafka 3.0, it was the address to bind.
+    let host = t.properties.peek("host.name");
+    if let Some(host) = host.filter(|_| t.native.is_from_image("kafka.addr")) {
+        t.refuse(&host, "write the address in `listeners` instead");
+        return None;
+    }
     if map.get("PLAINTEXT").is_none_or(|p| p.is_plaintext()) {
         return Some(Listeners::default());
     }
@@ -216,7 +224,11 @@ pub(super) fn tables(t: &mut Translator<'_>, listeners: &Listeners) -> Vec<Table
         ];
         let mut table = Table::from_iter(fields.map(|(key, text)| (key.to_owned(), text.into())));
         let rate = "max.connection.creation.rate";
-        if let Some(rate) = t.properties.prefixed(&listener.name, rate) {
+        if let Some(mut rate) = t.properties.prefixed(&listener.name, rate) {
+            // To logd, 0 means no limit.
+            if rate.value == "0" {
+                rate.value = "1".to_owned();
+            }
             set_number(t, &mut table, "kafka.connection_rate_max", &rate);
         }
         tables.push(table);
@@ -265,10 +277,15 @@ pub(super) fn set(
         return t.refuse(source, why);
     }
     let authenticates = |table: &Table| table.get("required") == Some(&Value::Boolean(true));
-    t.result.restricts_access |= tables.iter().any(authenticates);
-    if t.native.is_from_image("node.insecure")
-        && tables.iter().all(authenticates)
-        && !rpc_is_exposed
+    let is_local = |table: &Table| {
+        let addr = table.get("addr").and_then(Value::as_str);
+        let addr = addr.and_then(Address::parse);
+        !t.native.has("kafka.listeners") && addr.is_some_and(|addr| addr.is_loopback())
+    };
+    let any_authenticates = tables.iter().any(authenticates);
+    let is_closed = tables.iter().all(|l| authenticates(l) || is_local(l));
+    t.result.restricts_access |= any_authenticates || is_closed;
+    if t.native.is_from_image("node.insecure") && any_authenticates && is_closed && !rpc_is_exposed
     {
         t.imply("node.insecure", false, &source.origin);
     }

@@ -8,7 +8,9 @@
 mod general;
 mod host;
 mod inline;
+mod limits;
 mod listeners;
+mod oauth;
 mod properties;
 mod quorum;
 mod sasl;
@@ -34,7 +36,7 @@ pub(super) fn translate(
     host: &dyn Host,
 ) -> Translation {
     let mut t = Translator::new(native, host);
-    sources::read(&mut t, compat, variables);
+    let doubtful = sources::read(&mut t, compat, variables);
     // Errors about a half-read configuration would mislead.
     if t.has_errors() || t.properties.is_empty() {
         return t.finish();
@@ -45,8 +47,12 @@ pub(super) fn translate(
     let rpc = quorum::translate(&mut t, &listeners);
     let mut tables = listeners::tables(&mut t, &listeners);
     tls::translate(&mut t, &listeners.client, &rpc, &mut tables);
-    sasl::translate(&mut t, &listeners.client, &mut tables);
+    let with_tokens = sasl::translate(&mut t, &listeners.client, &mut tables);
+    oauth::translate(&mut t, &with_tokens);
     listeners::set(&mut t, &listeners, tables, rpc.is_exposed);
+    quorum::warn_if_open(&mut t, &rpc);
     general::translate(&mut t);
+    limits::fit(&mut t);
+    doubtful.refuse_effective(&mut t);
     t.finish()
 }

@@ -3,6 +3,11 @@
 use crate::config::start::origin::Origin;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(super) const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
+
+/// The JVM option that names the JAAS file, and the property under which its value is kept here.
+pub(super) const JAAS_FILE: &str = "java.security.auth.login.config";
+
 /// Not `Debug`, because the value may be a password.
 #[derive(Clone)]
 pub(super) struct Property {
@@ -17,6 +22,31 @@ impl Property {
     pub fn items(&self) -> impl Iterator<Item = &str> {
         let items = self.value.split(',').map(str::trim);
         items.filter(|item| !item.is_empty())
+    }
+
+    /// Whether this is the property `name`, for all listeners or for one.
+    pub fn is(&self, name: &str) -> bool {
+        self.names().any(|known| known == name)
+    }
+
+    /// Its name, and each that could remain without the prefix of a listener, whose own name may contain dots.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let rest = self.name.strip_prefix("listener.name.").unwrap_or_default();
+        let suffixes = rest.match_indices('.').map(|(at, _)| &rest[at + 1..]);
+        [self.name.as_str()].into_iter().chain(suffixes)
+    }
+
+    /// Whether Kafka treats its value as if the property were not set.
+    pub fn is_unset(&self) -> bool {
+        let has_meaning = self.name == "log.cleanup.policy"
+            || self.name == "ssl.principal.mapping.rules"
+            // A listener without mechanisms does not inherit those of the others.
+            || (self.name.starts_with("listener.name.") && self.is("sasl.enabled.mechanisms"));
+        self.value.is_empty() && !has_meaning
+    }
+
+    pub fn is_bitnami_variable(&self) -> bool {
+        matches!(&self.origin, Origin::Env(name) if name.starts_with(BITNAMI_PREFIX))
     }
 
     /// How a list of ignored properties shows it.
@@ -50,20 +80,19 @@ impl Properties {
         self.all.is_empty()
     }
 
-    /// Replaces an earlier value. An empty value unsets the property.
+    /// Replaces an earlier value. An empty value unsets most properties.
     pub fn insert(&mut self, name: String, value: String, origin: Origin) {
         let is_stray_line =
             matches!(origin, Origin::File(..)) && !logd_properties::is_property_name(&name);
-        if value.is_empty() && !is_stray_line {
-            self.all.remove(&name);
-            return;
-        }
         let property = Property {
             name: name.clone(),
             value,
             origin,
         };
-        self.all.insert(name, property);
+        match property.is_unset() && !is_stray_line {
+            true => self.all.remove(&name),
+            false => self.all.insert(name, property),
+        };
     }
 
     /// Looks at a property without using it.

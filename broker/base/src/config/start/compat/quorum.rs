@@ -1,9 +1,10 @@
 //! KRaft's roles and voters, as logd's seeds and inter-broker listener.
 //!
 //! That listener carries both metadata and records, so it is never less protected than Kafka's controller listener or
-//! its inter-broker listener: if either has TLS or SASL, it uses mTLS or stays on loopback.
+//! its inter-broker listener: if either has TLS or SASL, it uses mTLS or stays on loopback. It also serves operators, so a
+//! single broker keeps it on loopback unless Kafka's configuration opens it.
 
-use super::listeners::{self, Address, Listeners};
+use super::listeners::{self, Address, Listener, Listeners};
 use super::properties::Property;
 use super::translator::Translator;
 use crate::config::start::origin::Origin;
@@ -58,7 +59,9 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPla
     }
     let (voters, voters_source) = voters(t, roles.as_ref());
     let any_listener = listeners.controller.iter().chain(&listeners.client).next();
-    let Some(source) = voters_source.or(any_listener.map(|l| l.source.clone())) else {
+    let authorizer = t.properties.peek("authorizer.class.name");
+    let source = voters_source.or(any_listener.map(|l| l.source.clone()));
+    let Some(source) = source.or(authorizer.clone()) else {
         return RpcPlan::default();
     };
     let endpoint = match is_controller && !voters.is_empty() {
@@ -77,13 +80,30 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPla
     let protected = protected.min_by_key(|(_, protocol)| !protocol.tls);
     let mode = t.native.get("rpc.tls");
     let may_be_local = native_addr.as_ref().is_none_or(Address::is_loopback);
-    if let Some((name, _)) = protected.filter(|_| is_alone && mode.is_none() && may_be_local) {
+    // Without a controller listener, only the image's default would open the port.
+    let is_image_default = voters.is_empty() && t.native.is_from_image("rpc.addr");
+    let is_open = |l: &Listener| l.protocol.is_plaintext() && l.bind.is_wildcard();
+    let inter_broker = listeners.inter_broker.as_ref();
+    let local = inter_broker.filter(|l| l.bind.is_loopback());
+    let is_exposed = endpoint.as_ref().is_some_and(|e| !e.bind.is_loopback());
+    let reason = match (protected, local) {
+        (Some((name, _)), _) => Some(format!("Kafka's listener {name} is secured")),
+        (None, Some(local)) if is_exposed || is_image_default => {
+            Some(format!("Kafka's listener {} is on loopback", local.name))
+        }
+        _ if is_image_default
+            && (authorizer.is_some() || !listeners.client.iter().any(is_open)) =>
+        {
+            Some("Kafka's configuration restricts access".to_owned())
+        }
+        _ => None,
+    };
+    if let Some(reason) = reason.filter(|_| is_alone && mode.is_none() && may_be_local) {
         let port = endpoint.map_or(RPC_PORT, |e| e.bind.port);
         t.imply("rpc.addr", format!("127.0.0.1:{port}"), &source.origin);
         set_plaintext(t, &source.origin);
         t.result.notes.push(format!(
-            "the inter-broker listener stays on loopback, because Kafka's listener {name} is secured and this is \
-             the only broker"
+            "the inter-broker listener stays on loopback, because {reason} and this is the only broker"
         ));
         return RpcPlan::default();
     }
@@ -118,11 +138,24 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPla
         None => {
             set_plaintext(t, &source.origin);
             let bind = native_addr.or(endpoint.map(|e| e.bind));
+            let in_image = t.native.is_from_image("rpc.addr");
             RpcPlan {
                 mutual_tls: None,
-                is_exposed: bind.is_none_or(|bind| !bind.is_loopback()),
+                is_exposed: bind.map_or(in_image, |bind| !bind.is_loopback()),
             }
         }
+    }
+}
+
+/// Kafka's plaintext listeners between nodes are open too, but they do not serve every operator command.
+pub(super) fn warn_if_open(t: &mut Translator<'_>, plan: &RpcPlan) {
+    let is_chosen = t.native.has("rpc.tls") || t.native.has("tls.ca_file");
+    if plan.is_exposed && t.result.restricts_access && !is_chosen {
+        t.result.warnings.push(
+            "the inter-broker listener is plaintext, as Kafka's was: anyone who can reach it bypasses logins and ACLs. \
+             Restrict its network, or use SSL between the nodes"
+                .to_owned(),
+        );
     }
 }
 

@@ -1,10 +1,8 @@
-//! SASL mechanisms, the users in JAAS configuration, OAuth, and the authorizer.
+//! SASL mechanisms, the users in JAAS configuration, and the authorizer.
 
 use super::listeners::{Listener, set_field, set_number};
-use super::properties::Property;
-use super::sources::JAAS_FILE;
+use super::properties::{JAAS_FILE, Property};
 use super::translator::Translator;
-use crate::config::table::TABLE;
 use logd_crypto::Secret;
 use logd_properties::jaas::{self, LoginModule};
 use std::collections::BTreeMap;
@@ -12,7 +10,7 @@ use std::path::Path;
 use toml::Table;
 
 const PLAIN: &str = "PLAIN";
-const OAUTH: &str = "OAUTHBEARER";
+pub(super) const OAUTH: &str = "OAUTHBEARER";
 const MECHANISMS: [&str; 4] = [PLAIN, "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTH];
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
@@ -28,8 +26,12 @@ const AUTHORIZERS: [&str; 3] = [
 /// Passwords by user name.
 type Users = BTreeMap<String, String>;
 
-/// `tables`: one for each of `listeners`.
-pub(super) fn translate(t: &mut Translator<'_>, listeners: &[Listener], tables: &mut [Table]) {
+/// `tables`: one for each of `listeners`. Returns the listeners with OAUTHBEARER.
+pub(super) fn translate<'l>(
+    t: &mut Translator<'_>,
+    listeners: &'l [Listener],
+    tables: &mut [Table],
+) -> Vec<&'l Listener> {
     let (mut with_passwords, mut with_tokens) = (Vec::new(), Vec::new());
     for (listener, table) in listeners.iter().zip(tables.iter_mut()) {
         let mechanisms = match listener.protocol.sasl {
@@ -44,7 +46,7 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &[Listener], tables: 
             check_callback_handler(t, listener, mechanism);
             sessions.extend(lookup(t, listener, mechanism, "connections.max.reauth.ms"));
         }
-        sessions.retain(|session| session.value != "0");
+        sessions.retain(|session| !session.value.parse().is_ok_and(|ms: i64| ms <= 0));
         if let Some(shortest) = sessions.iter().min_by_key(|p| p.value.parse::<u64>().ok()) {
             set_number(t, table, "auth.session_ms", shortest);
         }
@@ -57,13 +59,13 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &[Listener], tables: 
         set_field(t, table, "auth.mechanisms", mechanisms);
     }
     users(t, &with_passwords);
-    oauth(t, &with_tokens);
     let is_secured = listeners.iter().find(|l| !l.protocol.is_plaintext());
     authorizer(t, is_secured);
+    with_tokens
 }
 
 /// The most specific value: for the listener and mechanism, for the listener, or for all.
-fn lookup(
+pub(super) fn lookup(
     t: &mut Translator<'_>,
     listener: &Listener,
     mechanism: &str,
@@ -90,7 +92,8 @@ fn mechanisms(t: &mut Translator<'_>, listener: &Listener) -> Vec<String> {
     }
     let Some(enabled) = enabled.filter(|p| p.items().next().is_some()) else {
         let why = format!(
-            "{name} would use Kafka's default, GSSAPI, which logd lacks: set sasl.enabled.mechanisms to some of {supported}"
+            "{name} names no mechanism, and logd lacks Kafka's default, GSSAPI: set sasl.enabled.mechanisms to some of \
+             {supported}"
         );
         t.refuse(&listener.source, why);
         return Vec::new();
@@ -164,11 +167,14 @@ fn users(t: &mut Translator<'_>, listeners: &[(&Listener, bool)]) {
     }
 }
 
-/// The `user_NAME` options for PLAIN; `None` if the listener has no JAAS configuration.
-fn jaas_users(t: &mut Translator<'_>, listener: &Listener) -> Option<Users> {
-    let inline = t
-        .properties
-        .prefixed(&listener.name, "plain.sasl.jaas.config");
+/// The login modules for a mechanism, and the property that has them; `None` if the listener has no JAAS configuration.
+pub(super) fn jaas_modules(
+    t: &mut Translator<'_>,
+    listener: &Listener,
+    mechanism: &str,
+) -> Option<(Property, Result<Vec<LoginModule>, String>)> {
+    let name = format!("{mechanism}.sasl.jaas.config");
+    let inline = t.properties.prefixed(&listener.name, &name);
     let source = inline.or_else(|| t.properties.get(JAAS_FILE))?;
     let modules = match source.name == JAAS_FILE {
         true => jaas_file_section(t, &source.value, listener),
@@ -176,6 +182,12 @@ fn jaas_users(t: &mut Translator<'_>, listener: &Listener) -> Option<Users> {
             .map(|module| vec![module])
             .map_err(|error| error.problem.to_owned()),
     };
+    Some((source, modules))
+}
+
+/// The `user_NAME` options for PLAIN; `None` if the listener has no JAAS configuration.
+fn jaas_users(t: &mut Translator<'_>, listener: &Listener) -> Option<Users> {
+    let (source, modules) = jaas_modules(t, listener, PLAIN)?;
     let module = modules.and_then(|modules| {
         let module = modules.into_iter().find(|m| m.class == PLAIN_MODULE);
         module.ok_or_else(|| format!("PLAIN needs the login module {PLAIN_MODULE}"))
@@ -233,27 +245,6 @@ fn bitnami_users(t: &mut Translator<'_>) -> Users {
         );
     }
     names.into_iter().zip(passwords).collect()
-}
-
-/// logd has one identity provider for all listeners.
-fn oauth(t: &mut Translator<'_>, listeners: &[&Listener]) {
-    let rows = TABLE.iter();
-    for row in rows.filter(|row| row.name.starts_with("sasl.oauthbearer.")) {
-        let values = listeners.iter().map(|l| lookup(t, l, OAUTH, row.name));
-        let values: Vec<Option<Property>> = values.collect();
-        let Some(first) = values.iter().flatten().next() else {
-            continue;
-        };
-        let is_same =
-            |other: &Option<Property>| other.as_ref().is_some_and(|p| p.value == first.value);
-        match values.iter().all(is_same) || t.native.has(row.key) {
-            true => t.set(row.key, first.value.as_str(), first),
-            false => t.refuse(
-                first,
-                "it must be the same on all listeners with OAUTHBEARER",
-            ),
-        }
-    }
 }
 
 /// `secured`: a listener with TLS or SASL, if there is one.

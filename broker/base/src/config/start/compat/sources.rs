@@ -1,6 +1,8 @@
 //! Collects Kafka's properties from `server.properties` and from the environment, as Kafka's images do.
 
-use super::properties::{Property, normalize};
+use super::general;
+use super::host::Host;
+use super::properties::{BITNAMI_PREFIX, JAAS_FILE, Property, normalize};
 use super::translator::Translator;
 use crate::config::start::origin::{LoadError, Origin};
 use crate::config::start::raw::Compat;
@@ -8,53 +10,183 @@ use crate::config::start::services::is_about_a_service;
 use std::path::{Path, PathBuf};
 
 const PREFIX: &str = "KAFKA_";
-const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 
 /// Variables of the images without the prefix.
 const UNPREFIXED: [&str; 2] = ["CLUSTER_ID", "ALLOW_PLAINTEXT_LISTENER"];
 
-/// Where the apache/kafka and Bitnami images look for a mounted file.
-const MOUNTED_PROPERTIES: [&str; 2] = [
-    "/mnt/shared/config/server.properties",
-    "/bitnami/kafka/config/server.properties",
+#[derive(Clone, Copy)]
+enum Image {
+    /// It applies its variables over a mounted file.
+    Apache,
+    /// It ignores its variables if a file is mounted.
+    Bitnami,
+}
+
+/// Where the images look for a mounted file.
+const MOUNTED_PROPERTIES: [(&str, Image); 3] = [
+    ("/mnt/shared/config/server.properties", Image::Apache),
+    ("/bitnami/kafka/config/server.properties", Image::Bitnami),
+    (
+        "/opt/bitnami/kafka/config/server.properties",
+        Image::Bitnami,
+    ),
+];
+
+/// Files that only some versions of the images read, or only with another command.
+const OTHER_PROPERTIES: [&str; 10] = [
+    "/bitnami/kafka/config/kraft/server.properties",
+    "/etc/kafka/docker/server.properties",
+    "/etc/kafka/kafka.properties",
+    "/etc/kafka/kraft/server.properties",
+    "/etc/kafka/server.properties",
+    "/opt/bitnami/kafka/conf/server.properties",
+    "/opt/bitnami/kafka/config/kraft/server.properties",
+    "/opt/kafka/config/broker.properties",
+    "/opt/kafka/config/kraft/server.properties",
+    "/opt/kafka/config/server.properties",
 ];
 
 /// The apache/kafka and Confluent images resolve `*_FILENAME` and `*_CREDENTIALS` in this directory.
 const SECRETS: &str = "/etc/kafka/secrets";
 const BITNAMI_CONFIG: [&str; 2] = ["/bitnami/kafka/config", "/opt/bitnami/kafka/config"];
-
-/// The JVM option that names the JAAS file, and the property under which its value is kept here.
-pub(super) const JAAS_FILE: &str = "java.security.auth.login.config";
+const BITNAMI_JAAS: &str = "kafka_jaas.conf";
 
 /// Whether one of Kafka's images reads this variable.
 pub fn is_kafka_variable(name: &str) -> bool {
     name.starts_with(PREFIX) || UNPREFIXED.contains(&name)
 }
 
-pub(super) fn read(t: &mut Translator<'_>, compat: &Compat, variables: &[(String, String)]) {
+/// Variables that the image with the mounted file would not have applied. Applying one could weaken what Kafka did, and
+/// ignoring it what the user intends, so any that has an effect is an error.
+#[derive(Default)]
+pub(super) struct DoubtfulVariables {
+    file: PathBuf,
+    variables: Vec<Property>,
+}
+
+impl DoubtfulVariables {
+    /// Call it after everything else is translated.
+    pub fn refuse_effective(&self, t: &mut Translator<'_>) {
+        for variable in &self.variables {
+            if !t.is_ignored(variable) {
+                self.refuse(t, variable);
+            }
+        }
+    }
+
+    fn refuse(&self, t: &mut Translator<'_>, variable: &Property) {
+        let file = self.file.display();
+        let why = format!(
+            "Kafka's image ignores this variable beside {file}: remove it, move it into that file, or let variables \
+             override the file with LOGD_COMPAT__SERVER_PROPERTIES={file}"
+        );
+        t.refuse(variable, why);
+    }
+}
+
+pub(super) fn read(
+    t: &mut Translator<'_>,
+    compat: &Compat,
+    variables: &[(String, String)],
+) -> DoubtfulVariables {
     let variables = variables.iter();
     let variables = variables.filter(|(name, value)| !is_about_a_service(name, value));
     let mut variables: Vec<_> = variables.collect();
-    // Bitnami's variables come last, and so replace others for the same property.
-    variables.sort_by_key(|(name, _)| (name.starts_with(BITNAMI_PREFIX), name));
+    variables.sort();
 
-    let named = Some(&compat.server_properties).filter(|path| !path.is_empty());
-    let mounted = MOUNTED_PROPERTIES.iter().map(PathBuf::from);
-    let mut mounted = mounted.filter(|path| compat.kafka_environment && t.host.exists(path));
-    if let Some(path) = named.map(PathBuf::from).or_else(|| mounted.next()) {
-        read_file(t, path);
+    let mut doubtful = DoubtfulVariables::default();
+    let mut image = None;
+    if let Some((file, mounted_for)) = choose_file(t, compat) {
+        read_file(t, file.clone());
+        (doubtful.file, image) = (file, mounted_for);
     }
     if !compat.kafka_environment {
-        return warn_of_ignored(t, &variables);
+        warn_of_ignored(t, &variables);
+        return doubtful;
     }
-    for (name, value) in &variables {
-        read_variable(t, name, value);
+    for property in read_variables(t, &variables) {
+        let is_applied = match image {
+            None => true,
+            Some(Image::Apache) => !property.is_bitnami_variable(),
+            Some(Image::Bitnami) => false,
+        };
+        if !is_applied && !general::is_always_ignored(&property.name) {
+            match t.properties.peek(&property.name) {
+                Some(of_file) if of_file.value == property.value => continue,
+                _ if property.is_unset() => continue,
+                Some(_) => doubtful.refuse(t, &property),
+                None => doubtful.variables.push(property.clone()),
+            }
+        }
+        t.properties
+            .insert(property.name, property.value, property.origin);
     }
     resolve_secrets(t);
-    if let Some((name, _)) = variables.last().filter(|v| v.0.starts_with(BITNAMI_PREFIX)) {
-        bitnami_defaults(t, &Origin::Env(name.clone()));
+    match image {
+        Some(Image::Bitnami) => set_default(t, JAAS_FILE, bitnami_file(t.host, BITNAMI_JAAS)),
+        None if variables.iter().any(|v| v.0.starts_with(BITNAMI_PREFIX)) => bitnami_defaults(t),
+        _ => {}
     }
     jaas_file_option(t);
+    doubtful
+}
+
+/// The file to read and, unless the user has named it, the image that looks for it there. Warns of all other files.
+fn choose_file(t: &mut Translator<'_>, compat: &Compat) -> Option<(PathBuf, Option<Image>)> {
+    let named = Some(compat.server_properties.as_str()).filter(|path| !path.is_empty());
+    let may_be_mounted = compat.kafka_environment || compat.container_image;
+    let host = t.host;
+    let exists = |path: &str| may_be_mounted && host.exists(Path::new(path));
+    let mut mounted = MOUNTED_PROPERTIES.iter().filter(|m| exists(m.0));
+    let chosen = match (named, mounted.next()) {
+        (Some(named), _) => Some((named, None)),
+        (None, Some((path, image))) if compat.kafka_environment => {
+            if let Some((other, _)) = mounted.next() {
+                t.result.errors.push(LoadError::Kafkas {
+                    origin: Origin::Env("LOGD_COMPAT__KAFKA_ENVIRONMENT".to_owned()),
+                    name: "compat.kafka_environment".to_owned(),
+                    why: format!(
+                        "both {path} and {other} exist: remove one, or name one in LOGD_COMPAT__SERVER_PROPERTIES"
+                    ),
+                });
+            }
+            Some((*path, Some(*image)))
+        }
+        (None, _) => None,
+    };
+    let known = MOUNTED_PROPERTIES.map(|m| m.0).into_iter();
+    let known = known.chain(OTHER_PROPERTIES);
+    let unread = known.filter(|path| exists(path) && chosen.is_none_or(|c| c.0 != *path));
+    let unread: Vec<&str> = unread.collect();
+    if !unread.is_empty() {
+        t.result.warnings.push(format!(
+            "ignoring {}: LOGD_COMPAT__SERVER_PROPERTIES names the one file to apply",
+            unread.join(", ")
+        ));
+    }
+    chosen.map(|(path, image)| (path.into(), image))
+}
+
+/// One property for each name. Which of two variables for a property counted depends on the image, so they must agree.
+fn read_variables(t: &mut Translator<'_>, variables: &[&(String, String)]) -> Vec<Property> {
+    let mut properties: Vec<Property> = Vec::new();
+    for (variable, text) in variables {
+        let Some(property) = read_variable(t, variable, text) else {
+            continue;
+        };
+        match properties.iter().find(|p| p.name == property.name) {
+            None => properties.push(property),
+            Some(other) if other.value == property.value => {}
+            Some(other) => {
+                let why = format!("{} sets another value", other.label());
+                match general::is_always_ignored(&property.name) {
+                    true => t.ignore(&property, &why),
+                    false => t.refuse(&property, format!("{why}: remove one of the two")),
+                }
+            }
+        }
+    }
+    properties
 }
 
 fn warn_of_ignored(t: &mut Translator<'_>, variables: &[&(String, String)]) {
@@ -86,7 +218,7 @@ fn read_file(t: &mut Translator<'_>, path: PathBuf) {
     }
 }
 
-fn read_variable(t: &mut Translator<'_>, variable: &str, text: &str) {
+fn read_variable(t: &mut Translator<'_>, variable: &str, text: &str) -> Option<Property> {
     let name = variable.strip_prefix(BITNAMI_PREFIX);
     let name = normalize(name.or(variable.strip_prefix(PREFIX)).unwrap_or(variable));
     // The images copy a property's value into a properties file. Their own variables are taken as they are.
@@ -98,12 +230,17 @@ fn read_variable(t: &mut Translator<'_>, variable: &str, text: &str) {
     };
     let origin = Origin::Env(variable.to_owned());
     match value {
-        Ok(value) => t.properties.insert(name, value, origin),
-        Err(why) => t.result.errors.push(LoadError::Kafkas {
-            origin,
+        Ok(value) => Some(Property {
             name,
-            why: why.to_owned(),
+            value,
+            origin,
         }),
+        Err(why) => {
+            let why = why.to_owned();
+            let error = LoadError::Kafkas { origin, name, why };
+            t.result.errors.push(error);
+            None
+        }
     }
 }
 
@@ -122,35 +259,51 @@ fn resolve_secrets(t: &mut Translator<'_>) {
     }
 }
 
-fn jaas_file_option(t: &mut Translator<'_>) {
-    let Some(options) = t.properties.peek("opts") else {
-        return;
-    };
-    let option = format!("-D{JAAS_FILE}=");
+/// The system property `name` in `KAFKA_OPTS`.
+pub(super) fn jvm_option(t: &Translator<'_>, name: &str) -> Option<Property> {
+    let options = t.properties.peek("opts")?;
+    let option = format!("-D{name}=");
     let words = options.value.split_whitespace();
-    let mut paths = words.filter_map(|word| word.trim_matches(['"', '\'']).strip_prefix(&option));
-    if let Some(path) = paths.next_back() {
-        let path = path.trim_start_matches('=').trim_start_matches("file:");
+    let mut values = words.filter_map(|word| word.trim_matches(['"', '\'']).strip_prefix(&option));
+    Some(Property {
+        name: name.to_owned(),
+        value: values.next_back()?.to_owned(),
+        origin: options.origin.clone(),
+    })
+}
+
+fn jaas_file_option(t: &mut Translator<'_>) {
+    if let Some(Property { value, origin, .. }) = jvm_option(t, JAAS_FILE) {
+        let path = value.trim_start_matches('=').trim_start_matches("file:");
         t.properties.get("opts");
         t.properties
-            .insert(JAAS_FILE.to_owned(), path.to_owned(), options.origin);
+            .insert(JAAS_FILE.to_owned(), path.to_owned(), origin);
+    }
+}
+
+/// The path of a file that is mounted in one of Bitnami's configuration directories.
+fn bitnami_file(host: &dyn Host, file: &str) -> Option<(String, Origin)> {
+    let mut paths = BITNAMI_CONFIG.iter().map(|dir| format!("{dir}/{file}"));
+    let path = paths.find(|path| host.exists(Path::new(path)))?;
+    let origin = Origin::File(path.clone().into(), 1);
+    Some((path, origin))
+}
+
+fn set_default(t: &mut Translator<'_>, name: &str, default: Option<(String, Origin)>) {
+    if let (None, Some((value, origin))) = (t.properties.peek(name), default) {
+        t.properties.insert(name.to_owned(), value, origin);
     }
 }
 
 /// The properties that Bitnami's image derives from its own variables and from mounted files.
-fn bitnami_defaults(t: &mut Translator<'_>, origin: &Origin) {
+fn bitnami_defaults(t: &mut Translator<'_>) {
     let host = t.host;
-    let mounted = |file: &str| {
-        let mut paths = BITNAMI_CONFIG.iter().map(|dir| format!("{dir}/{file}"));
-        let value = paths.find(|path| host.exists(Path::new(path)))?;
-        let origin = Origin::File(value.clone().into(), 1);
-        Some((value, origin))
-    };
-    let mut defaults = vec![(JAAS_FILE, mounted("kafka_jaas.conf"))];
+    let mounted = |file: &str| bitnami_file(host, file);
+    let mut defaults = vec![(JAAS_FILE, mounted(BITNAMI_JAAS))];
     let map = t.properties.peek("listener.security.protocol.map");
     let protocols = map.iter().cloned().chain(t.properties.peek("listeners"));
     let protocols: String = protocols.map(|p| p.value.to_uppercase()).collect();
-    let implied = |value: &str| Some((value.to_owned(), origin.clone()));
+    let implied = |value: &str| Some((value.to_owned(), Origin::Default));
     if protocols.contains("SASL_") {
         let mechanisms = implied("PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
         defaults.push(("sasl.enabled.mechanisms", mechanisms));
@@ -176,8 +329,6 @@ fn bitnami_defaults(t: &mut Translator<'_>, origin: &Origin) {
         ]);
     }
     for (name, default) in defaults {
-        if let (None, Some((value, origin))) = (t.properties.peek(name), default) {
-            t.properties.insert(name.to_owned(), value, origin);
-        }
+        set_default(t, name, default);
     }
 }

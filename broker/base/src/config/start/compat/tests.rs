@@ -1,3 +1,6 @@
+mod broker_settings;
+mod strictness;
+
 use super::host::Host;
 use super::translator::IMAGE_DEFAULTS;
 use crate::config::start::layers::load_on;
@@ -376,7 +379,7 @@ fn what_cannot_be_honoured_stops_the_start() {
         ("KAFKA_SSL_KEYSTORE_PASSWORD=hunter2\u{fffd}", "not UTF-8"),
         ("KAFKA_SSL_CLIENT_AUHT=required", "no such security setting"),
         (
-            "KAFKA_LISTENER_NAME_IN_MAX_CONNECTIONS=5",
+            "KAFKA_LISTENER_NAME_IN_MAX_CONNECTIONS=0",
             "for one listener",
         ),
         (
@@ -395,10 +398,6 @@ fn what_cannot_be_honoured_stops_the_start() {
             "tiered storage",
         ),
         ("KAFKA_MIN_INSYNC_REPLICAS=3", "cluster config set"),
-        (
-            "KAFKA_DEFAULT_REPLICATION_FACTOR=1\nKAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3",
-            "only 1",
-        ),
         ("KAFKA_LISTENERS=IN://9092", "is not NAME://HOST:PORT"),
         ("KAFKA_LISTENERS=OTHER://:9092", "add the listener OTHER"),
         (
@@ -420,7 +419,6 @@ fn logd_beats_variables_beat_the_file_and_milliseconds_beat_hours() {
     let file = "log.retention.hours=1\nlog.retention.minutes=2\nnum.partitions=2\nlog.roll.hours=1\n\
                 log.cleanup.policy=compact\nauto.create.topics.enable=FALSE\nlog.segment.bytes=2000000";
     let variables = "LOGD_COMPAT__SERVER_PROPERTIES=/p
-        KAFKA_NUM_PARTITIONS=3
         KAFKA_CFG_NUM_PARTITIONS=4
         LOGD_TOPICS__SEGMENT_BYTES=3000000
         LOGD_KAFKA_NAMES__LOG_CLEANUP_POLICY=delete";

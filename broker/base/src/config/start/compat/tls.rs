@@ -3,12 +3,15 @@
 use super::listeners::{Listener, set_field};
 use super::properties::{Property, normalize};
 use super::quorum::{MutualTls, RpcPlan};
+use super::sources::jvm_option;
 use super::translator::Translator;
 use logd_crypto::Secret;
 use toml::Table;
 
 /// A keystore or truststore as logd's settings: their keys, and the properties with their values.
 type Store = Vec<(&'static str, Property)>;
+
+const STOCK_TRUST_MANAGERS: [&str; 5] = ["PKIX", "SUNPKIX", "SUNX509", "X509", "X.509"];
 
 /// `tables`: one for each of `listeners`.
 pub(super) fn translate(
@@ -110,6 +113,7 @@ fn keystore(t: &mut Translator<'_>, listener: &str) -> Option<Store> {
 
 fn truststore(t: &mut Translator<'_>, listener: &str) -> Option<Store> {
     let location = location(t, listener, "truststore", "tls.ca_file")?;
+    check_validation(t, listener);
     let mut store = Store::new();
     match password(t, listener, "ssl.truststore.password") {
         Some(file) if is_file(&file) => store.push(("tls.ca_password_file", file)),
@@ -121,6 +125,26 @@ fn truststore(t: &mut Translator<'_>, listener: &str) -> Option<Store> {
     }
     store.push(("tls.ca_file", location));
     Some(store)
+}
+
+/// Refuses what makes the JVM reject certificates that the truststore alone would accept.
+fn check_validation(t: &mut Translator<'_>, listener: &str) {
+    let name = "ssl.trustmanager.algorithm";
+    let algorithm = t.properties.for_listener(listener, name);
+    let is_stock = |p: &Property| STOCK_TRUST_MANAGERS.contains(&p.value.to_uppercase().as_str());
+    match algorithm {
+        Some(algorithm) if is_stock(&algorithm) => {
+            t.ignore(&algorithm, "logd validates certificate chains as PKIX does");
+        }
+        Some(algorithm) => t.refuse(&algorithm, "logd cannot run Java classes: remove it"),
+        None => {}
+    }
+    let revocation = jvm_option(t, "com.sun.net.ssl.checkRevocation");
+    if let Some(option) = revocation.filter(|p| p.value.eq_ignore_ascii_case("true")) {
+        let why =
+            "logd does not check certificates for revocation: remove it if that is acceptable";
+        t.refuse(&option, why);
+    }
 }
 
 /// The file of a store, unless logd's own setting `key` replaces it.

@@ -66,7 +66,7 @@ pub(in crate::config::start) struct Translation {
     /// By logd's key. A string is parsed like the value of a variable.
     pub settings: Vec<(String, Value, Origin)>,
     pub inline: InlineSecrets,
-    /// Kafka's configuration authenticates or authorizes clients.
+    /// Kafka's configuration authenticates or authorizes clients, or admits only local ones.
     pub restricts_access: bool,
     pub notes: Vec<String>,
     pub warnings: Vec<String>,
@@ -80,6 +80,8 @@ pub(super) struct Translator<'a> {
     pub result: Translation,
     /// The labels of the ignored properties, by reason.
     ignored: BTreeMap<String, Vec<String>>,
+    /// The labels of the properties for which logd has no equivalent.
+    unsupported: Vec<String>,
 }
 
 impl<'a> Translator<'a> {
@@ -90,6 +92,7 @@ impl<'a> Translator<'a> {
             host,
             result: Translation::default(),
             ignored: BTreeMap::new(),
+            unsupported: Vec::new(),
         }
     }
 
@@ -114,10 +117,21 @@ impl<'a> Translator<'a> {
     }
 
     pub fn ignore(&mut self, property: &Property, why: &str) {
-        let label = property.label();
-        if !self.ignored.values().flatten().any(|known| *known == label) {
-            self.ignored.entry(why.to_owned()).or_default().push(label);
+        if !self.is_ignored(property) {
+            let labels = self.ignored.entry(why.to_owned()).or_default();
+            labels.push(property.label());
         }
+    }
+
+    /// Ignores a property with a warning, because it may matter.
+    pub fn unsupported(&mut self, property: &Property) {
+        self.unsupported.push(property.label());
+    }
+
+    pub fn is_ignored(&self, property: &Property) -> bool {
+        let label = property.label();
+        let mut labels = self.ignored.values().flatten().chain(&self.unsupported);
+        labels.any(|known| *known == label)
     }
 
     /// Stops the start. `why` says what to do, and contains no secret.
@@ -141,6 +155,11 @@ impl<'a> Translator<'a> {
         let notes = self.ignored.into_iter();
         let notes = notes.map(|(why, labels)| format!("ignoring {}: {why}", labels.join(", ")));
         self.result.notes.extend(notes);
+        if !self.unsupported.is_empty() {
+            let names = self.unsupported.join(", ");
+            let warning = format!("ignoring {names}: logd has no equivalent");
+            self.result.warnings.push(warning);
+        }
         self.result
     }
 }

@@ -1,0 +1,143 @@
+//! Settings under Kafka's names that the cluster's size or feature level bears on.
+
+use crate::common::Broker;
+use crate::common::members::{Member, place};
+use crate::common::requests::*;
+use logd_proto::ErrorCode;
+use logd_proto::message;
+use logd_proto::messages::*;
+use logd_proto::record_batch::{BatchBuilder, Compression};
+use tokio::net::TcpStream;
+
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+
+/// The topic settings that Kafka 4.4 added, with their defaults.
+const KAFKA_4_4: [(&str, &str); 4] = [
+    ("errors.deadletterqueue.group.enable", "false"),
+    ("max.decompressed.message.bytes", "2147483639"),
+    ("remote.copy.lag.bytes", "-1"),
+    ("remote.copy.lag.ms", "0"),
+];
+
+/// Creates a topic with the default replication factor.
+async fn try_create(
+    socket: &mut TcpStream,
+    name: &str,
+    config: &[(&str, &str)],
+) -> create_topics_response::CreatableTopicResult {
+    let configs = config.iter().map(|(name, value)| {
+        message!(create_topics_request::CreatableTopicConfig {
+            name: (*name).into(),
+            value: Some((*value).into())
+        })
+    });
+    let topic = message!(create_topics_request::CreatableTopic {
+        name: name.into(),
+        num_partitions: 1,
+        replication_factor: -1,
+        configs: configs.collect()
+    });
+    let request = message!(CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: 30_000
+    });
+    ask(socket, &request, 5).await.topics.remove(0)
+}
+
+#[tokio::test]
+async fn the_topic_settings_of_kafka_4_4_wait_for_feature_level_11() {
+    let broker = Broker::start_with(&[("LOGD_NODE__FEATURE_LEVEL_MAX", "10")]);
+    create(&mut broker.connect().await, "old", 1, &[]).await;
+    let created = async {
+        let created = try_create(&mut broker.connect().await, "new", &KAFKA_4_4).await;
+        created.error_message.unwrap_or_default().to_string()
+    };
+    let altered = async |resource| {
+        let change = [("max.decompressed.message.bytes", SET, Some("1000"))];
+        let socket = &mut broker.connect().await;
+        alter_or_try(socket, resource, &change, false).await.1
+    };
+    // Each refusal first waits for the level to rise.
+    let refusals = tokio::join!(created, altered((TOPIC, "old")), altered((BROKER, "")));
+    for why in <[String; 3]>::from(refusals) {
+        assert!(why.contains("level 11"), "{why}");
+    }
+}
+
+#[tokio::test]
+async fn a_compressed_record_above_the_limit_is_refused_also_after_a_restart() {
+    let mut broker = Broker::start();
+    let mut config = KAFKA_4_4;
+    config[1].1 = "10000";
+    create(&mut broker.connect().await, "t", 1, &config).await;
+    broker.kill_and_restart();
+    let socket = &mut broker.connect().await;
+    let invalid = ErrorCode::InvalidRecord.code();
+    for (compression, sizes, expected) in [
+        (Compression::Gzip, &[9_000, 9_000, 9_000][..], 0),
+        (Compression::Gzip, &[9_000, 10_001], invalid),
+        (Compression::Zstd, &[10, 5_000_000], invalid),
+        (Compression::None, &[20_000], 0),
+    ] {
+        let mut batch = BatchBuilder::new().compression(compression);
+        for size in sizes {
+            batch
+                .push(now_ms(), None, Some(&vec![7; *size]), &[])
+                .unwrap();
+        }
+        let request = produce("t", -1, 30_000, vec![batch.build().unwrap()]);
+        let answer = produced(socket, &request).await.remove(0);
+        assert_eq!(
+            answer.error_code, expected,
+            "{sizes:?}: {:?}",
+            answer.error_message
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn internal_topics_keep_kafkas_three_replicas_under_a_lower_default() {
+    let variables = [
+        ("LOGD_COMPAT__KAFKA_ENVIRONMENT", "true".to_owned()),
+        ("KAFKA_DEFAULT_REPLICATION_FACTOR", "1".to_owned()),
+    ];
+    let places = [place(), place(), place()];
+    let seeds = places.map(|[.., rpc]| rpc.to_string()).join(",");
+    let members = places.map(|place| Member::begin_set(place, &seeds, "", &variables));
+    for member in &members {
+        member.wait();
+    }
+    for member in &members {
+        member.until_formed().await;
+    }
+    let socket = &mut members[0].connect().await;
+    for (topic, expected) in [
+        ("__consumer_offsets", 3),
+        ("__transaction_state", 3),
+        ("t", 1),
+    ] {
+        let created = try_create(socket, topic, &[]).await;
+        assert_eq!(
+            (created.error_code, created.replication_factor),
+            (0, expected),
+            "{topic}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_single_broker_describes_the_replication_factors_that_it_uses() {
+    let broker = Broker::start_with(&[("LOGD_TOPICS__OFFSETS_REPLICATION_FACTOR", "3")]);
+    let socket = &mut broker.connect().await;
+    let configs = described(socket, BROKER, "1").await.configs;
+    for name in [
+        "default.replication.factor",
+        "offsets.topic.replication.factor",
+    ] {
+        let config = configs.iter().find(|c| c.name.as_str() == name);
+        assert_eq!(config.and_then(|c| c.value.as_deref()), Some("1"), "{name}");
+    }
+    let created = try_create(socket, "__consumer_offsets", &[]).await;
+    assert_eq!((created.error_code, created.replication_factor), (0, 1));
+}
