@@ -5,13 +5,9 @@ use crate::common::requests::{SET, alter_or_try};
 use crate::common::traffic::{Consuming, Producing, log_start, produce_all};
 use logd_proto::ErrorCode;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 /// Kafka's number for brokers, and what all of them are called.
 const ALL_BROKERS: (i8, &str) = (4, "");
-
-/// After this long without a write a leader has to ask a majority before it proposes anything (`raft::group`).
-const LEASE: Duration = Duration::from_secs(11);
 
 /// Nothing moves, and every replica of the topic keeps up.
 async fn settled(at: &Member, topic: &str) -> Vec<PartitionView> {
@@ -159,7 +155,6 @@ async fn what_is_old_goes_although_nobody_writes_any_more() {
     for first in [0, 1_000, 2_000] {
         produce_all(&brokers, "old", first..first + 1_000);
     }
-    // The lease runs out before the records do.
     until("the log starts later", || log_start(&brokers, "old") > 0);
 }
 
@@ -169,14 +164,13 @@ async fn a_broker_that_comes_back_with_an_empty_disk_is_healed() {
     members[0]
         .create("healed", &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]])
         .await;
-    // Nobody writes to this one: its leader's lease runs out.
+    // Nobody writes to this one.
     members[0].create("idle", &[&[1, 2, 3], &[2, 1, 3]]).await;
     let producing = {
         let all: Vec<SocketAddr> = members.iter().map(|m| m.kafka).collect();
         Producing::begin(&all, "healed")
     };
     settled(&members[0], "healed").await;
-    tokio::time::sleep(LEASE).await;
     members[2].kill();
     until_seen(
         "it is missed",
