@@ -33,6 +33,7 @@ mod rounds;
 mod scrub;
 mod sent_back;
 mod single_copy;
+mod stall;
 mod takeover_grace;
 #[cfg(test)]
 mod tests;
@@ -65,9 +66,9 @@ pub use replica::{Clock, Expiration, Open};
 pub use retention::keep as keep_retention;
 pub use rounds::Rounds;
 pub use scrub::keep as keep_scrubbed;
+pub use stall::WriteProgress;
 pub use timestamps::{LogPosition, record_timestamps};
 pub use transactions::Writer;
-pub use write_activity::WriteProgress;
 pub use write_meter::{WriteMeter, WriteRate};
 
 use crate::config::topic::{TopicConfig, TopicDefaults};

@@ -17,6 +17,7 @@ mod link;
 mod listener;
 mod reachable;
 mod server;
+mod silence;
 mod tunnel;
 mod tunnel_service;
 
@@ -29,6 +30,7 @@ pub use hearing::{Hearing, SILENCE};
 pub use incoming::{Caller, Certified};
 pub use link::Standing;
 pub use listener::RpcListener;
+pub use silence::{HEARTBEAT_CHECK, SilentPeers};
 pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
 pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
 

@@ -6,13 +6,12 @@
 use super::host::{FailoverHost, has_controller};
 use super::rules::{Action, Obstacle, is_granted, may_request, partner};
 use super::status::{action_of, is_concerned};
-use crate::cluster::leaders::silence::{HEARTBEAT_CHECK, SilentPeers};
 use crate::cluster::metadata::command::{
     Command, FailoverEnd, FailoverRequest, PartitionFence, TopicId,
 };
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use crate::partition::{Pairing, Partition, Registry};
-use crate::peers::Standing;
+use crate::peers::{HEARTBEAT_CHECK, SilentPeers, Standing};
 use crate::raft::{DiskId, Fence};
 use bytes::Bytes;
 use futures_util::future::join_all;

@@ -8,7 +8,6 @@ pub(super) mod claims;
 pub(super) mod election;
 pub(super) mod flapping;
 pub(super) mod relay;
-pub(super) mod silence;
 pub(super) mod slow_disk;
 pub(super) mod stalled_disk;
 pub(super) mod stalled_writes;

@@ -12,10 +12,9 @@
 //! Not here: who is dead (`peers`), who campaigns when (`election`), the metadata group (it has timers).
 
 use super::election::{Candidate, ElectionTimer, PreVote};
-use super::silence::{HEARTBEAT_CHECK, SilentPeers};
 use crate::cluster::handle::Cluster;
 use crate::partition::{Partition, Registry};
-use crate::peers::{Hearing, Standing, Standings};
+use crate::peers::{HEARTBEAT_CHECK, Hearing, SilentPeers, Standing, Standings};
 use crate::raft::{CallError, DiskId, Outlook};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};

@@ -1,13 +1,15 @@
 //! The peers whose heartbeats have stopped, whether or not they still answer this broker's.
 
-use crate::peers::{Hearing, Standing, Standings};
+use super::Standings;
+use super::hearing::Hearing;
+use super::link::Standing;
 use crate::raft::DiskId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// How often heartbeats are checked. Their absence wakes nobody.
-pub(in crate::cluster) const HEARTBEAT_CHECK: Duration = Duration::from_millis(100);
+pub const HEARTBEAT_CHECK: Duration = Duration::from_millis(100);
 
 /// How long a peer that still answers must have sent no heartbeat, beyond the lease. After a pause of this process,
 /// every peer seems silent for a moment.
@@ -15,7 +17,7 @@ const SILENCE_CONFIRMED: Duration = Duration::from_millis(600);
 
 /// When each peer was first seen to be silent.
 #[derive(Debug, Default)]
-pub(in crate::cluster) struct SilentPeers(BTreeMap<DiskId, Instant>);
+pub struct SilentPeers(BTreeMap<DiskId, Instant>);
 
 impl SilentPeers {
     /// Returns the peers whose silence is confirmed.
