@@ -1,7 +1,8 @@
 //! Reading: from an offset or an index to bytes, in the segments' maps and in the tail.
 //!
 //! Promise: whole entries, contiguous, in order. Checksums are compared for every row, for every
-//! payload that goes to a replica, and once for every payload from before this start.
+//! payload that goes to a replica or through [`Log::read_verified`], and once for every payload from
+//! before this start.
 //! Invariant: maps are read without the log's lock, so a cold page never stalls an append.
 //! Not here: what may be read (the limit is the caller's).
 
@@ -42,6 +43,23 @@ struct Piece {
     map: Mapped,
     bytes: Range<usize>,
     ordinals: Range<u64>,
+    /// Whether payloads are checked even if that was done before.
+    verifies: bool,
+}
+
+impl Piece {
+    fn check(&self) -> Result<(), ReadError> {
+        if !self.verifies {
+            return self.file.check(&self.ordinals);
+        }
+        let ledger = self.file.ledger(self.ordinals.end)?;
+        // The caller has made sure that the piece is in memory.
+        let mut loaded = self.bytes.end;
+        self.ordinals.clone().try_for_each(|ordinal| {
+            self.file
+                .check_payload(&ledger.row(ordinal)?, &self.map, &mut loaded)
+        })
+    }
 }
 
 impl ReadPlan {
@@ -65,7 +83,7 @@ impl ReadPlan {
         }
         for piece in &self.cold {
             let loaded = load(&piece.file.log_path, &piece.map, piece.bytes.clone());
-            let checked = loaded.and_then(|()| piece.file.check(&piece.ordinals));
+            let checked = loaded.and_then(|()| piece.check());
             piece.log.0.noted(checked)?;
         }
         Ok(())
@@ -85,6 +103,7 @@ pub(crate) struct Limit {
     offset: i64,
     bytes: usize,
     at_least_one: bool,
+    verifies: bool,
 }
 
 impl Limit {
@@ -269,6 +288,7 @@ impl LogInner {
                 map,
                 bytes: range,
                 ordinals: from..to,
+                verifies: limit.verifies,
             };
             self.probe(piece, plan)?;
         }
@@ -281,8 +301,8 @@ impl LogInner {
         if !piece.map.resident(piece.bytes.clone()) {
             plan.resident = false;
             plan.cold.push(piece);
-        } else if piece.file.is_unchecked(&piece.ordinals) {
-            piece.file.check(&piece.ordinals)?;
+        } else if piece.verifies || piece.file.is_unchecked(&piece.ordinals) {
+            piece.check()?;
         }
         Ok(())
     }
@@ -452,6 +472,28 @@ impl Log {
             offset: limit_offset,
             bytes: max_bytes,
             at_least_one,
+            verifies: false,
+        };
+        self.0.read_steadily(|| self.plan(offset, &limit))
+    }
+
+    /// As [`Log::read`] with `at_least_one`, and compares every payload from a file with its checksum.
+    /// For callers that interpret the bytes, or pass them to somebody who cannot check them.
+    ///
+    /// # Errors
+    /// As [`Log::read`]. Damage fences the log.
+    pub fn read_verified(
+        &self,
+        offset: i64,
+        limit_offset: i64,
+        max_bytes: usize,
+    ) -> Result<ReadPlan, ReadError> {
+        self.0.refuse_fenced()?;
+        let limit = Limit {
+            offset: limit_offset,
+            bytes: max_bytes,
+            at_least_one: true,
+            verifies: true,
         };
         self.0.read_steadily(|| self.plan(offset, &limit))
     }

@@ -224,9 +224,7 @@ impl Partition {
         for mut range in candidate_ranges(&rows) {
             // A read ends early if its next segment leaves the Raft log meanwhile.
             while !range.is_empty() {
-                let (slices, next) = self
-                    .slices(range.start, range.end, usize::MAX, true)
-                    .await?;
+                let (slices, next) = self.slices(range.start, range.end, usize::MAX).await?;
                 reads += 1;
                 let parts = parts(&slices).map_err(damaged)?;
                 markers.extend(parts.iter().filter_map(Part::end));

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use logd_proto::fetch::AbortedTransaction;
-use logd_proto::record_batch::{BatchError, BatchHeader, HEADER_BYTES, Marker};
+use logd_proto::record_batch::{BatchError, BatchHeader, HEADER_BYTES, Marker, verify_checksum};
 use std::collections::HashMap;
 
 /// A marker in the log.
@@ -137,7 +137,7 @@ pub fn cut(slices: Vec<Bytes>, length: usize) -> Vec<Bytes> {
 /// What of these whole batches belongs to transactions.
 ///
 /// # Errors
-/// If they are no batches.
+/// If they are no batches, or a marker does not match its checksum.
 pub fn parts(slices: &[Bytes]) -> Result<Vec<Part>, BatchError> {
     let bytes: usize = slices.iter().map(Bytes::len).sum();
     let (mut parts, mut position) = (Vec::new(), 0);
@@ -155,6 +155,13 @@ pub fn parts(slices: &[Bytes]) -> Result<Vec<Part>, BatchError> {
         };
         let header = header?;
         let flags = header.attributes;
+        // A marker decides batches that the consumer delivers before it checks the marker. Its flags may be what is damaged.
+        if flags.is_control() || header.size() == Marker::BYTES {
+            match rest.get(..header.size()) {
+                Some(whole) => verify_checksum(whole, &header)?,
+                None => verify_checksum(&joined(header.size()), &header)?,
+            }
+        }
         let marker = flags.is_control().then(|| {
             let whole = rest.get(..header.size());
             let marker = whole.and_then(Marker::as_written);
@@ -184,6 +191,25 @@ mod tests {
         assert_eq!(copied(&slices, 2, 2), "cd");
         assert_eq!(copied(&slices, 2, usize::MAX), "cdef");
         assert_eq!(copied(&slices, 9, 1), "");
+    }
+
+    #[test]
+    fn a_damaged_marker_decides_nothing() {
+        let abort = Marker {
+            commits: false,
+            coordinator_epoch: 0,
+        };
+        let abort = abort.batch((7, 0), 0).unwrap();
+        // The outcome, the control flag, and the producer id.
+        for (position, bit) in [(HEADER_BYTES + 8, 1), (22, 0x20), (50, 1)] {
+            let mut damaged = abort.to_vec();
+            damaged[position] ^= bit;
+            let found = parts(&[damaged.into()]);
+            assert!(
+                matches!(found, Err(BatchError::Checksum { .. })),
+                "{found:?}"
+            );
+        }
     }
 
     #[test]

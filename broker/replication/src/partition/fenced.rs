@@ -73,7 +73,8 @@ impl Partition {
     }
 
     /// Whole batches of a committed range, at least one, whatever this replica's role. A committed
-    /// record never changes, so no lease is needed; only the range may be out of date.
+    /// record never changes, so no lease is needed; only the range may be out of date. The batches
+    /// match their checksums.
     ///
     /// # Errors
     /// If the range begins outside the log, or a file is damaged or unreadable.
@@ -82,7 +83,7 @@ impl Partition {
         committed: std::ops::Range<i64>,
         max_bytes: usize,
     ) -> Result<RecordBatches, ReadError> {
-        let read = self.slices(committed.start, committed.end, max_bytes, true);
+        let read = self.slices(committed.start, committed.end, max_bytes);
         Ok(RecordBatches::from_slices(read.await?.0))
     }
 }

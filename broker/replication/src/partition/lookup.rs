@@ -69,7 +69,7 @@ impl Partition {
     ) -> Result<Option<TimeOffset>, ReadError> {
         let length = row.length as usize;
         let limit = offsets.high_watermark;
-        let (slices, _) = self.slices(row.base_offset, limit, length, true).await?;
+        let (slices, _) = self.slices(row.base_offset, limit, length).await?;
         let search = Search {
             row,
             query,

@@ -11,6 +11,8 @@ mod batches;
 mod committed;
 mod compaction;
 mod cursor;
+#[cfg(test)]
+mod damage_tests;
 mod delete_records;
 mod ending;
 mod fates;

@@ -147,21 +147,24 @@ impl Partition {
             true => offsets.last_stable,
             false => offsets.high_watermark,
         };
-        let (slices, next_offset) = self
-            .slices(
-                request.offset,
-                limit,
-                request.max_bytes,
-                request.at_least_one,
-            )
-            .await?;
+        let (from, max_bytes) = (request.offset, request.max_bytes);
+        // Consumers verify the checksums themselves.
+        let plan = || self.log.read(from, limit, max_bytes, request.at_least_one);
+        let (slices, next_offset) = load_slices(from, limit, plan).await?;
         let committed = offsets.high_watermark;
         let Decided {
             slices,
             aborted,
             more,
         } = match request.committed_only {
-            true => self.decided(slices, next_offset, committed).await?,
+            true => match self.decided(slices, next_offset, committed).await {
+                Ok(decided) => decided,
+                Err(error) => {
+                    // If the cause is damage, a verified read fences the log, which starts its repair.
+                    Box::pin(self.slices(from, next_offset, usize::MAX)).await?;
+                    return Err(error);
+                }
+            },
             false => Decided::all(slices, Vec::new()),
         };
         let bytes = slices.iter().map(Bytes::len).sum();
@@ -175,36 +178,16 @@ impl Partition {
         })
     }
 
-    /// Slices below `limit`, and the offset behind them; a range that is not in memory is read ahead on a blocking thread
-    /// first.
+    /// Slices of at least one batch below `limit`, and the offset behind them, for the broker's own use. They match their
+    /// checksums: damage fails the read and fences the log, which starts its repair.
     pub(super) async fn slices(
         &self,
         offset: i64,
         limit: i64,
         max_bytes: usize,
-        at_least_one: bool,
     ) -> Result<(Vec<Bytes>, i64), ReadError> {
-        if offset >= limit {
-            return Ok((Vec::new(), offset));
-        }
-        let storage = |why: String| ReadError::Storage(why);
-        let mut again = true;
-        loop {
-            let plan = self.log.read(offset, limit, max_bytes, at_least_one);
-            let plan = plan.map_err(|e| storage(e.to_string()))?;
-            let next_offset = plan.next_offset;
-            if plan.resident {
-                return Ok((plan.slices, next_offset));
-            }
-            let warm = move || plan.warm().map(|()| (plan.slices, next_offset));
-            let warmed = Box::pin(CONSUMER_READS.run(warm)).await;
-            match warmed.map_err(|e| storage(e.to_string()))? {
-                // The segment was compacted between the plan and the read, which happens once at
-                // most.
-                Err(logd_storage::ReadError::Moved { .. }) if again => again = false,
-                other => return other.map_err(|e| storage(e.to_string())),
-            }
-        }
+        let plan = || self.log.read_verified(offset, limit, max_bytes);
+        load_slices(offset, limit, plan).await
     }
 
     /// Where an epoch ends, for a client that looks for the point where its log and ours diverge
@@ -240,6 +223,35 @@ impl Partition {
         EpochEnd {
             epoch: floor.map_or(requested, |(epoch, _)| *epoch),
             end_offset,
+        }
+    }
+}
+
+/// The slices of a planned read, and the offset behind them. A range that is not in memory is read ahead on a blocking
+/// thread first.
+async fn load_slices(
+    offset: i64,
+    limit: i64,
+    plan: impl Fn() -> Result<logd_storage::ReadPlan, logd_storage::ReadError>,
+) -> Result<(Vec<Bytes>, i64), ReadError> {
+    if offset >= limit {
+        return Ok((Vec::new(), offset));
+    }
+    let storage = |why: String| ReadError::Storage(why);
+    let mut again = true;
+    loop {
+        let plan = plan().map_err(|e| storage(e.to_string()))?;
+        let next_offset = plan.next_offset;
+        if plan.resident {
+            return Ok((plan.slices, next_offset));
+        }
+        let warm = move || plan.warm().map(|()| (plan.slices, next_offset));
+        let warmed = Box::pin(CONSUMER_READS.run(warm)).await;
+        match warmed.map_err(|e| storage(e.to_string()))? {
+            // The segment was compacted between the plan and the read, which happens once at
+            // most.
+            Err(logd_storage::ReadError::Moved { .. }) if again => again = false,
+            other => return other.map_err(|e| storage(e.to_string())),
         }
     }
 }

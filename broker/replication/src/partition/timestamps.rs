@@ -26,7 +26,7 @@ impl Partition {
         let offsets = self.offsets();
         let (mut from, end) = (offset.max(offsets.log_start), offsets.high_watermark);
         for _ in 0..READS_MAX {
-            let (slices, next_offset) = self.slices(from, end, READ_BYTES, true).await?;
+            let (slices, next_offset) = self.slices(from, end, READ_BYTES).await?;
             if slices.is_empty() && next_offset <= from {
                 return Ok(None);
             }

@@ -36,7 +36,7 @@ async fn compact(partition: &Arc<Partition>, now_ms: i64) {
 /// Batches that are there, whoever reads: all, and markers.
 async fn batches_of(partition: &Partition) -> (usize, usize) {
     let end = partition.offsets().high_watermark;
-    let (slices, _) = partition.slices(0, end, usize::MAX, true).await.unwrap();
+    let (slices, _) = partition.slices(0, end, usize::MAX).await.unwrap();
     let all = batches(slices.concat().into());
     let headers: Vec<_> = all.map(|batch| batch.unwrap().0).collect();
     let markers = headers.iter().filter(|h| h.attributes.is_control());
