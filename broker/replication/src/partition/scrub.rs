@@ -50,8 +50,10 @@ async fn scrub(partition: &Arc<Partition>, rate: &mut watch::Receiver<u64>) {
     loop {
         let reading = partition.clone();
         let read = tokio::task::spawn_blocking(move || read_piece(&reading, next)).await;
-        let Ok(Some((after, bytes))) = read else {
-            return;
+        let (after, bytes) = match read {
+            Ok(Ok(Some(piece))) => piece,
+            Ok(Err(error)) => return tell(partition, &error),
+            Ok(Ok(None)) | Err(_) => return,
         };
         next = after;
         pause(bytes, rate).await;
@@ -95,25 +97,45 @@ fn read_below(segment: &BaseSegment, from: u64) -> Result<(Option<u64>, usize), 
     Ok((None, bytes))
 }
 
-/// Reads one piece of sealed entries. Returns the index after it, and its size; `None` at the end,
-/// or at damage.
-fn read_piece(partition: &Partition, from: u64) -> Option<(u64, usize)> {
+/// Reads one piece of sealed entries. Returns the index after it, and its size; `None` at the end.
+fn read_piece(partition: &Partition, from: u64) -> Result<Option<(u64, usize)>, ReadError> {
     let log = &partition.log;
     let from = from.max(log.bounds().first_index);
-    let end = log.bounds().last?.index + 1;
+    let end = log.bounds().last.map_or(0, |last| last.index + 1);
     if from >= end || log.is_in_memory(from) {
-        return None;
+        return Ok(None);
     }
     match log.entries(from, end, PIECE_BYTES) {
         Ok(entries) => {
             let bytes = entries.iter().map(|e| e.head.len() + e.body.len()).sum();
-            Some((entries.last()?.id.index + 1, bytes))
+            Ok(entries.last().map(|last| (last.id.index + 1, bytes)))
         }
         // Retention may have taken it meanwhile.
-        Err(ReadError::Purged { first, .. }) => Some((first, 0)),
-        Err(error) => {
-            tell(partition, &error);
-            None
-        }
+        Err(ReadError::Purged { first, .. }) => Ok(Some((first, 0))),
+        // The segment was rewritten or deleted. The next round reads what has replaced it.
+        Err(ReadError::Moved { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::damage_tests::with_segment;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_segment_that_is_gone_is_not_unreadable() {
+        let (_dir, partition, segment) = with_segment().await;
+        assert!(read_piece(&partition, 0).unwrap().is_some());
+        partition.close().await;
+        partition.disk.delete_log(partition.key()).unwrap();
+        let removed = async {
+            while segment.exists() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let removed = tokio::time::timeout(Duration::from_secs(60), removed);
+        removed.await.expect("the segment is removed");
+        assert_eq!(read_piece(&partition, 0), Ok(None));
     }
 }
