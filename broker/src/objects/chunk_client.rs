@@ -1,8 +1,9 @@
 //! Stores and fetches chunks from any broker, across changes of leaders and replicas.
 
-use super::chunk_format::{ChunkRequest, ChunkResponse, TUNNEL_SERVICE, decode_chunk};
+use super::chunk_format::{ChunkError, ChunkRequest, ChunkResponse, TUNNEL_SERVICE, decode_chunk};
 use super::chunk_server::{ATTEMPT_TIMEOUT, ChunkServer};
 use super::topics::{self, DATA, DATA_TOPIC};
+use crate::cluster::Cluster;
 use crate::coordinators::TopicInfo;
 use crate::peers::{Peers, TunnelDialer};
 use crate::raft::DiskId;
@@ -37,17 +38,19 @@ pub struct ChunkClient {
     pub local: ChunkServer,
     pub write_budget: Arc<Semaphore>,
     pub read_ahead_budget: Arc<Semaphore>,
+    cluster: Arc<Cluster>,
     peers: Peers,
     dialers: Mutex<HashMap<DiskId, Arc<TunnelDialer>>>,
     turn: AtomicUsize,
 }
 
 impl ChunkClient {
-    pub fn new(local: ChunkServer, peers: Peers) -> Self {
+    pub fn new(local: ChunkServer, cluster: Arc<Cluster>, peers: Peers) -> Self {
         Self {
             local,
             write_budget: Arc::new(Semaphore::new(WRITE_BUDGET_BYTES)),
             read_ahead_budget: Arc::new(Semaphore::new(READ_AHEAD_BUDGET)),
+            cluster,
             peers,
             dialers: Mutex::default(),
             turn: AtomicUsize::new(0),
@@ -116,7 +119,7 @@ impl ChunkClient {
         all.get(turn.checked_rem(all.len())?).copied()
     }
 
-    /// The chunk's bytes, from this broker's replica if that has it, otherwise from the leader.
+    /// The chunk's bytes, from the first replica that has them intact: this broker's, the leader's, or another.
     pub async fn read(&self, at: ChunkAddress, key: &[u8], length: usize) -> StoreResult<Bytes> {
         let request = ChunkRequest {
             partition: at.partition,
@@ -124,23 +127,50 @@ impl ChunkClient {
         };
         let host = &self.local.host;
         let (_, batch) = self.send(host.disk(), request, Bytes::new()).await;
-        if let Some(data) = decode_chunk(&batch, key, length) {
+        if let Ok(data) = decode_chunk(&batch, key, length) {
             return Ok(data);
         }
         let place = format!("{DATA_TOPIC}-{}, offset {}", at.partition, at.offset);
         let deadline = Instant::now() + CHUNK_TIMEOUT;
         let mut why = "the partition has no leader".to_owned();
         while Instant::now() < deadline {
-            if let Some(leader) = host.leader(self.topic()?.id, at.partition) {
-                let (response, batch) = self.send(leader.disk, request, Bytes::new()).await;
-                let Some(error) = response.error else {
-                    return decode_chunk(&batch, key, length).ok_or(StoreError::DataMissing(place));
+            let leader = host.leader(self.topic()?.id, at.partition);
+            let leader = leader.map(|leader| leader.disk);
+            let mut followers = self.live_replicas(at.partition);
+            followers.retain(|disk| Some(*disk) != leader);
+            for disk in leader.into_iter().chain(followers) {
+                let (response, batch) = self.send(disk, request, Bytes::new()).await;
+                let failure = match (response.error, decode_chunk(&batch, key, length)) {
+                    (Some(error), _) => error,
+                    (None, Ok(data)) => return Ok(data),
+                    (None, Err(ChunkError::Damaged)) => {
+                        "the chunk does not match its checksum".into()
+                    }
+                    (None, Err(ChunkError::Missing)) if Some(disk) == leader => {
+                        return Err(StoreError::DataMissing(place));
+                    }
+                    (None, Err(ChunkError::Missing)) => continue,
                 };
-                why = error;
+                if Some(disk) == leader {
+                    why = failure;
+                }
             }
             sleep(RETRY_BACKOFF).await;
         }
         Err(StoreError::Unavailable(format!("{place}: {why}")))
+    }
+
+    /// The disks that are assigned a data partition, without those that are down.
+    fn live_replicas(&self, partition: i32) -> Vec<DiskId> {
+        let state = self.cluster.view();
+        let topic = state.topic(DATA_TOPIC);
+        let nodes = topic.and_then(|topic| topic.partitions.get(partition as usize));
+        let live = nodes
+            .into_iter()
+            .flatten()
+            .filter(|node| self.cluster.is_alive(**node));
+        live.filter_map(|node| Some(state.brokers.get(node)?.replica))
+            .collect()
     }
 
     fn topic(&self) -> StoreResult<TopicInfo> {

@@ -1,7 +1,7 @@
 //! A chunk as it is stored, and the messages that carry it between brokers. Pure.
 
 use bytes::Bytes;
-use logd_proto::record_batch::{BatchBuilder, BuildError, Records};
+use logd_proto::record_batch::{BatchBuilder, BatchHeader, BuildError, Records, verify_checksum};
 
 /// Names the tunnels between brokers that carry chunks.
 pub const TUNNEL_SERVICE: &str = "object-chunks";
@@ -18,12 +18,30 @@ pub fn encode_chunk(key: &[u8], data: &[u8], now_ms: i64) -> Result<Bytes, Build
     batch.build()
 }
 
-/// The chunk's bytes, without a copy. `None` if the batch holds anything else.
-pub fn decode_chunk(batch: &Bytes, key: &[u8], length: usize) -> Option<Bytes> {
-    let records = Records::open(batch, 0).ok()?;
-    let record = records.iter().next()?.ok()?;
-    let value = record.value.filter(|value| value.len() == length)?;
-    (record.key == Some(key)).then(|| records.share(value))
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChunkError {
+    /// There is no batch, or an intact one with something else.
+    Missing,
+    Damaged,
+}
+
+/// Whether a batch matches the checksum that its writer computed.
+pub fn is_intact(batch: &[u8]) -> bool {
+    BatchHeader::parse(batch).is_ok_and(|header| verify_checksum(batch, &header).is_ok())
+}
+
+/// The chunk's bytes, without a copy.
+pub fn decode_chunk(batch: &Bytes, key: &[u8], length: usize) -> Result<Bytes, ChunkError> {
+    if !batch.is_empty() && !is_intact(batch) {
+        return Err(ChunkError::Damaged);
+    }
+    let data = || {
+        let records = Records::open(batch, 0).ok()?;
+        let record = records.iter().next()?.ok()?;
+        let value = record.value.filter(|value| value.len() == length)?;
+        (record.key == Some(key)).then(|| records.share(value))
+    };
+    data().ok_or(ChunkError::Missing)
 }
 
 /// A tunnel carries one request and its response. Each is followed by a message with a batch,
@@ -65,15 +83,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stored_form_is_stable_and_checked_against_key_and_length() {
+    fn the_stored_form_is_stable_and_checked_against_key_length_and_checksum() {
         let key = chunk_key(b"0123456789abcdef", 2);
         let batch = encode_chunk(&key, b"data", 7).unwrap();
         let record = b"\x3c\0\0\0\x280123456789abcdef\0\0\0\x02\x08data\0";
         assert_eq!(&batch[logd_proto::record_batch::HEADER_BYTES..], record);
-        assert_eq!(decode_chunk(&batch, &key, 4), Some("data".into()));
-        assert_eq!(decode_chunk(&batch, &key, 5), None);
+        assert_eq!(decode_chunk(&batch, &key, 4), Ok("data".into()));
+        assert_eq!(decode_chunk(&batch, &key, 5), Err(ChunkError::Missing));
         let other = chunk_key(b"0123456789abcdef", 3);
-        assert_eq!(decode_chunk(&batch, &other, 4), None);
-        assert_eq!(decode_chunk(&Bytes::new(), &key, 4), None);
+        assert_eq!(decode_chunk(&batch, &other, 4), Err(ChunkError::Missing));
+        assert_eq!(
+            decode_chunk(&Bytes::new(), &key, 4),
+            Err(ChunkError::Missing)
+        );
+        let mut damaged = batch.to_vec();
+        damaged[batch.len() - 2] ^= 1;
+        assert_eq!(
+            decode_chunk(&damaged.into(), &key, 4),
+            Err(ChunkError::Damaged)
+        );
     }
 }

@@ -1,12 +1,12 @@
 //! Appends and reads chunks on this broker's replicas, for itself and for its peers.
 
-use super::chunk_format::{ChunkRequest, ChunkResponse};
+use super::chunk_format::{ChunkRequest, ChunkResponse, is_intact};
 use super::topics::{self, DATA};
 use crate::coordinators::Host;
 use crate::partition::{AppendError, Partition, Registry, ValidBatch, WriteClass};
 use crate::peers::{TunnelReceiver, TunnelSender};
 use bytes::Bytes;
-use logd_proto::record_batch::{BatchHeader, verify_checksum};
+use logd_proto::record_batch::BatchHeader;
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,8 +54,8 @@ impl ChunkServer {
         let exchange = async {
             let request = ChunkRequest::decode(receiver.recv().await?).ok()?;
             let batch = receiver.recv().await?;
-            if request.read_offset.is_none() {
-                verify_checksum(&batch, &BatchHeader::parse(&batch).ok()?).ok()?;
+            if request.read_offset.is_none() && !is_intact(&batch) {
+                return None;
             }
             let (response, batch) = self.serve(request, batch).await;
             sender.send(response.encode_to_vec().into()).await.ok()?;

@@ -117,9 +117,9 @@ impl ClusterObjectStore {
         tasks.spawn(collector.run());
         Ok(Self {
             has_listener,
-            topics: TopicCreator::new(runtime.host().clone(), parts.cluster, parts.seeds),
+            topics: TopicCreator::new(runtime.host().clone(), parts.cluster.clone(), parts.seeds),
             index,
-            chunks: Arc::new(ChunkClient::new(local, parts.peers)),
+            chunks: Arc::new(ChunkClient::new(local, parts.cluster, parts.peers)),
             clock: parts.wall_clock,
             _sampling: sampling,
         })

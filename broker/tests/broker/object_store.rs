@@ -14,7 +14,8 @@ use logd_proto::message;
 use logd_proto::messages::{CreateTopicsRequest, create_topics_request};
 use logd_s3::store::*;
 use std::ops::Range;
-use std::path::Path;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 
 const MIB: usize = 1 << 20;
 
@@ -264,6 +265,51 @@ fn space_returns_on_every_replica_without_further_writes() {
         }
         delete(&nodes[1], "last").await;
         until_garbage_is_gone(&nodes[1], &configs[2].node.data_dir).await;
+    });
+}
+
+/// The segment of a broker that holds `text`, and the position in it.
+fn find_in_segments(config: &Config, text: &[u8]) -> Option<(PathBuf, u64)> {
+    let list = |folder: PathBuf| {
+        folder
+            .read_dir()
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+    };
+    let files = list(config.node.data_dir.join("logs")).flat_map(list);
+    let mut segments = files.filter(|path| path.extension().is_some_and(|e| e == "log"));
+    segments.find_map(|path| {
+        let bytes = std::fs::read(&path).ok()?;
+        let position = bytes
+            .windows(text.len())
+            .position(|window| window == text)?;
+        Some((path, position as u64))
+    })
+}
+
+#[test]
+fn a_damaged_chunk_is_read_from_another_replica_and_repaired() {
+    let data = tempfile::tempdir().unwrap();
+    let settings = [("storage.scrub_bytes_per_second", "0".to_owned())];
+    let configs = broker_configs(3, data.path(), &settings);
+    with_brokers(&configs, async |nodes| {
+        create_bucket(&nodes[0], "b", None).await;
+        until_all_see_the_bucket(nodes).await;
+        let text = Bytes::from("balance=1000");
+        put(&nodes[0], "k", &text).await;
+        let find = async || find_in_segments(&configs[0], &text);
+        let found = until_seen("the chunk in a segment", find, Option::is_some).await;
+        let (path, position) = found.unwrap();
+        let segment = std::fs::File::options().write(true).open(path).unwrap();
+        segment.write_all_at(b"9", position + 8).unwrap();
+        // Only a read finds the damage, and only once the chunk has left the broker's memory.
+        let read_and_find = async || {
+            assert_holds(&nodes[0], "k", &text).await;
+            find().await
+        };
+        until_seen("the repaired chunk", read_and_find, Option::is_some).await;
     });
 }
 
