@@ -4,10 +4,12 @@
 
 use super::chunk_server::ChunkServer;
 use super::index_client::IndexClient;
-use super::topics::{self, DATA};
+use super::topics::{self, DATA, INDEX_TOPIC};
+use crate::cluster::{ClusterState, View};
 use crate::config::live::Live;
 use crate::metrics;
 use crate::partition::{Clock, IsGarbage, Partition};
+use logd_proto::Uuid;
 use logd_s3::index::Position;
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,17 +20,63 @@ use tokio::time::{Instant, sleep};
 const ROUNDS_PER_DELAY: u32 = 8;
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
+/// The index topic, and the generation of each of its partitions. A forced recovery can undo a
+/// deletion, so an answer holds only for the generation that gave it.
+type IndexGeneration = Option<(Uuid, Vec<u32>)>;
+
+fn index_generation(state: &ClusterState) -> IndexGeneration {
+    let topic = state.topic(INDEX_TOPIC)?;
+    let partitions = 0..topic.partitions.len() as i32;
+    Some((topic.id, partitions.map(|p| topic.generation(p)).collect()))
+}
+
 /// What the index said about one replica's garbage, and when; oldest first.
+#[derive(Default)]
+struct Answers {
+    generation: IndexGeneration,
+    queue: VecDeque<(Instant, IsGarbage)>,
+}
+
+impl Answers {
+    /// Drops the answers of any other generation.
+    fn enter(&mut self, generation: &IndexGeneration) {
+        if self.generation != *generation {
+            self.generation.clone_from(generation);
+            self.queue.clear();
+        }
+    }
+
+    fn latest(&self) -> IsGarbage {
+        match self.queue.back() {
+            Some((_, latest)) => latest.clone(),
+            None => Arc::new(|_, _| false),
+        }
+    }
+
+    /// Adds an answer, and returns what may be removed: the chunks that were garbage `delay` ago, and
+    /// still are. That protects them even if this broker's metadata does not show a recovery yet.
+    fn push(&mut self, now: Instant, latest: IsGarbage, delay: Duration) -> Option<IsGarbage> {
+        let aged = self.queue.partition_point(|(at, _)| now - *at >= delay);
+        let due = self.queue.drain(..aged).next_back();
+        self.queue.push_back((now, latest.clone()));
+        let (_, due) = due?;
+        Some(Arc::new(move |epoch, offset| {
+            due(epoch, offset) && latest(epoch, offset)
+        }))
+    }
+}
+
 struct History {
     /// A replica that is reopened may have another log.
     replica: Weak<Partition>,
-    answers: VecDeque<(Instant, IsGarbage)>,
+    answers: Answers,
     garbage_bytes: u64,
 }
 
 pub struct Collector {
     pub index: IndexClient,
     pub local: ChunkServer,
+    pub metadata: View,
     pub settings: Live,
     pub wall_clock: Clock,
     pub garbage_bytes: Arc<AtomicU64>,
@@ -47,10 +95,10 @@ impl Collector {
                 let known = known.filter(|history| history.replica.ptr_eq(&weak));
                 let mut history = known.unwrap_or_else(|| History {
                     replica: weak,
-                    answers: VecDeque::new(),
+                    answers: Answers::default(),
                     garbage_bytes: 0,
                 });
-                if let Err(error) = self.collect(&replica, &mut history).await {
+                if let Err(error) = self.collect_in_one_generation(&replica, &mut history).await {
                     tracing::warn!(partition, %error, "garbage collection of objects is postponed");
                 }
                 histories.insert(partition, history);
@@ -69,23 +117,39 @@ impl Collector {
         self.settings.now().config.s3.garbage_delay
     }
 
-    /// Removes what has been garbage for the whole delay, then asks the index what is garbage now.
-    async fn collect(&self, replica: &Arc<Partition>, history: &mut History) -> anyhow::Result<()> {
-        let latest: IsGarbage = match history.answers.back() {
-            Some((_, latest)) => latest.clone(),
-            None => Arc::new(|_, _| false),
+    /// A rewrite can take minutes, so a forced recovery of the index interrupts it.
+    async fn collect_in_one_generation(
+        &self,
+        replica: &Arc<Partition>,
+        history: &mut History,
+    ) -> anyhow::Result<()> {
+        let mut metadata = self.metadata.clone();
+        let generation = index_generation(&metadata.borrow());
+        history.answers.enter(&generation);
+        let recovered = async {
+            let changed = metadata.wait_for(|state| index_generation(state) != generation);
+            changed.await.is_ok()
         };
-        let survey = replica.survey_garbage(latest).await?;
+        tokio::select! {
+            biased;
+            true = recovered => Ok(()),
+            outcome = self.collect(replica, history) => outcome,
+        }
+    }
+
+    /// Asks the index what is garbage now, and removes what has been garbage for the whole delay.
+    async fn collect(&self, replica: &Arc<Partition>, history: &mut History) -> anyhow::Result<()> {
+        let survey = replica.survey_garbage(history.answers.latest()).await?;
         history.garbage_bytes = survey.garbage_bytes();
+        let Some((epoch, offset)) = survey.end else {
+            return Ok(());
+        };
+        let end = Position { epoch, offset };
+        let garbage = self.index.garbage(replica.index(), end).await?;
+        let latest = Arc::new(move |epoch, offset| garbage.contains(Position { epoch, offset }));
         let delay = self.delay();
-        let aged = history
-            .answers
-            .iter()
-            .take_while(|(at, _)| at.elapsed() >= delay);
-        let aged = aged.count();
-        let due = history.answers.drain(..aged).next_back();
-        let mut removal = Ok(());
-        if let Some((_, is_garbage)) = due.filter(|_| history.garbage_bytes > 0) {
+        let due = history.answers.push(Instant::now(), latest, delay);
+        if let Some(is_garbage) = due.filter(|_| history.garbage_bytes > 0) {
             let rate = self
                 .settings
                 .now()
@@ -94,18 +158,50 @@ impl Collector {
                 .compaction_bytes_per_second;
             let held_after_ms = (self.wall_clock)() - 2 * delay.as_millis() as i64;
             let on_freed = metrics::object_bytes_reclaimed;
-            removal = replica
+            replica
                 .remove_garbage(is_garbage, held_after_ms, rate, on_freed)
-                .await;
+                .await?;
         }
-        if let Some((epoch, offset)) = survey.end {
-            let end = Position { epoch, offset };
-            let garbage = self.index.garbage(replica.index(), end).await?;
-            let is_garbage = move |epoch, offset| garbage.contains(Position { epoch, offset });
-            history
-                .answers
-                .push_back((Instant::now(), Arc::new(is_garbage)));
-        }
-        Ok(removal?)
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The offsets that may be removed after an answer at `second`, with a delay of ten seconds.
+    fn due(
+        answers: &mut Answers,
+        start: Instant,
+        second: u64,
+        garbage: &'static [i64],
+    ) -> Vec<i64> {
+        let now = start + Duration::from_secs(second);
+        let answer = Arc::new(move |_, offset| garbage.contains(&offset));
+        let due = answers.push(now, answer, Duration::from_secs(10));
+        (0..4)
+            .filter(|offset| due.as_ref().is_some_and(|due| due(1, *offset)))
+            .collect()
+    }
+
+    #[test]
+    fn a_chunk_that_is_in_use_again_is_kept() {
+        let (mut answers, start) = (Answers::default(), Instant::now());
+        assert!(due(&mut answers, start, 0, &[1, 2]).is_empty());
+        assert!(due(&mut answers, start, 9, &[1, 2, 3]).is_empty());
+        assert_eq!(due(&mut answers, start, 10, &[2, 3]), [2]);
+    }
+
+    #[test]
+    fn a_forced_recovery_of_the_index_begins_the_delay_again() {
+        let (mut answers, start) = (Answers::default(), Instant::now());
+        let generation = |number| Some((Uuid::from_bytes([7; 16]), vec![0, number]));
+        answers.enter(&generation(0));
+        due(&mut answers, start, 0, &[1]);
+        answers.enter(&generation(1));
+        assert!(due(&mut answers, start, 10, &[1]).is_empty());
+        answers.enter(&generation(1));
+        assert_eq!(due(&mut answers, start, 20, &[1]), [1]);
     }
 }

@@ -109,6 +109,7 @@ impl ClusterObjectStore {
         let collector = Collector {
             index: index.clone(),
             local: local.clone(),
+            metadata: parts.cluster.watch(),
             settings: parts.settings,
             wall_clock: parts.wall_clock.clone(),
             garbage_bytes: Arc::default(),
