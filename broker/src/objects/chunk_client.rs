@@ -8,6 +8,7 @@ use crate::coordinators::TopicInfo;
 use crate::peers::{Peers, TunnelDialer};
 use crate::raft::DiskId;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use logd_s3::index::{CHUNK_BYTES, ChunkAddress};
 use logd_s3::store::{StoreError, StoreResult};
 use parking_lot::Mutex;
@@ -24,6 +25,12 @@ pub const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
+/// How long a broker's answer about its free space is used.
+const SPACE_PROBE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a chunk waits for such an answer. A later one counts for later chunks.
+const SPACE_PROBE_WAIT: Duration = Duration::from_millis(100);
+
 /// The bytes of all chunks that this broker has sent, and that are not committed yet.
 const WRITE_BUDGET_BYTES: usize = 32 * CHUNK_BYTES;
 
@@ -34,6 +41,13 @@ const READ_AHEAD_BUDGET: usize = 32;
 /// whole segments become garbage at once.
 pub type Placement = Arc<AtomicI32>;
 
+/// What is known of a replica's free space.
+#[derive(Default)]
+struct ReplicaSpace {
+    probed_at: Option<Instant>,
+    is_short: bool,
+}
+
 pub struct ChunkClient {
     pub local: ChunkServer,
     pub write_budget: Arc<Semaphore>,
@@ -41,6 +55,7 @@ pub struct ChunkClient {
     cluster: Arc<Cluster>,
     peers: Peers,
     dialers: Mutex<HashMap<DiskId, Arc<TunnelDialer>>>,
+    space: Mutex<HashMap<DiskId, ReplicaSpace>>,
     turn: AtomicUsize,
 }
 
@@ -53,6 +68,7 @@ impl ChunkClient {
             cluster,
             peers,
             dialers: Mutex::default(),
+            space: Mutex::default(),
             turn: AtomicUsize::new(0),
         }
     }
@@ -63,7 +79,11 @@ impl ChunkClient {
 
     /// Returns once the chunk is committed. An attempt with an unknown outcome leaves at most a
     /// copy that nothing refers to.
-    pub async fn append(&self, batch: Bytes, placement: &Placement) -> StoreResult<ChunkAddress> {
+    pub async fn append(
+        self: &Arc<Self>,
+        batch: Bytes,
+        placement: &Placement,
+    ) -> StoreResult<ChunkAddress> {
         let deadline = Instant::now() + CHUNK_TIMEOUT;
         let (mut failed, mut is_disk_full) = (HashSet::new(), false);
         let mut why = "no partition has a leader".to_owned();
@@ -77,6 +97,11 @@ impl ChunkClient {
                 sleep(RETRY_BACKOFF).await;
                 continue;
             };
+            if self.has_replica_without_headroom(partition).await {
+                is_disk_full = true;
+                failed.insert(partition);
+                continue;
+            }
             placement.store(partition, Ordering::Relaxed);
             let request = ChunkRequest {
                 partition,
@@ -94,6 +119,40 @@ impl ChunkClient {
             failed.insert(partition);
         }
         Err(StoreError::Unavailable(format!("{DATA_TOPIC}: {why}")))
+    }
+
+    /// Whether a live replica keeps its remaining disk space for topics. A follower cannot refuse a
+    /// chunk without falling behind, so the writer asks first.
+    async fn has_replica_without_headroom(self: &Arc<Self>, partition: i32) -> bool {
+        let replicas = self.live_replicas(partition);
+        let is_due = |disk: &&DiskId| {
+            let mut space = self.space.lock();
+            let probed_at = &mut space.entry(**disk).or_default().probed_at;
+            let is_due = probed_at.is_none_or(|at| at.elapsed() >= SPACE_PROBE_INTERVAL);
+            if is_due {
+                *probed_at = Some(Instant::now());
+            }
+            is_due
+        };
+        let due = replicas.iter().filter(is_due);
+        let probes: Vec<_> = due
+            .map(|disk| tokio::spawn(self.clone().probe_space(*disk)))
+            .collect();
+        if !probes.is_empty() {
+            drop(timeout(SPACE_PROBE_WAIT, join_all(probes)).await);
+        }
+        let space = self.space.lock();
+        replicas
+            .iter()
+            .any(|disk| space.get(disk).is_some_and(|space| space.is_short))
+    }
+
+    /// A broker that does not answer holds back no uploads.
+    async fn probe_space(self: Arc<Self>, disk: DiskId) {
+        let (response, _) = self
+            .send(disk, ChunkRequest::SPACE_PROBE, Bytes::new())
+            .await;
+        self.space.lock().entry(disk).or_default().is_short = response.is_disk_full;
     }
 
     /// A partition and its leader: the preferred one, else one that this broker leads, else any.

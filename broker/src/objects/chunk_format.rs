@@ -55,6 +55,14 @@ pub struct ChunkRequest {
     pub read_offset: Option<i64>,
 }
 
+impl ChunkRequest {
+    /// Asks only for [`ChunkResponse::is_disk_full`]. It is a read that fails, so every build understands it.
+    pub const SPACE_PROBE: Self = Self {
+        partition: -1,
+        read_offset: Some(0),
+    };
+}
+
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ChunkResponse {
     /// Where an appended chunk is.

@@ -31,7 +31,8 @@ impl ChunkServer {
     /// A read that finds no chunk at its offset returns an empty batch or another one.
     pub async fn serve(&self, request: ChunkRequest, batch: Bytes) -> (ChunkResponse, Bytes) {
         let Some(partition) = self.replica(request.partition) else {
-            let response = ChunkResponse::failed("the broker has no replica of the partition");
+            let mut response = ChunkResponse::failed("the broker has no replica of the partition");
+            response.is_disk_full = request == ChunkRequest::SPACE_PROBE && !(self.has_headroom)();
             return (response, Bytes::new());
         };
         match request.read_offset {

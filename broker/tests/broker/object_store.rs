@@ -13,6 +13,7 @@ use logd::objects::{DATA_TOPIC, INDEX_TOPIC};
 use logd_proto::message;
 use logd_proto::messages::{CreateTopicsRequest, create_topics_request};
 use logd_s3::store::*;
+use logd_storage::vfs::{RealFs, Vfs};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -310,6 +311,26 @@ fn a_damaged_chunk_is_read_from_another_replica_and_repaired() {
             find().await
         };
         until_seen("the repaired chunk", read_and_find, Option::is_some).await;
+    });
+}
+
+#[test]
+fn uploads_stop_when_any_replica_is_short_of_space() {
+    let data = tempfile::tempdir().unwrap();
+    let mut configs = broker_configs(3, data.path(), &[]);
+    let (free_bytes, _) = RealFs.free_space(data.path()).unwrap();
+    // Topics fit on the third broker, and objects do not.
+    configs[2].storage.reserve_bytes = free_bytes / 10 * 7;
+    with_brokers(&configs, async |nodes| {
+        create_bucket(&nodes[0], "b", None).await;
+        let upload = async || write(&nodes[0], "k", &content(1, 10), object()).await;
+        let is_refused = |outcome: &_| *outcome == Err(StoreError::DiskFull);
+        until_seen("a refusal", upload, is_refused).await.ok();
+        nodes.remove(2).stop(PATIENCE).await;
+        let upload = async || write(&nodes[0], "k", &content(1, 10), object()).await;
+        until_seen("an upload to the others", upload, Result::is_ok)
+            .await
+            .ok();
     });
 }
 
