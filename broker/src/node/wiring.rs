@@ -67,6 +67,11 @@ pub(super) fn permit(authorizer: Arc<Authorizer>, settings: Live) -> Permit {
 /// How a replica of a topic's partition is opened here.
 pub(super) fn partition_spec(member: &Member, claims: &Arc<Claims>) -> SpecOf {
     let (links, hearing) = (member.links.clone(), member.hearing.clone());
+    // Uploads stop at twice the reserve, so only a replica that catches up gets this far.
+    let (disk, reserve) = (member.disk.clone(), member.config.storage.reserve_bytes);
+    let headroom = Arc::new(move || disk.space().free_bytes >= reserve.saturating_add(reserve / 2));
+    let mut object_links = links.clone();
+    object_links.exchange = object_links.exchange.with_headroom(headroom);
     let heard = hearing.clone();
     let heard_by: crate::partition::HeardBy = Arc::new(move |disk| heard.is_heard_by(disk));
     let heard = hearing.clone();
@@ -97,7 +102,10 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<Claims>) -> SpecOf {
         heard_lately_by: heard_lately_by.clone(),
         lapses: lapses.clone(),
         timers: Timers::None,
-        links: links.clone(),
+        links: match topic.internal && topic.name == crate::partition::OBJECT_DATA_TOPIC {
+            true => object_links.clone(),
+            false => links.clone(),
+        },
         on_role: {
             let (claims, id) = (claims.clone(), topic.id);
             Arc::new(move |_| claims.due(id, index))

@@ -288,6 +288,19 @@ async fn a_new_leader_asks_for_a_retry_when_a_batch_overtakes_one_that_the_previ
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_follower_without_headroom_catches_up_only_when_it_has_some() {
+    let trio = Trio::open().await;
+    trio.wires.without_headroom.write().insert(3);
+    assert_eq!(trio.append(b"value").await, Ok(0));
+    let follower = &trio.others[1].1;
+    let has_record = || follower.offsets().log_end == 1;
+    let early = timeout(Duration::from_millis(300), until("it has it", has_record));
+    assert!(early.await.is_err());
+    trio.wires.without_headroom.write().clear();
+    until("it has it", has_record).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_follower_that_lacks_records_is_not_made_the_leader() {
     let trio = Trio::open().await;
     let (leader, wires) = (&trio.leader, &trio.wires);

@@ -13,7 +13,9 @@ use super::candidacy::{Candidacy, FENCED, Vetted};
 use super::files::{Inbox, Travelling};
 use super::parcels::Parcels;
 use super::role::RoleCell;
-use super::room::{FullDisks, Gate, NO_ROOM, TOO_FAST, id_of, needs_room, taken_up_to};
+use super::room::{
+    FullDisks, Gate, NO_HEADROOM, NO_ROOM, TOO_FAST, id_of, needs_room, taken_up_to,
+};
 use super::runtime::{Scheduler, off_the_loop};
 use super::state_machine::{Apply, Machine};
 use super::types::{DiskId, Timers, TypeConfig};
@@ -61,6 +63,7 @@ pub struct Exchange {
     vetted: Vetted,
     room: Room,
     spare: Room,
+    headroom: Option<Room>,
     pub(super) full: FullDisks,
     pub(super) scheduler: Arc<Scheduler>,
 }
@@ -80,6 +83,7 @@ impl Exchange {
             vetted,
             room,
             spare: Arc::new(|| false),
+            headroom: None,
             full: FullDisks::default(),
             scheduler: Arc::default(),
         }
@@ -89,6 +93,15 @@ impl Exchange {
     #[must_use]
     pub fn with_spare(self, spare: Room) -> Self {
         Self { spare, ..self }
+    }
+
+    /// The groups that are opened through the result take records from their leaders only while there is `headroom`.
+    #[must_use]
+    pub fn with_headroom(self, headroom: Room) -> Self {
+        Self {
+            headroom: Some(headroom),
+            ..self
+        }
     }
 
     /// A disk's ping says that it is neither full nor slow.
@@ -117,6 +130,7 @@ impl Exchange {
             hears: self.hears.clone(),
             room: spec.client_data.then(|| self.room.clone()),
             spare: self.spare.clone(),
+            headroom: self.headroom.clone(),
             gate: Gate::default(),
             inbox,
         };
@@ -187,6 +201,7 @@ struct GroupEndpoint<A: Apply> {
     /// records go on.
     room: Option<Room>,
     spare: Room,
+    headroom: Option<Room>,
     gate: Gate,
     inbox: Inbox,
 }
@@ -224,10 +239,17 @@ impl<A: Apply> GroupEndpoint<A> {
         self.room.as_ref().is_none_or(|room| room())
     }
 
+    fn has_headroom(&self) -> bool {
+        self.headroom.as_ref().is_none_or(|headroom| headroom())
+    }
+
     /// Why the disk takes no records now, if it does not. Their leader sends them again.
     fn obstacle(&self) -> Option<&'static str> {
         if !self.has_room() {
             return Some(NO_ROOM);
+        }
+        if !self.has_headroom() {
+            return Some(NO_HEADROOM);
         }
         let is_swamped = self.room.is_some() && self.candidacy.log.is_swamped();
         is_swamped.then_some(TOO_FAST)
@@ -236,7 +258,7 @@ impl<A: Apply> GroupEndpoint<A> {
     /// Leaves of an append what the disk takes all the same. Returns the last entry that is left, if there is one.
     fn cut(&self, request: &mut rpc::AppendRequest, why: &str) -> Option<rpc::LogId> {
         let is_new = |entry: &rpc::Entry| needs_room(entry) && !self.holds(id_of(entry));
-        let spare = || why == NO_ROOM && (self.spare)();
+        let spare = || why != TOO_FAST && (self.spare)();
         self.gate.cut(request, is_new, spare)
     }
 
@@ -294,6 +316,9 @@ impl<A: Apply> Member for GroupEndpoint<A> {
             Kind::EntryPiece(piece) if piece.entry.is_some_and(|id| self.holds(id)) => {}
             Kind::Piece(_) | Kind::EntryPiece(_) if !self.has_room() => {
                 return Box::pin(std::future::ready(Kind::Refused(NO_ROOM.into())));
+            }
+            Kind::Piece(_) | Kind::EntryPiece(_) if !self.has_headroom() => {
+                return Box::pin(std::future::ready(Kind::Refused(NO_HEADROOM.into())));
             }
             Kind::Vote(request) => {
                 if let Some(why) = self.refusal(request) {

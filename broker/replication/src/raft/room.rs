@@ -22,6 +22,9 @@ pub(super) const DATA: u32 = 0;
 /// The answer of a disk without room. Leaders recognise it.
 pub(super) const NO_ROOM: &str = "the disk has no room for more records";
 
+/// The answer of a disk that keeps its remaining space for other groups. Leaders do not take it for a full disk.
+pub(super) const NO_HEADROOM: &str = "the remaining disk space is kept for other partitions";
+
 /// The answer of a disk that writes records so much slower than they come that memory fills up.
 pub(super) const TOO_FAST: &str = "the disk does not keep up";
 

@@ -26,6 +26,8 @@ pub struct Wires {
     pub silent: RwLock<BTreeSet<DiskId>>,
     /// Their disks have no room for records.
     pub full: RwLock<BTreeSet<DiskId>>,
+    /// Their disks keep their remaining space for other groups.
+    pub without_headroom: RwLock<BTreeSet<DiskId>>,
     /// Full disks can spare some.
     pub spare: AtomicBool,
     /// How many more times the answer is no when somebody asks whether a disk has heard the leader.
@@ -100,6 +102,10 @@ pub async fn open_on(disk: Disk, replica: DiskId, wires: &Arc<Wires>) -> Arc<Par
         Arc::new(move || !room.full.read().contains(&replica)),
     )
     .with_spare(Arc::new(move || spare.spare.load(Ordering::Acquire)));
+    let headroom = wires.clone();
+    let exchange = exchange.with_headroom(Arc::new(move || {
+        !headroom.without_headroom.read().contains(&replica)
+    }));
     wires.exchanges.write().insert(replica, exchange.clone());
     let (heard, lately) = (wires.clone(), wires.clone());
     let spec = Spec {
