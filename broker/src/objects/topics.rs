@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 const SEEDS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Enough for the default replication factor.
-const SEEDS_AWAITED_MAX: usize = 3;
+const DATA_BROKERS_AWAITED: usize = 3;
 
 pub const INDEX_TOPIC: &str = "__object_index";
 pub const DATA_TOPIC: &str = crate::partition::OBJECT_DATA_TOPIC;
@@ -58,10 +58,15 @@ pub(super) fn find(host: &dyn Host, spec: &ServiceSpec) -> Option<TopicInfo> {
     host.topic(spec.topic).filter(|topic| topic.internal)
 }
 
+/// Whether waiting for more seeds would not raise the replication factor. Witnesses hold no replicas.
+fn have_enough_joined(seeds: usize, brokers: usize, witnesses: usize) -> bool {
+    brokers >= seeds || brokers >= DATA_BROKERS_AWAITED + witnesses
+}
+
 pub(super) struct TopicCreator {
     host: Arc<dyn Host>,
     cluster: Arc<Cluster>,
-    awaited_brokers: usize,
+    seeds: usize,
     seeds_deadline: Instant,
 }
 
@@ -71,7 +76,7 @@ impl TopicCreator {
         Self {
             host,
             cluster,
-            awaited_brokers: seeds.min(SEEDS_AWAITED_MAX),
+            seeds,
             seeds_deadline: Instant::now() + SEEDS_TIMEOUT,
         }
     }
@@ -83,7 +88,9 @@ impl TopicCreator {
         } else {
             // The replication factor depends on how many brokers have joined.
             let mut view = self.cluster.watch();
-            let joined = view.wait_for(|state| state.brokers.len() >= self.awaited_brokers);
+            let joined = view.wait_for(|state| {
+                have_enough_joined(self.seeds, state.brokers.len(), state.witnesses.len())
+            });
             drop(timeout_at(self.seeds_deadline, joined).await);
             [DATA, INDEX]
         };
@@ -92,5 +99,18 @@ impl TopicCreator {
             topic.map_err(StoreError::Unavailable)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_witness_does_not_stand_in_for_a_third_replica() {
+        assert!(!have_enough_joined(4, 3, 1));
+        assert!(have_enough_joined(5, 4, 1));
+        assert!(have_enough_joined(5, 3, 0));
+        assert!(have_enough_joined(3, 3, 1), "no other seed is to come");
     }
 }
