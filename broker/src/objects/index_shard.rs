@@ -7,7 +7,8 @@ use crate::coordinators::{
     ShardFactory, Write, WriteClass, WriteError,
 };
 use logd_s3::index::messages::{Operation, Request, Response};
-use logd_s3::index::{Change, Context, Index, Usage};
+use logd_s3::index::{Change, Context, ExpiredUpload, Index, Usage};
+use logd_s3::store::UploadId;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -61,23 +62,36 @@ impl StatsRegistry {
     }
 }
 
+/// What the shard needs to know of a write once it is committed.
+pub struct PendingWrite {
+    records: usize,
+    expired_uploads: Vec<ExpiredUpload>,
+}
+
 pub struct IndexShard {
     index: Index,
     context: ContextSource,
     stats: Arc<Mutex<ShardStats>>,
-    /// A token is the write's number of records.
-    writes: Vec<Write<usize>>,
+    writes: Vec<Write<PendingWrite>>,
     /// For each uncommitted write, the responses that wait for it.
     waiting: VecDeque<Vec<(Responder<Response>, Response)>>,
     next_expiry: Instant,
 }
 
 impl IndexShard {
-    fn queue(&mut self, changes: Vec<Change>, class: WriteClass) {
+    fn queue(
+        &mut self,
+        changes: Vec<Change>,
+        class: WriteClass,
+        expired_uploads: Vec<ExpiredUpload>,
+    ) {
         if !changes.is_empty() {
             self.waiting.push_back(Vec::new());
             self.writes.push(Write {
-                token: changes.len(),
+                token: PendingWrite {
+                    records: changes.len(),
+                    expired_uploads,
+                },
                 content: Content::Plain(changes),
                 class,
             });
@@ -89,6 +103,11 @@ impl IndexShard {
         stats.usage = self.index.usage();
         stats.memory_bytes = self.index.memory_bytes();
     }
+}
+
+fn log_expiry(ExpiredUpload { bucket, key, id }: &ExpiredUpload) {
+    let upload_id = UploadId(id[..].try_into().unwrap_or_default());
+    tracing::warn!(bucket, ?key, %upload_id, "aborted a multipart upload that got no part within s3.upload_expiry_ms");
 }
 
 /// Whatever frees space must work on a full disk. So must a pin, whose refusal would roll back
@@ -105,7 +124,7 @@ fn class_of(request: &Request) -> WriteClass {
 
 impl Shard for IndexShard {
     type Message = IndexMessage;
-    type Token = usize;
+    type Token = PendingWrite;
 
     fn replay(&mut self, record: LogRecord) -> Result<(), String> {
         self.index.replay(&record.key, record.value.as_deref())?;
@@ -116,20 +135,21 @@ impl Shard for IndexShard {
     fn handle(&mut self, (request, responder): IndexMessage) {
         let class = class_of(&request);
         let (response, changes) = self.index.handle(request, &(self.context)());
-        self.queue(changes, class);
+        self.queue(changes, class, Vec::new());
         match self.waiting.back_mut() {
             Some(waiting) => waiting.push((responder, response)),
             None => drop(responder.send(response)),
         }
     }
 
-    fn take_writes(&mut self) -> Vec<Write<usize>> {
+    fn take_writes(&mut self) -> Vec<Write<PendingWrite>> {
         std::mem::take(&mut self.writes)
     }
 
-    fn on_written(&mut self, records: usize, outcome: Result<LogPosition, WriteError>) {
+    fn on_written(&mut self, write: PendingWrite, outcome: Result<LogPosition, WriteError>) {
         if outcome.is_ok() {
-            self.index.commit(records);
+            self.index.commit(write.records);
+            write.expired_uploads.iter().for_each(log_expiry);
             self.publish_stats();
             for (responder, response) in self.waiting.pop_front().unwrap_or_default() {
                 drop(responder.send(response));
@@ -150,8 +170,8 @@ impl Shard for IndexShard {
 
     fn on_deadline(&mut self) {
         self.next_expiry = Instant::now() + EXPIRY_INTERVAL;
-        let changes = self.index.expire(&(self.context)());
-        self.queue(changes, WriteClass::Essential);
+        let (uploads, changes) = self.index.expire(&(self.context)());
+        self.queue(changes, WriteClass::Essential, uploads);
     }
 }
 

@@ -77,12 +77,12 @@ impl ClusterObjectStore {
         let has_space = parts.has_space;
         let context = move || {
             let s3 = &settings.now().config.s3;
-            let upload_expiry_ms = s3.upload_expiry.as_millis() as i64;
+            let upload_expiry_ms = s3.upload_expiry.map(|expiry| expiry.as_millis() as i64);
             Context {
                 now_ms: clock(),
                 has_space: has_space(),
                 grace_ms: (s3.garbage_delay.as_millis() as i64).clamp(5_000, 60_000),
-                write_lease_ms: upload_expiry_ms.clamp(10_000, 60_000),
+                write_lease_ms: upload_expiry_ms.unwrap_or(i64::MAX).clamp(10_000, 60_000),
                 upload_expiry_ms,
             }
         };

@@ -15,6 +15,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use multipart::ExpiredUpload;
 pub use records::{CHUNK_BYTES, ChunkAddress, DataRecord, Extent, Position};
 pub use references::GarbageSet;
 pub use table::Usage;
@@ -49,7 +50,8 @@ pub struct Context {
     pub grace_ms: i64,
     /// How long a write in progress survives without a request.
     pub write_lease_ms: i64,
-    pub upload_expiry_ms: i64,
+    /// How long a multipart upload survives without a new part; `None` for ever.
+    pub upload_expiry_ms: Option<i64>,
 }
 
 #[derive(Debug, Default)]
@@ -59,11 +61,14 @@ pub struct Index {
     changes: Vec<Change>,
     /// The previous values of all uncommitted changes, oldest first.
     undo: VecDeque<(Bytes, Option<Stored>)>,
-    /// When each write in progress was last renewed. Like the next field it is not stored, so a
+    /// When each write in progress was last renewed. Like the next fields it is not stored, so a
     /// new leader gives writers the full time.
     renewals: HashMap<Vec<u8>, i64>,
     /// For each data partition, its next horizon and when that was proposed.
     next_horizons: HashMap<i32, (Position, i64)>,
+    /// For uploads that are older than their expiry, when they last got a part. It saves reading
+    /// all their parts every time, and may be out of date.
+    last_parts: HashMap<Stored, i64>,
 }
 
 impl Index {
@@ -87,8 +92,9 @@ impl Index {
         (response, std::mem::take(&mut self.changes))
     }
 
-    /// Removes expired writes, uploads and receipts. Returns the records to append atomically.
-    pub fn expire(&mut self, context: &Context) -> Vec<Change> {
+    /// Removes expired writes, uploads and receipts. Returns the uploads, and the records to append
+    /// atomically.
+    pub fn expire(&mut self, context: &Context) -> (Vec<ExpiredUpload>, Vec<Change>) {
         let now = context.now_ms;
         let mut previous = std::mem::take(&mut self.renewals);
         for key in self.table.keys(&[Kind::Write as u8]) {
@@ -99,19 +105,17 @@ impl Index {
                 self.renewals.insert(key, renewed);
             }
         }
-        while self.changes.len() < CLEANUP_RECORDS_MAX
-            && let Some((created, key)) = self.table.uploads.first()
-            && now - created > context.upload_expiry_ms
-        {
-            self.remove_upload(key.to_vec());
-        }
+        let uploads = match context.upload_expiry_ms {
+            Some(expiry_ms) => self.expire_uploads(now, expiry_ms),
+            None => Vec::new(),
+        };
         while self.changes.len() < 5 * CLEANUP_RECORDS_MAX
             && let Some((time, key)) = self.table.receipts.first()
             && now - time > RECEIPT_RETENTION_MS
         {
             self.remove(key.to_vec());
         }
-        std::mem::take(&mut self.changes)
+        (uploads, std::mem::take(&mut self.changes))
     }
 
     /// The oldest `records` uncommitted changes are committed.
@@ -126,6 +130,7 @@ impl Index {
         }
         self.renewals.clear();
         self.next_horizons.clear();
+        self.last_parts.clear();
     }
 
     /// Of all buckets together.

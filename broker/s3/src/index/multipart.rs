@@ -3,12 +3,20 @@
 use super::messages::{Complete, Entry, PartListing, Response};
 use super::records::{DataRecord, Extent, Kind, parse_upload_name};
 use super::table::decoded;
-use super::{Context, Index, Target};
+use super::{CLEANUP_RECORDS_MAX, Context, Index, Target};
 use crate::store::{PART_SIZE_MIN, StoreError, StoreResult};
 use bytes::Bytes;
 
 /// One record lists all chunks of an object, and must fit in a message between brokers.
 const OBJECT_SIZE_MAX: u64 = 256 << 30;
+
+/// An upload that was aborted because it got no parts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExpiredUpload {
+    pub bucket: String,
+    pub key: String,
+    pub id: Bytes,
+}
 
 impl Index {
     pub(super) fn upload(&self, target: &Target, id: &[u8]) -> StoreResult<DataRecord> {
@@ -126,6 +134,49 @@ impl Index {
         self.upload(target, upload)?;
         self.remove_upload(target.upload_key(upload));
         Ok(self.issue_receipt(&target.id, context.now_ms, Vec::new()))
+    }
+
+    /// Aborts the uploads that have had no new part for `expiry_ms`.
+    pub(super) fn expire_uploads(&mut self, now: i64, expiry_ms: i64) -> Vec<ExpiredUpload> {
+        let is_overdue = |time_ms: i64| now - time_ms > expiry_ms;
+        let mut known = std::mem::take(&mut self.last_parts);
+        let (mut expired, mut records) = (Vec::new(), 0);
+        for (created, record_key) in &self.table.uploads {
+            if !is_overdue(*created) || records >= CLEANUP_RECORDS_MAX {
+                break;
+            }
+            let Some((_, bucket, name)) = Kind::parse(record_key) else {
+                continue;
+            };
+            let Some((key, id)) = parse_upload_name(name) else {
+                continue;
+            };
+            let (mut last_part, mut parts) = (known.remove(record_key).unwrap_or(*created), 0);
+            if is_overdue(last_part) {
+                for (_, part) in self.table.scan(&Kind::Part.key(bucket, id), &[]) {
+                    last_part = last_part.max(decoded::<Entry>(part).time_ms);
+                    parts += 1;
+                }
+            }
+            if is_overdue(last_part) && !self.has_write_since(bucket, last_part + expiry_ms) {
+                records += 1 + parts;
+                let (bucket, id) = (bucket.to_owned(), Bytes::copy_from_slice(id));
+                expired.push((record_key.to_vec(), ExpiredUpload { bucket, key, id }));
+            } else {
+                self.last_parts.insert(record_key.clone(), last_part);
+            }
+        }
+        let (keys, uploads): (Vec<_>, _) = expired.into_iter().unzip();
+        keys.into_iter().for_each(|key| self.remove_upload(key));
+        uploads
+    }
+
+    /// Whether a write to the bucket has been in progress since `time_ms`. Its record does not say
+    /// which upload it belongs to, so it may be a slow part of any.
+    fn has_write_since(&self, bucket: &str, time_ms: i64) -> bool {
+        let prefix = Kind::Write.key(bucket, &[]);
+        let mut writes = self.table.scan(&prefix, &[]);
+        writes.any(|(_, write)| decoded::<Entry>(write).time_ms <= time_ms)
     }
 
     /// Removes the upload with this record key, and its parts.

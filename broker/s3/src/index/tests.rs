@@ -26,7 +26,7 @@ impl Harness {
                 has_space: true,
                 grace_ms: 10,
                 write_lease_ms: 20,
-                upload_expiry_ms: 1_000,
+                upload_expiry_ms: Some(1_000),
             },
             log: Vec::new(),
             uncommitted: Vec::new(),
@@ -67,9 +67,12 @@ impl Harness {
         self.log.append(&mut self.uncommitted);
     }
 
-    fn wait(&mut self, millis: i64) {
+    /// Returns the keys of the uploads that expire.
+    fn wait(&mut self, millis: i64) -> Vec<String> {
         self.context.now_ms += millis;
-        self.uncommitted.extend(self.index.expire(&self.context));
+        let (uploads, changes) = self.index.expire(&self.context);
+        self.uncommitted.extend(changes);
+        uploads.into_iter().map(|upload| upload.key).collect()
     }
 
     /// Stores the chunks of a write. The gaps between them spread them over several bitmaps.
@@ -249,7 +252,7 @@ fn whole_listing(
 
 fn run(steps: Vec<Step>) {
     let mut h = Harness::new(None);
-    h.context.upload_expiry_ms = i64::MAX;
+    h.context.upload_expiry_ms = None;
     let (mut model, mut durable) = (Model::default(), Model::default());
     let (mut stored, mut collected) = (Vec::new(), Vec::new());
     for step in steps {
@@ -322,7 +325,7 @@ fn run(steps: Vec<Step>) {
                     expected
                 );
             }
-            Step::Wait(millis) => h.wait(millis),
+            Step::Wait(millis) => drop(h.wait(millis)),
             Step::Collect | Step::Commit => {
                 // The collector gets its answer only once everything before it is committed.
                 collected.extend(matches!(step, Step::Collect).then(|| h.garbage()));
@@ -356,7 +359,7 @@ fn run(steps: Vec<Step>) {
     }
 
     // In the end, exactly the chunks of the objects remain.
-    h.context.upload_expiry_ms = 0;
+    h.context.upload_expiry_ms = Some(0);
     h.wait(1);
     h.wait(RECEIPT_RETENTION_MS + 1);
     let garbage = h.settled_garbage();
@@ -450,6 +453,43 @@ fn the_size_limit_counts_parts_and_writes_in_progress() {
     h.call("j", one).unwrap();
     let expired = h.call_as(&upload, "k", complete(&[(1, 5)]));
     assert_eq!(expired, Err(StoreError::NoSuchUpload));
+}
+
+#[test]
+fn an_upload_expires_only_after_its_last_part() {
+    let mut h = Harness::new(None);
+    let (active, idle, write) = (h.id(), h.id(), h.id());
+    for (id, key) in [(&active, "active"), (&idle, "idle")] {
+        h.call_as(id, key, Operation::CreateUpload(Bytes::new()))
+            .unwrap();
+    }
+    let mut expired = Vec::new();
+    for number in 1..=4 {
+        h.part("active", &active, number, 1).unwrap();
+        expired.extend(h.wait(600));
+    }
+    assert_eq!(expired, ["idle"]);
+
+    // A new leader knows as much, and a part that is on its way counts too.
+    let slow = Put {
+        upload_id: active.clone(),
+        part_number: 5,
+        ..h.store(2 * MIB)
+    };
+    h.call_as(&write, "active", Operation::Begin(slow.clone()))
+        .unwrap();
+    h.commit();
+    h.index = h.replayed(h.log.len());
+    assert!(h.wait(5_000).is_empty());
+    h.call_as(&write, "active", Operation::Commit(slow))
+        .unwrap();
+    assert!(h.wait(1_000).is_empty());
+
+    h.context.upload_expiry_ms = None;
+    assert!(h.wait(1 << 40).is_empty());
+    h.context.upload_expiry_ms = Some(1_000);
+    assert_eq!(h.wait(0), ["active"]);
+    assert_eq!(h.index.usage().upload_bytes, 0);
 }
 
 #[test]

@@ -324,7 +324,7 @@ fn zookeeper(raw: &Raw) -> Vec<Row> {
 fn s3(raw: &Raw) -> Vec<Row> {
     vec![
         from_to("s3.garbage_delay_ms", raw.s3.garbage_delay_ms, 0, YEAR_MS),
-        from_to("s3.upload_expiry_ms", raw.s3.upload_expiry_ms, 1, YEAR_MS),
+        from_to("s3.upload_expiry_ms", raw.s3.upload_expiry_ms, 0, YEAR_MS),
     ]
 }
 

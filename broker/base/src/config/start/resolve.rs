@@ -127,7 +127,7 @@ pub struct S3Config {
     /// Always set if there is a listener.
     pub key_file: Option<PathBuf>,
     pub garbage_delay: Duration,
-    pub upload_expiry: Duration,
+    pub upload_expiry: Option<Duration>,
 }
 
 #[derive(Debug, Clone)]
@@ -462,7 +462,8 @@ fn s3(raw: &Raw, addr: Option<SocketAddr>) -> Result<S3Config, ConfigError> {
         listener,
         key_file: key_file.map(PathBuf::from),
         garbage_delay: Duration::from_millis(raw.s3.garbage_delay_ms),
-        upload_expiry: Duration::from_millis(raw.s3.upload_expiry_ms),
+        upload_expiry: Some(Duration::from_millis(raw.s3.upload_expiry_ms))
+            .filter(|time| !time.is_zero()),
     })
 }
 

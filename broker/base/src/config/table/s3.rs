@@ -32,5 +32,5 @@ pub(super) const UPLOAD_EXPIRY: Row = row(
     "logd.s3.upload_expiry_ms",
     Kind::Long,
     Applies::AtRestart,
-    "An upload that is not completed within this time is aborted.",
+    "A multipart upload that gets no part for this long is aborted; 0: never.",
 );

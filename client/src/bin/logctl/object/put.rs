@@ -187,7 +187,7 @@ pub async fn run(
             _ = signals.next() => false,
         };
         if !aborted {
-            let text = "the multipart upload was not aborted; its parts use space until it expires (s3.upload_expiry_ms)";
+            let text = "the multipart upload was not aborted; its parts use space until an S3 client aborts it, or s3.upload_expiry_ms does";
             context.out.warn(text);
         }
     }
