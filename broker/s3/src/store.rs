@@ -57,7 +57,7 @@ pub enum StoreError {
     #[error("part {0} is smaller than 5 MiB, and is not the last part")]
     PartTooSmall(u32),
     #[error(
-        "the bucket would exceed its size limit of {0} bytes; delete objects or raise the limit"
+        "the bucket's data, or its keys and metadata, would exceed its size limit of {0} bytes; delete objects, abort uploads or raise the limit"
     )]
     BucketFull(u64),
     #[error("a broker's disk is full; delete objects or add space")]
@@ -99,7 +99,7 @@ pub struct BucketInfo {
     pub name: String,
     /// Milliseconds since the Unix epoch, like every time in this module.
     pub created_ms: i64,
-    /// Limits `bytes + upload_bytes`.
+    /// Limits `bytes + upload_bytes`, and separately the memory of the bucket's index records.
     pub size_limit: Option<u64>,
     pub objects: u64,
     pub bytes: u64,

@@ -2,17 +2,38 @@
 
 use super::messages::{BucketStatus, Response, SizeLimit};
 use super::records::{BucketRecord, Kind};
-use super::table::decoded;
+use super::table::{decoded, record_bytes};
 use super::{CLEANUP_RECORDS_MAX, Context, Index, Target};
 use crate::store::{StoreError, StoreResult};
 
 /// In one index partition. Listing the buckets returns all of them at once.
 const BUCKETS_MAX: usize = 2_500;
 
+/// What a bucket may add to the index however low its size limit is.
+const INDEX_BYTES_MIN: u64 = 64 << 10;
+
 impl Index {
     pub(super) fn bucket(&self, target: &Target) -> StoreResult<BucketRecord> {
         let record = self.table.get(&bucket_key(target));
         record.ok_or(StoreError::NoSuchBucket)
+    }
+
+    /// Refuses a record with the target's key and this metadata, if the bucket's records would exceed
+    /// its size limit. They are counted apart from its data, which may fill the whole limit.
+    pub(super) fn check_index_limit(
+        &self,
+        target: &Target,
+        bucket: &BucketRecord,
+        metadata: &[u8],
+    ) -> StoreResult<()> {
+        let added = record_bytes(target.bucket.len() + target.key.len(), metadata.len());
+        let needed = self.table.usage(&target.bucket).index_bytes + added;
+        match bucket.size_limit {
+            Some(limit) if needed > limit.max(INDEX_BYTES_MIN) => {
+                Err(StoreError::BucketFull(limit))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn create_bucket(

@@ -31,10 +31,11 @@ impl Index {
         metadata: Bytes,
         context: &Context,
     ) -> StoreResult<Response> {
-        self.bucket(target)?;
+        let bucket = self.bucket(target)?;
         let key = target.upload_key(&target.id);
         if !self.table.contains(&key) {
             self.check_space(context)?;
+            self.check_index_limit(target, &bucket, &metadata)?;
             let record = DataRecord {
                 time_ms: context.now_ms,
                 metadata,

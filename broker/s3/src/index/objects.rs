@@ -27,10 +27,11 @@ impl Index {
         self.check_space(context)?;
         let usage = self.table.usage(&target.bucket);
         let needed = usage.bytes + usage.upload_bytes + put.size;
-        let is_reserved = || self.table.contains(&target.write_key());
         match bucket.size_limit {
-            Some(limit) if needed > limit && !is_reserved() => Err(StoreError::BucketFull(limit)),
-            _ => Ok(()),
+            None => Ok(()),
+            Some(_) if self.table.contains(&target.write_key()) => Ok(()),
+            Some(limit) if needed > limit => Err(StoreError::BucketFull(limit)),
+            Some(_) => self.check_index_limit(target, &bucket, &put.metadata),
         }
     }
 

@@ -20,6 +20,8 @@ pub struct Usage {
     pub bytes: u64,
     /// Of parts and of writes in progress.
     pub upload_bytes: u64,
+    /// The memory that the records of objects, uploads, parts and writes take.
+    pub index_bytes: u64,
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -37,6 +39,11 @@ pub(super) struct Table {
 /// Decodes a value of the table, which was validated when it was replayed.
 pub(super) fn decoded<M: Message + Default>(value: &[u8]) -> M {
     M::decode(value).unwrap_or_default()
+}
+
+/// An estimate of the memory that a record takes.
+pub(super) fn record_bytes(key_bytes: usize, value_bytes: usize) -> u64 {
+    (key_bytes + value_bytes + RECORD_OVERHEAD_BYTES) as u64
 }
 
 pub(super) fn validate(key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
@@ -108,22 +115,23 @@ impl Table {
             true => expiring.insert((time_ms, key.into())),
             false => expiring.remove(&(time_ms, key.into())),
         };
-        let memory = key.len() + value.len() + RECORD_OVERHEAD_BYTES;
-        adjust(&mut self.memory_bytes, memory as u64);
+        let memory = record_bytes(key.len(), value.len());
+        adjust(&mut self.memory_bytes, memory);
         match Kind::parse(key) {
             Some((Kind::Receipt, ..)) => {
                 schedule(&mut self.receipts, decoded::<Receipt>(value).time_ms);
             }
-            Some((Kind::Upload, ..)) => {
-                schedule(&mut self.uploads, decoded::<DataRecord>(value).time_ms);
-            }
-            Some((kind @ (Kind::Object | Kind::Part | Kind::Write), bucket, _)) => {
+            Some((kind @ (Kind::Object | Kind::Part | Kind::Upload | Kind::Write), bucket, _)) => {
                 let record: DataRecord = decoded(value);
+                if kind == Kind::Upload {
+                    schedule(&mut self.uploads, record.time_ms);
+                }
                 for chunk in record.chunks() {
                     self.references.set(*chunk, is_added);
                 }
                 let of_bucket = self.usage.entry(bucket.to_owned()).or_default();
                 for usage in [&mut *of_bucket, &mut self.total] {
+                    adjust(&mut usage.index_bytes, memory);
                     if kind == Kind::Object {
                         adjust(&mut usage.objects, 1);
                         adjust(&mut usage.bytes, record.size);

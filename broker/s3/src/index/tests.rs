@@ -456,6 +456,29 @@ fn the_size_limit_counts_parts_and_writes_in_progress() {
 }
 
 #[test]
+fn the_size_limit_bounds_what_a_bucket_adds_to_the_index() {
+    let metadata = Bytes::from(vec![b'm'; 8_000]);
+    let empty_object = Operation::Commit(Put {
+        metadata: metadata.clone(),
+        ..Put::default()
+    });
+    for operation in [empty_object, Operation::CreateUpload(metadata)] {
+        let mut h = Harness::new(Some(MIB));
+        let key = |number: u32| format!("{number:01000}");
+        let refusal = (0..1_000).find_map(|n| h.call(&key(n), operation.clone()).err());
+        assert_eq!(refusal, Some(StoreError::BucketFull(MIB)));
+        let used = h.index.usage().index_bytes;
+        assert!((MIB - 10_000..MIB + 100).contains(&used), "{used}");
+
+        h.call("", delete(&key(0))).unwrap();
+        h.wait(1_001);
+        let data = h.store(MIB);
+        h.call("data may still fill the limit", Operation::Commit(data))
+            .unwrap();
+    }
+}
+
+#[test]
 fn an_upload_expires_only_after_its_last_part() {
     let mut h = Harness::new(None);
     let (active, idle, write) = (h.id(), h.id(), h.id());
