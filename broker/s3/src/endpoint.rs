@@ -6,6 +6,7 @@ use crate::context::RequestContext;
 use crate::errors::unsupported;
 use crate::handlers::Handlers;
 use crate::head::RequestHead;
+use crate::hosts::{HostGuard, HostNames};
 use crate::integrity::ExpectedDigests;
 use crate::operations::Operation;
 use crate::store::ObjectStore;
@@ -23,6 +24,11 @@ use tokio::runtime::Handle;
 
 /// Enough for 10,000 parts with checksums, or 1,000 keys of the greatest length with some markup in them.
 const XML_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Clone, Debug, Default)]
+pub struct EndpointSettings {
+    pub hosts: HostNames,
+}
 
 /// Answers S3 requests.
 pub struct Endpoint {
@@ -46,10 +52,23 @@ struct Arrival {
 
 impl Endpoint {
     /// `hashing` runs the hashing of uploads, which takes a core for every few hundred MB/s. It needs timers.
-    pub fn new(store: Arc<dyn ObjectStore>, secrets: Arc<dyn Secrets>, hashing: Handle) -> Self {
+    pub fn new(
+        store: Arc<dyn ObjectStore>,
+        secrets: Arc<dyn Secrets>,
+        hashing: Handle,
+        settings: EndpointSettings,
+    ) -> Self {
         let mut builder = S3ServiceBuilder::new(Handlers);
         builder.set_auth(SecretLookup(secrets));
-        builder.set_access(Authorization { store, hashing });
+        if !settings.hosts.domains.is_empty() {
+            builder.set_host(settings.hosts.clone());
+        }
+        let hosts = HostGuard::new(settings.hosts, store.clone());
+        builder.set_access(Authorization {
+            store,
+            hashing,
+            hosts,
+        });
         Self {
             service: builder.build(),
         }
@@ -173,6 +192,7 @@ impl S3Auth for SecretLookup {
 struct Authorization {
     store: Arc<dyn ObjectStore>,
     hashing: Handle,
+    hosts: HostGuard,
 }
 
 #[async_trait]
@@ -199,6 +219,9 @@ impl S3Access for Authorization {
             let bucket = request.s3_path().get_bucket_name();
             context.authorize(permission, bucket.ok_or_else(|| s3_error!(InvalidURI))?)?;
         }
+        self.hosts
+            .check(context.head.header("host").unwrap_or_default())
+            .await?;
         context.head.check_supported(operation)?;
         // s3s would pass on the framing as data.
         if context.body.has_signed_chunks() && !context.is_signed {

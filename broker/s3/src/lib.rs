@@ -16,10 +16,12 @@ mod endpoint;
 mod errors;
 mod handlers;
 mod head;
+mod hosts;
 mod integrity;
 mod metadata;
 mod operations;
 mod transfer;
 
-pub use endpoint::{Answer, Endpoint};
+pub use endpoint::{Answer, Endpoint, EndpointSettings};
+pub use hosts::HostNames;
 pub use s3s::path::check_bucket_name as is_bucket_name;

@@ -11,6 +11,7 @@ use crate::s3::{QuotaCharger, S3Site, SecurityParts};
 use crate::server::Limits;
 use crate::tls::Certificates;
 use logd_s3::store::ObjectStore;
+use logd_s3::{EndpointSettings, HostNames};
 use std::sync::Arc;
 
 /// Quotas know every S3 client by this id, since the protocol has none.
@@ -20,6 +21,7 @@ const CLIENT_ID: &str = "s3";
 pub(super) struct S3Port {
     listener: Option<HttpListener>,
     master_secret: Option<MasterSecret>,
+    settings: EndpointSettings,
 }
 
 /// `kafka` has the host that clients are told if the endpoint is bound to all addresses and has no certificate.
@@ -37,6 +39,7 @@ pub(super) async fn bind(
     let mut port = S3Port {
         listener: None,
         master_secret: master_secret.transpose()?,
+        settings: EndpointSettings::default(),
     };
     let Some(wanted) = &config.s3.listener else {
         return Ok((port, None));
@@ -54,6 +57,16 @@ pub(super) async fn bind(
         .and_then(|certificates| kafka_ports::host(&certificates.now(), address.ip()))
         .or(of_kafka.map(|listener| listener.advertised.0.clone()))
         .unwrap_or_else(|| address.ip().to_string());
+    let mut aliases =
+        certificates.map_or(Vec::new(), |certificates| certificates.now().names.clone());
+    aliases.extend(kafka.iter().map(|listener| listener.advertised.0.clone()));
+    aliases
+        .iter_mut()
+        .for_each(|name| name.make_ascii_lowercase());
+    let domains = config.s3.domains.clone();
+    port.settings = EndpointSettings {
+        hosts: HostNames { domains, aliases },
+    };
     let bound = BoundListener {
         name: wanted.name.clone(),
         address,
@@ -90,7 +103,7 @@ impl S3Port {
             limits: limits.clone(),
             charge_quota: quota_charger(member),
         };
-        let site = S3Site::new(store, security, certificates.cloned());
+        let site = S3Site::new(store, security, certificates.cloned(), self.settings);
         let site = site.map_err(StartError::S3Threads)?;
         Ok(Some(listener.serve(Arc::new(site))))
     }

@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use axum::response::Response;
 use logd_s3::store::ObjectStore;
-use logd_s3::{Answer, Endpoint};
+use logd_s3::{Answer, Endpoint, EndpointSettings};
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,6 +37,7 @@ impl S3Site {
         store: Arc<dyn ObjectStore>,
         security: SecurityParts,
         certificates: Option<Certificates>,
+        settings: EndpointSettings,
     ) -> io::Result<Self> {
         let security = Arc::new(S3Security::new(security));
         if let Err(error) = security.check_master_secret() {
@@ -44,7 +45,7 @@ impl S3Site {
         }
         let (threads, hashing) = HashingThreads::start()?;
         Ok(Self {
-            endpoint: Endpoint::new(store, security.clone(), hashing),
+            endpoint: Endpoint::new(store, security.clone(), hashing, settings),
             security,
             certificates,
             _hashing: threads,

@@ -459,6 +459,7 @@ pub const TABLE: &[Row] = &[
     ),
     s3::LISTEN,
     s3::KEY_FILE,
+    s3::DOMAINS,
     s3::GARBAGE_DELAY,
     s3::UPLOAD_EXPIRY,
     resources::FILE,

@@ -1,4 +1,4 @@
-//! The S3 operations. Each handler is called after its request has been authorized for the bucket in its path.
+//! The S3 operations. Each handler is called after its request has been authorized for its bucket.
 
 mod buckets;
 mod copy;

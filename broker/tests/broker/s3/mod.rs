@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod client;
+mod conventions;
 mod lifecycle;
 mod multipart;
 mod objects;

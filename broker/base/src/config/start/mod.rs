@@ -16,6 +16,7 @@ mod ranges;
 mod raw;
 mod resolve;
 mod resources;
+mod s3;
 mod sasl;
 mod security;
 mod services;

@@ -472,6 +472,7 @@ pub struct S3 {
     /// Empty: there is no listener.
     pub listen: String,
     pub key_file: String,
+    pub domains: Vec<String>,
     pub garbage_delay_ms: u64,
     /// 0: never.
     pub upload_expiry_ms: u64,
@@ -482,6 +483,7 @@ impl Default for S3 {
         Self {
             listen: String::new(),
             key_file: String::new(),
+            domains: Vec::new(),
             garbage_delay_ms: 900_000,
             upload_expiry_ms: 0,
         }

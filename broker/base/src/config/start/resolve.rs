@@ -126,6 +126,8 @@ pub struct S3Config {
     pub listener: Option<ListenerConfig>,
     /// Always set if there is a listener.
     pub key_file: Option<PathBuf>,
+    /// In lower case.
+    pub domains: Vec<String>,
     pub garbage_delay: Duration,
     pub upload_expiry: Option<Duration>,
 }
@@ -461,6 +463,7 @@ fn s3(raw: &Raw, addr: Option<SocketAddr>) -> Result<S3Config, ConfigError> {
     Ok(S3Config {
         listener,
         key_file: key_file.map(PathBuf::from),
+        domains: super::s3::domains(&raw.s3.domains)?,
         garbage_delay: Duration::from_millis(raw.s3.garbage_delay_ms),
         upload_expiry: Some(Duration::from_millis(raw.s3.upload_expiry_ms))
             .filter(|time| !time.is_zero()),

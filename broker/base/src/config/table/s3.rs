@@ -19,6 +19,14 @@ pub(super) const KEY_FILE: Row = row(
     "File with the secret from which S3 access keys are derived; the same on all brokers.",
 );
 
+pub(super) const DOMAINS: Row = row(
+    "s3.domains",
+    "logd.s3.domains",
+    Kind::List,
+    Applies::AtRestart,
+    "Host names of the S3 endpoint. Clients may put a bucket before them: BUCKET.DOMAIN.",
+);
+
 pub(super) const GARBAGE_DELAY: Row = row(
     "s3.garbage_delay_ms",
     "logd.s3.garbage_delay_ms",
