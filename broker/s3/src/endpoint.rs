@@ -1,21 +1,21 @@
-//! The path of a request: checks on its head, signature and routing by s3s, authorization, then a handler.
+//! The path of a request: checks on its head, its signature, routing by s3s, authorization, then a handler.
 
 use crate::access::{Connection, Secrets};
 use crate::body::RequestBody;
 use crate::context::RequestContext;
 use crate::errors::unsupported;
 use crate::handlers::Handlers;
-use crate::head::RequestHead;
+use crate::head::{RequestHead, strip_for_operation};
 use crate::hosts::{HostGuard, HostNames};
 use crate::integrity::ExpectedDigests;
 use crate::operations::Operation;
+use crate::signature::{SecretLookup, SignatureVerifier};
 use crate::store::ObjectStore;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_RANGE, EXPECT};
 use http::{HeaderValue, Request, Response, StatusCode};
 use s3s::access::{S3Access, S3AccessContext};
-use s3s::auth::{S3Auth, SecretKey};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, S3Error, S3Result, s3_error};
 use std::io;
@@ -32,6 +32,7 @@ pub struct EndpointSettings {
 
 /// Answers S3 requests.
 pub struct Endpoint {
+    signatures: SignatureVerifier,
     service: S3Service,
 }
 
@@ -47,6 +48,8 @@ struct Arrival {
     head: Arc<RequestHead>,
     body: RequestBody,
     connection: Arc<dyn Connection>,
+    /// Of a signature that has been verified.
+    access_key_id: Option<String>,
     operation: OnceLock<&'static str>,
 }
 
@@ -59,6 +62,8 @@ impl Endpoint {
         settings: EndpointSettings,
     ) -> Self {
         let mut builder = S3ServiceBuilder::new(Handlers);
+        let signatures = SignatureVerifier::new(SecretLookup(secrets.clone()), &settings.hosts);
+        // Without it, s3s would skip the authorization.
         builder.set_auth(SecretLookup(secrets));
         if !settings.hosts.domains.is_empty() {
             builder.set_host(settings.hosts.clone());
@@ -70,6 +75,7 @@ impl Endpoint {
             hosts,
         });
         Self {
+            signatures,
             service: builder.build(),
         }
     }
@@ -87,14 +93,32 @@ impl Endpoint {
         // botocore misreads the next response on a connection on which it waited in vain for `100 Continue`.
         let continue_skipped = parts.headers.contains_key(EXPECT) && body.is_end_stream();
         let body = RequestBody::new(body, &head);
+        let verified = match self.signatures.verify(parts.clone(), &head, &body).await {
+            Ok(Ok(verified)) => verified,
+            Ok(Err(mut response)) => {
+                complete(&mut response);
+                if continue_skipped || !body.is_consumed() {
+                    close_after(&mut response);
+                }
+                return Answer {
+                    response,
+                    operation: None,
+                };
+            }
+            Err(error) => return Answer::refusal(error),
+        };
+        if let Err(error) = strip_for_operation(&mut parts) {
+            return Answer::refusal(error);
+        }
         let arrival = Arc::new(Arrival {
             head,
-            body: body.clone(),
+            body,
             connection,
+            access_key_id: verified.access_key_id,
             operation: OnceLock::new(),
         });
         parts.extensions.insert(arrival.clone());
-        let request = Request::from_parts(parts, Body::http_body(body));
+        let request = Request::from_parts(parts, verified.body);
         let Ok(mut response) = Box::pin(self.service.call(request)).await else {
             return Answer::refusal(s3_error!(InternalError));
         };
@@ -173,22 +197,7 @@ fn escape_control_characters(xml: &[u8]) -> Vec<u8> {
     escaped
 }
 
-struct SecretLookup(Arc<dyn Secrets>);
-
-#[async_trait]
-impl S3Auth for SecretLookup {
-    async fn get_secret_key(&self, id: &str) -> S3Result<SecretKey> {
-        let secret = self.0.secret_of(id).map(SecretKey::from);
-        secret.ok_or_else(|| {
-            s3_error!(
-                InvalidAccessKeyId,
-                "there is no such access key; create one with `logctl user key create`"
-            )
-        })
-    }
-}
-
-/// Runs after s3s has verified the signature and found the operation, and before it reads a body.
+/// Runs after s3s has found the operation, and before it reads a body.
 struct Authorization {
     store: Arc<dyn ObjectStore>,
     hashing: Handle,
@@ -202,7 +211,7 @@ impl S3Access for Authorization {
         let arrival = arrival.ok_or_else(|| s3_error!(InternalError))?;
         let name = request.s3_op().name();
         let operation = Operation::named(name).ok_or_else(|| unsupported(name))?;
-        let key_id = request.credentials().map(|c| c.access_key.as_str());
+        let key_id = arrival.access_key_id.as_deref();
         let requester = arrival.connection.requester(key_id, operation.name);
         let requester = requester
             .ok_or_else(|| s3_error!(AccessDenied, "requests must be signed with an access key"))?;

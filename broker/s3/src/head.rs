@@ -5,8 +5,9 @@
 
 use crate::checksum::Algorithm;
 use crate::errors::unsupported;
+use crate::metadata::CONTENT_HEADERS;
 use crate::operations::Operation;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 use s3s::{S3Result, s3_error};
 
@@ -66,6 +67,18 @@ impl RequestHead {
     pub fn parameter(&self, name: &str) -> Option<&str> {
         let found = self.query.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.as_str())
+    }
+
+    /// The access key that the request claims to be signed with.
+    pub fn access_key_id(&self) -> Option<&str> {
+        let credential = match self.header(AUTHORIZATION.as_str()) {
+            Some(header) => header
+                .strip_prefix("AWS4-HMAC-SHA256 ")?
+                .trim_start()
+                .strip_prefix("Credential=")?,
+            None => self.parameter("X-Amz-Credential")?,
+        };
+        Some(credential.split_once('/')?.0)
     }
 
     fn check_credentials(&self) -> S3Result {
@@ -177,6 +190,27 @@ impl RequestHead {
             None => Ok(()),
         }
     }
+}
+
+/// Removes the signature, and what handlers read from [`RequestHead`] because s3s would refuse values that S3 accepts.
+pub(crate) fn strip_for_operation(request: &mut request::Parts) -> S3Result {
+    for name in [AUTHORIZATION, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE] {
+        request.headers.remove(name);
+    }
+    for (_, name) in CONTENT_HEADERS {
+        request.headers.remove(name);
+    }
+    let is_stripped = |pair: &str| {
+        let mut decoded = form_urlencoded::parse(pair.as_bytes());
+        decoded.any(|(name, _)| name == "X-Amz-Signature" || name == "response-expires")
+    };
+    let pairs = request.uri.query().unwrap_or_default().split('&');
+    if pairs.clone().any(is_stripped) {
+        let kept: Vec<_> = pairs.filter(|pair| !is_stripped(pair)).collect();
+        let uri = format!("{}?{}", request.uri.path(), kept.join("&"));
+        request.uri = uri.parse().map_err(|_| s3_error!(InvalidURI))?;
+    }
+    Ok(())
 }
 
 /// s3s leaves values that are not UTF-8 out of the signature. Such a value could be put before a signed one, and would hide

@@ -20,6 +20,7 @@ mod hosts;
 mod integrity;
 mod metadata;
 mod operations;
+mod signature;
 mod transfer;
 
 pub use endpoint::{Answer, Endpoint, EndpointSettings};

@@ -22,7 +22,7 @@ pub(super) async fn get_object(
     input: GetObjectInput,
 ) -> Reply<GetObjectOutput> {
     let object = context.store.head(&input.bucket, &input.key).await?;
-    let (bytes, headers) = select(&context, &object, input.range, input.part_number)?;
+    let (bytes, headers) = select(&context, &object, input.part_number)?;
     let source = context.store.read(&object, bytes);
     let output = GetObjectOutput {
         body: Some(transfer::download(context, source).await?),
@@ -36,7 +36,7 @@ pub(super) async fn head_object(
     input: HeadObjectInput,
 ) -> Reply<HeadObjectOutput> {
     let object = context.store.head(&input.bucket, &input.key).await?;
-    let (_, headers) = select(&context, &object, input.range, input.part_number)?;
+    let (_, headers) = select(&context, &object, input.part_number)?;
     let output = HeadObjectOutput::default();
     Ok(S3Response::with_headers(output, headers))
 }
@@ -54,7 +54,6 @@ pub(super) async fn get_object_tagging(
 fn select(
     context: &RequestContext,
     object: &ObjectInfo,
-    range: Option<Range>,
     part_number: Option<i32>,
 ) -> S3Result<(ops::Range<u64>, HeaderMap)> {
     let mut headers = metadata::headers(&object.metadata);
@@ -66,6 +65,11 @@ fn select(
         Verdict::Failed => return Err(StoreError::PreconditionFailed.into()),
         Verdict::NotModified => return Err(not_modified(&headers)),
     }
+    // As in S3, several ranges or a malformed one select the whole object.
+    let range = context
+        .head
+        .header("range")
+        .and_then(|text| Range::parse(text).ok());
     let range = range.filter(|_| conditions::range_applies(&context.head, object));
     let (bytes, checksum) = match (range, part_number) {
         (None, None) => (0..object.size, &object.digest.checksum[..]),

@@ -11,8 +11,6 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const SCOPE: [&str; 3] = ["us-east-1", "s3", "aws4_request"];
-
 #[derive(Clone, Debug)]
 pub struct Key {
     pub id: String,
@@ -62,6 +60,7 @@ impl S3 {
             unsigned_headers: Vec::new(),
             body: Vec::new(),
             time: Timestamp::now(),
+            region: "us-east-1",
             presigned: false,
         }
     }
@@ -93,6 +92,7 @@ pub struct Request {
     unsigned_headers: Vec<u8>,
     body: Vec<u8>,
     time: Timestamp,
+    region: &'static str,
     presigned: bool,
 }
 
@@ -115,6 +115,11 @@ impl Request {
 
     pub fn body(mut self, body: impl AsRef<[u8]>) -> Self {
         self.body = body.as_ref().to_vec();
+        self
+    }
+
+    pub fn region(mut self, region: &'static str) -> Self {
+        self.region = region;
         self
     }
 
@@ -161,7 +166,7 @@ impl Request {
     }
 
     fn scope(&self) -> String {
-        format!("{}/{}", &self.date()[..8], SCOPE.join("/"))
+        format!("{}/{}/s3/aws4_request", &self.date()[..8], self.region)
     }
 
     fn signature(&self, algorithm: &str, hashes: &str) -> String {

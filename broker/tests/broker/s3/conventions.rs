@@ -1,5 +1,6 @@
 //! What SDKs, tools and browsers send without being asked to.
 
+use super::client::{Key, sha256_hex};
 use super::{OneBroker, create_bucket};
 
 #[tokio::test]
@@ -22,4 +23,66 @@ async fn a_bucket_in_the_host_name_is_served_or_refused() {
         let path_style = s3.get("/box/k").header("host", host);
         assert_eq!(path_style.ok().await.text(), "original");
     }
+}
+
+#[tokio::test]
+async fn any_region_works_and_its_signature_is_verified() {
+    let broker = OneBroker::start(&[]).await;
+    let (s3, id) = (&broker.s3, broker.s3.key.clone().unwrap().id);
+    let impostor = s3.with_key(Some(Key {
+        id,
+        secret: "wrong".into(),
+    }));
+    for region in ["US", "eu_west.1"] {
+        s3.put("/box/k", region).region(region).ok().await;
+        for request in [
+            impostor.put("/box/k", "x"),
+            impostor.put("/box/k", "x").presigned(60),
+        ] {
+            assert_eq!(
+                request.region(region).outcome().await,
+                "403 SignatureDoesNotMatch"
+            );
+        }
+        let put = || s3.put("/box/k", "x").region(region);
+        assert_eq!(
+            put().signed_ago(3600).outcome().await,
+            "403 RequestTimeTooSkewed"
+        );
+        let altered = put().header("x-amz-content-sha256", &sha256_hex(b"y"));
+        assert_eq!(altered.outcome().await, "400 XAmzContentSHA256Mismatch");
+        let chunked = put().signed_chunks(b"x", |_| {});
+        assert_eq!(chunked.outcome().await, "400 AuthorizationHeaderMalformed");
+        let presigned = s3.get("/box/k").region(region).presigned(60);
+        assert_eq!(presigned.ok().await.text(), region);
+        for list in [s3.get("/"), s3.get("/").presigned(60)] {
+            assert_eq!(list.region(region).ok().await.one("ID"), "ann");
+        }
+    }
+}
+
+#[tokio::test]
+async fn headers_that_http_tolerates_are_stored_or_ignored() {
+    let broker = OneBroker::start(&[]).await;
+    let (s3, disposition) = (&broker.s3, "attachment; filename=\"résumé.pdf\"");
+    let put = s3.put("/box/k", "text").header("expires", "0");
+    let put = put.header("content-disposition", disposition);
+    put.clone().signed_chunks(b"chunks", |_| {}).ok().await;
+    put.ok().await;
+    for (name, value) in [
+        ("range", "bytes=0-0,2-3"),
+        ("range", "bytes=3-1"),
+        ("if-modified-since", "yesterday"),
+        ("if-unmodified-since", "0"),
+    ] {
+        let got = s3.get("/box/k").header(name, value).send().await;
+        assert_eq!((got.status, got.text().as_str()), (200, "text"), "{value}");
+        assert_eq!(got.header("expires"), "0");
+        assert_eq!(got.header("content-disposition"), disposition);
+    }
+    let link = s3
+        .get("/box/k")
+        .query("response-expires", "-1")
+        .presigned(60);
+    assert_eq!(link.ok().await.header("expires"), "-1");
 }
