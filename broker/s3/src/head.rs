@@ -146,12 +146,16 @@ impl RequestHead {
         required("X-Amz-SignedHeaders")
     }
 
-    /// Presigners move `x-amz-` headers into the query, where s3s does not look for them.
+    /// Presigners move `x-amz-` headers and content headers into the query, where s3s does not look for them.
     fn move_query_to_headers(&mut self) -> S3Result {
         for (name, value) in &self.query {
             let name = name.to_ascii_lowercase();
             let is_placeholder = name == Algorithm::Crc32.header() && value == CRC32_OF_NOTHING;
-            if !name.starts_with("x-amz-") || name == CONTENT_SHA256 || is_placeholder {
+            let is_default = is_content_header(&name) && !self.headers.contains_key(&name);
+            if !(name.starts_with("x-amz-") || is_default)
+                || name == CONTENT_SHA256
+                || is_placeholder
+            {
                 continue;
             }
             if name.starts_with("x-amz-copy-source") {
@@ -183,9 +187,11 @@ impl RequestHead {
         let Some(known) = operation.parameters else {
             return Ok(());
         };
-        let is_extension = |name: &str| name.starts_with("x-") || name.starts_with("X-");
+        let is_header = |name: &str| {
+            name.starts_with("x-") || name.starts_with("X-") || is_content_header(name)
+        };
         let mut names = self.query.iter().map(|(name, _)| name.as_str());
-        match names.find(|name| !known.contains(name) && !is_extension(name)) {
+        match names.find(|name| !known.contains(name) && !is_header(name)) {
             Some(name) => Err(unsupported(&format!("{name:?} in {}", operation.name))),
             None => Ok(()),
         }
@@ -224,6 +230,14 @@ fn check_unambiguous(headers: &HeaderMap) -> S3Result {
         Some(_) => Err(s3_error!(InvalidArgument, "{CONTENT_SHA256} is repeated")),
         None => Ok(()),
     }
+}
+
+fn is_content_header(name: &str) -> bool {
+    let mut known = CONTENT_HEADERS
+        .iter()
+        .map(|(_, name)| *name)
+        .chain(["content-md5"]);
+    known.any(|known| known.eq_ignore_ascii_case(name))
 }
 
 /// Only values that cannot be secrets are echoed.

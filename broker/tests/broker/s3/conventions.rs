@@ -86,3 +86,22 @@ async fn headers_that_http_tolerates_are_stored_or_ignored() {
         .presigned(60);
     assert_eq!(link.ok().await.header("expires"), "-1");
 }
+
+#[tokio::test]
+async fn content_headers_in_a_presigned_url_apply_unless_they_are_sent() {
+    let broker = OneBroker::start(&[]).await;
+    let s3 = &broker.s3;
+    let link = s3
+        .put("/box/k", "picture")
+        .query("Content-Type", "image/png");
+    let link = link.query("Cache-Control", "no-cache").presigned(60);
+    link.clone()
+        .unsigned_header("content-type", "image/gif")
+        .ok()
+        .await;
+    let got = s3.get("/box/k").ok().await;
+    assert_eq!(got.header("content-type"), "image/gif");
+    assert_eq!(got.header("cache-control"), "no-cache");
+    let of_other_body = link.query("Content-MD5", "JfnnlDI7RTiF9RgfG2JNCw==");
+    assert_eq!(of_other_body.outcome().await, "400 BadDigest");
+}
