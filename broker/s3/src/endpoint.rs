@@ -3,6 +3,7 @@
 use crate::access::{Connection, Secrets};
 use crate::body::RequestBody;
 use crate::context::RequestContext;
+use crate::cors::CorsPolicy;
 use crate::errors::unsupported;
 use crate::handlers::Handlers;
 use crate::head::{RequestHead, strip_for_operation};
@@ -28,10 +29,13 @@ const XML_BYTES_MAX: usize = 4 << 20;
 #[derive(Clone, Debug, Default)]
 pub struct EndpointSettings {
     pub hosts: HostNames,
+    /// The origins whose pages may send requests, or `*`.
+    pub cors_origins: Vec<String>,
 }
 
 /// Answers S3 requests.
 pub struct Endpoint {
+    cors: CorsPolicy,
     signatures: SignatureVerifier,
     service: S3Service,
 }
@@ -75,6 +79,7 @@ impl Endpoint {
             hosts,
         });
         Self {
+            cors: CorsPolicy(settings.cors_origins),
             signatures,
             service: builder.build(),
         }
@@ -82,6 +87,22 @@ impl Endpoint {
 
     /// An error of kind `TimedOut` in the body is reported to the client as such.
     pub async fn call<B>(&self, request: Request<B>, connection: Arc<dyn Connection>) -> Answer
+    where
+        B: http_body::Body<Data = Bytes, Error = io::Error> + Send + 'static,
+    {
+        let origin = self.cors.allowed_origin(request.headers());
+        let mut answer = match self.cors.preflight(&request) {
+            Some(outcome) => Answer {
+                response: outcome.unwrap_or_else(|error| Answer::refusal(error).response),
+                operation: Some("Preflight"),
+            },
+            None => self.run(request, connection).await,
+        };
+        self.cors.add_headers(origin, answer.response.headers_mut());
+        answer
+    }
+
+    async fn run<B>(&self, request: Request<B>, connection: Arc<dyn Connection>) -> Answer
     where
         B: http_body::Body<Data = Bytes, Error = io::Error> + Send + 'static,
     {

@@ -12,6 +12,7 @@ mod checksum;
 mod chunked;
 mod conditions;
 mod context;
+mod cors;
 mod endpoint;
 mod errors;
 mod handlers;

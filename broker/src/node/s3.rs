@@ -66,6 +66,7 @@ pub(super) async fn bind(
     let domains = config.s3.domains.clone();
     port.settings = EndpointSettings {
         hosts: HostNames { domains, aliases },
+        cors_origins: config.s3.cors_origins.clone(),
     };
     let bound = BoundListener {
         name: wanted.name.clone(),

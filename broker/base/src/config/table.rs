@@ -460,6 +460,7 @@ pub const TABLE: &[Row] = &[
     s3::LISTEN,
     s3::KEY_FILE,
     s3::DOMAINS,
+    s3::CORS_ORIGINS,
     s3::GARBAGE_DELAY,
     s3::UPLOAD_EXPIRY,
     resources::FILE,

@@ -105,3 +105,41 @@ async fn content_headers_in_a_presigned_url_apply_unless_they_are_sent() {
     let of_other_body = link.query("Content-MD5", "JfnnlDI7RTiF9RgfG2JNCw==");
     assert_eq!(of_other_body.outcome().await, "400 BadDigest");
 }
+
+#[tokio::test]
+async fn only_listed_origins_pass_cors() {
+    const APP: &str = "https://app.test";
+    for (listed, origin, is_allowed) in [
+        ("", APP, false),
+        (APP, APP, true),
+        (APP, "https://app.test.other", false),
+    ] {
+        let broker = OneBroker::start(&[("LOGD_S3__CORS_ORIGINS", listed)]).await;
+        let preflight = broker.s3.with_key(None).request("OPTIONS", "/box/k");
+        let preflight = preflight
+            .header("origin", origin)
+            .header("access-control-request-method", "PUT");
+        let preflight = preflight
+            .header("access-control-request-headers", "content-type")
+            .send()
+            .await;
+        assert_eq!(preflight.status, if is_allowed { 200 } else { 403 });
+        let expected = |value| if is_allowed { value } else { "" };
+        assert_eq!(
+            preflight.header("access-control-allow-headers"),
+            expected("content-type")
+        );
+        let put = broker.s3.put("/box/k", "x").presigned(60);
+        let put = put.unsigned_header("origin", origin).ok().await;
+        assert_eq!(put.header("access-control-expose-headers"), expected("*"));
+        let missing = broker
+            .s3
+            .get("/box/none")
+            .header("origin", origin)
+            .send()
+            .await;
+        for reply in [preflight, put, missing] {
+            assert_eq!(reply.header("access-control-allow-origin"), expected(APP));
+        }
+    }
+}

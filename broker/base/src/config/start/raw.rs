@@ -473,6 +473,7 @@ pub struct S3 {
     pub listen: String,
     pub key_file: String,
     pub domains: Vec<String>,
+    pub cors_origins: Vec<String>,
     pub garbage_delay_ms: u64,
     /// 0: never.
     pub upload_expiry_ms: u64,
@@ -484,6 +485,7 @@ impl Default for S3 {
             listen: String::new(),
             key_file: String::new(),
             domains: Vec::new(),
+            cors_origins: Vec::new(),
             garbage_delay_ms: 900_000,
             upload_expiry_ms: 0,
         }

@@ -126,8 +126,9 @@ pub struct S3Config {
     pub listener: Option<ListenerConfig>,
     /// Always set if there is a listener.
     pub key_file: Option<PathBuf>,
-    /// In lower case.
+    /// In lower case, like the origins.
     pub domains: Vec<String>,
+    pub cors_origins: Vec<String>,
     pub garbage_delay: Duration,
     pub upload_expiry: Option<Duration>,
 }
@@ -464,6 +465,7 @@ fn s3(raw: &Raw, addr: Option<SocketAddr>) -> Result<S3Config, ConfigError> {
         listener,
         key_file: key_file.map(PathBuf::from),
         domains: super::s3::domains(&raw.s3.domains)?,
+        cors_origins: super::s3::cors_origins(&raw.s3.cors_origins)?,
         garbage_delay: Duration::from_millis(raw.s3.garbage_delay_ms),
         upload_expiry: Some(Duration::from_millis(raw.s3.upload_expiry_ms))
             .filter(|time| !time.is_zero()),

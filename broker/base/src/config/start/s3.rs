@@ -1,4 +1,4 @@
-//! The host names in the section `s3`.
+//! The host names and origins in the section `s3`.
 
 use super::ConfigError;
 
@@ -31,9 +31,55 @@ pub(super) fn domains(entries: &[String]) -> Result<Vec<String>, ConfigError> {
     checked("s3.domains", entries, is_host_name, allowed)
 }
 
+/// As browsers write it, which is without a default port.
+fn is_origin(text: &str) -> bool {
+    let (authority, default_port) = match text.split_once("://") {
+        Some(("http", authority)) => (authority, 80),
+        Some(("https", authority)) => (authority, 443),
+        _ => return text == "*",
+    };
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if port.parse().is_ok_and(|port: u16| port != default_port) => host,
+        _ => authority,
+    };
+    let bracketed = host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'));
+    bracketed.map_or(is_host_name(host), |address| {
+        address.parse::<std::net::Ipv6Addr>().is_ok()
+    })
+}
+
+pub(super) fn cors_origins(entries: &[String]) -> Result<Vec<String>, ConfigError> {
+    let allowed = "`*`, or origins such as https://app.example.org, without path or default port";
+    checked("s3.cors_origins", entries, is_origin, allowed)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_origin_is_written_as_browsers_send_it() {
+        for right in [
+            "*",
+            "https://a.org",
+            "http://localhost:3000",
+            "http://[::1]",
+            "http://[::1]:81",
+        ] {
+            assert!(is_origin(right), "{right}");
+        }
+        for wrong in [
+            "a.org",
+            "https://a.org/",
+            "https://a.org:443",
+            "https://*.org",
+            "null",
+        ] {
+            assert!(!is_origin(wrong), "{wrong}");
+        }
+    }
 
     #[test]
     fn a_domain_is_a_bare_host_name() {

@@ -27,6 +27,14 @@ pub(super) const DOMAINS: Row = row(
     "Host names of the S3 endpoint. Clients may put a bucket before them: BUCKET.DOMAIN.",
 );
 
+pub(super) const CORS_ORIGINS: Row = row(
+    "s3.cors_origins",
+    "logd.s3.cors_origins",
+    Kind::List,
+    Applies::AtRestart,
+    "Origins whose web pages may send S3 requests, such as https://app.example.org; * for any, empty for none.",
+);
+
 pub(super) const GARBAGE_DELAY: Row = row(
     "s3.garbage_delay_ms",
     "logd.s3.garbage_delay_ms",
