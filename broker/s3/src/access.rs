@@ -30,6 +30,8 @@ pub trait Secrets: Send + Sync + 'static {
 
 /// A client's connection. Each of its requests may be signed with another key.
 pub trait Connection: Send + Sync + 'static {
+    fn is_encrypted(&self) -> bool;
+
     /// The sender of a request whose signature has been verified, or of an unsigned one. `None` refuses the request.
     fn requester(
         &self,

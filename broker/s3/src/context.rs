@@ -15,6 +15,7 @@ pub(crate) struct RequestContext {
     pub body: RequestBody,
     pub requester: Arc<dyn Requester>,
     pub is_signed: bool,
+    pub is_encrypted: bool,
     pub store: Arc<dyn ObjectStore>,
     /// Where large bodies are hashed.
     pub hashing: Handle,

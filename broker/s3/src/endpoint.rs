@@ -242,6 +242,7 @@ impl S3Access for Authorization {
             body: arrival.body.clone(),
             requester,
             is_signed: key_id.is_some(),
+            is_encrypted: arrival.connection.is_encrypted(),
             store: self.store.clone(),
             hashing: self.hashing.clone(),
         };

@@ -8,7 +8,7 @@ use crate::errors::unsupported;
 use crate::metadata::CONTENT_HEADERS;
 use crate::operations::Operation;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, request};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, request};
 use s3s::{S3Result, s3_error};
 
 const HEADER_BYTES_MAX: usize = 16 * 1024;
@@ -24,6 +24,7 @@ const CRC32_OF_NOTHING: &str = "AAAAAA==";
 pub(crate) struct RequestHead {
     /// Includes the metadata and checksums that a presigned URL has in its query.
     pub headers: HeaderMap,
+    uri: Uri,
     query: Vec<(String, String)>,
 }
 
@@ -43,6 +44,7 @@ impl RequestHead {
         let query = request.uri.query().unwrap_or_default().as_bytes();
         let mut head = Self {
             headers: request.headers.clone(),
+            uri: request.uri.clone(),
             query: form_urlencoded::parse(query).into_owned().collect(),
         };
         let is_form = |value: &HeaderValue| {
@@ -67,6 +69,16 @@ impl RequestHead {
     pub fn parameter(&self, name: &str) -> Option<&str> {
         let found = self.query.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.as_str())
+    }
+
+    /// The URL by which the client addressed the request, without its query.
+    pub fn url(&self, is_encrypted: bool) -> String {
+        let is_https = is_encrypted || self.header("x-forwarded-proto") == Some("https");
+        let (scheme, path) = (if is_https { "https" } else { "http" }, self.uri.path());
+        match self.header("host") {
+            Some(host) => format!("{scheme}://{host}{path}"),
+            None => path.to_owned(),
+        }
     }
 
     /// The access key that the request claims to be signed with.

@@ -100,6 +100,10 @@ impl Drop for S3Connection {
 }
 
 impl Connection for S3Connection {
+    fn is_encrypted(&self) -> bool {
+        self.client.encrypted
+    }
+
     fn requester(
         &self,
         access_key_id: Option<&str>,

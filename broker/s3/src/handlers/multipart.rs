@@ -116,7 +116,7 @@ pub(super) async fn complete_multipart_upload(
     };
     let kind = Checksum::decode(&object.digest.checksum).map(|checksum| checksum.kind);
     let output = CompleteMultipartUploadOutput {
-        location: Some(format!("/{bucket}/{key}")),
+        location: Some(context.head.url(context.is_encrypted)),
         bucket: Some(bucket),
         key: Some(key),
         e_tag: etag(&object.digest.etag),

@@ -143,3 +143,32 @@ async fn only_listed_origins_pass_cors() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_location_of_a_completed_upload_is_its_url() {
+    let broker = OneBroker::start(&[]).await;
+    let (s3, path) = (&broker.s3, "/box/week #1.pdf");
+    let created = s3.request("POST", path).query("uploads", "").ok().await;
+    let id = created.one("UploadId");
+    let part = s3
+        .put(path, "text")
+        .query("uploadId", &id)
+        .query("partNumber", "1")
+        .ok()
+        .await;
+    let part = format!(
+        "<Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>",
+        part.header("etag")
+    );
+    let complete = s3.request("POST", path).query("uploadId", &id);
+    let complete = complete.body(format!(
+        "<CompleteMultipartUpload>{part}</CompleteMultipartUpload>"
+    ));
+    let proxied = complete
+        .clone()
+        .unsigned_header("x-forwarded-proto", "https");
+    for (request, scheme) in [(complete, "http"), (proxied, "https")] {
+        let url = format!("{scheme}://{}/box/week%20%231.pdf", s3.address);
+        assert_eq!(request.ok().await.one("Location"), url);
+    }
+}
