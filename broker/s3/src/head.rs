@@ -260,10 +260,12 @@ fn shown<'a>(name: &str, value: &'a HeaderValue) -> &'a str {
     }
 }
 
-/// An object without versions has the version `null`.
+/// The version of an object without versions.
+pub(crate) const NULL_VERSION: &str = "null";
+
 pub(crate) fn check_version(version: Option<&str>) -> S3Result {
     match version {
-        None | Some("null") => Ok(()),
+        None | Some(NULL_VERSION) => Ok(()),
         Some(_) => Err(unsupported("versions")),
     }
 }

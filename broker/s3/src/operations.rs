@@ -32,7 +32,7 @@ const fn changing(
     }
 }
 
-static OPERATIONS: [Operation; 22] = [
+static OPERATIONS: [Operation; 31] = [
     Operation {
         name: "ListBuckets",
         permission: None,
@@ -43,10 +43,19 @@ static OPERATIONS: [Operation; 22] = [
     reading("HeadBucket", Describe),
     reading("GetBucketLocation", Describe),
     reading("GetBucketVersioning", Describe),
+    reading("GetBucketAcl", Describe),
+    reading("GetBucketCors", Describe),
+    reading("GetBucketEncryption", Describe),
+    reading("GetBucketLifecycleConfiguration", Describe),
+    reading("GetBucketPolicy", Describe),
+    reading("GetBucketTagging", Describe),
+    reading("GetObjectLockConfiguration", Describe),
+    reading("ListObjectVersions", Read),
     reading("ListObjects", Read),
     reading("ListObjectsV2", Read),
     reading("GetObject", Read),
     reading("HeadObject", Read),
+    reading("GetObjectAcl", Read),
     reading("GetObjectTagging", Read),
     changing("PutObject", Write, &[]),
     changing("CopyObject", Write, &[]),

@@ -1,9 +1,10 @@
 //! Operations on buckets.
 
-use super::output::{Reply, owner};
+use super::output::{Reply, owner, private_acl};
 use crate::conditions::timestamp;
 use crate::context::RequestContext;
-use crate::errors::unsupported;
+use crate::errors::{custom, unsupported};
+use http::StatusCode;
 use s3s::dto::*;
 use s3s::{S3Response, s3_error};
 use std::sync::Arc;
@@ -89,4 +90,42 @@ pub(super) async fn get_bucket_versioning(
 ) -> Reply<GetBucketVersioningOutput> {
     context.store.bucket(&input.bucket).await?;
     Ok(S3Response::new(GetBucketVersioningOutput::default()))
+}
+
+/// The AWS SDK for Java 1.x asks whether a bucket exists this way.
+pub(super) async fn get_bucket_acl(
+    context: Arc<RequestContext>,
+    input: GetBucketAclInput,
+) -> Reply<GetBucketAclOutput> {
+    context.store.bucket(&input.bucket).await?;
+    Ok(S3Response::new(GetBucketAclOutput {
+        grants: Some(private_acl(&context)),
+        owner: Some(owner(&context)),
+    }))
+}
+
+/// Handlers that answer as S3 does for a bucket without the configuration.
+macro_rules! absent_configurations {
+    ($($handler:ident($input:ident) -> $output:ident: $code:literal;)+) => {$(
+        pub(super) async fn $handler(context: Arc<RequestContext>, input: $input) -> Reply<$output> {
+            context.store.bucket(&input.bucket).await?;
+            let why = "the bucket has no such configuration".into();
+            Err(custom($code, StatusCode::NOT_FOUND, why))
+        }
+    )+};
+}
+
+absent_configurations! {
+    get_bucket_cors(GetBucketCorsInput) -> GetBucketCorsOutput:
+        "NoSuchCORSConfiguration";
+    get_bucket_encryption(GetBucketEncryptionInput) -> GetBucketEncryptionOutput:
+        "ServerSideEncryptionConfigurationNotFoundError";
+    get_bucket_lifecycle_configuration(GetBucketLifecycleConfigurationInput) -> GetBucketLifecycleConfigurationOutput:
+        "NoSuchLifecycleConfiguration";
+    get_bucket_policy(GetBucketPolicyInput) -> GetBucketPolicyOutput:
+        "NoSuchBucketPolicy";
+    get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput:
+        "NoSuchTagSet";
+    get_object_lock_configuration(GetObjectLockConfigurationInput) -> GetObjectLockConfigurationOutput:
+        "ObjectLockConfigurationNotFoundError";
 }

@@ -3,6 +3,7 @@
 use super::output::{Reply, etag, owner, with_checksum};
 use crate::conditions::timestamp;
 use crate::context::RequestContext;
+use crate::head::{NULL_VERSION, check_version};
 use crate::metadata;
 use crate::store::{ListQuery, ObjectSummary, PAGE_MAX};
 use base64::Engine as _;
@@ -144,6 +145,54 @@ pub(super) async fn list_objects_v2(
         common_prefixes: Some(encoding.prefixes(page.common_prefixes)),
         encoding_type: input.encoding_type,
         ..ListObjectsV2Output::default()
+    }))
+}
+
+/// Each object is its only version. Tools empty a bucket this way.
+pub(super) async fn list_object_versions(
+    context: Arc<RequestContext>,
+    input: ListObjectVersionsInput,
+) -> Reply<ListObjectVersionsOutput> {
+    let encoding = KeyEncoding::parse(input.encoding_type.as_ref())?;
+    let version_marker = input.version_id_marker.unwrap_or_default();
+    check_version(Some(version_marker.as_str()).filter(|marker| !marker.is_empty()))?;
+    let prefix = input.prefix.unwrap_or_default();
+    let key_marker = input.key_marker.unwrap_or_default();
+    let query = ListQuery {
+        prefix: prefix.clone(),
+        delimiter: input.delimiter.clone().unwrap_or_default(),
+        after: key_marker.clone(),
+        limit: page_size(input.max_keys)?,
+    };
+    let page = context.store.list(&input.bucket, query).await?;
+    let objects = encoding.objects(page.entries, Some(owner(&context)));
+    let versions = objects.into_iter().map(|object| ObjectVersion {
+        key: object.key,
+        version_id: Some(NULL_VERSION.into()),
+        is_latest: Some(true),
+        size: object.size,
+        e_tag: object.e_tag,
+        last_modified: object.last_modified,
+        storage_class: Some(ObjectVersionStorageClass::from_static(
+            ObjectVersionStorageClass::STANDARD,
+        )),
+        owner: object.owner,
+        ..ObjectVersion::default()
+    });
+    Ok(S3Response::new(ListObjectVersionsOutput {
+        name: Some(input.bucket),
+        prefix: Some(encoding.encode(prefix)),
+        key_marker: Some(encoding.encode(key_marker)),
+        version_id_marker: Some(version_marker),
+        delimiter: encoding.delimiter(input.delimiter),
+        max_keys: input.max_keys.or(Some(PAGE_MAX as i32)),
+        is_truncated: Some(page.next.is_some()),
+        next_version_id_marker: page.next.as_ref().map(|_| NULL_VERSION.into()),
+        next_key_marker: page.next.map(|key| encoding.encode(key)),
+        versions: Some(versions.collect()),
+        common_prefixes: Some(encoding.prefixes(page.common_prefixes)),
+        encoding_type: input.encoding_type,
+        ..ListObjectVersionsOutput::default()
     }))
 }
 

@@ -3,7 +3,7 @@
 use crate::checksum::Checksum;
 use crate::context::RequestContext;
 use http::{HeaderMap, HeaderValue};
-use s3s::dto::{ETag, Owner};
+use s3s::dto::{ETag, Grant, Grantee, Owner, Permission, Type};
 use s3s::{S3Response, S3Result};
 
 pub(super) type Reply<T> = S3Result<S3Response<T>>;
@@ -19,6 +19,22 @@ pub(super) fn owner(context: &RequestContext) -> Owner {
         display_name: Some(user.to_owned()),
         id: Some(user.to_owned()),
     }
+}
+
+/// S3's ACL `private`, which is the only one that requests can set. The cluster's ACLs decide access.
+pub(super) fn private_acl(context: &RequestContext) -> Vec<Grant> {
+    let Owner { display_name, id } = owner(context);
+    let grantee = Grantee {
+        display_name,
+        id,
+        type_: Type::from_static(Type::CANONICAL_USER),
+        email_address: None,
+        uri: None,
+    };
+    vec![Grant {
+        grantee: Some(grantee),
+        permission: Some(Permission::from_static(Permission::FULL_CONTROL)),
+    }]
 }
 
 /// Adds nothing if no checksum is `stored`.

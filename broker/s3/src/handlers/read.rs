@@ -1,6 +1,6 @@
 //! GetObject and HeadObject.
 
-use super::output::{Reply, add_checksum_headers};
+use super::output::{Reply, add_checksum_headers, owner, private_acl};
 use crate::conditions::{self, Verdict, timestamp};
 use crate::context::RequestContext;
 use crate::errors::custom;
@@ -39,6 +39,18 @@ pub(super) async fn head_object(
     let (_, headers) = select(&context, &object, input.part_number)?;
     let output = HeadObjectOutput::default();
     Ok(S3Response::with_headers(output, headers))
+}
+
+pub(super) async fn get_object_acl(
+    context: Arc<RequestContext>,
+    input: GetObjectAclInput,
+) -> Reply<GetObjectAclOutput> {
+    context.store.head(&input.bucket, &input.key).await?;
+    Ok(S3Response::new(GetObjectAclOutput {
+        grants: Some(private_acl(&context)),
+        owner: Some(owner(&context)),
+        ..GetObjectAclOutput::default()
+    }))
 }
 
 /// No object has tags. The AWS CLI asks before it copies a large object.

@@ -172,3 +172,55 @@ async fn the_location_of_a_completed_upload_is_its_url() {
         assert_eq!(request.ok().await.one("Location"), url);
     }
 }
+
+#[tokio::test]
+async fn a_bucket_answers_as_one_without_versions_and_configuration() {
+    let broker = OneBroker::start(&[]).await;
+    let s3 = &broker.s3;
+    for path in ["/box/a", "/box/b/c"] {
+        s3.put(path, "x").ok().await;
+    }
+    let page = s3.get("/box").query("versions", "").query("max-keys", "1");
+    let first = page.clone().ok().await;
+    let fields = ["Key", "VersionId", "IsLatest", "IsTruncated"];
+    assert_eq!(
+        fields.map(|name| first.one(name)),
+        ["a", "null", "true", "true"]
+    );
+    let page = page.query("key-marker", &first.one("NextKeyMarker"));
+    let second = page
+        .query("version-id-marker", &first.one("NextVersionIdMarker"))
+        .ok()
+        .await;
+    assert_eq!(
+        fields.map(|name| second.one(name)),
+        ["b/c", "null", "true", "false"]
+    );
+
+    for path in ["/box/", "/box/a"] {
+        let acl = s3.get(path).query("acl", "").ok().await;
+        assert_eq!(acl.all("Permission"), ["FULL_CONTROL"]);
+    }
+    for (path, subresource, code) in [
+        ("/none", "acl", "NoSuchBucket"),
+        ("/box/none", "acl", "NoSuchKey"),
+        ("/none", "policy", "NoSuchBucket"),
+        ("/box", "policy", "NoSuchBucketPolicy"),
+        ("/box", "cors", "NoSuchCORSConfiguration"),
+        ("/box", "lifecycle", "NoSuchLifecycleConfiguration"),
+        ("/box", "tagging", "NoSuchTagSet"),
+        (
+            "/box",
+            "object-lock",
+            "ObjectLockConfigurationNotFoundError",
+        ),
+        (
+            "/box",
+            "encryption",
+            "ServerSideEncryptionConfigurationNotFoundError",
+        ),
+    ] {
+        let outcome = s3.get(path).query(subresource, "").outcome().await;
+        assert_eq!(outcome, format!("404 {code}"));
+    }
+}
