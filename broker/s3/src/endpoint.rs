@@ -9,13 +9,14 @@ use crate::handlers::Handlers;
 use crate::head::{RequestHead, strip_for_operation};
 use crate::hosts::{HostGuard, HostNames};
 use crate::integrity::ExpectedDigests;
+use crate::keep_alive::{KEEP_ALIVE_INTERVAL, keep_alive};
 use crate::operations::Operation;
 use crate::signature::{SecretLookup, SignatureVerifier};
 use crate::store::ObjectStore;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_RANGE, EXPECT};
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, S3Error, S3Result, s3_error};
@@ -139,11 +140,23 @@ impl Endpoint {
             operation: OnceLock::new(),
         });
         parts.extensions.insert(arrival.clone());
-        let request = Request::from_parts(parts, verified.body);
-        let Ok(mut response) = Box::pin(self.service.call(request)).await else {
-            return Answer::refusal(s3_error!(InternalError));
+        let is_copy =
+            parts.method == Method::PUT && parts.headers.contains_key("x-amz-copy-source");
+        let (service, request) = (
+            self.service.clone(),
+            Request::from_parts(parts, verified.body),
+        );
+        let pending = Box::pin(async move {
+            let Ok(mut response) = Box::pin(service.call(request)).await else {
+                return Answer::refusal(s3_error!(InternalError)).response;
+            };
+            complete(&mut response);
+            response
+        });
+        let mut response = match is_copy {
+            true => keep_alive(pending, KEEP_ALIVE_INTERVAL).await,
+            false => pending.await,
         };
-        complete(&mut response);
         if continue_skipped || !arrival.body.is_consumed() {
             close_after(&mut response);
         }

@@ -19,6 +19,7 @@ mod handlers;
 mod head;
 mod hosts;
 mod integrity;
+mod keep_alive;
 mod metadata;
 mod operations;
 mod signature;
