@@ -4,28 +4,16 @@ type Error = Box<dyn std::error::Error>;
 
 fn main() -> Result<(), Error> {
     println!("cargo::rerun-if-changed=proto");
-    #[cfg(feature = "rpc")]
-    {
-        generate_released_types()?;
-        generate_peer_envelope()?;
-    }
-    Ok(())
+    generate_released_types()?;
+    generate_admin_services()?;
+    generate_peer_envelope()
 }
 
-#[cfg(feature = "rpc")]
 fn generate_released_types() -> Result<(), Error> {
     /// The last field of `Envelope` in release 7423c59. `rpc::v1` stops there, because its enums are exhaustive.
     const LAST_RELEASED_BODY: i32 = 18;
 
-    let mut descriptors = protox::compile(
-        [
-            "proto/broker.proto",
-            "proto/admin.proto",
-            "proto/tunnel.proto",
-            "proto/s3.proto",
-        ],
-        ["proto"],
-    )?;
+    let mut descriptors = protox::compile(["proto/broker.proto", "proto/tunnel.proto"], ["proto"])?;
     let messages = descriptors
         .file
         .iter_mut()
@@ -40,8 +28,17 @@ fn generate_released_types() -> Result<(), Error> {
     Ok(config.compile_fds(descriptors)?)
 }
 
+/// The server traits get default methods, so that a new call breaks no implementation. Services with streams cannot
+/// have them: tonic would drop their associated types.
+fn generate_admin_services() -> Result<(), Error> {
+    let descriptors = protox::compile(["proto/admin.proto", "proto/s3.proto"], ["proto"])?;
+    let config = tonic_prost_build::configure().bytes(".");
+    Ok(config
+        .generate_default_stubs(true)
+        .compile_fds(descriptors)?)
+}
+
 /// Generates the complete `Envelope` and the service that carries it. All other messages are those of `rpc::v1`.
-#[cfg(feature = "rpc")]
 fn generate_peer_envelope() -> Result<(), Error> {
     let descriptors = protox::compile(["proto/broker.proto"], ["proto"])?;
     let out_dir = std::path::Path::new(&std::env::var("OUT_DIR")?).join("peer");

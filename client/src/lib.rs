@@ -50,6 +50,9 @@
 //! Internally, `connection` sends requests to one broker over a `link` that `tls` may encrypt; `cluster` holds the
 //! metadata and retries requests for all other modules. The `logctl` command uses only the public interface.
 
+// The library uses only the part of `logd-proto` that needs no gRPC stack.
+extern crate logd_codec as logd_proto;
+
 pub mod coordination;
 #[cfg(feature = "display")]
 #[doc(hidden)]

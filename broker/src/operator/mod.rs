@@ -182,6 +182,7 @@ fn planned<'a>(
     }
 }
 
+#[warn(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl Admin for Control {
     async fn describe_cluster(

@@ -100,6 +100,7 @@ impl Control {
     }
 }
 
+#[warn(clippy::missing_trait_methods)]
 #[tonic::async_trait]
 impl S3Admin for Control {
     async fn create_access_key(

@@ -89,7 +89,7 @@ fn tests() -> BTreeMap<u8, Vec<String>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let root = root.parent().expect("the workspace");
     let mut files = Vec::new();
-    for folder in ["broker", "proto/src", "storage/src"] {
+    for folder in ["broker", "proto/codec/src", "storage/src"] {
         rust_files(&root.join(folder), &mut files);
     }
     let mut tests: BTreeMap<u8, Vec<String>> = BTreeMap::new();

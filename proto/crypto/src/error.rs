@@ -1,6 +1,6 @@
 //! Why a file's contents cannot be used.
 
-use logd_proto::pem::PemError;
+use logd_codec::pem::PemError;
 
 /// Why a file yields no usable certificate or key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

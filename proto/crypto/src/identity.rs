@@ -2,7 +2,7 @@
 
 use crate::error::{FormatError, IdentityError};
 use crate::{pkcs12, provider};
-use logd_proto::pem::{self, PemError};
+use logd_codec::pem::{self, PemError};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use std::sync::Arc;

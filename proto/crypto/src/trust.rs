@@ -3,7 +3,7 @@
 use crate::error::FormatError;
 use crate::pinning::PinningVerifier;
 use crate::{pkcs12, provider};
-use logd_proto::pem;
+use logd_codec::pem;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{WantsClientCert, WebPkiServerVerifier};
 use rustls::pki_types::CertificateDer;

@@ -11,7 +11,7 @@ macro_rules! error_codes {
         /// One of Kafka's error codes.
         ///
         /// ```
-        /// use logd_proto::ErrorCode;
+        /// use logd_codec::ErrorCode;
         /// assert_eq!(ErrorCode::NotLeaderOrFollower.code(), 6);
         /// assert!(ErrorCode::from_code(6).is_retriable());
         /// ```

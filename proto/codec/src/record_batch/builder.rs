@@ -25,7 +25,7 @@ pub enum BuildError {
 /// Collects records into one batch.
 ///
 /// ```
-/// use logd_proto::record_batch::{BatchBuilder, BatchHeader, Compression};
+/// use logd_codec::record_batch::{BatchBuilder, BatchHeader, Compression};
 ///
 /// let mut builder = BatchBuilder::new().compression(Compression::Lz4).producer(7, 0, 100);
 /// builder.push(1_000, Some(b"key"), Some(b"value"), &[("header", None)])?;

@@ -43,7 +43,7 @@ pub enum FrameError {
 /// Judges the four bytes in front of a frame and returns how many follow.
 ///
 /// ```
-/// use logd_proto::frame::{FRAME_BYTES_MAX, FrameError, check_size};
+/// use logd_codec::frame::{FRAME_BYTES_MAX, FrameError, check_size};
 /// assert_eq!(check_size([0, 0, 0, 20], FRAME_BYTES_MAX), Ok(20));
 /// assert_eq!(check_size(*b"GET ", FRAME_BYTES_MAX), Err(FrameError::Http));
 /// ```

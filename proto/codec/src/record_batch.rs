@@ -317,7 +317,7 @@ impl BatchError {
 /// their timestamps are for [`validate_records`], which can say whose are wrong.
 ///
 /// ```
-/// use logd_proto::record_batch::{BatchBuilder, BatchLimits, validate};
+/// use logd_codec::record_batch::{BatchBuilder, BatchLimits, validate};
 ///
 /// let mut batch = BatchBuilder::new();
 /// batch.push(1_700_000_000_000, Some(b"key"), Some(b"value"), &[])?;
@@ -489,7 +489,7 @@ fn with_checksum(mut batch: BytesMut) -> Bytes {
 /// the sequence without an error: brokers send it that way.
 ///
 /// ```
-/// use logd_proto::record_batch::{BatchBuilder, batches};
+/// use logd_codec::record_batch::{BatchBuilder, batches};
 ///
 /// let mut batch = BatchBuilder::new();
 /// batch.push(0, None, Some(b"value"), &[])?;

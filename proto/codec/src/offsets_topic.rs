@@ -307,7 +307,7 @@ fn decode_value<T>(
 /// group's name, without its sign, modulo the partitions.
 ///
 /// ```
-/// use logd_proto::offsets_topic::partition_of;
+/// use logd_codec::offsets_topic::partition_of;
 /// assert_eq!(partition_of("readers", 50), 28);
 /// ```
 pub fn partition_of(group: &str, partitions: i32) -> i32 {

@@ -42,7 +42,7 @@ pub struct Retained {
 /// yet, it gets `horizon`.
 ///
 /// ```
-/// use logd_proto::record_batch::{BatchBuilder, Records, retain};
+/// use logd_codec::record_batch::{BatchBuilder, Records, retain};
 ///
 /// let mut batch = BatchBuilder::new().base_offset(10);
 /// batch.push(1, Some(b"a"), Some(b"old"), &[])?;

@@ -42,7 +42,7 @@ pub enum Part {
 /// Reads a batch from its first record to its last.
 ///
 /// ```
-/// use logd_proto::record_batch::{BatchBuilder, Compression, Part, RecordStream};
+/// use logd_codec::record_batch::{BatchBuilder, Compression, Part, RecordStream};
 ///
 /// let mut batch = BatchBuilder::new().compression(Compression::Gzip);
 /// batch.push(5, Some(b"key"), Some(&[7; 100_000]), &[])?;
@@ -231,7 +231,7 @@ impl<'a> RecordStream<'a> {
 /// Cuts a batch into portions that are held in memory: each as many of the next records as fit, and one at least.
 ///
 /// ```
-/// use logd_proto::record_batch::{BatchBuilder, Compression, Portions};
+/// use logd_codec::record_batch::{BatchBuilder, Compression, Portions};
 ///
 /// let mut batch = BatchBuilder::new().compression(Compression::Lz4);
 /// for n in 0..6 {

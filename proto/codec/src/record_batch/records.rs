@@ -105,7 +105,7 @@ impl Records {
     /// at most `output_bytes_max`.
     ///
     /// ```
-    /// use logd_proto::record_batch::{BatchBuilder, Compression, Records};
+    /// use logd_codec::record_batch::{BatchBuilder, Compression, Records};
     ///
     /// let mut batch = BatchBuilder::new().compression(Compression::Zstd);
     /// batch.push(5, Some(b"key"), Some(b"value"), &[("trace", Some(b"1"))])?;
