@@ -508,9 +508,21 @@ impl Partition {
     /// # Errors
     /// If there is none, or it does not take over.
     pub async fn hand_over(&self, passes: impl Fn(DiskId) -> bool) -> Result<(), ProposeError> {
+        self.hand_over_in_order(&[], passes).await
+    }
+
+    /// As [`Partition::hand_over`], preferring the earliest of `order` among voters with equal logs.
+    ///
+    /// # Errors
+    /// As [`Partition::hand_over`].
+    pub async fn hand_over_in_order(
+        &self,
+        order: &[DiskId],
+        passes: impl Fn(DiskId) -> bool,
+    ) -> Result<(), ProposeError> {
         let _nobody_appends = self.queue.lock().await;
         self.settled(SETTLE_PATIENCE).await;
-        match self.group.heir(passes).await {
+        match self.group.heir_in_order(order, passes).await {
             Some(heir) => self.group.hand_over(heir).await,
             None => Err(ProposeError::ChangeRefused(
                 "no other voter is reachable, in sync and has free disk space".into(),

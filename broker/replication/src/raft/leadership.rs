@@ -139,6 +139,16 @@ impl<A: Apply> Group<A> {
     /// The most up-to-date of the other voters that pass. One that lacks entries and had no room for
     /// records gets some time: it may have written them since, or never have the whole log.
     pub async fn heir(&self, passes: impl Fn(DiskId) -> bool) -> Option<DiskId> {
+        self.heir_in_order(&[], passes).await
+    }
+
+    /// As [`Group::heir`], preferring the earliest of `order` among voters with equal logs.
+    pub async fn heir_in_order(
+        &self,
+        order: &[DiskId],
+        passes: impl Fn(DiskId) -> bool,
+    ) -> Option<DiskId> {
+        let rank = |v: &DiskId| order.iter().position(|d| d == v).unwrap_or(order.len());
         let mut changes = self.raft.metrics();
         let found = async {
             loop {
@@ -147,7 +157,7 @@ impl<A: Apply> Group<A> {
                 let may_lead = |v: &DiskId| members.lag(*v) == 0 || !self.exchange.full.has(*v);
                 let passing: Vec<_> = others.copied().filter(|v| passes(*v)).collect();
                 let ready = passing.iter().copied().filter(may_lead);
-                let heir = ready.min_by_key(|v| members.lag(*v));
+                let heir = ready.min_by_key(|v| (members.lag(*v), rank(v)));
                 if heir.is_some() || passing.is_empty() || changes.changed().await.is_err() {
                     return heir;
                 }

@@ -5,6 +5,7 @@
 //! loss, and after a network partition the two directions reconnect independently. So the leader
 //! checks the target first, and keeps serving meanwhile. The check includes the target's warm standby.
 
+use super::takeover::Neighbours as _;
 use crate::cluster::handle::Cluster;
 use crate::cluster::metadata::level::FeatureLevel;
 use crate::partition::{Partition, StandbyState};
@@ -67,7 +68,7 @@ impl Cluster {
     }
 
     /// Transfers the leadership of `partition` to a voter that `is_eligible`, if possible to one that
-    /// can serve at once.
+    /// can serve at once. The replica list decides among equals, as in a failover, which spreads a broker's partitions.
     ///
     /// # Errors
     /// As [`Partition::hand_over`].
@@ -88,10 +89,11 @@ impl Cluster {
             avoided.clear();
         }
         let is_preferred = |disk| is_eligible(disk) && !avoided.contains(&disk);
-        match partition.hand_over(is_preferred).await {
+        let order = self.preference(partition);
+        match partition.hand_over_in_order(&order, is_preferred).await {
             // A slow start is better than a failover.
             Err(ProposeError::ChangeRefused(_)) if !avoided.is_empty() => {
-                partition.hand_over(is_eligible).await
+                partition.hand_over_in_order(&order, is_eligible).await
             }
             outcome => outcome,
         }
