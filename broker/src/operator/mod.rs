@@ -318,7 +318,8 @@ impl Admin for Control {
         request: Request<api::RebalanceRequest>,
     ) -> Answer<api::RebalanceResponse> {
         let ready = self.ready_for(&request, Needed::Describe)?;
-        let (view, moves) = (ready.cluster.view(), ready.cluster.plan_rebalance());
+        let (view, moves) = (ready.cluster.view(), ready.cluster.plan_rebalance().await);
+        let moves = moves.map_err(|e| Status::unavailable(format!("planning stopped: {e}")))?;
         let moves = moves.iter().map(|m| (m, String::new()));
         Ok(Response::new(planned(&view, moves)))
     }
@@ -330,6 +331,7 @@ impl Admin for Control {
         let ready = self.ready_for(&request, Needed::Alter)?;
         let view = ready.cluster.view();
         let results = ready.cluster.run_rebalance().await;
+        let results = results.map_err(|e| Status::unavailable(format!("planning stopped: {e}")))?;
         let moves = results.iter().map(|(m, r)| (m, status::refusal(r)));
         Ok(Response::new(planned(&view, moves)))
     }

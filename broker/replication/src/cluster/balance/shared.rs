@@ -11,5 +11,5 @@ pub struct BalanceState {
     /// `None` unless this broker is the controller.
     pub(super) status: Mutex<Option<BalancerStatus>>,
     /// Held while a plan is computed, so that requests cannot occupy more than one core.
-    pub(super) planning: Arc<tokio::sync::Mutex<()>>,
+    pub(in crate::cluster) planning: Arc<tokio::sync::Mutex<()>>,
 }

@@ -15,6 +15,7 @@ use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use std::time::Duration;
+use tokio::task::JoinError;
 
 /// Longer than a hand-over's own timeout, because the target is checked and entries in flight are settled first.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(8);
@@ -398,13 +399,28 @@ impl Cluster {
     }
 
     /// The moves that give every partition its replicas and spread them evenly.
-    pub fn plan_rebalance(&self) -> Vec<Move> {
-        rebalance::plan(&self.view(), &|n| self.is_fit(n), self.defaults().1)
+    ///
+    /// # Errors
+    /// If the planner's thread ends early, as at a shutdown.
+    pub async fn plan_rebalance(&self) -> Result<Vec<Move>, JoinError> {
+        // A large cluster's plan takes seconds, so it gets a thread, one plan at a time.
+        let planning = self.balance.planning.clone().lock_owned().await;
+        let (state, replication) = (self.view(), self.defaults().1);
+        let nodes = state.brokers.keys().copied();
+        let fit: Vec<i32> = nodes.filter(|node| self.is_fit(*node)).collect();
+        let plan = tokio::task::spawn_blocking(move || {
+            let _planning = planning;
+            rebalance::plan(&state, &|node| fit.contains(&node), replication)
+        });
+        plan.await
     }
 
     /// Asks for every move of a plan, in pieces; the moves themselves are made a few at a time.
-    pub async fn run_rebalance(&self) -> Vec<(Move, Result<(), MoveError>)> {
-        self.ask_for(self.plan_rebalance()).await
+    ///
+    /// # Errors
+    /// As [`Cluster::plan_rebalance`].
+    pub async fn run_rebalance(&self) -> Result<Vec<(Move, Result<(), MoveError>)>, JoinError> {
+        Ok(self.ask_for(self.plan_rebalance().await?).await)
     }
 
     /// Cancels every move that is under way.
