@@ -218,6 +218,7 @@ const INNER_EDGES: &[(&str, &[&str])] = &[
             "cluster::handle",
             "cluster::load",
             "cluster::metadata",
+            "cluster::moving",
         ],
     ),
     (

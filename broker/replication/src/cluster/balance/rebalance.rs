@@ -8,6 +8,7 @@ use crate::cluster::handle::Cluster;
 use crate::cluster::metadata::command::Move;
 use crate::cluster::metadata::level::FeatureLevel;
 use crate::cluster::metadata::state::ClusterState;
+use crate::cluster::moving::rebalance::spread_successors;
 use logd_proto::Uuid;
 use std::sync::Arc;
 
@@ -49,9 +50,12 @@ impl Cluster {
             tolerance: f64::from(percent) / 100.0,
             max_moves,
         };
+        let planned_from = state.clone();
         let plan = tokio::task::spawn_blocking(move || {
             let _planning = planning;
-            planner::plan(&model, limits)
+            let mut plan = planner::plan(&model, limits);
+            plan.moves = spread_successors(&planned_from, plan.moves);
+            plan
         });
         let plan = plan
             .await

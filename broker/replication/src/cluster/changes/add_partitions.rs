@@ -63,7 +63,7 @@ fn plan(
     let width = topic.partitions.first().map_or(1, Vec::len);
     let partitions = match &wanted.assignments {
         Some(assignments) => assigned(state, assignments, more, width)?,
-        None => place(state, more, width, alive, headroom).map_err(
+        None => place(state, Some(topic), more, width, alive, headroom).map_err(
             |PlacementError::TooFewBrokers { wanted, brokers }| {
                 CreatePartitionsError::InvalidReplication(format!(
                     "The topic's replication factor, {wanted}, is larger than the number of brokers that accept \

@@ -6,9 +6,10 @@ use super::operate::MoveError;
 use crate::cluster::handle::Cluster;
 use crate::cluster::leaders::table::Claim;
 use crate::cluster::metadata::command::{Command, Move, TopicId};
+use crate::cluster::metadata::headroom::Headroom;
 use crate::cluster::metadata::level::FeatureLevel;
+use crate::cluster::metadata::placement::{Constraints, Layout, MoveCost};
 use crate::cluster::metadata::state::{ClusterState, Topic};
-use std::collections::BTreeMap;
 use tracing::info;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -41,55 +42,36 @@ pub enum ReplicationFactorError {
     Unavailable(String),
 }
 
-struct Planner<'a> {
-    state: &'a ClusterState,
-    alive: &'a dyn Fn(i32) -> bool,
-    /// Alive, with a disk that is neither slow nor full.
-    fit: &'a dyn Fn(i32) -> bool,
-    /// Replicas on each broker, including the changes planned so far.
-    replicas: BTreeMap<i32, usize>,
-}
-
-impl Planner<'_> {
-    /// Whether another broker of `target` is in the rack of `node`.
-    fn shares_rack(&self, node: i32, target: &[i32]) -> bool {
-        let rack = |n: i32| self.state.brokers.get(&n).and_then(|b| b.rack.as_deref());
-        rack(node).is_some() && target.iter().any(|n| *n != node && rack(*n) == rack(node))
-    }
-
-    fn count(&self, node: i32) -> usize {
-        self.replicas.get(&node).copied().unwrap_or(0)
-    }
-
-    /// Adds a replica in an unused rack if there is one, on the broker with the fewest replicas.
-    fn add(&mut self, target: &mut Vec<i32>) -> Option<()> {
-        let brokers = self.state.brokers.keys().copied();
-        let node = brokers
-            .filter(|n| self.state.takes_more(*n) && (self.fit)(*n) && !target.contains(n))
-            .min_by_key(|n| (self.shares_rack(*n, target), self.count(*n)))?;
-        target.push(node);
-        *self.replicas.entry(node).or_default() += 1;
-        Some(())
-    }
-
-    /// Removes the replica that is missed least, but never the leader's.
-    fn remove(&mut self, target: &mut Vec<i32>, claim: &Claim) -> Option<()> {
-        let in_sync = |n: i32| claim.is_kept_by(self.state, &[n]);
+/// The `wanted` replicas that would be missed most, including the leader's, and what may be exchanged among them.
+fn shrink(
+    layout: &Layout,
+    state: &ClusterState,
+    current: &[i32],
+    wanted: usize,
+    alive: &dyn Fn(i32) -> bool,
+    claim: &Claim,
+) -> (Vec<i32>, Constraints) {
+    let in_sync = |n: i32| claim.is_kept_by(state, &[n]);
+    let mut target = current.to_vec();
+    while target.len() > wanted {
         let followers = target.iter().copied().filter(|n| *n != claim.node);
-        let node = followers.max_by_key(|n| {
+        let least_missed = followers.max_by_key(|n| {
             (
-                !(self.alive)(*n),
+                !alive(*n),
                 !in_sync(*n),
-                self.shares_rack(*n, target),
-                !self.state.takes_more(*n),
-                target.first() != Some(n),
-                self.count(*n),
+                layout.shares_rack(*n, &target, Some(*n)),
+                !state.takes_more(*n),
             )
-        })?;
+        });
+        let Some(node) = least_missed else { break };
         target.retain(|n| *n != node);
-        self.replicas.entry(node).and_modify(|count| *count -= 1);
-        Some(())
     }
+    let constraints = Constraints {
+        pinned: vec![claim.node],
+        destinations: Some(current.iter().copied().filter(|n| in_sync(*n)).collect()),
+        keeps_leader: true,
+    };
+    (target, constraints)
 }
 
 /// The reassignments after which each partition of `topic` has `wanted` replicas.
@@ -101,42 +83,32 @@ fn plan(
     fit: &dyn Fn(i32) -> bool,
     claim_of: &dyn Fn(i32) -> Option<Claim>,
 ) -> Result<Vec<Move>, ReplicationFactorError> {
-    let mut replicas = BTreeMap::new();
-    for node in state.topics.values().flat_map(|t| &t.partitions).flatten() {
-        *replicas.entry(*node).or_default() += 1;
-    }
-    let mut planner = Planner {
-        state,
-        alive,
-        fit,
-        replicas,
-    };
-    let mut moves = Vec::new();
+    let by_count = Headroom::default();
+    let mut layout = Layout::new(state, fit, &by_count);
     for (current, partition) in topic.partitions.iter().zip(0..) {
-        let (mut target, claim) = (current.clone(), claim_of(partition));
-        while target.len() != wanted {
-            let changed = match target.len() < wanted {
-                true => planner.add(&mut target),
-                false => {
-                    let leaderless = ReplicationFactorError::Leaderless(partition);
-                    planner.remove(&mut target, claim.as_ref().ok_or(leaderless)?)
-                }
+        if current.len() > wanted {
+            let claim = claim_of(partition).ok_or(ReplicationFactorError::Leaderless(partition))?;
+            let (target, constraints) = shrink(&layout, state, current, wanted, alive, &claim);
+            let list = layout.open(Some(topic), partition, constraints);
+            layout.set(list, target);
+        } else if current.len() < wanted {
+            let constraints = Constraints {
+                pinned: current.clone(),
+                destinations: None,
+                keeps_leader: true,
             };
-            changed.ok_or(ReplicationFactorError::TooFewBrokers {
-                wanted,
-                partition,
-                possible: target.len(),
-            })?;
-        }
-        if target != *current {
-            moves.push(Move {
-                topic: TopicId(topic.id),
-                partition,
-                target: Some(target),
-            });
+            let list = layout.open(Some(topic), partition, constraints);
+            if !layout.grow(list, wanted) {
+                return Err(ReplicationFactorError::TooFewBrokers {
+                    wanted,
+                    partition,
+                    possible: layout.replicas(list).len(),
+                });
+            }
         }
     }
-    Ok(moves)
+    layout.spread(MoveCost::Free);
+    Ok(layout.into_moves())
 }
 
 impl Cluster {
@@ -195,6 +167,7 @@ impl Cluster {
 mod tests {
     use super::*;
     use crate::cluster::metadata::targets::tests::cluster;
+    use std::collections::BTreeSet;
     use std::sync::Arc;
 
     /// Brokers 1 to 4 in these racks, and one topic.
@@ -272,6 +245,20 @@ mod tests {
     #[test]
     fn removals_are_spread_evenly() {
         let state = state([""; 4], &[&[1, 2, 3], &[1, 2, 3]]);
-        assert_eq!(targets(&state, 2, 1, &[]).unwrap(), [[1, 2], [1, 3]]);
+        let mut kept = targets(&state, 2, 1, &[]).unwrap();
+        kept.sort();
+        assert_eq!(kept, [[1, 2], [1, 3]]);
+    }
+
+    #[test]
+    fn added_replicas_spread_each_leaders_successors() {
+        let singles: [&[i32]; 4] = [&[1], &[2], &[3], &[4]];
+        let state = state([""; 4], &singles.repeat(3));
+        for wanted in [2, 3] {
+            let grown = targets(&state, wanted, 1, &[]).unwrap();
+            assert!(grown.iter().map(|r| r[0]).eq([1, 2, 3, 4].repeat(3)));
+            let pairs: BTreeSet<&[i32]> = grown.iter().map(|r| &r[..2]).collect();
+            assert_eq!(pairs.len(), 12, "{grown:?}");
+        }
     }
 }

@@ -272,6 +272,7 @@ fn placed(
     }
     place(
         state,
+        None,
         partitions as usize,
         replication as usize,
         alive,

@@ -37,7 +37,7 @@ pub fn count_replicas(state: &ClusterState) -> CountsByBroker {
     counts
 }
 
-pub fn count_partition(counts: &mut CountsByBroker, replicas: &[i32]) {
+fn count_partition(counts: &mut CountsByBroker, replicas: &[i32]) {
     for (position, node) in replicas.iter().enumerate() {
         if let Some(count) = counts.get_mut(node) {
             count.replicas += 1;

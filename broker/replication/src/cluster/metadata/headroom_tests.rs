@@ -47,7 +47,7 @@ impl Fixture {
         for _ in 0..requests {
             let headroom =
                 Headroom::new(&resources, || self.baseline.update(self.now, &self.state));
-            let one = place(&self.state, 1, replication, &|_| true, &headroom).unwrap();
+            let one = place(&self.state, None, 1, replication, &|_| true, &headroom).unwrap();
             self.partitions().extend(one.clone());
             placed.extend(one);
         }
@@ -65,15 +65,10 @@ fn leaders(placed: &[Vec<i32>]) -> [usize; 4] {
 
 #[test]
 fn small_differences_leave_placement_to_counting() {
-    let counted = place(
-        &Fixture::new().state,
-        20,
-        3,
-        &|_| true,
-        &Headroom::default(),
-    );
+    let counted = Fixture::new().burst([100; 4], [0; 4], 20, 3);
     let placed = Fixture::new().burst([100, 80, 95, 76], [0, 12, 1, 0], 20, 3);
-    assert_eq!(placed, counted.unwrap());
+    assert_eq!(placed, counted);
+    assert_eq!((replicas(&placed), leaders(&placed)), ([15; 4], [5; 4]));
 }
 
 #[test]

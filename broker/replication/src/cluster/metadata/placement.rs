@@ -1,13 +1,17 @@
 //! Where replicas go. Pure: the same state, headroom and request give the same placement.
 //!
-//! Prefers brokers that are alive and whose disks keep up, then racks without a replica, then the
-//! least loaded brokers, then low node ids. A broker that is drained or leaves gets nothing.
-//! Leaders (the first of each partition's list) are spread by the same rule. Load is the number of
-//! replicas, unless free space or traffic differ widely (`headroom`).
+//! Prefers brokers that are alive and whose disks keep up, then racks without a replica. Within those rules, replicas,
+//! leaders and each leader's successors are spread evenly, first within the topic and then over all topics. If free
+//! space or traffic differ widely, `headroom` ranks the brokers instead. A broker that is drained or leaves gets nothing.
 
-use super::headroom::{CountsByBroker, Headroom, count_partition, count_replicas};
-use super::state::ClusterState;
-use std::collections::BTreeSet;
+mod layout;
+mod spread;
+
+pub(in crate::cluster) use layout::{Constraints, Layout};
+pub(in crate::cluster) use spread::MoveCost;
+
+use super::headroom::Headroom;
+use super::state::{ClusterState, Topic};
 
 /// Three replicas survive the loss of one; two would stop at it.
 pub(in crate::cluster) const USUAL_REPLICATION: usize = 3;
@@ -18,71 +22,48 @@ pub enum PlacementError {
     TooFewBrokers { wanted: usize, brokers: usize },
 }
 
-/// Places `partitions` times `replication` replicas of a new topic.
+/// Places `partitions` times `replication` replicas of a new topic, or of new partitions of `topic`.
 ///
 /// # Errors
 /// If there are fewer brokers than replicas of one partition.
 pub fn place(
     state: &ClusterState,
+    topic: Option<&Topic>,
     partitions: usize,
     replication: usize,
     alive: &dyn Fn(i32) -> bool,
     headroom: &Headroom,
 ) -> Result<Vec<Vec<i32>>, PlacementError> {
-    let mut load = count_replicas(state);
-    load.retain(|node, _| state.takes_more(*node));
-    if replication > load.len() {
+    let nodes = state.brokers.keys().copied();
+    let accepting: Vec<i32> = nodes.filter(|node| state.takes_more(*node)).collect();
+    if replication > accepting.len() {
         return Err(PlacementError::TooFewBrokers {
             wanted: replication,
-            brokers: load.len(),
+            brokers: accepting.len(),
         });
     }
-    Ok((0..partitions)
-        .map(|_| place_one(state, &mut load, replication, alive, headroom))
-        .collect())
-}
-
-fn place_one(
-    state: &ClusterState,
-    load: &mut CountsByBroker,
-    replication: usize,
-    alive: &dyn Fn(i32) -> bool,
-    headroom: &Headroom,
-) -> Vec<i32> {
-    let mut chosen: Vec<i32> = Vec::with_capacity(replication);
-    let mut racks: BTreeSet<&str> = BTreeSet::new();
-    while chosen.len() < replication {
-        let rack_of = |id: &i32| state.brokers.get(id).and_then(|b| b.rack.as_deref());
-        let best = load
-            .iter()
-            .filter(|(id, _)| !chosen.contains(id))
-            .min_by_key(|(id, l)| {
-                let rack_taken = rack_of(id).is_some_and(|r| racks.contains(r));
-                let first = if chosen.is_empty() { l.leaders } else { 0 };
-                let rank = headroom.replica_rank(**id, l.replicas);
-                (!alive(**id), rack_taken, rank, first, l.replicas, **id)
-            })
-            .map(|(id, _)| *id);
-        let Some(best) = best else { break };
-        racks.extend(rack_of(&best));
-        chosen.push(best);
+    let mut layout = Layout::new(state, alive, headroom);
+    let first = topic.map_or(0, |topic| topic.partitions.len());
+    for index in first..first + partitions {
+        let list = layout.open(topic, index as i32, Constraints::default());
+        layout.grow(list, replication);
+        // Brokers that are down get what the others cannot hold.
+        for position in layout.replicas(list).len()..replication {
+            if let Some(node) = layout.choose_among(list, position, &accepting) {
+                layout.put(list, position, node);
+            }
+        }
+        layout.choose_leader_by_load(list);
     }
-    if headroom.is_uneven() {
-        // The broker with the most free space should not lead everything.
-        chosen.sort_by_key(|id| {
-            let leaders = load.get(id).map_or(0, |l| l.leaders);
-            (!alive(*id), headroom.leader_rank(*id, leaders), leaders)
-        });
-    }
-    count_partition(load, &chosen);
-    chosen
+    layout.spread(MoveCost::Free);
+    Ok(layout.lists.into_iter().map(|list| list.replicas).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::cluster::metadata::command::{BrokerInfo, Command};
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
 
     fn place(
         state: &ClusterState,
@@ -91,6 +72,7 @@ mod tests {
     ) -> Result<Vec<Vec<i32>>, PlacementError> {
         super::place(
             state,
+            None,
             partitions,
             replication,
             &|_| true,
@@ -144,9 +126,9 @@ mod tests {
     #[test]
     fn one_that_is_away_is_taken_last_and_one_that_is_drained_not_at_all() {
         let mut state = brokers(&[None, None, None, None]);
-        let away = super::place(&state, 4, 3, &|n| n != 2, &Headroom::default()).unwrap();
+        let away = super::place(&state, None, 4, 3, &|n| n != 2, &Headroom::default()).unwrap();
         assert!(away.iter().all(|p| !p.contains(&2)), "{away:?}");
-        let needed = super::place(&state, 4, 4, &|n| n != 2, &Headroom::default()).unwrap();
+        let needed = super::place(&state, None, 4, 4, &|n| n != 2, &Headroom::default()).unwrap();
         assert!(needed.iter().all(|p| p[0] != 2), "{needed:?}");
         let (node, duty) = (2, crate::cluster::Duty::Draining);
         state.apply(Command::SetDuty { node, duty });

@@ -3,7 +3,9 @@
 use super::*;
 use crate::cluster::metadata::command::{BrokerInfo, Command, Duty, Move, TopicId, TopicRecord};
 use crate::cluster::metadata::headroom::{Resources, count_replicas};
+use logd_proto::Uuid;
 use proptest::prelude::*;
+use std::collections::{BTreeMap, BTreeSet};
 
 fn broker(id: i32, rack: Option<u8>) -> BrokerInfo {
     BrokerInfo {
@@ -17,7 +19,7 @@ fn broker(id: i32, rack: Option<u8>) -> BrokerInfo {
     }
 }
 
-fn topic(n: u8, partitions: Vec<Vec<i32>>, replication: Option<i16>) -> TopicRecord {
+pub(super) fn topic(n: u8, partitions: Vec<Vec<i32>>, replication: Option<i16>) -> TopicRecord {
     TopicRecord {
         id: TopicId(Uuid::from_bytes([n; 16])),
         name: format!("t{n}"),
@@ -34,7 +36,7 @@ fn topic(n: u8, partitions: Vec<Vec<i32>>, replication: Option<i16>) -> TopicRec
     }
 }
 
-fn cluster(racks: &[Option<u8>], topics: Vec<TopicRecord>) -> ClusterState {
+pub(super) fn cluster(racks: &[Option<u8>], topics: Vec<TopicRecord>) -> ClusterState {
     let mut s = ClusterState::default();
     for (rack, id) in racks.iter().zip(1..) {
         s.apply(Command::RegisterBroker(broker(id, *rack)));
@@ -45,7 +47,7 @@ fn cluster(racks: &[Option<u8>], topics: Vec<TopicRecord>) -> ClusterState {
     s
 }
 
-fn carry_out(s: &mut ClusterState, moves: Vec<Move>) {
+pub(super) fn carry_out(s: &mut ClusterState, moves: Vec<Move>) {
     s.apply(Command::SetTargets {
         moves: moves.clone(),
     });
@@ -165,7 +167,7 @@ prop_compose! {
     }
 }
 
-fn racks_of(s: &ClusterState, replicas: &[i32]) -> usize {
+pub(super) fn racks_of(s: &ClusterState, replicas: &[i32]) -> usize {
     let rack = |n: &i32| s.brokers[n].rack.clone().unwrap_or_else(|| n.to_string());
     replicas.iter().map(rack).collect::<BTreeSet<_>>().len()
 }
