@@ -11,12 +11,13 @@ use logd::config::start::Config;
 use logd::node::Node;
 use logd::objects::{DATA_TOPIC, INDEX_TOPIC};
 use logd_proto::message;
-use logd_proto::messages::{CreateTopicsRequest, create_topics_request};
+use logd_proto::messages::{CreateTopicsRequest, MetadataRequest, create_topics_request};
 use logd_s3::store::*;
 use logd_storage::vfs::{RealFs, Vfs};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const MIB: usize = 1 << 20;
 
@@ -199,6 +200,35 @@ fn any_broker_serves_any_object_while_another_stops_and_after_a_restart() {
         let counts = buckets.unwrap().into_iter().map(|b| (b.name, b.objects));
         let expected = [("b", 5), ("c", 0), ("d", 0), ("e", 0)].map(|(b, n)| (b.to_owned(), n));
         assert_eq!(counts.collect::<Vec<_>>(), expected);
+    });
+}
+
+/// The stopped broker's process lives on, as it does while a real one closes its disk.
+#[test]
+fn a_leader_that_stops_without_handing_over_is_replaced() {
+    let data = tempfile::tempdir().unwrap();
+    with_brokers(&broker_configs(3, data.path(), &[]), async |nodes| {
+        create_bucket(&nodes[0], "b", None).await;
+        until_all_see_the_bucket(nodes).await;
+        let index = nodes[0].coordinators().host().topic(INDEX_TOPIC).unwrap();
+        let partition = logd_proto::offsets_topic::partition_of("b", index.partitions);
+        let leads = |node: &Node| {
+            let host = node.coordinators().host();
+            let leader = host.leader(index.id, partition);
+            leader.is_some_and(|leader| leader.disk == host.disk())
+        };
+        let leader = async || nodes.iter().position(leads);
+        let leader = until_seen("a leader", leader, Option::is_some).await;
+        nodes.remove(leader.unwrap()).stop(Duration::ZERO).await;
+
+        let address = nodes[0].bound().kafka[0].address;
+        let mut socket = tokio::net::TcpStream::connect(address).await.unwrap();
+        let request = message!(MetadataRequest {
+            topics: Some(Vec::new())
+        });
+        let brokers = async || ask(&mut socket, &request, 7).await.brokers.len();
+        until_seen("two brokers", brokers, |count| *count == 2).await;
+        put(&nodes[0], "k", &content(1, 100)).await;
     });
 }
 

@@ -92,6 +92,19 @@ impl Arrived {
             _place: place,
         }
     }
+
+    /// Also ends the connection when the sender of `listening` is dropped.
+    fn closed_with(mut self, mut listening: watch::Receiver<()>) -> Self {
+        let unwanted = self.unwanted;
+        let closed = async move {
+            tokio::select! {
+                () = unwanted => {}
+                _ = listening.changed() => {}
+            }
+        };
+        self.unwanted = Box::pin(closed.fuse());
+        self
+    }
 }
 
 impl Connected for Arrived {
@@ -157,6 +170,9 @@ impl AsyncWrite for Arrived {
 }
 
 /// Accepts until the stream is dropped. `most`: connections at once.
+///
+/// Dropping the stream also ends its connections. tonic serves them on detached tasks, which would go on
+/// answering pings, so that peers would take a stopped broker for a live leader.
 pub(super) fn incoming(
     socket: TcpListener,
     security: Option<Security>,
@@ -171,7 +187,9 @@ pub(super) fn incoming(
             enter(socket, peer, security, place).await
         }
     });
-    poll_fn(move |cx| arrived.poll_recv(cx).map(|next| next.map(Ok)))
+    let listening = watch::Sender::new(());
+    let accept = move |connection: Arrived| Ok(connection.closed_with(listening.subscribe()));
+    poll_fn(move |cx| arrived.poll_recv(cx).map(|next| next.map(&accept)))
 }
 
 async fn enter(
@@ -243,6 +261,19 @@ mod tests {
             assert_eq!(ended.is_ok(), goes, "after {said} bytes");
             tokio::time::resume();
         }
+    }
+
+    #[tokio::test]
+    async fn connections_end_with_their_listener() {
+        let socket = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let mut arrived = Box::pin(incoming(socket, None, 1));
+        let mut client = TcpStream::connect(address).await.unwrap();
+        client.write_all(&[b'x'; PREFACE_BYTES]).await.unwrap();
+        let mut here = arrived.next().await.unwrap().unwrap();
+        drop(arrived);
+        let read = here.read(&mut [0]).await.map_err(|error| error.kind());
+        assert_eq!(read, Err(io::ErrorKind::ConnectionAborted));
     }
 
     #[tokio::test]
