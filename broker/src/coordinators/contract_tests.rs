@@ -26,7 +26,7 @@ async fn append_one(log: &dyn StateLog, epoch: i32) -> Result<i64, AppendError> 
 
 async fn check_healthy_leader(log: &dyn StateLog) {
     let epoch = log.leader_epoch().unwrap();
-    assert!(log.holds_lease(epoch).await);
+    assert!(log.has_quorum() && log.holds_lease(epoch).await);
     for other in [epoch - 1, epoch + 1] {
         assert!(!log.holds_lease(other).await);
         assert_eq!(append_one(log, other).await, Err(AppendError::NotLeader));
@@ -78,7 +78,7 @@ async fn check_full_disk(log: &dyn StateLog) {
 
 async fn check_isolated_leader(log: &dyn StateLog) {
     let epoch = log.leader_epoch().expect("it has not stepped down");
-    assert!(!log.holds_lease(epoch).await);
+    assert!(!log.has_quorum() && !log.holds_lease(epoch).await);
     assert_eq!(append_one(log, epoch).await, Err(AppendError::NotLeader));
     assert!(log.read(0).await.is_ok(), "reads need no lease");
 }

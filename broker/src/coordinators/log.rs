@@ -55,6 +55,9 @@ pub trait StateLog: Send + Sync + 'static {
     /// Notifies when [`StateLog::leader_epoch`] may have changed.
     fn leadership_changes(&self) -> watch::Receiver<()>;
 
+    /// Whether this replica leads, and can commit as far as it knows. Asks no peer.
+    fn has_quorum(&self) -> bool;
+
     /// Whether this replica leads in `epoch` and no other leader can have been elected.
     fn holds_lease(&self, epoch: i32) -> BoxFuture<'_, bool>;
 

@@ -5,8 +5,8 @@
 //! epoch of that election, checks the leader lease before any response, and routes requests from
 //! other brokers. `docs/internals/coordinators.md` describes the contract.
 //!
-//! Invariant: one task owns a shard, and has at most one append in flight. When leadership ends, or
-//! the outcome of an append is unknown, the shard is deactivated, and serves again only after a replay.
+//! Invariant: one task owns a shard, and has at most one append in flight. When the leadership or its quorum
+//! ends, or the outcome of an append is unknown, the shard is deactivated, and serves again only after a replay.
 //! Not here: the services (`consumer_groups`, `transactions`).
 
 mod error;

@@ -35,7 +35,7 @@ impl ReplicatedLog {
     }
 
     async fn quorum_lost(&self) {
-        while self.partition.is_heard() {
+        while self.has_quorum() {
             tokio::time::sleep(QUORUM_CHECK_INTERVAL).await;
         }
     }
@@ -57,6 +57,10 @@ impl StateLog for ReplicatedLog {
 
     fn leadership_changes(&self) -> watch::Receiver<()> {
         self.partition.leadership_changes()
+    }
+
+    fn has_quorum(&self) -> bool {
+        self.partition.is_heard()
     }
 
     fn holds_lease(&self, epoch: i32) -> BoxFuture<'_, bool> {

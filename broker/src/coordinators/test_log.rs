@@ -101,6 +101,10 @@ impl StateLog for MemoryLog {
         self.changed.subscribe()
     }
 
+    fn has_quorum(&self) -> bool {
+        self.leased_epoch().is_some()
+    }
+
     fn holds_lease(&self, epoch: i32) -> BoxFuture<'_, bool> {
         Box::pin(async move { self.leased_epoch() == Some(epoch) })
     }

@@ -301,6 +301,44 @@ async fn no_shard_is_loaded_while_a_timed_out_append_can_still_land() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_without_a_quorum_releases_its_requests_and_keeps_their_order() {
+    let list = Fixture::new(SPEC);
+    *list.log.append_delay.lock() = Duration::from_secs(20);
+    let in_flight = list.submit("a", WriteClass::Essential).await.unwrap();
+    list.positions().await.unwrap();
+    let queued = list.submit("b", WriteClass::Essential).await.unwrap();
+    *list.log.fault.lock() = LogFault::Isolated;
+    let lost = Instant::now();
+    for pending in [in_flight, queued] {
+        assert_eq!(pending.wait().await, Err(CoordinatorError::OutcomeUnknown));
+    }
+    assert!(lost.elapsed() <= Duration::from_secs(2));
+
+    // The append in flight may still land, so a later write must wait for it. The queued one is gone.
+    *list.log.fault.lock() = LogFault::None;
+    *list.log.append_delay.lock() = Duration::ZERO;
+    assert_eq!(list.push("c").await, Err(CoordinatorError::NotCoordinator));
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(list.push("c").await.unwrap().offset, 1);
+    assert_eq!(list.positions().await.unwrap().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_losses_of_the_quorum_fail_no_request() {
+    let list = Fixture::new(SPEC);
+    *list.log.append_delay.lock() = Duration::from_secs(20);
+    let slow = list.submit("a", WriteClass::Essential).await.unwrap();
+    list.positions().await.unwrap();
+    for _ in 0..15 {
+        for (fault, ms) in [(LogFault::Isolated, 800), (LogFault::None, 250)] {
+            *list.log.fault.lock() = fault;
+            sleep(Duration::from_millis(ms)).await;
+        }
+    }
+    assert!(matches!(slow.wait().await, Ok(Ok(_))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_backlog_behind_a_stalled_append_is_bounded() {
     let list = Fixture::new(SPEC);
     *list.log.append_delay.lock() = Duration::from_secs(30);

@@ -24,6 +24,11 @@ const BURST: usize = 256;
 /// Requests wait this long for a load, which spares most clients their retry back-off.
 const LOAD_GRACE: Duration = Duration::from_millis(200);
 
+/// A shard is deactivated after this many failed quorum checks in a row. Counting them, rather than
+/// the time, gives a broker that was paused a chance to hear its peers again.
+const QUORUM_MISSES_MAX: u32 = 10;
+const QUORUM_RECHECK: Duration = Duration::from_millis(100);
+
 /// The pauses before another load: without a lease, after a corrupt record.
 const LEASE_RETRY: Duration = Duration::from_millis(200);
 const CORRUPTION_RETRY: Duration = Duration::from_secs(30);
@@ -31,7 +36,7 @@ const CORRUPTION_RETRY: Duration = Duration::from_secs(30);
 /// Nobody waits for a standby, and a replica that is rebuilt after damage gets a new worker.
 const STANDBY_CORRUPTION_RETRY: Duration = Duration::from_secs(600);
 
-/// A replica that fails sends no notification, so waits for the end of a leadership also poll.
+/// A replica that fails or loses its quorum sends no notification, so its worker also polls.
 const LEADERSHIP_POLL: Duration = Duration::from_secs(1);
 
 /// Requests wait this long for an append. Then their outcome is unknown.
@@ -113,6 +118,12 @@ impl<F: ShardFactory> Worker<F> {
         slot: &mut ShardSlot<F::Shard>,
     ) -> Result<(), MailboxClosed> {
         let (topic, partition) = (self.spec.topic, self.partition);
+        // Without a quorum the answer must not be `Loading`, on which clients stay with this broker.
+        let ready = while_leading(&lease, quorum_regained(&*lease.log));
+        let error = CoordinatorError::NotCoordinator;
+        if self.reject_until(error, ready).await?.is_none() {
+            return Ok(());
+        }
         let mut replay = slot.resume(|| self.factory.create());
         let failure = match self.load(&lease, &mut replay).await? {
             Some(Ok(())) => {
@@ -122,7 +133,6 @@ impl<F: ShardFactory> Worker<F> {
                 }
                 // A timed-out append must not reach the log behind a new load in the same epoch.
                 let resolved = while_leading(&lease, OptionFuture::from(unresolved));
-                let error = CoordinatorError::NotCoordinator;
                 return self.reject_until(error, resolved).await.map(drop);
             }
             Some(Err(why)) => Some(why),
@@ -218,6 +228,25 @@ async fn changed(changes: &mut watch::Receiver<()>) {
     }
 }
 
+/// Resolves one to two seconds after the leader has lost its quorum, unless it is back by then.
+async fn quorum_lost(log: &dyn StateLog) {
+    let mut misses = 0;
+    while misses < QUORUM_MISSES_MAX {
+        let pause = match misses {
+            0 => LEADERSHIP_POLL,
+            _ => QUORUM_RECHECK,
+        };
+        sleep(pause).await;
+        misses = if log.has_quorum() { 0 } else { misses + 1 };
+    }
+}
+
+async fn quorum_regained(log: &dyn StateLog) {
+    while !log.has_quorum() {
+        sleep(QUORUM_RECHECK).await;
+    }
+}
+
 /// Runs `work`, unless the leadership ends first.
 async fn while_leading<T>(lease: &Lease, work: impl Future<Output = T>) -> Option<T> {
     let mut changes = lease.log.leadership_changes();
@@ -263,6 +292,8 @@ struct InFlightAppend<'a, T> {
 enum UnloadReason {
     #[error("leadership ended")]
     LeadershipEnded,
+    #[error("the leader has lost its quorum")]
+    QuorumLost,
     #[error("the outcome of an append is unknown")]
     UnknownOutcome,
     #[error("a background task failed: {0}")]
@@ -285,6 +316,7 @@ struct ActiveShard<'w, 'l, F: ShardFactory> {
 impl<F: ShardFactory> ActiveShard<'_, '_, F> {
     async fn run(&mut self) -> Result<UnloadReason, MailboxClosed> {
         let mut changes = self.lease.log.leadership_changes();
+        let mut quorum_lost = std::pin::pin!(quorum_lost(&*self.lease.log));
         while !self.lease.has_ended() {
             // Checked on every round, so that a steady stream of messages cannot starve timeouts.
             // Timers pause with the mailbox, which may hold the heartbeats that they wait for.
@@ -309,6 +341,7 @@ impl<F: ShardFactory> ActiveShard<'_, '_, F> {
                         return Ok(why);
                     }
                 }
+                () = &mut quorum_lost => return Ok(UnloadReason::QuorumLost),
                 Some(finished) = self.tasks.join_next() => match finished {
                     Ok(message) => self.shard.handle(message),
                     Err(error) => return Ok(UnloadReason::TaskFailed(error)),

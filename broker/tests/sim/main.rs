@@ -40,6 +40,7 @@ mod forged;
 mod group_members;
 mod healing;
 mod invariants;
+mod isolated_coordinators;
 mod lies;
 mod liveness;
 mod said;

@@ -2,6 +2,7 @@
 
 mod harness;
 mod histories;
+mod isolation;
 mod nodes;
 mod pipeline;
 mod sessions;
