@@ -174,6 +174,7 @@ impl<M: Send + 'static> Service<M> {
         let envelope = Envelope {
             message: request(responder),
             receipt: receipt.clone(),
+            arrival_epoch: worker.log.leader_epoch(),
         };
         let sent = worker.mailbox.send_timeout(envelope, ENQUEUE_TIMEOUT).await;
         sent.map_err(|_| CoordinatorError::Overloaded)?;

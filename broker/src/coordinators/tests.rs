@@ -216,6 +216,25 @@ async fn a_response_needs_the_lease_of_its_own_epoch() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_queued_write_does_not_overtake_one_that_another_leader_acknowledged() {
+    for epoch_at_arrival in [1, 0] {
+        let list = Fixture::new(SPEC);
+        list.push("a").await.unwrap();
+        // The worker does not run again before this broker leads in epoch 3.
+        list.log.lead(epoch_at_arrival);
+        let older = list.submit("older", WriteClass::Essential).await.unwrap();
+        let mut newer = logd_proto::record_batch::BatchBuilder::new();
+        newer.push(0, Some(b"newer"), Some(b""), &[]).unwrap();
+        list.log.commit(2, &newer.build().unwrap());
+        list.log.lead(3);
+        assert_eq!(older.wait().await, Err(CoordinatorError::NotCoordinator));
+        let positions = list.positions().await.unwrap();
+        let epochs: Vec<_> = positions.iter().map(|at| at.leader_epoch).collect();
+        assert_eq!(epochs, [1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_load_that_stops_below_the_high_watermark_is_not_served() {
     let list = Fixture::new(SPEC);
     let written = vec![list.push("a").await.unwrap(), list.push("b").await.unwrap()];

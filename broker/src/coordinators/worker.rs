@@ -49,6 +49,8 @@ pub(super) type Receipt = Arc<OnceLock<Result<i32, CoordinatorError>>>;
 pub(super) struct Envelope<M> {
     pub message: M,
     pub receipt: Receipt,
+    /// The epoch in which this broker led when the message arrived.
+    pub arrival_epoch: Option<i32>,
 }
 
 impl<M> Envelope<M> {
@@ -376,6 +378,11 @@ impl<F: ShardFactory> ActiveShard<'_, '_, F> {
     }
 
     fn handle(&mut self, envelope: Envelope<MessageOf<F>>) {
+        // Another leader may have served the client's later requests while this one was queued.
+        if envelope.arrival_epoch != Some(self.lease.epoch) {
+            let error = CoordinatorError::NotCoordinator;
+            return self.worker.reject(envelope, error);
+        }
         self.unflushed_messages += 1;
         self.shard.handle(envelope.open(Ok(self.lease.epoch)));
     }
