@@ -22,6 +22,11 @@ pub enum CoordinatorError {
     OutcomeUnknown,
 }
 
+/// A wait for other brokers was given up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this broker cannot reach a majority of the brokers; try another one")]
+pub struct Isolated;
+
 /// Two services claim the same topic or peer message. This is a bug, and fails the broker's start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is registered twice")]

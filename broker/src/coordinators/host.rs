@@ -1,5 +1,6 @@
 //! What the runtime needs of the broker that it runs in. The simulation has a host of its own.
 
+use super::error::Isolated;
 use super::log::StateLog;
 use super::replicated::ReplicatedLog;
 use super::spec::ServiceSpec;
@@ -17,6 +18,10 @@ use tokio::sync::watch;
 
 /// Fifty partitions start in less time than this. If they do not, the client retries.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A broker gives up waiting for others after it was isolated at this many checks in a row.
+const ISOLATED_CHECKS_MAX: u32 = 8;
+const ISOLATION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicInfo {
@@ -52,6 +57,11 @@ pub trait Host: Send + Sync + 'static {
     /// `None` also if the last known leader is down: a request to it would have an unknown outcome.
     fn leader(&self, topic: Uuid, index: i32) -> Option<PartitionLeader>;
 
+    /// Whether this broker reaches no majority of the brokers, itself included.
+    fn is_isolated(&self) -> bool {
+        false
+    }
+
     fn call_peer(
         &self,
         peer: DiskId,
@@ -61,6 +71,25 @@ pub trait Host: Send + Sync + 'static {
 }
 
 impl dyn Host {
+    /// Runs `work`, which waits for other brokers, so long as the client would fare no better elsewhere.
+    ///
+    /// # Errors
+    /// If this broker is isolated for two seconds meanwhile. `work` may have taken effect.
+    pub async fn unless_isolated<T>(&self, work: impl Future<Output = T>) -> Result<T, Isolated> {
+        let isolated = async {
+            let mut checks = 0;
+            while checks < ISOLATED_CHECKS_MAX {
+                tokio::time::sleep(ISOLATION_CHECK_INTERVAL).await;
+                checks = if self.is_isolated() { checks + 1 } else { 0 };
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => Ok(done),
+            () = isolated => Err(Isolated),
+        }
+    }
+
     /// A service's topic, created if necessary. A user's topic of the same name is never taken over.
     ///
     /// # Errors
@@ -153,6 +182,13 @@ impl Host for ClusterHost {
             disk,
             term: claim.term,
         })
+    }
+
+    fn is_isolated(&self) -> bool {
+        let view = self.cluster.view();
+        let brokers = view.brokers.keys();
+        let reached = brokers.filter(|node| self.cluster.is_alive(**node));
+        2 * reached.count() <= view.brokers.len()
     }
 
     fn call_peer(

@@ -33,7 +33,7 @@ pub(crate) mod test_log;
 mod tests;
 
 pub use crate::partition::WriteClass;
-pub use error::{CoordinatorError, RegistrationError};
+pub use error::{CoordinatorError, Isolated, RegistrationError};
 pub use host::{ClusterHost, Host, PartitionLeader, TopicInfo};
 pub use log::{AppendError, Lease, LogChunk, ReadError, StateLog};
 pub use replicated::ReplicatedLog;

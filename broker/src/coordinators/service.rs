@@ -113,6 +113,10 @@ impl<M: Send + 'static> Service<M> {
         Some(worker)
     }
 
+    pub fn host(&self) -> &Arc<dyn Host> {
+        &self.host
+    }
+
     /// The service's topic, once it exists. A user's topic of the same name is never taken over.
     pub fn topic(&self) -> Option<TopicInfo> {
         self.host

@@ -225,6 +225,10 @@ impl Host for SinglePartitionHost {
         Some(PartitionLeader { disk: 1, term })
     }
 
+    fn is_isolated(&self) -> bool {
+        !self.0.has_quorum()
+    }
+
     fn call_peer(&self, _: DiskId, _: Body, _: Duration) -> BoxFuture<'_, Result<Body, CallError>> {
         unreachable!("there is no peer")
     }

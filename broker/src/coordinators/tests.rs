@@ -386,6 +386,23 @@ async fn a_call_waits_for_a_leader_until_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_wait_is_given_up_only_after_two_seconds_of_isolation() {
+    let list = Fixture::new(SPEC);
+    let (host, begun) = (list.service.host(), Instant::now());
+    let faults = async {
+        for fault in [LogFault::Isolated, LogFault::None, LogFault::Isolated] {
+            *list.log.fault.lock() = fault;
+            sleep(Duration::from_millis(1_600)).await;
+        }
+        std::future::pending::<()>().await;
+    };
+    assert_eq!(host.unless_isolated(faults).await, Err(Isolated));
+    assert_eq!(begun.elapsed().as_secs(), 5);
+    let quick = sleep(Duration::from_secs(1));
+    assert_eq!(host.unless_isolated(quick).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_an_idempotent_call_is_repeated_after_an_unknown_outcome() {
     let list = Fixture::new(SPEC);
     *list.log.fault.lock() = LogFault::LoseAcks;

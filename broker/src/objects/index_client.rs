@@ -25,6 +25,11 @@ impl IndexClient {
 
     /// Also returns whether an earlier attempt may have taken effect.
     pub async fn call_noting_doubt(&self, request: Request) -> StoreResult<(Response, bool)> {
+        let call = self.0.host().unless_isolated(self.retry(request));
+        call.await.map_err(|why| unavailable(&why.to_string()))?
+    }
+
+    async fn retry(&self, request: Request) -> StoreResult<(Response, bool)> {
         let (deadline, mut is_in_doubt) = (Instant::now() + TIMEOUT, false);
         loop {
             let why = match self.0.call(&request.bucket, &request, deadline).await {

@@ -29,7 +29,9 @@ struct ChunkRead {
 
 impl ChunkRead {
     async fn fetch(self, chunks: Arc<ChunkClient>) -> StoreResult<Bytes> {
-        let data = chunks.read(self.address, &self.key, self.length).await?;
+        let read = chunks.read(self.address, &self.key, self.length);
+        let read = chunks.local.host.unless_isolated(read).await;
+        let data = read.map_err(|why| StoreError::Unavailable(why.to_string()))??;
         Ok(data.slice(self.wanted))
     }
 }

@@ -134,7 +134,9 @@ impl Writer {
         let (chunks, placement) = (self.chunks.clone(), self.placement.clone());
         let progress = self.progress.clone();
         self.in_flight.spawn(async move {
-            match chunks.append(batch, &placement).await {
+            let append = chunks.append(batch, &placement);
+            let appended = chunks.local.host.unless_isolated(append).await;
+            match appended.map_err(unavailable).flatten() {
                 Ok(address) => progress.lock().stored.push((number, address)),
                 Err(error) => progress.lock().failure = Some(error),
             }

@@ -364,6 +364,29 @@ fn uploads_stop_when_any_replica_is_short_of_space() {
     });
 }
 
+#[test]
+fn a_broker_without_a_majority_sends_its_clients_elsewhere() {
+    let data = tempfile::tempdir().unwrap();
+    with_brokers(&broker_configs(3, data.path(), &[]), async |nodes| {
+        create_bucket(&nodes[0], "b", None).await;
+        join_all(nodes.drain(1..).map(|node| node.stop(Duration::ZERO))).await;
+        // A small write begins with its chunk, a lookup with the index.
+        let (store, small) = (nodes[0].object_store(), content(1, 100));
+        let lookup = async {
+            let is_refused = |found: &_| !matches!(found, Err(StoreError::NoSuchKey));
+            until_seen("a refusal", async || store.head("b", "k").await, is_refused).await
+        };
+        let (written, found) = tokio::join!(write(&nodes[0], "k", &small, object()), lookup);
+        for error in [written.unwrap_err(), found.unwrap_err()] {
+            let is_redirect = |why: &str| why.contains("cannot reach a majority");
+            assert!(
+                matches!(&error, StoreError::Unavailable(why) if is_redirect(why)),
+                "{error}"
+            );
+        }
+    });
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn one_conditional_writer_wins_and_parts_become_one_object() {
     let data = tempfile::tempdir().unwrap();
