@@ -42,9 +42,8 @@ pub(super) fn of_a_member(member: &Member, claims: &Arc<Claims>, tasks: &mut Joi
     tasks.spawn(cluster::replace_dead_controller(cluster.clone()));
     // A slow disk leads nothing while others can.
     let (syncs, disk) = (member.syncs.clone(), member.disk.clone());
-    let hearing = member.hearing.clone();
     tasks.spawn(cluster::avoid_slow_disk(
-        hearing,
+        cluster.clone(),
         registry.clone(),
         syncs.clone(),
         disk.clone(),

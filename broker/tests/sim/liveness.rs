@@ -26,17 +26,16 @@ pub fn start_stall_detection(up: &Up) {
         });
     };
     let (registry, disk) = (up.registry.clone(), up.disk.clone());
-    let hearing = links.hearing.clone();
     up.runtime
         .spawn(watch_writes(links.clone(), registry.clone()));
     up.runtime.spawn(watch_disk(
-        links,
+        links.clone(),
         syncs.clone(),
         disk.clone(),
         transfer_controller,
     ));
     up.runtime
-        .spawn(avoid_slow_disk(hearing, registry, syncs, disk));
+        .spawn(avoid_slow_disk(links, registry, syncs, disk));
 }
 
 fn start(seed: u64, has_two_replicas: bool) -> World {

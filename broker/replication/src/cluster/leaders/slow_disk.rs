@@ -5,8 +5,8 @@
 //! not be given any.
 //! Not here: a disk that hangs (`stalled_disk`), or has failed (the process ends).
 
+use super::takeover::Neighbours;
 use crate::partition::Registry;
-use crate::peers::Hearing;
 use futures_util::StreamExt;
 use logd_storage::Disk;
 use parking_lot::Mutex;
@@ -78,12 +78,12 @@ impl Syncs {
 
 /// Hands over what this broker leads while its disk is slow or full and another's is not.
 pub async fn avoid_slow_disk(
-    hearing: Hearing,
+    neighbours: Arc<dyn Neighbours>,
     registry: Arc<Registry>,
     syncs: Arc<Syncs>,
     disk: Disk,
 ) {
-    let mut slow = false;
+    let (hearing, mut slow) = (neighbours.hearing(), false);
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let full = !disk.space().accepting;
@@ -106,10 +106,12 @@ pub async fn avoid_slow_disk(
                 .collect();
             futures_util::stream::iter(led)
                 .for_each_concurrent(AT_ONCE, |partition| {
-                    let hearing = &hearing;
+                    let order = neighbours.preference(&partition);
                     async move {
                         // There may be no broker that can take over; the next round tries again.
-                        let _ = partition.hand_over(|disk| hearing.may_lead(disk)).await;
+                        let _ = partition
+                            .hand_over_in_order(&order, |disk| hearing.may_lead(disk))
+                            .await;
                     }
                 })
                 .await;
