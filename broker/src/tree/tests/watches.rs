@@ -198,7 +198,6 @@ fn set_watches_keeps_only_what_the_client_may_watch() {
         children: paths("c"),
         persistent: paths("d"),
         persistent_recursive: paths("e"),
-        ..WatchLists::default()
     });
     tree.call(guest, restore).unwrap();
     let watched = tree.shard.leader.watches.iter().map(|(path, _)| path);
