@@ -59,16 +59,12 @@ def assert_same_leaders(day: Day) -> None:
     until(FAILOVER_WITHIN, lambda: f"all nodes name the same leaders: {views()}", agree, pause=0.2)
 
 
-def wait_alone(day: Day, survivor: Broker) -> None:
+def assert_single_copy(day: Day, survivor: Broker) -> None:
     def is_alone() -> bool:
         return bool(survivor.counted("logd_partitions_single_copy") >= day.workload.partitions)
+    assert_available(day)
     until(FAILOVER_WITHIN, f"{survivor.name} reports its partitions on a single copy", is_alone, pause=0.2)
     day.note(f"{survivor.name} leads alone")
-
-
-def assert_single_copy(day: Day, survivor: Broker) -> None:
-    assert_available(day)
-    wait_alone(day, survivor)
 
 
 def assert_offline(day: Day, asked: Broker) -> None:
@@ -159,8 +155,8 @@ def cut_each(day: Day, links: Callable[[int, list[int]], set[tuple[int, int]]]) 
         day.note(f"cut (from, to): {sorted(dropped)}")
         day.network.cut(dropped)
         if any(witness in link for link in dropped):
-            # An isolated broker cannot learn the new leaders, and a client may keep asking it.
-            wait_alone(day, partner)
+            # An isolated broker cannot learn the new leaders, so the nodes' views may differ.
+            assert_single_copy(day, partner)
         else:
             assert_available(day)
             assert_same_leaders(day)
