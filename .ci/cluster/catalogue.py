@@ -2,16 +2,17 @@
 
 import collections
 
-Scenario = collections.namedtuple("Scenario", "name fault brokers network prepare settings beside patient bank")
+Scenario = collections.namedtuple("Scenario", "name fault brokers network prepare settings beside patient bank stock")
 CATALOGUE = {}
 
 
-def scenario(brokers=(1, 3), network=False, prepare=lambda day: None, settings=None, beside=0, patient=False, bank=False):
+def scenario(brokers=(1, 3), network=False, prepare=lambda day: None, settings=None, beside=0, patient=False, bank=False, stock=False):
     """`network`: needs namespaces. `prepare`: before the brokers' first start. `beside`: so many brokers more than replicas. `patient`:
-    no record times out while nobody leads. `bank`: money moves in transactions meanwhile."""
+    no record times out while nobody leads. `bank`: money moves in transactions meanwhile. `stock`: clients keep librdkafka's
+    default timeouts."""
     def add(fault):
         name = fault.__name__.replace("_", "-")
-        CATALOGUE[name] = Scenario(name, fault, brokers, network, prepare, settings, beside, patient, bank)
+        CATALOGUE[name] = Scenario(name, fault, brokers, network, prepare, settings, beside, patient, bank, stock)
         return fault
     return add
 

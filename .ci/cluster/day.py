@@ -80,9 +80,9 @@ class Day:
     def wait(self, seconds):
         time.sleep(seconds)
 
-    def logctl(self, *arguments, refused=False):
-        """What it says as JSON, asked of a broker that runs; `refused`: none if it does not do it."""
-        asked = next(broker for broker in self.cluster.witnesses + self.brokers if broker.alive())
+    def logctl(self, *arguments, refused=False, asked=None):
+        """What it says as JSON, asked of `asked` or of a broker that runs; `refused`: none if it does not do it."""
+        asked = asked or next(broker for broker in self.cluster.witnesses + self.brokers if broker.alive())
         line = [self.options.logctl, *arguments, "--rpc", asked.address("rpc"), "-o", "json"]
         done = subprocess.run(line, capture_output=True, text=True, timeout=60)
         if refused and done.returncode:
@@ -124,8 +124,9 @@ class Day:
             self.logctl("cluster", "health", "--wait", "healthy")
         self.note("every broker is ready")
         # Two replicas may be offline by design until a broker returns.
-        patient = self.scenario.patient or replicas == 2
-        self.workload = Workload(self.cluster.bootstrap, self.recorder, self.seed, self.folder / "clients.log", self.options.partitions, self.options.brokers, patient)
+        patient = self.scenario.patient or replicas == 2 or self.scenario.stock
+        self.workload = Workload(self.cluster.bootstrap, self.recorder, self.seed, self.folder / "clients.log", self.options.partitions, self.options.brokers,
+                                 patient, self.scenario.stock)
         self.workload.create_topic()
         self.workload.start()
         if self.scenario.bank:

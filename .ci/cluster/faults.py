@@ -6,6 +6,7 @@ Not here: when and to whom (see `scenarios`), clients.
 """
 
 import contextlib
+import os
 import pathlib
 import shutil
 import subprocess
@@ -89,6 +90,17 @@ def restore_power(brokers):
         broker.disk.mount()
 
 
+@contextlib.contextmanager
+def hung_disk(broker):
+    """Every write to the broker's own file system blocks until the end of the block."""
+    assert broker.disk.mountpoint.is_mount(), f"{broker.disk.mountpoint} is not mounted"
+    # A process that writes to a frozen file system cannot be killed. The shell outlives a killed driver, and thaws when its input ends.
+    script = 'fsfreeze --freeze "$0" || exit; trap "" PIPE; echo frozen; read -r _; fsfreeze --unfreeze "$0"'
+    with subprocess.Popen(["sh", "-c", script, broker.disk.mountpoint], stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as shell:
+        assert shell.stdout.readline(), f"fsfreeze failed on {broker.disk.mountpoint}"
+        yield
+
+
 def discard_disk(broker):
     disk = getattr(broker, "disk", None)
     if disk is not None:
@@ -162,6 +174,24 @@ def lossy(cluster, loss_percent, delay_ms, jitter_ms, seed):
                 worker.wait(10)
             except subprocess.TimeoutExpired:
                 worker.kill()
+
+
+# --- processes -------------------------------------------------------------------------------------------------
+
+
+@contextlib.contextmanager
+def busy_loops(per_core, limit_seconds):
+    """Loads the CPU until the end of the block, which must come within the limit: then the loops stop by themselves."""
+    command = ["timeout", str(limit_seconds), "sh", "-c", "while :; do :; done"]
+    loops = [subprocess.Popen(command) for _ in range(per_core * len(os.sched_getaffinity(0)))]
+    try:
+        yield
+        assert all(loop.poll() is None for loop in loops), f"the CPU load ended too early, after {limit_seconds} s"
+    finally:
+        for loop in loops:
+            loop.terminate()
+        for loop in loops:
+            loop.wait()
 
 
 def pause_for(broker, seconds):

@@ -69,7 +69,7 @@ class Namespaces:
     """One namespace a broker, all on one switch with the driver. `cut` and `heal` decide who hears whom."""
 
     def __init__(self, count):
-        self.count, self.cuts, self.names = count, set(), []
+        self.count, self.cuts, self.blocked, self.names = count, set(), set(), []
         sweep()
         run("ip", "link", "add", "switch", "type", "bridge")
         try:
@@ -104,8 +104,14 @@ class Namespaces:
         self.cuts |= set(pairs)
         self.write_rules()
 
+    def block_connections(self, pairs):
+        """Drops what `from` sends to the inter-broker port of `to`, for each (from, to). The connections that `to` opens still work."""
+        self.blocked |= set(pairs)
+        self.write_rules()
+
     def heal(self):
         self.cuts.clear()
+        self.blocked.clear()
         self.write_rules()
 
     def write_rules(self):
@@ -117,6 +123,7 @@ class Namespaces:
                 chains["output"].append(f"oifname port{target} drop")
             else:
                 chains["forward"].append(f"iifname port{source} oifname port{target} drop")
+        chains["forward"] += [f"iifname port{source} oifname port{target} tcp dport {RPC} drop" for source, target in sorted(self.blocked)]
         body = "".join(f"chain {name} {{ type filter hook {name} priority 0; {'; '.join(rules)}{';' if rules else ''} }}\n" for name, rules in chains.items())
         # Adding before deleting makes the deletion valid the first time too; all of it is one transaction.
         run("nft", "-f", "-", given=f"table bridge {PREFIX} {{}}\ndelete table bridge {PREFIX}\ntable bridge {PREFIX} {{\n{body}}}\n")

@@ -1,53 +1,49 @@
-"""Isolates one broker after another from its peers, and checks that its return deposes no leader.
+"""Checks that neither a healed network partition nor a harmless pause deposes a working leader.
 
-Clients reach every broker throughout. The run fails if a leader epoch or the metadata term rises after a heal, or if
-the history checker finds an anomaly. The longest acknowledgement gap after healing is reported, not asserted.
+A heal ends one broker's isolation from its peers; clients reach every broker throughout. The pauses (SIGSTOP) take
+turns: a broker that leads nothing, for seconds; any broker, for less than a second; all brokers at once, for seconds.
+The run fails if a leader epoch or the metadata term rises after a heal or across a pause, or if the history checker
+finds an anomaly. The longest acknowledgement gap after healing or resuming is reported, not asserted.
 """
 
 import argparse
 import collections
-import functools
-import json
 import pathlib
 import re
-import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 
+import faults
 from catalogue import Scenario
 from day import Day
 from harness.report import until
 from network import both_ways, enter_private_network
+from partial_failures import controller, node_ids, prefer_leaders
 from processes import Broker
-from recovery import node_ids
 
 ISOLATION_SECONDS = (3.0, 6.0)
+LONG_PAUSE_SECONDS = (3.0, 8.0)
+SHORT_PAUSE_SECONDS = (0.3, 0.9)
 # Polling begins this long after the cut: a poll waits a second for the isolated broker and could delay the heal.
 FAILOVER_SECONDS = 2.0
 # Gaps are measured from the heal until this long after the returning broker is in sync.
 MEASURE_SECONDS = 3.0
 TARGET_GAP_MS = 500
 DEADLINE_SECONDS = 60
+# The busy loops of one heal or pause stop by themselves after this long.
+LOAD_LIMIT_SECONDS = 4 * DEADLINE_SECONDS
 PREFERRED_TRANSFER = re.compile(r'led by its preferred leader again topic="?([^"\s]+)"? partition=(\d+)')
-
-
-def logctl(day: Any, broker: Broker, *words: str) -> Any:
-    """Returns the JSON output of a logctl command that is sent to `broker`."""
-    host, port = day.network.address(broker.index, "rpc")
-    command = [day.options.logctl, *words, "--rpc", f"{host}:{port}", "-o", "json"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_SECONDS, check=False)
-    assert done.returncode == 0, f"{' '.join(command)} exited with {done.returncode}: {done.stderr}"
-    return json.loads(done.stdout)
 
 
 def epochs(day: Any, observer: Broker, nodes: set[int]) -> dict[str, int] | None:
     """Returns the epoch of every Raft group, or None unless `nodes` lead all groups and are in sync."""
-    partitions = logctl(day, observer, "partition", "list")["partitions"]
-    quorum = logctl(day, observer, "cluster", "quorum")
+    partitions = day.logctl("partition", "list", asked=observer)["partitions"]
+    quorum = day.logctl("cluster", "quorum", asked=observer)
     if quorum["term"] == 0:  # the metadata leader did not answer the observer
         return None
     if quorum["leader"] not in nodes or not all(p["leader"] in nodes and set(p["in_sync"]) == nodes for p in partitions):
@@ -68,24 +64,17 @@ def preferred_transfers(day: Any) -> collections.Counter[str]:
     return collections.Counter(f"{topic}/{index}" for topic, index in PREFERRED_TRANSFER.findall(logs))
 
 
-def isolate_and_heal(day: Any, victim: Broker, nodes: dict[Broker, int]) -> tuple[list[str], int]:
-    """Returns the groups whose leader was deposed after the heal, and the longest acknowledgement gap in ms."""
-    majority = [broker for broker in day.brokers if broker is not victim]
-    seconds = day.chance.uniform(*ISOLATION_SECONDS)
-    day.note(f"{victim.name} is isolated for {seconds:.1f} s")
-    day.network.cut(both_ways(victim.index, [broker.index for broker in majority]))
-    heal_at = time.monotonic() + seconds
-    day.wait(FAILOVER_SECONDS)
+def observe(day: Any, brokers: list[Broker], nodes: dict[Broker, int], recover: Callable[[], None]) -> tuple[list[str], int]:
+    """Runs `recover` once `brokers` lead all groups. Returns the groups whose leader was deposed since, and the longest acknowledgement gap in ms."""
     earlier_transfers = preferred_transfers(day)
-    before = stable_epochs(day, majority, nodes)
-    day.wait(max(0.0, heal_at - time.monotonic()))
-    day.network.heal()
-    healed = time.monotonic_ns()
-    day.note("the network is healed")
-    stable_epochs(day, [*majority, victim], nodes)
+    before = stable_epochs(day, brokers, nodes)
+    recover()
+    recovered = time.monotonic_ns()
+    everybody = [*brokers, *(broker for broker in day.brokers if broker not in brokers)]
+    stable_epochs(day, everybody, nodes)
     day.wait(MEASURE_SECONDS)
-    after = stable_epochs(day, [*majority, victim], nodes)
-    gap_ms = day.workload.gaps_ms(healed, time.monotonic_ns())["max"]
+    after = stable_epochs(day, everybody, nodes)
+    gap_ms = day.workload.gaps_ms(recovered, time.monotonic_ns())["max"]
     transfers = preferred_transfers(day) - earlier_transfers
     deposed = [
         f"{group} (epoch {epoch} to {after[group]})"
@@ -96,24 +85,71 @@ def isolate_and_heal(day: Any, victim: Broker, nodes: dict[Broker, int]) -> tupl
     return deposed, gap_ms
 
 
-def repeat_heals(heals: int, day: Any) -> None:
-    nodes = {broker: node_ids(day, [broker]).pop() for broker in day.brokers}
+def isolate_and_heal(day: Any, nodes: dict[Broker, int], _number: int) -> tuple[list[str], int]:
+    victim = day.chance.choice(day.brokers)
+    majority = [broker for broker in day.brokers if broker is not victim]
+    seconds = day.chance.uniform(*ISOLATION_SECONDS)
+    day.note(f"{victim.name} is isolated for {seconds:.1f} s")
+    day.network.cut(both_ways(victim.index, [broker.index for broker in majority]))
+    heal_at = time.monotonic() + seconds
+    day.wait(FAILOVER_SECONDS)
+
+    def heal() -> None:
+        day.wait(max(0.0, heal_at - time.monotonic()))
+        day.network.heal()
+        day.note("the network is healed")
+    return observe(day, majority, nodes, heal)
+
+
+def pause_and_resume(day: Any, nodes: dict[Broker, int], number: int) -> tuple[list[str], int]:
+    victims, seconds = day.brokers, day.chance.uniform(*LONG_PAUSE_SECONDS)
+    if number % 3 == 0:
+        leader = controller(day, nodes)
+        victims = [day.chance.choice([broker for broker in day.brokers if broker is not leader])]
+        others = [node for broker, node in nodes.items() if broker not in victims]
+        prefer_leaders(day, lambda _topic, index: others[index % len(others)])
+    elif number % 3 == 1:
+        victims, seconds = [day.chance.choice(day.brokers)], day.chance.uniform(*SHORT_PAUSE_SECONDS)
+
+    def pause() -> None:
+        day.note(f"SIGSTOP {', '.join(victim.name for victim in victims)} for {seconds:.1f} s")
+        for victim in victims:
+            victim.pause()
+        day.wait(seconds)
+        for victim in victims:
+            victim.go_on()
+    result = observe(day, day.brokers, nodes, pause)
+    if number % 3 == 0:
+        prefer_leaders(day, lambda _topic, index: list(nodes.values())[index % len(nodes)])
+    return result
+
+
+def heals_and_pauses(day: Any) -> None:
+    nodes = node_ids(day)
     stable_epochs(day, day.brokers, nodes)
-    results = [isolate_and_heal(day, day.chance.choice(day.brokers), nodes) for _ in range(heals)]
-    failures = [f"heal {number}: {', '.join(deposed)}" for number, (deposed, _) in enumerate(results, 1) if deposed]
-    day.anomalies += [("leader-deposed", failure) for failure in failures]
-    gaps = sorted(gap_ms for _, gap_ms in results)
-    print(
-        f"{len(failures)} of {heals} heals deposed a working leader; longest acknowledgement gap after healing "
-        f"{gaps[-1]} ms (median {gaps[heals // 2]} ms, target {TARGET_GAP_MS} ms)",
-        flush=True,
-    )
+    for name, count, trial in ("heal", day.options.heals, isolate_and_heal), ("pause", day.options.pauses, pause_and_resume):
+        failures, gaps = 0, []
+        for number in range(count):
+            with faults.busy_loops(day.options.cpu_load, LOAD_LIMIT_SECONDS):
+                deposed, gap_ms = trial(day, nodes, number)
+            gaps.append(gap_ms)
+            if deposed:
+                failures += 1
+                day.anomalies.append(("leader-deposed", f"{name} {number + 1}: {', '.join(deposed)}"))
+        if count:
+            print(
+                f"{failures} of {count} {name}s deposed a working leader; longest acknowledgement gap afterwards "
+                f"{max(gaps)} ms (median {sorted(gaps)[count // 2]} ms, target {TARGET_GAP_MS} ms)",
+                flush=True,
+            )
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--logd", required=True, type=pathlib.Path, help="the broker's binary; logctl is beside it")
     parser.add_argument("--heals", type=int, default=20)
+    parser.add_argument("--pauses", type=int, default=20)
+    parser.add_argument("--cpu-load", type=int, default=0, metavar="N", help="run N busy loops per core meanwhile")
     parser.add_argument("--partitions", type=int, default=6)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--scratch", help="where data and logs go")
@@ -121,14 +157,14 @@ def main() -> None:
     parser.add_argument("--verbose", action="store_true", help="print the timeline as it goes")
     parser.set_defaults(brokers=3, place="netns", warm=5, after=0, keep=False)
     options = parser.parse_args()
-    if options.heals < 1:
-        parser.error("--heals must be at least 1")
+    if min(options.heals, options.pauses, options.cpu_load) < 0 or options.heals + options.pauses == 0:
+        parser.error("--heals, --pauses and --cpu-load must not be negative, and one heal or pause is needed")
     options.logd = options.logd.resolve()
     options.logctl = str(options.logd.parent / "logctl")
     options.scratch = options.scratch or tempfile.mkdtemp(prefix="logd-cluster.")
     scenario = Scenario(
         name="partition-heals",
-        fault=functools.partial(repeat_heals, options.heals),
+        fault=heals_and_pauses,
         brokers=(3,),
         network=True,
         prepare=lambda _day: None,
@@ -136,6 +172,7 @@ def main() -> None:
         beside=0,
         patient=True,
         bank=False,
+        stock=False,
     )
     enter_private_network()
     sys.exit(0 if Day(options, scenario).run() else 1)

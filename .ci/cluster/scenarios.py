@@ -21,6 +21,7 @@ sys.path.insert(0, str(HERE.parent))
 import faults  # noqa: E402
 import lost_for_good  # noqa: E402, F401: its days are in the catalogue
 import moves  # noqa: E402, F401: these too
+import partial_failures  # noqa: E402, F401: and these
 import tellers  # noqa: E402, F401: and these
 import two_replicas  # noqa: E402, F401: and these
 from catalogue import CATALOGUE, also_with_two_replicas, scenario, with_bank  # noqa: E402

@@ -9,6 +9,7 @@ Not here: faults, brokers, judgement (see `checker`). The clients are librdkafka
 import contextlib
 import itertools
 import logging
+import math
 import random
 import threading
 import time
@@ -50,8 +51,9 @@ def value_of(data):
 
 
 class Workload:
-    def __init__(self, bootstrap, recorder, seed, log_path, partitions=6, replication=1, patient=False):
-        self.recorder, self.seed = recorder, seed
+    def __init__(self, bootstrap, recorder, seed, log_path, partitions=6, replication=1, patient=False, stock=False):
+        """`stock`: clients keep librdkafka's default timeouts, and are neither replaced nor reassigned, which would hide one that is stuck."""
+        self.recorder, self.seed, self.stock = recorder, seed, stock
         # Behind a record that times out librdkafka sends the others again in another epoch, also those that are there already.
         self.timeouts_ms = (60_000, 60_000) if patient else (10_000, 60_000)
         self.partitions, self.replication = partitions, replication
@@ -60,7 +62,9 @@ class Workload:
         self.acknowledged = {key: [] for key in self.keys}  # when, in ns
         self.highest = {key: -1 for key in self.keys}  # highest acknowledged offset
         self.commits = []  # when the group's offset commits were acknowledged, in ns
+        self.latest = {}  # (client or GROUP, key): the last value that was acknowledged, read or committed
         self.stopping, self.threads, self.failures = threading.Event(), [], []
+        self.abandoned = False  # a producer that is still flushing must end, or it would write to the next scenario's cluster
         self.loss_began = None  # when, in ns
         self.gave_up = False  # a producer has left records out that it could not send in time
         self.logger = logging.getLogger(f"clients-{id(self)}")
@@ -70,7 +74,23 @@ class Workload:
         self.bootstrap = bootstrap
 
     def settings(self, base, **more):
-        return {**base, "bootstrap.servers": self.bootstrap, "logger": self.logger, **{k.replace("_", "."): v for k, v in more.items()}}
+        settings = {**base, "bootstrap.servers": self.bootstrap, "logger": self.logger, **{k.replace("_", "."): v for k, v in more.items()}}
+        stock = self.stock and base is not QUIET  # the poller needs fresh metadata: ListOffsets does not refresh it
+        return {name: value for name, value in settings.items() if not (stock and name.endswith(".ms"))}
+
+    def next_change(self, chance, *seconds):
+        """When a consumer is next replaced or reassigned."""
+        return math.inf if self.stock else time.monotonic() + chance.uniform(*seconds)
+
+    def mark(self):
+        """{key: value}: records with a higher value are sent after this call."""
+        return {key: next(values) for key, values in self.values.items()}
+
+    def behind(self, mark):
+        """{client: partitions} in which a stock client has not yet written, read or committed a record that was sent after `mark`."""
+        clients = ("producer-0.0", "producer-1.0", "reader-0.0", "reader-1.0", GROUP)
+        waiting = {client: [key[1] for key in self.keys if self.latest.get((client, key), -1) < mark[key]] for client in clients}
+        return {client: partitions for client, partitions in waiting.items() if partitions}
 
     def create_topic(self, name=TOPIC, within=30):
         admin = AdminClient(self.settings(QUIET))
@@ -108,6 +128,7 @@ class Workload:
             thread.join(max(0.0, deadline - time.monotonic()))
             if thread.is_alive():
                 self.failures.append(f"{thread.name} did not stop within {within} s")
+        self.abandoned = True
 
     # --- producers ---------------------------------------------------------------------------------------------
 
@@ -124,8 +145,10 @@ class Workload:
                 with self.fatal_where_data_is_lost(fatal):
                     self.reports_for(producer, TICK_SECONDS)
             # Longer than the longest timeout of a record, so that every outcome is reported.
+            flush_until = time.monotonic() + timeout_ms / 1000 + 5
             with self.fatal_where_data_is_lost(fatal):
-                producer.flush(timeout_ms / 1000 + 5)
+                while producer.flush(1) and time.monotonic() < flush_until and not self.abandoned:
+                    pass
             if self.stopping.is_set():
                 return
 
@@ -159,6 +182,7 @@ class Workload:
                     offset = message.offset()
                     done[index][3], done[index][5] = offset, "ok"
                     self.acknowledged[key].append(time.monotonic_ns())
+                    self.latest[process, key] = done[index][4]
                     self.highest[key] = max(self.highest[key], -1 if offset is None else offset)
                 else:
                     done[index][5] = "fail" if problem.code() in CERTAINLY_NOT_DONE else "info"
@@ -198,6 +222,7 @@ class Workload:
                 self.logger.warning("%s: %s", process, message.error())
             else:
                 shown.append(["poll", message.topic(), message.partition(), message.offset(), value_of(message.value())])
+        self.latest.update({(process, (t, p)): value for _, t, p, _, value in shown if isinstance(value, int)})
         more = {"rebalanced": [list(key) for key in moved]} if moved else {}
         self.recorder.complete(op, process, "ok", "poll", shown, **more)
         return [((t, p), o) for _, t, p, o, _ in shown]
@@ -206,15 +231,15 @@ class Workload:
         """Assigned by itself; now and then it takes other partitions, begins again, or is another client."""
         for life in itertools.count():
             consumer, process, positions = Consumer(self.settings(CONSUMER, group_id=f"unused-{name}")), f"{name}.{life}", {}
-            lives_until = time.monotonic() + chance.uniform(10, 20)
+            lives_until = self.next_change(chance, 10, 20)
             while not self.stopping.is_set() and time.monotonic() < lives_until:
-                keys = chance.sample(self.keys, max(1, len(self.keys) - chance.randrange(3)))
+                keys = self.keys if self.stock else chance.sample(self.keys, max(1, len(self.keys) - chance.randrange(3)))
                 restart = chance.random() < 0.2
                 self.assign(consumer, process, keys, {} if restart else positions)
                 if restart:
                     positions.clear()
                 positions = {key: at for key, at in positions.items() if key in keys}
-                changes_at = time.monotonic() + chance.uniform(2, 5)
+                changes_at = self.next_change(chance, 2, 5)
                 while not self.stopping.is_set() and time.monotonic() < changes_at:
                     positions.update({key: offset + 1 for key, offset in self.poll(consumer, process)})
             consumer.close()
@@ -235,7 +260,7 @@ class Workload:
                 moved.extend((tp.topic, tp.partition) for tp in partitions)
             consumer.subscribe([TOPIC], on_assign=move, on_revoke=move, on_lost=move)
             self.recorder.complete(self.recorder.invoke(process, "subscribe", [TOPIC]), process, "ok", "subscribe", [TOPIC])
-            lives_until = time.monotonic() + chance.uniform(12, 25)
+            lives_until = self.next_change(chance, 12, 25)
             while not self.stopping.is_set() and time.monotonic() < lives_until:
                 moved.clear()
                 shown = dict(self.poll(consumer, process, moved=moved))
@@ -261,6 +286,7 @@ class Workload:
             self.logger.warning("%s: commit: %s", process, problem)
         if outcome == "ok":
             self.commits.append(time.monotonic_ns())
+            self.latest.update({(GROUP, key): self.latest.get((process, key), -1) for key in at})
         self.recorder.complete(op, process, outcome, "commit", value)
 
     # --- what is told about the log ------------------------------------------------------------------------------
