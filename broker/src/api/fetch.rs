@@ -21,7 +21,6 @@ use crate::partition::{Partition, ReadError, ReadFrom, ReadRequest, ServedBy};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_proto::api::served::ApiKey;
 use logd_proto::fetch::{FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse};
-use logd_proto::leader::CurrentLeader;
 use logd_proto::{ErrorCode, Uuid};
 use session::{Found, Naming, Topic, Wanted, by_topic};
 use sessions::NO_SESSION;
@@ -214,8 +213,8 @@ fn respond(
             Topic::Id(id) => ("", id),
         };
         let (index, ends) = (partition.partition, &mut node_endpoints);
-        let leader = services.redirect(context, named, index, ends);
-        partition.current_leader = leader.or(partition.current_leader.take());
+        // A hint without a leader crashes librdkafka if another partition of the response has one.
+        partition.current_leader = services.redirect(context, named, index, ends);
     }
     FetchResponse {
         topics: by_topic(found),
@@ -417,15 +416,5 @@ impl Services {
 }
 
 fn read_failed(index: i32, error: &ReadError) -> FetchPartitionResponse {
-    let current_leader = match error {
-        ReadError::FencedLeaderEpoch { current, .. } => Some(CurrentLeader {
-            leader_id: -1,
-            leader_epoch: *current,
-        }),
-        _ => None,
-    };
-    FetchPartitionResponse {
-        current_leader,
-        ..FetchPartitionResponse::failed(index, errors::read(error))
-    }
+    FetchPartitionResponse::failed(index, errors::read(error))
 }

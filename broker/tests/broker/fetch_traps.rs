@@ -294,6 +294,12 @@ async fn trap_14_a_leader_epoch_of_the_past_is_fenced_and_one_of_the_future_unkn
     ] {
         let answer = fetch_one(&mut socket, Want { epoch, ..START }).await;
         assert_eq!(answer.error_code, code.code(), "epoch {epoch}");
+        let hint = &answer.current_leader;
+        assert_eq!(
+            (hint.leader_id, hint.leader_epoch),
+            (-1, -1),
+            "no half hint"
+        );
     }
 }
 
