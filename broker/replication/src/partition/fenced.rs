@@ -1,4 +1,4 @@
-//! What coordinators need: appends and lease checks that are bound to one leader epoch, and local reads.
+//! What coordinators need: appends that are bound to one leader epoch, and local reads.
 //!
 //! A coordinator validates a write against the state that it loaded in one epoch. In any later
 //! epoch another leader may have written in between, so the write must not land there.
@@ -55,13 +55,6 @@ impl Partition {
             self.synced(base_offset).await?;
         }
         Ok(base_offset)
-    }
-
-    /// Whether this replica leads in `epoch` and no other leader can have been elected. Waits
-    /// briefly for a late heartbeat, as appends do.
-    pub async fn holds_lease(&self, epoch: i32) -> bool {
-        let in_epoch = || self.leadership().epoch == epoch;
-        in_epoch() && self.lead().await.is_ok() && self.is_current().await && in_epoch()
     }
 
     pub fn cursors(&self) -> &ReplayCursors {

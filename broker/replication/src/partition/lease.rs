@@ -32,6 +32,20 @@ impl Partition {
     /// True if we lead and nobody else can have been elected: a majority was asked in this term, and has
     /// heard us without a break since.
     pub async fn is_current(&self) -> bool {
+        self.is_confirmed_within(CONFIRM_WAIT).await
+    }
+
+    /// Whether this replica leads in `epoch` and no other leader can have been elected. It waits for a late heartbeat
+    /// and a slow majority: a coordinator's clients lose more by leaving than by waiting.
+    pub async fn holds_lease(&self, epoch: i32) -> bool {
+        let in_epoch = || self.leadership().epoch == epoch;
+        in_epoch()
+            && self.lead().await.is_ok()
+            && self.is_confirmed_within(CONFIRM_TIMEOUT).await
+            && in_epoch()
+    }
+
+    async fn is_confirmed_within(&self, wait: Duration) -> bool {
         if self.is_alone() {
             return self.group.is_serving();
         }
@@ -47,7 +61,7 @@ impl Partition {
         let confirmed = self.confirmed.clone();
         let confirming =
             tokio::spawn(async move { asked.await.map(|()| *confirmed.lock() = Some(now)) });
-        let outcome = tokio::time::timeout(CONFIRM_WAIT, confirming).await;
+        let outcome = tokio::time::timeout(wait, confirming).await;
         matches!(outcome, Ok(Ok(Ok(()))))
             && self.is_heard()
             && self.leadership().epoch == now.0

@@ -443,6 +443,18 @@ async fn a_committed_batch_that_nobody_has_looked_at_is_no_waiting_write() {
 }
 
 #[tokio::test]
+async fn a_coordinator_keeps_its_lease_over_a_slow_network() {
+    let trio = Trio::open().await;
+    *trio.wires.latency.write() = Some(Duration::from_secs(3));
+    tokio::time::pause();
+    assert!(
+        trio.leader
+            .holds_lease(trio.leader.leadership().epoch)
+            .await
+    );
+}
+
+#[tokio::test]
 async fn a_confirmation_that_is_too_late_for_one_read_serves_the_next() {
     let trio = Trio::open().await;
     *trio.wires.latency.write() = Some(Duration::from_secs(3));
