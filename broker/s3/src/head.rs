@@ -5,7 +5,7 @@
 
 use crate::checksum::Algorithm;
 use crate::errors::unsupported;
-use crate::metadata::CONTENT_HEADERS;
+use crate::metadata::{CONTENT_HEADERS, USER_METADATA_PREFIX};
 use crate::operations::Operation;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, request};
@@ -15,7 +15,6 @@ const HEADER_BYTES_MAX: usize = 16 * 1024;
 const PRESIGNED_SECONDS_MAX: u64 = 7 * 24 * 3600;
 
 pub(crate) const CONTENT_SHA256: &str = "x-amz-content-sha256";
-pub(crate) const USER_METADATA_PREFIX: &str = "x-amz-meta-";
 
 /// What AWS's JavaScript SDK puts into every presigned PUT: the CRC-32 of the body that it does not have.
 const CRC32_OF_NOTHING: &str = "AAAAAA==";

@@ -4,7 +4,6 @@
 //! contain a newline. Unknown tags are skipped. Tags are short because the index keeps every object's metadata in memory.
 
 use crate::checksum::{Algorithm, ChecksumKind};
-use crate::head::USER_METADATA_PREFIX;
 use crate::store::Metadata;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -16,6 +15,8 @@ use s3s::{S3Result, s3_error};
 const USER_METADATA_MAX: usize = 2048;
 /// User metadata and content headers together.
 const ENCODED_MAX: usize = 8192;
+
+pub(crate) const USER_METADATA_PREFIX: &str = "x-amz-meta-";
 
 pub(crate) const CONTENT_HEADERS: [(u8, &str); 6] = [
     (b't', "content-type"),
