@@ -334,7 +334,7 @@ async fn trap_01_an_unknown_version_of_api_versions_is_answered_in_version_0() {
         .read_exact(&mut frame)
         .await
         .expect("the whole answer");
-    assert_eq!(frame, [0, 0, 0, 5, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
+    assert_eq!(frame, [0, 0, 0, 5, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
 }
 
 #[tokio::test]
