@@ -78,7 +78,7 @@ impl FeatureLevel {
         if level == 0 { Self::FIRST } else { Self(level) }
     }
 
-    pub fn number(self) -> u32 {
+    pub const fn number(self) -> u32 {
         self.0
     }
 }

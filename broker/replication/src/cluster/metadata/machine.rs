@@ -179,7 +179,7 @@ mod tests {
     use crate::cluster::metadata::register::tests::broker;
     use std::collections::BTreeMap;
 
-    const NEXT: u32 = 11;
+    const NEXT: u32 = BUILD.number() + 1;
 
     #[test]
     fn a_forced_recovery_is_where_the_log_can_be_cut() {
