@@ -11,7 +11,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 /// A partition whose only batch has left memory, and the file that holds it.
-pub(super) async fn with_segment() -> (TempDir, Arc<Partition>, PathBuf) {
+async fn with_segment() -> (TempDir, Arc<Partition>, PathBuf) {
     let (dir, partition) = open().await;
     let mut batch = BatchBuilder::new();
     batch.push(5, None, Some(b"value"), &[]).unwrap();

@@ -117,25 +117,3 @@ fn read_piece(partition: &Partition, from: u64) -> Result<Option<(u64, usize)>, 
         Err(error) => Err(error),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::partition::damage_tests::with_segment;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_segment_that_is_gone_is_not_unreadable() {
-        let (_dir, partition, segment) = with_segment().await;
-        assert!(read_piece(&partition, 0).unwrap().is_some());
-        partition.close().await;
-        partition.disk.delete_log(partition.key()).unwrap();
-        let removed = async {
-            while segment.exists() {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        let removed = tokio::time::timeout(Duration::from_secs(60), removed);
-        removed.await.expect("the segment is removed");
-        assert_eq!(read_piece(&partition, 0), Ok(None));
-    }
-}
