@@ -120,7 +120,7 @@ impl World {
             } else {
                 continue;
             };
-            if !self.fair_weather && self.dice.chance(250) {
+            if !self.fair_weather && !self.has_scripted_faults && self.dice.chance(250) {
                 let (broker, operations) = (victim, self.dice.range(1..12));
                 let fault = self.dice.pick(&[
                     Fault::Kill { broker },

@@ -477,7 +477,12 @@ impl World {
         match self.net.client_fate() {
             Fate::Arrives { after_ms } => {
                 connection.last_arrival = connection.last_arrival.max(now + after_ms);
-                let patience = self.dice.range(CLIENT_PATIENCE_MS);
+                // A check of liveness measures the brokers, not how long clients wait at a paused one.
+                let patience = match self.has_scripted_faults && self.brokers[broker].is_paused(now)
+                {
+                    true => CLIENT_PATIENCE_MS.start,
+                    false => self.dice.range(CLIENT_PATIENCE_MS),
+                };
                 (Some(connection.last_arrival - now), patience)
             }
             Fate::Lost { .. } => {
