@@ -213,7 +213,16 @@ async fn queue(
 ) -> Result<PendingBatch, ProducePartitionResponse> {
     let index = part.index;
     let partition = services.partition_of(&topic.id, topic.partitions.len(), index);
-    let partition = partition.map_err(|code| ProducePartitionResponse::failed(index, code))?;
+    let partition = partition.map_err(|code| {
+        if code == ErrorCode::NotLeaderOrFollower
+            && let Some(Ok(header)) = part.records.as_deref().map(BatchHeader::parse)
+        {
+            services
+                .partitions
+                .note_early_batch(topic.id, index, &header);
+        }
+        ProducePartitionResponse::failed(index, code)
+    })?;
     if topic.internal {
         return Err(explained(
             index,

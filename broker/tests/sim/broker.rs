@@ -617,6 +617,10 @@ impl Up {
         }
         let topic = Uuid::from_bytes(TOPIC);
         let partition = self.registry.get(&topic, ask.partition() as i32);
+        if let (None, Ask::Produce { batch, .. }) = (&partition, &ask) {
+            let index = ask.partition() as i32;
+            self.registry.note_early_batch(topic, index, &batch.header);
+        }
         tokio::spawn(async move {
             let reply = match partition {
                 Some(partition) => serve(partition, ask).await,

@@ -46,7 +46,7 @@ impl ValidBatch {
 
     /// Who sent the batch. `connection` is the one by which it came, if a client sent it.
     pub(super) fn sender(&self, connection: Option<SocketAddr>) -> Sender {
-        match (self.sequence(), connection) {
+        match (sequence_of(&self.header), connection) {
             (Some(sequence), _) => Sender::Numbered(sequence),
             (None, Some(connection)) => Sender::Unnumbered(Origin {
                 connection,
@@ -56,19 +56,15 @@ impl ValidBatch {
             (None, None) => Sender::Unknown,
         }
     }
+}
 
-    fn sequence(&self) -> Option<Sequence> {
-        let h = &self.header;
-        (h.producer_id >= 0 && h.base_sequence >= 0).then(|| Sequence {
-            transactional: h.attributes.is_transactional(),
-            ..Sequence::new(
-                h.producer_id,
-                h.producer_epoch,
-                h.base_sequence,
-                self.records(),
-            )
-        })
-    }
+/// The sequence numbers of an idempotent producer's batch.
+pub(super) fn sequence_of(h: &BatchHeader) -> Option<Sequence> {
+    let records = u32::try_from(h.last_offset_delta).ok()? + 1;
+    (h.producer_id >= 0 && h.base_sequence >= 0).then(|| Sequence {
+        transactional: h.attributes.is_transactional(),
+        ..Sequence::new(h.producer_id, h.producer_epoch, h.base_sequence, records)
+    })
 }
 
 /// A batch to append, and on what terms. Passed in a box, because each nested future would hold a copy.

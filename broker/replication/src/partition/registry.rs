@@ -1,20 +1,36 @@
 //! The partitions that this broker holds. One owner adds and removes them: the cluster's reconciler.
 
 use super::Partition;
+use super::append::sequence_of;
+use super::producers::Sequence;
 use super::write_activity::ActivePartitions;
 use logd_proto::Uuid;
-use parking_lot::RwLock;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use logd_proto::record_batch::BatchHeader;
+use parking_lot::{Mutex, RwLock};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// Looking at one partition takes two to four microseconds, most of it waiting for memory. With
 /// this pause for each, a loop over all of them takes a 500th of a core.
 const PAUSE_PER_PARTITION: Duration = Duration::from_millis(2);
 
+/// Beyond this, the oldest are forgotten.
+const EARLY_BATCHES_MAX: usize = 256;
+
+/// A batch that was refused because its replica was not open.
+#[derive(Debug)]
+struct EarlyBatch {
+    key: (Uuid, i32),
+    sequence: Sequence,
+    refused_at: Instant,
+}
+
 #[derive(Debug, Default)]
 pub struct Registry {
+    early_batches: Mutex<VecDeque<EarlyBatch>>,
     /// In order, so that whoever goes through all does so in the same order every time.
     by_key: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
     /// Partitions that should be here and cannot be opened, and why.
@@ -74,10 +90,37 @@ impl Registry {
         all
     }
 
+    /// Notes a batch that found no open replica. If one opens just then, it would otherwise take the producer's next
+    /// batch for its first, and refuse this one for good.
+    pub fn note_early_batch(&self, topic: Uuid, index: i32, header: &BatchHeader) {
+        let Some(sequence) = sequence_of(header) else {
+            return;
+        };
+        let (mut early, refused_at) = (self.early_batches.lock(), Instant::now());
+        if let Some(opened) = self.get(&topic, index) {
+            return opened.sent_back.note(&sequence, refused_at);
+        }
+        if early.len() == EARLY_BATCHES_MAX {
+            early.pop_front();
+        }
+        let key = (topic, index);
+        early.push_back(EarlyBatch {
+            key,
+            sequence,
+            refused_at,
+        });
+    }
+
     pub fn insert(&self, partition: Arc<Partition>) {
         let key = (partition.topic_id(), partition.index());
         self.failed.write().remove(&key);
+        let mut early = self.early_batches.lock();
+        for batch in early.iter().filter(|batch| batch.key == key) {
+            partition.sent_back.note(&batch.sequence, batch.refused_at);
+        }
         self.by_key.write().insert(key, partition.clone());
+        early.retain(|batch| batch.key != key);
+        drop(early);
         partition.activity.report_to(self.active.clone());
         self.changed.send_replace(());
     }
@@ -113,6 +156,20 @@ fn pause(partitions: usize, least: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_batch_does_not_overtake_one_that_came_before_the_replica_was_open() {
+        use crate::partition::tests::{fate, numbered};
+        let (registry, (_dir, partition)) =
+            (Registry::default(), crate::test_support::open().await);
+        registry.note_early_batch(partition.topic_id(), 0, &numbered(9, 0).header);
+        registry.insert(partition.clone());
+        assert!(fate(&partition, numbered(9, 1)).await.is_err());
+        for first in [0, 1] {
+            let appended = fate(&partition, numbered(9, first)).await;
+            assert_eq!(appended.unwrap().base_offset, i64::from(first));
+        }
+    }
 
     #[test]
     fn few_partitions_are_looked_at_as_often_as_wanted_and_many_more_seldom() {
