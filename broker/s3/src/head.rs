@@ -5,7 +5,7 @@
 
 use crate::checksum::Algorithm;
 use crate::errors::unsupported;
-use crate::metadata::{CONTENT_HEADERS, USER_METADATA_PREFIX};
+use crate::metadata::CONTENT_HEADERS;
 use crate::operations::Operation;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, request};

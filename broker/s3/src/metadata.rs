@@ -16,7 +16,7 @@ const USER_METADATA_MAX: usize = 2048;
 /// User metadata and content headers together.
 const ENCODED_MAX: usize = 8192;
 
-pub(crate) const USER_METADATA_PREFIX: &str = "x-amz-meta-";
+const USER_METADATA_PREFIX: &str = "x-amz-meta-";
 
 pub(crate) const CONTENT_HEADERS: [(u8, &str); 6] = [
     (b't', "content-type"),
