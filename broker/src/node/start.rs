@@ -347,6 +347,8 @@ async fn join_cluster(
         room_on(&disk),
     );
     let exchange = exchange.with_spare(spare_on(&disk, config.storage.reserve_bytes));
+    let paused = hearing.clone();
+    let exchange = exchange.with_pause_detection(Arc::new(move || paused.has_just_resumed()));
     let served = Served {
         household: requests.clone(),
         hearing: hearing.clone(),

@@ -217,6 +217,8 @@ impl Broker {
             Arc::new(|| true),
             Arc::new(move || space.space().accepting),
         );
+        let paused = links.hearing.clone();
+        let exchange = exchange.with_pause_detection(Arc::new(move || paused.has_just_resumed()));
         let mut up = Up {
             runtime,
             disk,

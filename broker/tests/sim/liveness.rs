@@ -110,7 +110,15 @@ impl World {
             .brokers
             .iter()
             .flat_map(|b| (0..PARTITIONS).flat_map(|p| b.partition(p)));
-        replicas.map(|replica| replica.leadership().term).collect()
+        let metadata = self
+            .brokers
+            .iter()
+            .flat_map(|b| &b.up)
+            .flat_map(|up| up.groups.lock().metadata.clone());
+        let terms = replicas.map(|replica| replica.leadership().term);
+        terms
+            .chain(metadata.map(|(group, _)| group.role().term))
+            .collect()
     }
 }
 

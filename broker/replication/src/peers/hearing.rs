@@ -41,6 +41,8 @@ pub struct Hearing {
     own_disk_is_slow: Arc<AtomicBool>,
     own_disk_is_stalled: Arc<AtomicBool>,
     heartbeats_suspended: Arc<AtomicBool>,
+    /// When this process was last seen running, and when it last resumed after a pause.
+    running: Arc<RwLock<(Option<Instant>, Option<Instant>)>>,
     /// How often a peer did not hear us for so long that it may have voted for another leader.
     lapses: Arc<AtomicU64>,
 }
@@ -96,6 +98,25 @@ impl Hearing {
 
     pub fn heartbeats_are_suspended(&self) -> bool {
         self.heartbeats_suspended.load(Ordering::Acquire)
+    }
+
+    /// Called several times a second, to tell pauses of this process.
+    pub fn note_running(&self) {
+        let (now, mut running) = (Instant::now(), self.running.write());
+        if running
+            .0
+            .replace(now)
+            .is_some_and(|seen| now - seen > SILENCE)
+        {
+            running.1 = Some(now);
+        }
+    }
+
+    /// This process was paused until a moment ago, so it cannot tell yet who has been silent.
+    pub fn has_just_resumed(&self) -> bool {
+        let (seen, resumed) = *self.running.read();
+        seen.is_some_and(|at| at.elapsed() > SILENCE)
+            || resumed.is_some_and(|at| at.elapsed() < LATE)
     }
 
     /// A peer reported a slow disk and then fell silent, as one does whose disk hangs.

@@ -42,6 +42,9 @@ trait Member: Send + Sync {
 /// Whether a disk's broker has been heard a moment ago.
 pub type Hears = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
 
+/// Whether this process was paused until a moment ago.
+pub type JustResumed = Arc<dyn Fn() -> bool + Send + Sync>;
+
 /// Whether the disk takes new client data.
 pub type Room = Arc<dyn Fn() -> bool + Send + Sync>;
 
@@ -60,6 +63,7 @@ pub struct Exchange {
     groups: Arc<RwLock<HashMap<LogKey, Arc<dyn Member>>>>,
     parcels: Parcels,
     pub(super) hears: Hears,
+    just_resumed: JustResumed,
     vetted: Vetted,
     room: Room,
     spare: Room,
@@ -80,6 +84,7 @@ impl Exchange {
             groups: Arc::default(),
             parcels: Parcels::default(),
             hears,
+            just_resumed: Arc::new(|| false),
             vetted,
             room,
             spare: Arc::new(|| false),
@@ -100,6 +105,15 @@ impl Exchange {
     pub fn with_headroom(self, headroom: Room) -> Self {
         Self {
             headroom: Some(headroom),
+            ..self
+        }
+    }
+
+    /// After a pause of all brokers, every election timer has expired although the leader works.
+    #[must_use]
+    pub fn with_pause_detection(self, just_resumed: JustResumed) -> Self {
+        Self {
+            just_resumed,
             ..self
         }
     }
@@ -171,6 +185,9 @@ impl Exchange {
             partition: message.partition,
         };
         let kind = message.kind.ok_or("a message of no kind")?;
+        if matches!(&kind, Kind::Vote(request) if request.pre_vote) && (self.just_resumed)() {
+            return Err("this broker was paused, and waits for the leader's next heartbeat".into());
+        }
         let member = self.groups.read().get(&key).cloned();
         let member = member.ok_or("the group is not open here")?;
         if member.replica() != message.to {

@@ -30,6 +30,7 @@ pub async fn watch_disk(
     let (mut oldest, mut stalled_for) = (None, Duration::ZERO);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
+        hearing.note_running();
         let before = std::mem::replace(&mut oldest, disk.oldest_pending_write());
         if oldest.is_some() && oldest == before {
             stalled_for += CHECK_INTERVAL;

@@ -341,7 +341,12 @@ impl Takeover {
             let terms = answers.iter().map(|(_, answer)| answer.term);
             let term = terms.fold(orphan.own.term, u64::max);
             let timer = timers.entry(orphan.key());
-            let timer = timer.or_insert_with(|| ElectionTimer::new(term, now));
+            let timer = timer.or_insert_with(|| {
+                // A recent vote means an election under way, such as that of a leadership transfer.
+                let has_voted =
+                    orphan.own.leader.is_none() && orphan.partition.leadership().expected.is_some();
+                ElectionTimer::new(term.saturating_sub(has_voted.into()), now)
+            });
             timer.observe(term, now);
             let Some(position) = self.pre_vote(orphan, &answers) else {
                 timer.postpone(now);
