@@ -147,8 +147,5 @@ pub async fn export(context: &Context) -> Result<Exit, Failure> {
             context.out.show_json(&report)?;
         }
     }
-    context.out.note(
-        "an export has no passwords, access keys, buckets, or settings of brokers and groups; it has ACLs only while authorization is on",
-    );
     Ok(Exit::Done)
 }
