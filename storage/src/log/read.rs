@@ -478,7 +478,7 @@ impl Log {
     }
 
     /// As [`Log::read`] with `at_least_one`, and compares every payload from a file with its checksum.
-    /// For callers that interpret the bytes, or pass them to somebody who cannot check them.
+    /// For callers that interpret the bytes, or pass them to a client that has no checksum for them.
     ///
     /// # Errors
     /// As [`Log::read`]. Damage fences the log.

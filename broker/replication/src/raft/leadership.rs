@@ -233,8 +233,8 @@ impl<A: Apply> Group<A> {
         tokio::spawn(self.step_down(term, successor));
     }
 
-    /// Ends the leadership of `term` by a vote in the next one, as if `successor` had asked for it. Whoever watches the
-    /// brokers then finds a group without a leader.
+    /// Ends the leadership of `term` by a vote in the next one, as if `successor` had asked for it. The takeover task then
+    /// finds a group without a leader.
     fn step_down(&self, term: u64, successor: DiskId) -> impl Future<Output = ()> + use<A> {
         let (role, raft) = (self.role.clone(), self.raft.clone());
         let log = self.machine.log().clone();

@@ -186,9 +186,9 @@ mod tests {
         next_batch_bytes: 0,
     };
 
-    struct Clocked(StallDetector, Instant);
+    struct DetectorWithClock(StallDetector, Instant);
 
-    impl Clocked {
+    impl DetectorWithClock {
         fn new() -> Self {
             Self(StallDetector::default(), Instant::now())
         }
@@ -216,7 +216,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_stalled_leader_resigns_once_a_minute_and_only_if_others_can_take_over() {
-        let mut detector = Clocked::new();
+        let mut detector = DetectorWithClock::new();
         assert_eq!(
             detector.until((STUCK, false), 9_000, |v| v.is_stalled),
             Some(4_000)
@@ -232,7 +232,7 @@ mod tests {
 
     #[tokio::test]
     async fn slow_commits_and_large_batches_extend_the_timeout() {
-        let mut detector = Clocked::new();
+        let mut detector = DetectorWithClock::new();
         for (high_watermark, took_ms) in [(1, 3_000), (2, 5_000), (3, 9_000)] {
             let slow = WriteProgress {
                 high_watermark,
@@ -245,12 +245,15 @@ mod tests {
             next_batch_bytes: 80_000_000,
             ..STUCK
         };
-        assert_eq!(Clocked::new().until_resigned(large, 99_000), Some(14_000));
+        assert_eq!(
+            DetectorWithClock::new().until_resigned(large, 99_000),
+            Some(14_000)
+        );
     }
 
     #[tokio::test]
     async fn a_leader_without_a_majority_aborts_its_writes_and_stays_when_that_returns() {
-        let mut detector = Clocked::new();
+        let mut detector = DetectorWithClock::new();
         let isolated = WriteProgress {
             leads_majority: false,
             ..STUCK

@@ -32,10 +32,10 @@ use tracing::{debug, info};
 const AT_ONCE: usize = 256;
 
 /// How long the others may take to say how long their logs are. Who does not answer does not vote either.
-const PATIENCE: Duration = Duration::from_millis(500);
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The same once an orphan has waited this long: the brokers may be overloaded.
-const SLOW_PEER_TIMEOUT: Duration = Duration::from_secs(2);
+const SLOW_PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Groups in one question.
 const GROUPS_MAX: usize = 4_096;
@@ -326,11 +326,11 @@ impl Takeover {
         let groups: Vec<_> = orphans.iter().map(Orphan::group).collect();
         let is_overdue = |orphan: &Orphan| {
             let timer = timers.get(&orphan.key());
-            timer.is_some_and(|timer| timer.began.elapsed() >= SLOW_PEER_TIMEOUT)
+            timer.is_some_and(|timer| timer.began.elapsed() >= SLOW_PRE_VOTE_TIMEOUT)
         };
         let timeout = match orphans.iter().all(is_overdue) {
-            true => SLOW_PEER_TIMEOUT,
-            false => PATIENCE,
+            true => SLOW_PRE_VOTE_TIMEOUT,
+            false => PRE_VOTE_TIMEOUT,
         };
         let answers = ask_all(&*self.neighbours, standings, &groups, timeout).await;
         let now = Instant::now();
@@ -424,7 +424,7 @@ pub async fn give_up(neighbours: &dyn Neighbours, led: &[((Uuid, i32), u32)]) {
         .map(|(key, generation)| group_id(*key, *generation));
     let groups: Vec<_> = groups.collect();
     for part in groups.chunks(GROUPS_MAX) {
-        ask_all(neighbours, &standings, part, PATIENCE).await;
+        ask_all(neighbours, &standings, part, PRE_VOTE_TIMEOUT).await;
     }
 }
 
