@@ -12,7 +12,7 @@ mod command_config;
 mod ended;
 mod pretender;
 #[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../answers/stub.rs"]
+#[path = "../library/answers/stub.rs"]
 mod stub;
 
 mod added_partitions;

@@ -1,0 +1,60 @@
+//! What was done although its answer was lost is not an error.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use logd_client::{ErrorCode, NewTopic};
+use logd_proto::api::{Request, Response};
+use logd_proto::message;
+use logd_proto::messages::create_topics_response::CreatableTopicResult;
+use logd_proto::messages::delete_topics_response::DeletableTopicResult;
+use logd_proto::messages::{CreateTopicsResponse, DeleteTopicsResponse};
+
+use crate::answers::builder;
+use crate::answers::stub::{Said, Stub};
+
+/// Does what it is asked to without saying so, and refuses to do it twice.
+fn forgetful() -> Stub {
+    let asked = AtomicUsize::new(0);
+    Stub::start(move |request, _| {
+        let refusal: Response = match request {
+            Request::CreateTopics(_) => message!(CreateTopicsResponse {
+                topics: vec![message!(CreatableTopicResult {
+                    name: "t".into(),
+                    error_code: ErrorCode::TopicAlreadyExists.code(),
+                })],
+            })
+            .into(),
+            Request::DeleteTopics(_) => message!(DeleteTopicsResponse {
+                responses: vec![message!(DeletableTopicResult {
+                    name: Some("t".into()),
+                    error_code: ErrorCode::UnknownTopicOrPartition.code(),
+                })],
+            })
+            .into(),
+            _ => return Said::Usual,
+        };
+        match asked.fetch_add(1, Ordering::SeqCst) {
+            0 => Said::HungUp,
+            _ => Said::This(refusal),
+        }
+    })
+}
+
+#[tokio::test]
+async fn a_topic_is_made_or_deleted_although_the_first_answer_was_lost() {
+    let admin = builder(&forgetful()).build().admin();
+    let topic = NewTopic::new("t").partitions(1);
+    let made = admin.create_topic(&topic).await.expect("it was made");
+    assert_eq!((made.name.as_str(), made.partitions), ("t", 1));
+    let again = admin.create_topic(&topic).await.expect_err("it is there");
+    assert_eq!(again.kafka_code(), Some(ErrorCode::TopicAlreadyExists));
+
+    let admin = builder(&forgetful()).build().admin();
+    let other = NewTopic::new("t").partitions(2);
+    let other = admin.create_topic(&other).await.expect_err("not this one");
+    assert_eq!(other.kafka_code(), Some(ErrorCode::TopicAlreadyExists));
+
+    let admin = builder(&forgetful()).build().admin();
+    admin.delete_topic("t").await.expect("it was deleted");
+    admin.delete_topic("t").await.expect_err("it is not there");
+}

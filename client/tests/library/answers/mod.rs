@@ -1,0 +1,24 @@
+//! The client against brokers that say what a test wants: lost answers, refusals that pass, leaders that are away.
+
+mod admin;
+mod producer;
+#[allow(dead_code, reason = "the tests of logctl use the rest")]
+mod stub;
+mod transactions;
+
+use std::time::Duration;
+
+use logd_client::{Client, ClientBuilder, RetryPolicy};
+use stub::Stub;
+
+/// How long a test waits for anything.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn builder(broker: &Stub) -> ClientBuilder {
+    Client::builder([&broker.address]).retry(RetryPolicy::until(PATIENCE))
+}
+
+async fn in_time<T>(what: impl Future<Output = T>) -> T {
+    let done = tokio::time::timeout(PATIENCE, what).await;
+    done.expect("it does not last for ever")
+}

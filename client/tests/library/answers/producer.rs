@@ -1,0 +1,118 @@
+//! Producers that wait for a broker, and those whose task is gone.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use logd_client::error::{DeliveryError, SendError};
+use logd_client::{Client, ErrorCode, Producer, Record, RetryPolicy};
+use logd_proto::api::Request;
+use logd_proto::message;
+use logd_proto::messages::InitProducerIdResponse;
+
+use crate::answers::stub::{Said, Stub, metadata};
+use crate::answers::{PATIENCE, builder, in_time};
+
+#[tokio::test]
+async fn times_may_be_as_long_as_can_be_said() {
+    let broker = Stub::start(|_, _| Said::Usual);
+    let client = Client::builder([&broker.address])
+        .connect_timeout(Duration::MAX)
+        .request_timeout(Duration::MAX)
+        .retry(RetryPolicy::until(Duration::MAX))
+        .build();
+    let producer = client
+        .producer()
+        .linger(Duration::MAX)
+        .retry(RetryPolicy::until(Duration::MAX))
+        .build();
+    let sent = in_time(producer.send("t", Record::value("1"))).await;
+    in_time(producer.flush()).await;
+    let stored = in_time(sent.expect("it is taken")).await;
+    stored.expect("a flush ends the lingering");
+    assert_eq!(in_time(producer.close()).await.undelivered, 0);
+}
+
+#[test]
+fn records_whose_runtime_ends_are_given_up_and_counted() {
+    let broker = Stub::start(|_, _| Said::Usual);
+    let first = tokio::runtime::Runtime::new().expect("a runtime");
+    let (producer, sent) = first.block_on(async {
+        let producer = Client::builder([&broker.address]).build().producer();
+        let producer = producer.linger(PATIENCE).build();
+        let sent = producer.send("t", Record::value("1")).await;
+        (producer, sent.expect("it is taken"))
+    });
+    drop(first);
+    let second = tokio::runtime::Runtime::new().expect("another one");
+    second.block_on(async {
+        let lost = in_time(sent).await.expect_err("nobody sends it");
+        assert!(matches!(lost, DeliveryError::Closed), "{lost}");
+        let refused = in_time(producer.send("t", Record::value("2"))).await;
+        assert!(matches!(refused, Err(SendError::Closed)), "{refused:?}");
+        assert_eq!(in_time(producer.close()).await.undelivered, 1);
+    });
+}
+
+async fn stored_in(producer: &Producer) -> i32 {
+    let sent = producer.send("t", Record::value(vec![0; 100])).await;
+    let stored = in_time(sent.expect("it is taken")).await;
+    stored.expect("it is stored").partition
+}
+
+#[tokio::test]
+async fn records_without_a_key_wait_for_no_leader() {
+    let is_back = Arc::new(AtomicBool::new(false));
+    let back = Arc::clone(&is_back);
+    let broker = Stub::start(move |request, own| match request {
+        Request::Metadata(_) => {
+            let first = if back.load(Ordering::SeqCst) { 1 } else { -1 };
+            Said::This(metadata(&[own], Some("t"), &[first, 1, 1]).into())
+        }
+        _ => Said::Usual,
+    });
+    let producer = builder(&broker).build().producer();
+    let producer = producer.batch_bytes(100).build();
+    for _ in 0..6 {
+        assert_ne!(stored_in(&producer).await, 0);
+    }
+    is_back.store(true, Ordering::SeqCst);
+    in_time(async { while stored_in(&producer).await != 0 {} }).await;
+}
+
+/// Gives out producer ids from the `n`th time on that it is asked.
+fn without_ids_until(n: usize) -> Stub {
+    let asked = AtomicUsize::new(0);
+    Stub::start(move |request, _| match request {
+        Request::InitProducerId(_) if asked.fetch_add(1, Ordering::SeqCst) < n => {
+            let error_code = ErrorCode::CoordinatorLoadInProgress.code();
+            Said::This(message!(InitProducerIdResponse { error_code }).into())
+        }
+        _ => Said::Usual,
+    })
+}
+
+#[tokio::test]
+async fn a_producer_id_is_waited_for_as_long_as_the_producer_tries() {
+    let at_once = RetryPolicy::until(Duration::ZERO);
+    let client = builder(&without_ids_until(3)).retry(at_once).build();
+    let producer = client.producer().build();
+    stored_in(&producer).await;
+
+    let client = builder(&without_ids_until(usize::MAX)).build();
+    let briefly = RetryPolicy::until(Duration::from_millis(300));
+    let producer = client.producer().retry(briefly).build();
+    // The first ones may be given up before anybody has answered.
+    let refused = async {
+        loop {
+            let sent = producer.send("t", Record::value("1")).await;
+            let lost = sent.expect("it is taken").await;
+            let lost = lost.expect_err("nobody gives one out");
+            if matches!(lost, DeliveryError::NoProducerId(_)) {
+                return lost;
+            }
+        }
+    };
+    let code = ErrorCode::CoordinatorLoadInProgress;
+    assert_eq!(in_time(refused).await.kafka_code(), Some(code));
+}

@@ -1,0 +1,47 @@
+//! The producer's delivery reports and its requests.
+
+use std::time::Duration;
+
+use logd_client::{NewTopic, Record, StartAt};
+
+use crate::groups::{DEADLINE, Fixture, within_deadline};
+
+#[tokio::test]
+async fn each_delivery_reports_the_offset_of_its_own_record() {
+    let fixture = Fixture::new(7).await;
+    // This topic makes the producer split its batches.
+    let small = NewTopic::new("small")
+        .partitions(2)
+        .config("max.message.bytes", "20000");
+    fixture.client.admin().create_topic(&small).await.unwrap();
+    let producer = fixture.client.producer().linger(DEADLINE).build();
+    let mut deliveries = Vec::new();
+    // More than one request holds.
+    for n in 0..3_000 {
+        let topic = if n % 20 == 0 { "small" } else { "t" };
+        let record = Record::value(vec![0; 1000]).key(n.to_string());
+        deliveries.push((n, producer.send(topic, record).await.unwrap()));
+    }
+    assert_eq!(within_deadline(producer.close()).await.undelivered, 0);
+
+    let mut reported = std::collections::BTreeMap::new();
+    for (n, delivery) in deliveries {
+        let stored = delivery.await.unwrap();
+        let partition = reported.entry((stored.topic, stored.partition));
+        let keys: &mut Vec<_> = partition.or_default();
+        assert_eq!(stored.offset, Some(keys.len() as i64));
+        keys.push(n.to_string());
+    }
+    let mut consumer = fixture.client.consumer().max_wait(Duration::ZERO).build();
+    for topic in ["small", "t"] {
+        consumer.assign_topic(topic, StartAt::Start).await.unwrap();
+    }
+    let mut remaining = 3_000;
+    while remaining > 0 {
+        for record in within_deadline(consumer.next_batch()).await.unwrap() {
+            let key = &reported[&(record.topic, record.partition)][record.offset as usize];
+            assert_eq!(record.key.unwrap(), key.as_bytes());
+            remaining -= 1;
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Every future that the library gives out can be sent to another thread: programs spawn them.
+//!
+//! Held by the compiler, for the methods in the table below; that none is missing there is held by a look at the sources.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use logd_client::coordination::{Cache, Election, Lock, Session, SessionBuilder, TreeWatch, Watch};
+use logd_client::{
+    AckConsumer, AckConsumerBuilder, Admin, Batch, ClientBuilder, Consumer, Delivery,
+    GroupConsumer, GroupConsumerBuilder, PartitionStreams, Processor, Producer, Tls, Transaction,
+    TransactionalProducer, TransactionalProducerBuilder,
+};
+
+fn sent(_: impl Future + Send) {}
+
+/// Compiles only if all of them can be sent. The closures are never called.
+macro_rules! sent {
+    ($($owner:ident { $($method:ident($($argument:ident),*))* })*) => {{
+        $($(let _ = |this, $($argument),*| sent($owner::$method(this, $($argument),*));)*)*
+        [$($(concat!(stringify!($owner), "::", stringify!($method))),*),*]
+    }};
+}
+
+#[test]
+fn every_future_can_be_sent_to_another_thread() {
+    let _ = |delivery: Delivery| sent(delivery);
+    let held = sent! {
+        ClientBuilder { connect() }
+        Tls { connect(addr, protocol, timeout) }
+        Admin {
+            describe_cluster()
+            list_topics()
+            describe_topic(name)
+            create_topic(topic)
+            delete_topic(name)
+            offsets(partitions, at)
+            list_groups()
+            list_groups_with_types()
+            describe_group(id)
+            describe_group_details(id)
+            record_timestamps(positions)
+            group_offsets(id)
+            set_group_offsets(id, offsets)
+            delete_group(id)
+            delete_group_offsets(id, partitions)
+            broker_setting(node, name)
+            broker_settings(node)
+            alter_broker_settings(node, changes, validate_only)
+            topic_settings(topic)
+            alter_topic_settings(topic, changes, validate_only)
+            add_partitions(topic, total, validate_only)
+            delete_records(topic, before)
+            replica_sizes(topics, patience)
+            acls()
+            create_acls(acls)
+            delete_acls(acls)
+            users()
+            set_user(name, password)
+            delete_user(name)
+            quotas()
+            set_quota(quota)
+            replace_quota(quota)
+            merge_quota(quota)
+            list_transactions()
+            describe_transaction(id)
+            abort_transaction(id)
+        }
+        Producer { send(topic, record) flush() close() }
+        TransactionalProducerBuilder { build() }
+        TransactionalProducer { begin() }
+        Transaction { send(topic, record) commit_offsets(consumer) commit() abort() }
+        Consumer { assign_topic(topic, start) follow_topic(topic, start) next_batch() next_batch_of(limit) }
+        GroupConsumerBuilder { build() processor(producer) }
+        AckConsumerBuilder { build() build_partitioned() }
+        AckConsumer { close() }
+        PartitionStreams { close() }
+        Processor { next_batch(limit) close() }
+        SessionBuilder { connect() }
+        Session {
+            ended() close() create(node) set_null(path, version) delete(path, version) multi(operations)
+            get(path) get_and_watch(path) stat(path) stat_and_watch(path) children(path) children_and_watch(path)
+            watch_tree(path) acl(path) set_acl(path, acl, version) sync(path) contenders(path) revoke(holder)
+            cache(path, max_bytes)
+        }
+        Watch { changed() }
+        TreeWatch { next() }
+        Lock { lost() release() }
+        Election { leader() next_leader(known) }
+        Cache { changed() }
+        Batch { send(topic, record) commit() }
+        GroupConsumer { next_batch() next_batch_of(limit) next_event() join() commit() commit_offsets(offsets) rewind() close() leave() }
+    };
+    // These are generic over their data.
+    let _ = |session: &Session, election: &Election| {
+        sent(session.set("", "", None));
+        sent(session.lock("", ""));
+        sent(session.try_lock("", ""));
+        sent(election.campaign(""));
+    };
+    let generic = [
+        "Session::set",
+        "Session::lock",
+        "Session::try_lock",
+        "Election::campaign",
+    ];
+    let held: BTreeSet<String> = held.into_iter().chain(generic).map(str::to_owned).collect();
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut public = BTreeSet::new();
+    futures_in(&sources, &public_types(), &mut public);
+    assert_eq!(public, held, "the table above names every public future");
+}
+
+/// The types that the library gives out, by its front page.
+fn public_types() -> BTreeSet<&'static str> {
+    let pages = [
+        include_str!("../../src/lib.rs"),
+        include_str!("../../src/coordination/mod.rs"),
+    ];
+    let items = pages
+        .into_iter()
+        .flat_map(|page| page.split("\npub ").skip(1));
+    let heads = items.filter_map(|item| match item.starts_with("struct ") {
+        true => item.split('{').next(),
+        false => item.split(';').next(),
+    });
+    let words = heads.flat_map(|head| head.split(|c: char| !c.is_alphanumeric()));
+    words.filter(|word| !word.is_empty()).collect()
+}
+
+/// `Owner::method` for each method of theirs that gives a future.
+fn futures_in(folder: &Path, types: &BTreeSet<&str>, found: &mut BTreeSet<String>) {
+    for entry in fs::read_dir(folder).expect("a readable folder") {
+        let path = entry.expect("an entry").path();
+        if path.ends_with("src/bin") {
+            continue;
+        }
+        if path.is_dir() {
+            futures_in(&path, types, found);
+            continue;
+        }
+        let text = fs::read_to_string(&path).expect("UTF-8");
+        for block in text.split("\nimpl ").skip(1) {
+            let owner = block.split([' ', '<']).next().unwrap_or_default();
+            let block = block.split("\n}").next().unwrap_or_default();
+            for method in block.split("\n    pub ").skip(1) {
+                let head = method.split('{').next().unwrap_or_default();
+                let name = head.split("fn ").nth(1).unwrap_or_default();
+                let name = name.split(['(', '<']).next().unwrap_or_default();
+                // A bound on an argument is no result.
+                let signature = head.split("\n    where").next().unwrap_or_default();
+                if types.contains(owner)
+                    && (head.starts_with("async ") || signature.contains("Future"))
+                {
+                    found.insert(format!("{owner}::{name}"));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! A log that was deleted is made again under the same key: a replica that left and came back, or one that was
+//! damaged and is written anew. What it was given since must stay, whenever the old files go and however often a
+//! restart does the deletion again.
+
+use crate::common::offer::Offer;
+use crate::common::{ROOT, append_one, key, log_options, open, overwrite};
+use logd_storage::vfs::{Fault, SimFs, Vfs};
+use logd_storage::{Disk, Done, Kind, Log};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+fn nothing() -> Done {
+    Box::new(|_| {})
+}
+
+fn pump(disk: &Disk) {
+    while disk.pump() {}
+}
+
+/// As the disk's keeper does, which does not run here.
+fn empty_trash(fs: &SimFs) {
+    fs.remove_dir_all(&Path::new(ROOT).join("trash")).unwrap();
+}
+
+fn log(disk: &Disk) -> Log {
+    let log = disk.open_log(key(0), log_options()).unwrap();
+    log.set_floor(0);
+    log
+}
+
+fn records(log: &Log) -> Vec<u8> {
+    let bounds = log.bounds();
+    let plan = log.read(bounds.start_offset, bounds.end_offset, usize::MAX, true);
+    let plan = plan.unwrap();
+    plan.warm().unwrap();
+    plan.slices.concat()
+}
+
+fn files_of_log(fs: &SimFs) -> Vec<PathBuf> {
+    let folder = Path::new(ROOT).join("logs").join(key(0).to_string());
+    let all = fs.files().into_iter();
+    all.filter(|f| f.starts_with(&folder)).collect()
+}
+
+/// What a restart finds, and the next one, which does again what the first did.
+fn restarts(fs: &SimFs, when: &str) -> Vec<u8> {
+    let found = [(); 2].map(|()| {
+        let disk = open(fs).unwrap_or_else(|e| panic!("{when}: {e}"));
+        pump(&disk);
+        empty_trash(fs);
+        let log = disk.open_log(key(0), log_options());
+        let found = records(&log.unwrap_or_else(|e| panic!("{when}: {e}")));
+        assert_eq!(disk.space().poisoned, None, "{when}");
+        found
+    });
+    assert_eq!(
+        found[0], found[1],
+        "{when}: a second restart changed something"
+    );
+    let [found, _] = found;
+    found
+}
+
+/// Makes the deletion durable while its job stays queued behind a copy: the old files are still there.
+fn delete_behind_other_work(fs: &SimFs, disk: &Disk) {
+    let [retried, queued] = [1, 2].map(|n| disk.open_log(key(n), log_options()).unwrap());
+    append_one(&retried, 1, 8);
+    while disk.pump_wal() {}
+    // The retry of this failed copy takes up the one round that `delete_log` runs.
+    fs.inject(Fault::Descriptors(true));
+    pump(disk);
+    fs.inject(Fault::Descriptors(false));
+    append_one(&queued, 1, 8);
+    let old = files_of_log(fs);
+    disk.delete_log(key(0)).unwrap();
+    assert_eq!(files_of_log(fs), old);
+}
+
+/// The copier comes to the old files before this piece of the new ones.
+fn old_files_go_before(turn: usize, checkpoint: bool, damaged: bool) -> bool {
+    let when = format!("before piece {turn}, checkpoint {checkpoint}, damaged {damaged}");
+    let fs = SimFs::new(turn as u64 + 1);
+    let offer = Offer::sample(0, 2);
+    let mut disk = open(&fs).unwrap();
+    (0..30).for_each(|_| append_one(&log(&disk), 1, 700));
+    disk.checkpoint().unwrap();
+    if damaged {
+        drop(disk);
+        let cut = files_of_log(&fs).remove(0);
+        overwrite(&fs, &cut, b"");
+        disk = open(&fs).unwrap();
+        assert!(disk.open_log(key(0), log_options()).is_err(), "fenced");
+    }
+    delete_behind_other_work(&fs, &disk);
+    let old = files_of_log(&fs);
+    assert!(!old.is_empty(), "{when}: they are gone already");
+    let again = log(&disk);
+    let mut came = false;
+    let files = offer.copy(&again, |piece| {
+        if piece == turn {
+            pump(&disk);
+            came = true;
+        }
+    });
+    let files = files.unwrap_or_else(|e| panic!("{when}: {e}"));
+    offer.install(&again, files, nothing()).unwrap();
+    pump(&disk);
+    assert_eq!(again.bounds().purged, Some(offer.upto), "{when}");
+    let left = files_of_log(&fs);
+    assert!(old.iter().all(|f| !left.contains(f)), "{when}: {left:?}");
+    if checkpoint {
+        disk.checkpoint().unwrap();
+    }
+    let held = records(&again);
+    assert_eq!(held.len(), 24 * 700, "{when}");
+    drop((again, disk));
+    empty_trash(&fs);
+    assert_eq!(restarts(&fs, &when), held, "{when}");
+    came
+}
+
+#[test]
+fn files_that_arrive_while_the_old_ones_go_stay() {
+    for (checkpoint, damaged) in [(false, false), (true, false), (false, true), (true, true)] {
+        let turns = (0..).take_while(|turn| old_files_go_before(*turn, checkpoint, damaged));
+        assert!(turns.count() > 5, "a copy has several pieces");
+    }
+}
+
+/// What the log held after each thing that was asked of it, and how many of those are acknowledged.
+#[derive(Default)]
+struct Told {
+    states: Vec<Vec<u8>>,
+    acknowledged: Arc<AtomicUsize>,
+}
+
+impl Told {
+    fn ask(&mut self, state: Vec<u8>) -> Done {
+        self.states.push(state);
+        let (number, acknowledged) = (self.states.len(), self.acknowledged.clone());
+        Box::new(move |result| {
+            if result.is_ok() {
+                acknowledged.fetch_max(number, Ordering::SeqCst);
+            }
+        })
+    }
+
+    fn allows(&self, found: &Vec<u8>) -> bool {
+        let acknowledged = self.acknowledged.load(Ordering::SeqCst);
+        let empty = (acknowledged == 0).then(Vec::new);
+        let since = &self.states[acknowledged.saturating_sub(1)..];
+        empty.iter().chain(since).any(|state| state == found)
+    }
+}
+
+/// Leaves every second entry of the base; the log holds `left` then.
+fn compact(log: &Log, left: Vec<u8>, told: &mut Told) -> Option<()> {
+    let group = log.base_segments();
+    let mut rewriter = log.rewriter(&group).ok()?;
+    for segment in &group {
+        for entry in segment.entries().ok()? {
+            let (row, bytes) = entry.ok()?;
+            if row.kind == Kind::Data && row.index % 2 == 0 {
+                rewriter.push(&row, &bytes, row.max_timestamp).ok()?;
+            }
+        }
+    }
+    rewriter.swap(true, told.ask(left)).ok()
+}
+
+/// A log is deleted three times, and comes back with a leader's files or with entries that are compacted;
+/// `None` when the power went. The checkpoint comes at another moment with every seed.
+fn lives(disk: &Disk, seed: u64, offers: &[Offer], told: &mut Told) -> Option<()> {
+    let mut moment = 0;
+    let mut perhaps_checkpoint = || {
+        moment += 1;
+        (moment != seed || disk.checkpoint().is_ok()).then_some(())
+    };
+    for (life, offer) in offers.iter().enumerate() {
+        let deleted = told.ask(Vec::new());
+        disk.delete_log(key(0)).ok()?;
+        deleted(Ok(()));
+        perhaps_checkpoint()?;
+        let log = disk.open_log(key(0), log_options()).ok()?;
+        log.set_floor(0);
+        let whole = |step: usize| -> Vec<u8> {
+            let kept = (0..24u64).step_by(step);
+            kept.flat_map(|i| vec![((life as u64 + 2) * 16 + i) as u8; 700])
+                .collect()
+        };
+        if life % 2 == 0 {
+            let files = offer.copy(&log, |_| {}).ok()?;
+            offer.install(&log, files, told.ask(whole(1))).ok()?;
+        } else {
+            let entries = offer.entries.clone();
+            log.append(entries, told.ask(whole(1))).ok()?;
+            log.roll();
+            pump(disk);
+            log.purge_to(offer.upto, told.ask(whole(1))).ok()?;
+        }
+        perhaps_checkpoint()?;
+        compact(&log, whole(2), told)?;
+        disk.pump();
+        perhaps_checkpoint()?;
+    }
+    Some(())
+}
+
+#[test]
+fn power_may_go_at_any_step_of_a_log_that_is_deleted_again_and_again() {
+    let offers: Vec<Offer> = (2..5).map(|term| Offer::sample(0, term)).collect();
+    for seed in 0..10 {
+        for n in 1.. {
+            let when = format!("checkpoint {seed}, power cut at {n}");
+            let fs = SimFs::new(seed * 1_000 + n);
+            let mut told = Told::default();
+            let disk = open(&fs).unwrap();
+            append_one(&log(&disk), 1, 700);
+            disk.checkpoint().unwrap();
+            told.ask(records(&log(&disk)))(Ok(()));
+            fs.inject(Fault::PowerAfter(n));
+            let done = lives(&disk, seed, &offers, &mut told).is_some() && fs.has_power();
+            drop(disk);
+            fs.reboot();
+            let found = restarts(&fs, &when);
+            assert!(
+                told.allows(&found),
+                "{when}: {} bytes are none of what may be there",
+                found.len()
+            );
+            if done {
+                assert!(n > 100, "its steps reach the disk");
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn what_a_deleted_log_had_goes_although_a_restart_came_first() {
+    for made_again in [false, true] {
+        let fs = SimFs::new(1);
+        let disk = open(&fs).unwrap();
+        (0..30).for_each(|_| append_one(&log(&disk), 1, 700));
+        disk.checkpoint().unwrap();
+        delete_behind_other_work(&fs, &disk);
+        if made_again {
+            append_one(&log(&disk), 2, 10);
+            disk.pump_wal();
+        }
+        drop(disk);
+        let old = files_of_log(&fs);
+        assert!(!old.is_empty());
+        let disk = open(&fs).unwrap();
+        pump(&disk);
+        let left = files_of_log(&fs);
+        assert!(old.iter().all(|f| !left.contains(f)), "{left:?}");
+        assert_eq!(disk.log(key(0)).is_some(), made_again);
+    }
+}
+
+#[test]
+fn without_descriptors_the_old_files_wait_and_go_later() {
+    let fs = SimFs::new(1);
+    let disk = open(&fs).unwrap();
+    (0..30).for_each(|_| append_one(&log(&disk), 1, 700));
+    disk.checkpoint().unwrap();
+    fs.inject(Fault::Descriptors(true));
+    disk.delete_log(key(0)).unwrap();
+    pump(&disk);
+    assert!(!files_of_log(&fs).is_empty(), "nobody can look at them");
+    assert!(disk.checkpoint().is_err(), "it would forget the deletion");
+    fs.inject(Fault::Descriptors(false));
+    pump(&disk);
+    assert_eq!(files_of_log(&fs), Vec::<PathBuf>::new());
+    disk.checkpoint().unwrap();
+}
+
+#[test]
+fn on_a_full_disk_the_old_files_go_from_between_the_new_ones() {
+    let fs = SimFs::new(1);
+    let disk = open(&fs).unwrap();
+    (0..30).for_each(|_| append_one(&log(&disk), 1, 700));
+    disk.checkpoint().unwrap();
+    delete_behind_other_work(&fs, &disk);
+    let offer = Offer::sample(0, 2);
+    let again = log(&disk);
+    let files = offer.copy(&again, |_| {}).unwrap();
+    let old = files_of_log(&fs).len();
+    fs.inject(Fault::Space(0));
+    pump(&disk);
+    assert!(files_of_log(&fs).len() < old, "they gave their space back");
+    fs.inject(Fault::Space(1 << 30));
+    offer.install(&again, files, nothing()).unwrap();
+    pump(&disk);
+    assert_eq!(records(&again).len(), 24 * 700);
+}
