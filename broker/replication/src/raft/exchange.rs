@@ -17,7 +17,7 @@ use super::room::{
     FullDisks, Gate, NO_HEADROOM, NO_ROOM, TOO_FAST, id_of, needs_room, taken_up_to,
 };
 use super::runtime::{Scheduler, off_the_loop};
-use super::state_machine::{Apply, Machine};
+use super::state_machine::Machine;
 use super::types::{DiskId, Timers, TypeConfig};
 use super::wire;
 use futures_util::future::BoxFuture;
@@ -25,6 +25,7 @@ use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc, GroupMessage};
 use logd_storage::{Log, LogKey};
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
 use openraft::{Raft, ServerState};
 use parking_lot::RwLock;
 use std::collections::HashMap;
@@ -123,11 +124,11 @@ impl Exchange {
         self.full.keeps_up(disk);
     }
 
-    pub(super) fn open<A: Apply>(
+    pub(super) fn open(
         &self,
         spec: Registration,
         log: Log,
-        raft: Raft<TypeConfig, Machine<A>>,
+        raft: Raft<TypeConfig, Machine>,
         role: Arc<RoleCell>,
         inbox: Inbox,
     ) {
@@ -204,12 +205,12 @@ impl Exchange {
     }
 }
 
-struct GroupEndpoint<A: Apply> {
+struct GroupEndpoint {
     key: LogKey,
     parcels: Parcels,
     replica: DiskId,
     generation: u32,
-    raft: Raft<TypeConfig, Machine<A>>,
+    raft: Raft<TypeConfig, Machine>,
     role: Arc<RoleCell>,
     candidacy: Candidacy,
     timers: Timers,
@@ -223,7 +224,7 @@ struct GroupEndpoint<A: Apply> {
     inbox: Inbox,
 }
 
-impl<A: Apply> GroupEndpoint<A> {
+impl GroupEndpoint {
     /// Why a candidate gets no vote here.
     fn refusal(&self, request: &rpc::VoteRequest) -> Option<String> {
         if let Some(obstacle) = self.candidacy.obstacle() {
@@ -299,7 +300,7 @@ impl<A: Apply> GroupEndpoint<A> {
     }
 }
 
-impl<A: Apply> Member for GroupEndpoint<A> {
+impl Member for GroupEndpoint {
     fn replica(&self) -> DiskId {
         self.replica
     }
@@ -385,8 +386,8 @@ fn check_files(inbox: &Inbox, request: &rpc::SnapshotRequest) -> Result<(), Stri
     Ok(())
 }
 
-async fn answer<A: Apply>(
-    raft: &Raft<TypeConfig, Machine<A>>,
+async fn answer(
+    raft: &Raft<TypeConfig, Machine>,
     key: LogKey,
     parcels: &Parcels,
     inbox: Inbox,
@@ -428,6 +429,16 @@ async fn answer<A: Apply>(
             });
             let request = checked.await.map_err(said)??;
             let (vote, snapshot) = wire::snapshot_in(request).map_err(said)?;
+            // A replica that holds the snapshot's last entry only commits up to it, and openraft then skips the snapshot.
+            // Installing it would move openraft's log progress back, and could be acknowledged before the fsync.
+            let last = snapshot.meta.last_log_id;
+            let commit = AppendEntriesRequest {
+                vote,
+                prev_log_id: last,
+                leader_commit: last,
+                entries: Vec::new(),
+            };
+            raft.append_entries(commit).await.map_err(said)?;
             let response = raft.install_full_snapshot(vote, snapshot).await;
             let vote = Some(wire::vote_out(&response.map_err(said)?.vote));
             Kind::SnapshotTaken(rpc::SnapshotResponse { vote })
@@ -450,11 +461,7 @@ async fn answer<A: Apply>(
 
 #[cfg(test)]
 mod tests {
-    use super::super::group::{Group, GroupSpec, Links};
-    use super::super::network::Alone;
-    use super::super::test_entries::{Deaf, records};
-    use super::super::throttle::Throttle;
-    use super::super::types::unstamped;
+    use super::super::test_entries::{follower, records, to_follower};
     use super::*;
     use crate::test_support::disk_options;
     use logd_storage::vfs::SimFs;
@@ -477,37 +484,14 @@ mod tests {
             disk.open_log(key, LogOptions::default()).unwrap()
         };
         let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
-        let spec = GroupSpec {
-            name: "follower".into(),
-            replica: 5,
-            founders: None,
-            stamp: Arc::new(unstamped),
-            timers: Timers::None,
-            floor: 0,
-            generation: 0,
-            begins: 0,
-            client_data: true,
-            links: Links {
-                transport: Arc::new(Alone),
-                exchange: exchange.clone(),
-                throttle: Throttle::new(0),
-            },
-            on_role: Arc::new(|_| {}),
-        };
-        let group = Group::open(spec, log_of(0), Deaf).await.unwrap();
+        let group = follower(&exchange, log_of(0)).await;
         // A message without a vote is refused for that, if it gets so far.
         let refusal = async |entries: Vec<rpc::Entry>| {
             let append = rpc::AppendRequest {
                 entries,
                 ..rpc::AppendRequest::default()
             };
-            let message = GroupMessage {
-                topic_id: vec![7; 16].into(),
-                to: 5,
-                kind: Some(Kind::Append(append)),
-                ..GroupMessage::default()
-            };
-            match exchange.deliver(message).await {
+            match exchange.deliver(to_follower(Kind::Append(append))).await {
                 Kind::Refused(why) => why,
                 other => panic!("{other:?}"),
             }

@@ -6,10 +6,11 @@ use super::mutants::restores_leaders;
 use super::network::{Network, Transport};
 use super::proposal::{Pending, ProposeError, Reply};
 use super::role::{OnRole, Role, RoleCell};
-use super::state_machine::{Apply, Machine, entry_id};
+use super::state_machine::{Apply, Machine, OwnerHandle, entry_id};
 use super::throttle::Throttle;
 use super::types::{DiskId, Proposal, Stamp, Timers, TypeConfig};
 use crate::metrics;
+use futures_util::future::BoxFuture;
 use logd_storage::{Log, LogKey};
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -71,9 +72,10 @@ pub enum OpenError {
 pub struct Group<A: Apply> {
     name: String,
     pub(super) replica: DiskId,
-    pub(super) raft: Raft<TypeConfig, Machine<A>>,
+    pub(super) raft: Raft<TypeConfig, Machine>,
     pub(super) server_metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
-    pub(super) machine: Machine<A>,
+    pub(super) machine: Machine,
+    owner: OwnerHandle<A>,
     pub(super) role: Arc<RoleCell>,
     key: LogKey,
     delays_commits: Arc<AtomicBool>,
@@ -112,8 +114,7 @@ impl<A: Apply> Group<A> {
         let key = log.key();
         let fresh = log.bounds().last.is_none() && log.vote().is_none();
         let store = LogStore::new(log.clone(), spec.stamp.clone(), role.clone()).map_err(on_log)?;
-        let machine = Machine::open(owner, log.clone(), role.clone()).map_err(on_log)?;
-        let config = config(&spec).map_err(raft_error)?;
+        let (machine, owner) = Machine::open(owner, log.clone(), role.clone()).map_err(on_log)?;
         let delays_commits = Arc::new(AtomicBool::new(spec.client_data));
         let network = Network {
             delays_commits: delays_commits.clone(),
@@ -125,18 +126,8 @@ impl<A: Apply> Group<A> {
             candidacy: spec.links.exchange.candidacy(role.clone(), log.clone()),
             log: log.clone(),
         };
-        let raft = Raft::build(spec.replica, config, network, store, machine.clone())
-            .await
-            .map_err(|e| raft_error(e.to_string()))?;
-        match spec.timers {
-            // Its heartbeats must not wait behind the partitions.
-            Timers::Own => raft.run(),
-            Timers::None => spec.links.exchange.scheduler.enter(|| raft.run()),
-        }
-        // openraft's core says nothing about the group before it has run once, not even that it is
-        // alone.
-        let up = raft.with_raft_state(|_| ()).await;
-        up.map_err(|e| raft_error(e.to_string()))?;
+        let started = start_core(&spec, network, store, machine.clone()).await;
+        let raft = started.map_err(raft_error)?;
         let exchange = spec.links.exchange.clone();
         let inbox = machine.inbox().clone();
         let registration = Registration {
@@ -152,6 +143,7 @@ impl<A: Apply> Group<A> {
             server_metrics: raft.server_metrics(),
             raft,
             machine,
+            owner,
             role,
             key,
             delays_commits,
@@ -279,7 +271,7 @@ impl<A: Apply> Group<A> {
 
     /// Looks at the owner under the lock that applies entries: be quick.
     pub fn with_owner<T>(&self, f: impl FnOnce(&A) -> T) -> T {
-        self.machine.with(f)
+        self.owner.with(f)
     }
 
     /// Moves the snapshot to the owner's snapshot point and drops the log below it.
@@ -364,6 +356,29 @@ impl<A: Apply> Group<A> {
             tracing::warn!(group = self.name, %error, "a group's task ended badly");
         }
     }
+}
+
+/// Boxed, so that openraft is compiled in this crate and not in each one that opens a group.
+fn start_core(
+    spec: &GroupSpec,
+    network: Network,
+    store: LogStore,
+    machine: Machine,
+) -> BoxFuture<'_, Result<Raft<TypeConfig, Machine>, String>> {
+    Box::pin(async move {
+        let built = Raft::build(spec.replica, config(spec)?, network, store, machine).await;
+        let raft = built.map_err(|e| e.to_string())?;
+        match spec.timers {
+            // Its heartbeats must not wait behind the partitions.
+            Timers::Own => raft.run(),
+            Timers::None => spec.links.exchange.scheduler.enter(|| raft.run()),
+        }
+        // openraft's core says nothing about the group before it has run once, not even that it is
+        // alone.
+        let up = raft.with_raft_state(|_| ()).await;
+        up.map_err(|e| e.to_string())?;
+        Ok(raft)
+    })
 }
 
 fn config(spec: &GroupSpec) -> Result<Arc<Config>, String> {

@@ -1,16 +1,20 @@
 //! Tests of what a snapshot covers and contains: on a real log, with an owner that chooses where it
 //! ends.
 
+use super::codec::encode_membership;
+use super::exchange::Exchange;
 use super::files::Travelling;
 use super::log_store::LogStore;
 use super::role::RoleCell;
-use super::state_machine::{Apply, Committed, Machine};
+use super::state_machine::{Apply, Committed, Machine, OwnerHandle};
+use super::test_entries::{follower, to_follower};
 use super::types::{
     Membership, Payload, Proposal, RaftEntry, StoredMembership, TypeConfig, log_id, unstamped,
 };
 use crate::test_support::disk_options;
 use bytes::Bytes;
 use futures_util::future::FutureExt as _;
+use logd_proto::rpc::v1::{self as rpc, append_response::Outcome, group_message::Kind};
 use logd_storage::vfs::{RealFs, SimFs};
 use logd_storage::{Disk, DiskOptions, EntryId, Log, LogKey, LogOptions, Pump};
 use openraft::RaftLogReader as _;
@@ -53,13 +57,13 @@ impl Apply for Named {
     }
 }
 
-fn open(dir: &std::path::Path, point: Option<u64>) -> (Disk, Log, Machine<Named>) {
+fn open(dir: &std::path::Path, point: Option<u64>) -> (Disk, Log, Machine) {
     let disk = Disk::open(Arc::new(RealFs), dir, disk_options(), &|_| {}).unwrap();
-    let (log, machine) = open_on(&disk, point);
+    let (log, machine, _) = open_on(&disk, point);
     (disk, log, machine)
 }
 
-fn open_on(disk: &Disk, point: Option<u64>) -> (Log, Machine<Named>) {
+fn open_on(disk: &Disk, point: Option<u64>) -> (Log, Machine, OwnerHandle<Named>) {
     let key = LogKey {
         topic: [7; 16],
         partition: 0,
@@ -67,8 +71,8 @@ fn open_on(disk: &Disk, point: Option<u64>) -> (Log, Machine<Named>) {
     let log = disk.open_log(key, LogOptions::default()).unwrap();
     let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
     let restored = Bytes::new();
-    let machine = Machine::open(Named { point, restored }, log.clone(), role).unwrap();
-    (log, machine)
+    let (machine, owner) = Machine::open(Named { point, restored }, log.clone(), role).unwrap();
+    (log, machine, owner)
 }
 
 fn members(of: &[u64]) -> Membership {
@@ -77,7 +81,7 @@ fn members(of: &[u64]) -> Membership {
 }
 
 /// Ten entries: the members are 1 from entry 0 on, 1 and 2 from entry 6 on; the rest is data.
-async fn fill(log: &Log, machine: &mut Machine<Named>) {
+async fn fill(log: &Log, machine: &mut Machine) {
     let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
     let mut store = LogStore::new(log.clone(), Arc::new(unstamped), role).unwrap();
     let payload = |index| match index {
@@ -92,7 +96,7 @@ async fn fill(log: &Log, machine: &mut Machine<Named>) {
     machine.apply(committed).await.unwrap();
 }
 
-async fn snapshot(machine: &mut Machine<Named>) -> (u64, StoredMembership, Travelling) {
+async fn snapshot(machine: &mut Machine) -> (u64, StoredMembership, Travelling) {
     let snapshot = machine.get_current_snapshot().await.unwrap().unwrap();
     let travelling = Travelling::decode(&snapshot.snapshot).unwrap();
     let last = snapshot.meta.last_log_id.unwrap().index();
@@ -172,7 +176,7 @@ async fn whoever_reads_an_installed_log_finds_its_state_before_the_disk_has_eith
     };
     let root = std::path::Path::new("/data");
     let disk = Disk::open(Arc::new(SimFs::new(1)), root, options, &|_| {}).unwrap();
-    let (log, mut machine) = open_on(&disk, None);
+    let (log, mut machine, owner) = open_on(&disk, None);
     let travelling = Travelling {
         with_files: false,
         next_offset: 40,
@@ -188,11 +192,75 @@ async fn whoever_reads_an_installed_log_finds_its_state_before_the_disk_has_eith
     let early = install.as_mut().now_or_never();
     assert!(early.is_none(), "the disk has done nothing yet");
     assert_eq!(log.bounds().end_offset, 40);
-    let restored = reader.with(|owner| owner.restored.clone());
+    let restored = owner.with(|owner| owner.restored.clone());
     assert_eq!(restored, travelling.state);
     assert_eq!(reader.synced(), None, "a replica is not whole by it yet");
     while disk.pump() {}
     let late = install.as_mut().now_or_never();
     late.expect("it is durable").unwrap();
     assert_eq!(reader.synced(), Some(EntryId { term: 2, index: 9 }));
+}
+
+/// The leader missed the acknowledgements of entries 0 to 5, and has purged its log up to entry 3.
+#[tokio::test]
+async fn a_snapshot_that_ends_inside_the_log_leaves_the_later_entries_usable() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Disk::open(Arc::new(RealFs), dir.path(), disk_options(), &|_| {}).unwrap();
+    let key = LogKey {
+        topic: [7; 16],
+        partition: 0,
+    };
+    let log = disk.open_log(key, LogOptions::default()).unwrap();
+    let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+    let group = follower(&exchange, log.clone()).await;
+    let vote = Some(rpc::Vote {
+        term: 1,
+        voted_for: 9,
+        committed: true,
+    });
+    let id = |index| rpc::LogId { term: 1, index };
+    let append = async |indexes: std::ops::Range<u64>| {
+        let entry = |index| rpc::Entry {
+            term: 1,
+            index,
+            records: 1,
+            body: Bytes::from_static(b"batch"),
+            ..rpc::Entry::default()
+        };
+        let request = rpc::AppendRequest {
+            vote,
+            previous: indexes.start.checked_sub(1).map(id),
+            committed: None,
+            entries: indexes.map(entry).collect(),
+        };
+        let response = exchange.deliver(to_follower(Kind::Append(request))).await;
+        let outcome = Some(Outcome::Success(true));
+        assert_eq!(response, Kind::Appended(rpc::AppendResponse { outcome }));
+    };
+    append(0..6).await;
+
+    let travelling = Travelling {
+        with_files: false,
+        next_offset: 4,
+        state: Bytes::new(),
+    };
+    let snapshot = rpc::SnapshotRequest {
+        vote,
+        last: Some(id(3)),
+        membership_at: Some(id(0)),
+        membership: encode_membership(&members(&[5, 9])).unwrap(),
+        state: travelling.encode(),
+    };
+    let response = exchange
+        .deliver(to_follower(Kind::Snapshot(snapshot)))
+        .await;
+    assert_eq!(
+        response,
+        Kind::SnapshotTaken(rpc::SnapshotResponse { vote })
+    );
+
+    append(6..7).await;
+    assert_eq!((log.bounds().purged, log.bounds().end_offset), (None, 7));
+    group.close().await;
+    disk.close().unwrap();
 }

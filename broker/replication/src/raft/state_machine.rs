@@ -69,8 +69,7 @@ pub trait Apply: Send + 'static {
     fn snapshot_at(&self, point: EntryId) -> Bytes;
 }
 
-struct Inner<A> {
-    owner: A,
+struct Inner<A: ?Sized> {
     applied: Option<LogId>,
     membership: StoredMembership,
     /// The members as of the last snapshot's point. The entry that named them may have left the
@@ -80,29 +79,34 @@ struct Inner<A> {
     current: Option<(SnapshotMetaOf<TypeConfig>, Bytes)>,
     /// A snapshot is in the log, and not yet on the disk.
     installing: bool,
+    owner: A,
 }
 
-pub(super) struct Machine<A> {
-    inner: Arc<Mutex<Inner<A>>>,
+/// The owner's type is erased, so that openraft is compiled once for all kinds of group.
+#[derive(Clone)]
+pub(super) struct Machine {
+    inner: Arc<Mutex<Inner<dyn Apply>>>,
     log: Log,
     role: Arc<RoleCell>,
     inbox: Inbox,
 }
 
-impl<A> Clone for Machine<A> {
-    fn clone(&self) -> Self {
-        Self {
-            inner: self.inner.clone(),
-            log: self.log.clone(),
-            role: self.role.clone(),
-            inbox: self.inbox.clone(),
-        }
+/// Read access to the owner of a [`Machine`].
+pub(super) struct OwnerHandle<A>(Arc<Mutex<Inner<A>>>);
+
+impl<A> OwnerHandle<A> {
+    pub fn with<T>(&self, f: impl FnOnce(&A) -> T) -> T {
+        f(&self.0.lock().owner)
     }
 }
 
-impl<A: Apply> Machine<A> {
+impl Machine {
     /// Restores the checkpoint's state, and registers for the next checkpoints.
-    pub fn open(mut owner: A, log: Log, role: Arc<RoleCell>) -> io::Result<Self> {
+    pub fn open<A: Apply>(
+        mut owner: A,
+        log: Log,
+        role: Arc<RoleCell>,
+    ) -> io::Result<(Self, OwnerHandle<A>)> {
         let mut applied = None;
         let mut membership = StoredMembership::default();
         let mut below = StoredMembership::default();
@@ -111,21 +115,22 @@ impl<A: Apply> Machine<A> {
             owner.restore(image.owner, image.applied.as_ref().map(entry_id))?;
             (applied, membership, below) = (image.applied, image.membership, image.below);
         }
+        let inner = Arc::new(Mutex::new(Inner {
+            applied,
+            membership,
+            below,
+            current: None,
+            installing: false,
+            owner,
+        }));
         let machine = Self {
-            inner: Arc::new(Mutex::new(Inner {
-                owner,
-                applied,
-                membership,
-                below,
-                current: None,
-                installing: false,
-            })),
+            inner: inner.clone(),
             log: log.clone(),
             role,
             inbox: Inbox::new(log.clone()),
         };
         log.set_state_source(Arc::new(Source(machine.inner.clone())));
-        Ok(machine)
+        Ok((machine, OwnerHandle(inner)))
     }
 
     pub fn log(&self) -> &Log {
@@ -146,10 +151,6 @@ impl<A: Apply> Machine<A> {
     /// The owner's snapshot point, once it is applied.
     pub fn point(&self) -> Option<EntryId> {
         self.inner.lock().point()
-    }
-
-    pub fn with<T>(&self, f: impl FnOnce(&A) -> T) -> T {
-        f(&self.inner.lock().owner)
     }
 
     fn apply_one(&self, id: LogId, payload: &Payload) -> io::Result<Outcome> {
@@ -211,7 +212,7 @@ impl<A: Apply> Machine<A> {
     }
 
     /// The members as of an applied entry: a snapshot must not contain what came after its point.
-    fn membership_at(&self, inner: &Inner<A>, point: EntryId) -> StoredMembership {
+    fn membership_at(&self, inner: &Inner<dyn Apply>, point: EntryId) -> StoredMembership {
         let is_older = |m: &StoredMembership| {
             m.log_id()
                 .as_ref()
@@ -266,7 +267,7 @@ impl<A: Apply> Machine<A> {
     }
 }
 
-impl<A: Apply> Inner<A> {
+impl Inner<dyn Apply> {
     fn point(&self) -> Option<EntryId> {
         let applied = self.applied.as_ref().map(entry_id);
         let point = self.owner.snapshot_point();
@@ -281,12 +282,7 @@ pub(super) fn entry_id(id: &LogId) -> EntryId {
     }
 }
 
-fn apply_normal<A: Apply>(
-    owner: &mut A,
-    term: u64,
-    index: u64,
-    p: &Proposal,
-) -> io::Result<Outcome> {
+fn apply_normal(owner: &mut dyn Apply, term: u64, index: u64, p: &Proposal) -> io::Result<Outcome> {
     let entry = Committed {
         term,
         index,
@@ -306,9 +302,9 @@ fn apply_normal<A: Apply>(
 }
 
 /// Lets the disk's checkpoint ask for a group's state.
-struct Source<A>(Arc<Mutex<Inner<A>>>);
+struct Source(Arc<Mutex<Inner<dyn Apply>>>);
 
-impl<A: Apply> StateSource for Source<A> {
+impl StateSource for Source {
     fn capture(&self) -> Option<Captured> {
         let inner = self.0.lock();
         let applied = inner.applied?;
@@ -331,7 +327,7 @@ impl<A: Apply> StateSource for Source<A> {
     }
 }
 
-impl<A: Apply> RaftStateMachine<TypeConfig> for Machine<A> {
+impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotData = Bytes;
     type SnapshotBuilder = Self;
 
@@ -410,7 +406,7 @@ impl<A: Apply> RaftStateMachine<TypeConfig> for Machine<A> {
     }
 }
 
-impl<A: Apply> RaftSnapshotBuilder<TypeConfig> for Machine<A> {
+impl RaftSnapshotBuilder<TypeConfig> for Machine {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, Bytes>, io::Error> {

@@ -14,11 +14,10 @@ use std::sync::Arc;
 
 struct Builder;
 
-impl StoreBuilder<TypeConfig, LogStore, Machine<Deaf>, (tempfile::TempDir, Disk)> for Builder {
+impl StoreBuilder<TypeConfig, LogStore, Machine, (tempfile::TempDir, Disk)> for Builder {
     async fn build(
         &self,
-    ) -> Result<((tempfile::TempDir, Disk), LogStore, Machine<Deaf>), StorageError<TypeConfig>>
-    {
+    ) -> Result<((tempfile::TempDir, Disk), LogStore, Machine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::open(Arc::new(RealFs), dir.path(), disk_options(), &|_| {}).unwrap();
         let log = disk
@@ -32,7 +31,7 @@ impl StoreBuilder<TypeConfig, LogStore, Machine<Deaf>, (tempfile::TempDir, Disk)
             .unwrap();
         let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
         let store = LogStore::new(log.clone(), Arc::new(unstamped), role.clone()).unwrap();
-        let machine = Machine::open(Deaf, log, role).unwrap();
+        let (machine, _) = Machine::open(Deaf, log, role).unwrap();
         Ok(((dir, disk), store, machine))
     }
 }

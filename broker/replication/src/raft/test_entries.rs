@@ -1,10 +1,50 @@
 //! For tests that need a log: something in it, and an owner for groups that need any.
 
+use super::exchange::Exchange;
+use super::group::{Group, GroupSpec, Links};
+use super::network::Alone;
 use super::state_machine::{Apply, Committed};
+use super::throttle::Throttle;
+use super::types::{DiskId, Timers, unstamped};
 use bytes::Bytes;
-use logd_storage::{Entry, EntryId, Kind};
+use logd_proto::rpc::v1::{GroupMessage, group_message};
+use logd_storage::{Entry, EntryId, Kind, Log};
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
+
+const FOLLOWER: DiskId = 5;
+
+/// A replica of partition 0 of the topic `[7; 16]` that waits for a leader.
+pub(super) async fn follower(exchange: &Exchange, log: Log) -> Group<Deaf> {
+    let spec = GroupSpec {
+        name: "follower".into(),
+        replica: FOLLOWER,
+        founders: None,
+        stamp: Arc::new(unstamped),
+        timers: Timers::None,
+        floor: 0,
+        generation: 0,
+        begins: 0,
+        client_data: true,
+        links: Links {
+            transport: Arc::new(Alone),
+            exchange: exchange.clone(),
+            throttle: Throttle::new(0),
+        },
+        on_role: Arc::new(|_| {}),
+    };
+    Group::open(spec, log, Deaf).await.expect("the group opens")
+}
+
+pub(super) fn to_follower(kind: group_message::Kind) -> GroupMessage {
+    GroupMessage {
+        topic_id: vec![7; 16].into(),
+        to: FOLLOWER,
+        kind: Some(kind),
+        ..GroupMessage::default()
+    }
+}
 
 /// One record each, at the offset that is the entry's index.
 pub(crate) fn records(term: u64, indexes: Range<u64>) -> Vec<Entry> {
