@@ -5,6 +5,7 @@ use super::properties::{Property, normalize};
 use super::quorum::{MutualTls, RpcPlan};
 use super::sources::jvm_option;
 use super::translator::Translator;
+use crate::config::start::origin::Origin;
 use logd_crypto::Secret;
 use toml::Table;
 
@@ -197,6 +198,23 @@ fn check_protocols(t: &mut Translator<'_>, listener: &str) {
     }
 }
 
+/// Refuses to drop `KAFKA_TLS_CLIENT_AUTH=required`, unless what replaces it does so in Bitnami's image too. `chosen`: the
+/// property that applies to the listener.
+fn check_bitnami_client_auth(t: &mut Translator<'_>, chosen: Option<&Property>) {
+    let is_required = |p: &Property| p.value.eq_ignore_ascii_case("required");
+    let Some(variable) = t.properties.peek("tls.client.auth").filter(is_required) else {
+        return;
+    };
+    let replaces_it = |p: &Property| {
+        p.is_bitnami_variable() || p.name.starts_with("tls.") || !matches!(p.origin, Origin::Env(_))
+    };
+    if !chosen.is_some_and(|p| is_required(p) || replaces_it(p)) {
+        let why = "it does not take effect, so clients would need no certificate: set ssl.client.auth=required, or \
+                   remove it";
+        t.refuse(&variable, why);
+    }
+}
+
 /// Returns the property that makes the listener ask for certificates, if it does.
 fn client_auth(t: &mut Translator<'_>, listener: &Listener, table: &mut Table) -> Option<Property> {
     let name = &listener.name;
@@ -217,6 +235,9 @@ fn client_auth(t: &mut Translator<'_>, listener: &Listener, table: &mut Table) -
             t.overridden(property, "tls.client_certificates");
         }
         return (native != "none").then(|| listener.source.clone());
+    }
+    if !listener.protocol.sasl {
+        check_bitnami_client_auth(t, property.as_ref());
     }
     table.insert("client_certificates".to_owned(), "none".into());
     let property = property?;

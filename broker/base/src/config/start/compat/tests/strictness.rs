@@ -76,6 +76,33 @@ fn a_variable_that_the_image_ignores_beside_its_file_has_no_effect() {
 }
 
 #[test]
+fn bitnamis_demand_for_client_certificates_is_never_dropped() {
+    let required = "KAFKA_TLS_CLIENT_AUTH=required";
+    let with = |lines: &[&str]| single(&[&[required, STORES][..], lines].concat().join("\n"));
+    let listener = "KAFKA_CFG_LISTENERS=SSL://:9092";
+    for lines in [
+        &["KAFKA_LISTENERS=SSL://:9092"][..],
+        &[listener, "KAFKA_SSL_CLIENT_AUTH=none"][..],
+    ] {
+        refused(with(lines), "need no certificate");
+    }
+    for (line, expected) in [
+        ("", ClientCertificates::Required),
+        ("KAFKA_CFG_SSL_CLIENT_AUTH=none", ClientCertificates::None),
+        ("KAFKA_TLS_SSL_CLIENT_AUTH=none", ClientCertificates::None),
+    ] {
+        let config = with(&[listener, line]).unwrap();
+        let terms = &config.kafka.listeners[0].terms;
+        assert_eq!(terms.client_certificates, expected, "{line}");
+    }
+    let text = "listeners=SSL://127.0.0.1:9092\nssl.keystore.location=/keys.p12\nssl.truststore.location=/trust.p12";
+    let beside = |text: &str| load(&[SWITCH, required], &[(BITNAMI_FILES[0], text)]);
+    refused(beside(text), "need no certificate");
+    let complete = format!("{text}\nssl.client.auth=required");
+    assert_eq!(beside(&complete).err(), None);
+}
+
+#[test]
 fn bitnamis_jaas_file_applies_beside_its_mounted_properties() {
     let properties = "listeners=SASL_PLAINTEXT://127.0.0.1:9092\nsasl.enabled.mechanisms=PLAIN";
     let jaas = format!("KafkaServer {{ {PLAIN} user_ann=\"hunter2\"; }};");
