@@ -285,8 +285,13 @@ pub(super) fn set(
     let any_authenticates = tables.iter().any(authenticates);
     let is_closed = tables.iter().all(|l| authenticates(l) || is_local(l));
     t.result.restricts_access |= any_authenticates || is_closed;
-    if t.native.is_from_image("node.insecure") && any_authenticates && is_closed && !rpc_is_exposed
-    {
+    // These services may rely on the image's `node.insecure`, which no variable can turn on again.
+    let has_services = t.native.has("s3.listen") || t.native.has("zookeeper.listen");
+    let is_secure = match has_services {
+        true => tables.iter().all(authenticates),
+        false => any_authenticates && is_closed,
+    };
+    if t.native.is_from_image("node.insecure") && is_secure && !rpc_is_exposed {
         t.imply("node.insecure", false, &source.origin);
     }
     let tables = tables.into_iter().map(Value::Table).collect::<Vec<_>>();

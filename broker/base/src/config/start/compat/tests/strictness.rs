@@ -125,6 +125,9 @@ fn the_images_open_ports_do_not_survive_a_restricted_configuration() {
     };
     let config = single(&secured("127.0.0.1")).unwrap();
     assert!(config.rpc_addr.ip().is_loopback() && !config.written.node.insecure);
+    let with_service = secured("127.0.0.1") + "\nLOGD_ZOOKEEPER__LISTEN=0.0.0.0:2181";
+    let config = single(&with_service).unwrap();
+    assert!(config.rpc_addr.ip().is_loopback() && config.admin.probes_only);
     let authorizer = "KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
     for lines in [
         &secured("192.0.2.1"),
