@@ -82,7 +82,12 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &Listeners) -> RpcPla
     let may_be_local = native_addr.as_ref().is_none_or(Address::is_loopback);
     // Without a controller listener, only the image's default would open the port.
     let is_image_default = voters.is_empty() && t.native.is_from_image("rpc.addr");
-    let is_open = |l: &Listener| l.protocol.is_plaintext() && l.bind.is_wildcard();
+    // Other brokers can have joined one that advertises the port, although it has no seeds.
+    let is_advertised = t.native.has("rpc.advertise");
+    let is_open = |l: &Listener| {
+        l.protocol.is_plaintext()
+            && (l.bind.is_wildcard() || (is_advertised && !l.bind.is_loopback()))
+    };
     let inter_broker = listeners.inter_broker.as_ref();
     let local = inter_broker.filter(|l| l.bind.is_loopback());
     let is_exposed = endpoint.as_ref().is_some_and(|e| !e.bind.is_loopback());

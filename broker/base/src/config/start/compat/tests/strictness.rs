@@ -143,6 +143,8 @@ fn the_images_open_ports_do_not_survive_a_restricted_configuration() {
     }
     let open = single("KAFKA_LISTENERS=PLAINTEXT://:9092").unwrap();
     assert!(open.rpc_addr.ip().is_unspecified() && !open.admin.probes_only);
+    let advertised = "KAFKA_LISTENERS=PLAINTEXT://192.0.2.1:9092\nLOGD_RPC__ADVERTISE=kafka:9645";
+    assert!(single(advertised).unwrap().rpc_addr.ip().is_unspecified());
     refused(single("KAFKA_HOST_NAME=127.0.0.1"), "`listeners`");
 
     let local = "KAFKA_LISTENERS=IN://127.0.0.1:9092,OUT_SIDE://:9094,CONTROLLER://:9093";
