@@ -177,7 +177,7 @@ pub(super) fn jaas_modules(
     let inline = t.properties.prefixed(&listener.name, &name);
     let source = inline.or_else(|| t.properties.get(JAAS_FILE))?;
     let modules = match source.name == JAAS_FILE {
-        true => jaas_file_section(t, &source.value, listener),
+        true => jaas_file_section(t, &source.value, listener, mechanism),
         false => jaas::parse_module(&source.value)
             .map(|module| vec![module])
             .map_err(|error| error.problem.to_owned()),
@@ -202,6 +202,7 @@ fn jaas_file_section(
     t: &Translator<'_>,
     path: &str,
     listener: &Listener,
+    mechanism: &str,
 ) -> Result<Vec<LoginModule>, String> {
     let text = t.host.read(Path::new(path));
     let text = text.map_err(|error| format!("{path}: {error}"))?;
@@ -211,7 +212,7 @@ fn jaas_file_section(
     let modules = modules.ok_or_else(|| format!("{path} has no section KafkaServer"))?;
     // The JVM would substitute a system property; taken literally, the placeholder would become the password.
     let mut values = modules.iter().flat_map(|module| module.options.values());
-    match values.any(|value| value.contains("${")) {
+    match mechanism == PLAIN && values.any(|value| value.contains("${")) {
         true => Err(format!("{path}: replace each ${{...}} by its value")),
         false => Ok(modules),
     }

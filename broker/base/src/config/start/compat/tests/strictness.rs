@@ -235,6 +235,11 @@ fn the_jwks_url_is_trusted_as_in_the_jaas_entry() {
     let file = format!("KafkaServer {{ {} }};", module(pem));
     let options = "KAFKA_OPTS=-Djava.security.auth.login.config=/jaas";
     assert_eq!(ca_file(options, &[("/jaas", &file)]), "/idp.pem");
+    let unused = format!(
+        "KafkaServer {{ {} }};",
+        module("clientSecret=\"${secret}\"")
+    );
+    assert_eq!(ca_file(options, &[("/jaas", &unused)]), "");
     for lines in [
         &inline("ssl.truststore.location=\"/idp.p12\" ssl.truststore.password=\"hunter2\""),
         "KAFKA_OPTS=-Djavax.net.ssl.trustStore=/idp.p12",
