@@ -51,6 +51,9 @@ const SECRETS: &str = "/etc/kafka/secrets";
 const BITNAMI_CONFIG: [&str; 2] = ["/bitnami/kafka/config", "/opt/bitnami/kafka/config"];
 const BITNAMI_JAAS: &str = "kafka_jaas.conf";
 
+/// Bitnami's variables with the first users.
+const USERS: [&str; 3] = ["client.users", "client.passwords", "client.passwords.file"];
+
 /// Whether one of Kafka's images reads this variable.
 pub fn is_kafka_variable(name: &str) -> bool {
     name.starts_with(PREFIX) || UNPREFIXED.contains(&name)
@@ -104,11 +107,13 @@ pub(super) fn read(
         warn_of_ignored(t, &variables);
         return doubtful;
     }
-    for property in read_variables(t, &variables) {
+    let properties = read_variables(t, &variables);
+    let creates_users = properties.iter().any(enables_first_users);
+    for property in properties {
         let is_applied = match image {
             None => true,
             Some(Image::Apache) => !property.is_bitnami_variable(),
-            Some(Image::Bitnami) => false,
+            Some(Image::Bitnami) => creates_users && USERS.contains(&property.name.as_str()),
         };
         if !is_applied && !general::is_always_ignored(&property.name) {
             match t.properties.peek(&property.name) {
@@ -129,6 +134,16 @@ pub(super) fn read(
     }
     jaas_file_option(t);
     doubtful
+}
+
+/// Whether the variable makes Bitnami's image create [`USERS`] even beside a mounted file.
+fn enables_first_users(variable: &Property) -> bool {
+    let names = [
+        "kraft.bootstrap.scram.users",
+        "zookeeper.bootstrap.scram.users",
+    ];
+    let value = variable.value.to_lowercase();
+    names.contains(&variable.name.as_str()) && ["1", "true", "yes"].contains(&value.as_str())
 }
 
 /// The file to read and, unless the user has named it, the image that looks for it there. Warns of all other files.

@@ -115,6 +115,16 @@ fn bitnamis_jaas_file_applies_beside_its_mounted_properties() {
 }
 
 #[test]
+fn bitnamis_first_users_apply_beside_its_mounted_properties_on_request() {
+    let text = "listeners=SASL_PLAINTEXT://127.0.0.1:9092\nsasl.enabled.mechanisms=SCRAM-SHA-512";
+    let ann = "KAFKA_CLIENT_USERS=ann\nKAFKA_CLIENT_PASSWORDS=hunter2";
+    let with = |line: &str| load(&[SWITCH, ann, line], &[(BITNAMI_FILES[0], text)]);
+    refused(with(""), "ignores this variable");
+    let loaded = with("KAFKA_KRAFT_BOOTSTRAP_SCRAM_USERS=true").unwrap();
+    assert_eq!(users(&loaded.resolve().unwrap()), [("ann", "hunter2")]);
+}
+
+#[test]
 fn the_images_open_ports_do_not_survive_a_restricted_configuration() {
     let secured = |inside: &str| {
         format!(
