@@ -191,8 +191,10 @@ pub(super) fn translate(t: &mut Translator<'_>) {
         for property in weaker {
             t.properties.get(&property.name);
             let are_variables = [&strongest, &property].map(|p| matches!(p.origin, Origin::Env(_)));
-            // Each image reads only one of the two.
+            let meaning = |p: &Property| kafka_names::read(&p.name, &p.value);
+            // Which of the two counted depends on the image.
             if are_variables == [true; 2]
+                && meaning(&strongest) != meaning(&property)
                 && strongest.is_bitnami_variable() != property.is_bitnami_variable()
             {
                 let why = format!("{} sets the same: remove one of the two", strongest.label());

@@ -45,9 +45,13 @@ fn variables_of_two_images_must_agree() {
     ] {
         refused(load(&[SWITCH, plain, other], &[]), expected);
     }
-    let same = "KAFKA_CFG_LOG_RETENTION_HOURS=-1\nCLUSTER_ID=a\nKAFKA_CLUSTER_ID=b";
-    let loaded = load(&[SWITCH, plain, same], &[]).unwrap();
-    assert_eq!(loaded.raw.topics.retention_ms, -1);
+    for same in [
+        "KAFKA_CFG_LOG_RETENTION_HOURS=-1\nCLUSTER_ID=a\nKAFKA_CLUSTER_ID=b",
+        "KAFKA_CFG_LOG_RETENTION_MS=-1",
+    ] {
+        let loaded = load(&[SWITCH, plain, same], &[]).unwrap();
+        assert_eq!(loaded.raw.topics.retention_ms, -1);
+    }
 }
 
 #[test]
