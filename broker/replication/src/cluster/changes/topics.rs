@@ -336,14 +336,20 @@ fn assigned(
         .collect())
 }
 
+fn cluster_size(state: &ClusterState, seeds: usize) -> ClusterSize {
+    // A decommissioned broker may still be among the seeds.
+    let unregistered = seeds.saturating_sub(state.brokers.len() + state.removed.len());
+    ClusterSize {
+        automatic_factor: default_replication(state, 0),
+        brokers: state.data_brokers().count() + unregistered,
+    }
+}
+
 impl Cluster {
     pub fn size(&self) -> ClusterSize {
         let state = self.view();
         let seeds = self.settings.now().config.node.seeds.len();
-        ClusterSize {
-            automatic_factor: default_replication(&state, 0),
-            brokers: state.data_brokers().count() + seeds.saturating_sub(state.brokers.len()),
-        }
+        cluster_size(&state, seeds)
     }
 
     /// Creates topics; an answer comes once the partitions serve, or at the deadline.
@@ -541,6 +547,14 @@ mod tests {
     fn defaults_fill_what_the_client_leaves_open() {
         let (record, created) = plan(&one_broker(), named("a"), (4, 1)).unwrap();
         assert_eq!((record.partitions.len(), created.replication), (4, 1));
+    }
+
+    #[test]
+    fn a_seed_counts_before_it_registers_but_not_after_its_removal() {
+        let mut state = one_broker();
+        assert_eq!(cluster_size(&state, 3).brokers, 3);
+        state.removed.insert(8);
+        assert_eq!(cluster_size(&state, 3).brokers, 2);
     }
 
     #[test]
