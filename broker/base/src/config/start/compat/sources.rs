@@ -127,9 +127,11 @@ pub(super) fn read(
             .insert(property.name, property.value, property.origin);
     }
     resolve_secrets(t);
+    let has_bitnami_variables = variables.iter().any(|v| v.0.starts_with(BITNAMI_PREFIX));
+    t.is_client_auth_ambiguous = has_bitnami_variables && image.is_some();
     match image {
         Some(Image::Bitnami) => set_default(t, JAAS_FILE, bitnami_file(t.host, BITNAMI_JAAS)),
-        None if variables.iter().any(|v| v.0.starts_with(BITNAMI_PREFIX)) => bitnami_defaults(t),
+        None if has_bitnami_variables => bitnami_defaults(t),
         _ => {}
     }
     jaas_file_option(t);

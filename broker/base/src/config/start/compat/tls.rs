@@ -238,6 +238,11 @@ fn client_auth(t: &mut Translator<'_>, listener: &Listener, table: &mut Table) -
     }
     if !listener.protocol.sasl {
         check_bitnami_client_auth(t, property.as_ref());
+        if property.is_none() && t.is_client_auth_ambiguous {
+            let why = "with KAFKA_CFG_ variables beside a mounted file, it is unclear whether clients need certificates: \
+                       set ssl.client.auth in that file";
+            t.refuse(&listener.source, why);
+        }
     }
     table.insert("client_certificates".to_owned(), "none".into());
     let property = property?;

@@ -78,6 +78,9 @@ pub(super) struct Translator<'a> {
     pub native: &'a NativeSettings,
     pub host: &'a dyn Host,
     pub result: Translation,
+    /// Bitnami's variables are set beside a mounted file. Its image requires client certificates by default, unless it
+    /// reads a mounted file.
+    pub is_client_auth_ambiguous: bool,
     /// The labels of the ignored properties, by reason.
     ignored: BTreeMap<String, Vec<String>>,
     /// The labels of the properties for which logd has no equivalent.
@@ -91,6 +94,7 @@ impl<'a> Translator<'a> {
             native,
             host,
             result: Translation::default(),
+            is_client_auth_ambiguous: false,
             ignored: BTreeMap::new(),
             unsupported: Vec::new(),
         }

@@ -104,6 +104,14 @@ fn bitnamis_demand_for_client_certificates_is_never_dropped() {
     refused(beside(text), "need no certificate");
     let complete = format!("{text}\nssl.client.auth=required");
     assert_eq!(beside(&complete).err(), None);
+    // Release 748e095 required certificates here.
+    let same = "KAFKA_CFG_LISTENERS=SSL://127.0.0.1:9092";
+    let implied = |text: &str| load(&[SWITCH, same], &[(BITNAMI_FILES[0], text)]);
+    refused(implied(text), "unclear whether clients need certificates");
+    assert_eq!(
+        implied(&format!("{text}\nssl.client.auth=none")).err(),
+        None
+    );
 }
 
 #[test]
