@@ -68,15 +68,17 @@ impl<'a> Assignment<'a> {
 
     pub fn can_move_replica(&self, partition: usize, from: usize, to: usize) -> bool {
         let (replicas, racks) = (&self.replicas[partition], &self.model.racks);
-        let shares_rack = |broker: usize| {
+        let in_rack = |broker: usize| {
             let rack = racks.get(&self.node(broker));
-            let mut others = replicas.iter().filter(|node| **node != self.node(from));
-            rack.is_some() && others.any(|node| racks.get(node) == rack)
+            let others = replicas.iter().filter(|node| **node != self.node(from));
+            others
+                .filter(|node| rack.is_some() && racks.get(*node) == rack)
+                .count()
         };
         self.can_receive(partition, to)
             && !replicas.contains(&self.node(to))
             && self.copy_bytes(partition, to) <= self.spare_bytes[to]
-            && (!shares_rack(to) || shares_rack(from))
+            && in_rack(to) <= in_rack(from)
     }
 
     pub fn can_move_leader(&self, partition: usize, from: usize, to: usize) -> bool {

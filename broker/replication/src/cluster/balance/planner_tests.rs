@@ -1,6 +1,6 @@
 //! The load planner on named cases and on random clusters.
 
-use super::assignment::DISK_FILL_MAX;
+use super::assignment::{Assignment, DISK_FILL_MAX};
 use super::model::*;
 use super::planner::plan;
 use logd_proto::Uuid;
@@ -79,6 +79,17 @@ fn a_new_broker_is_filled_with_no_more_than_its_share() {
         (plan.bytes_to_copy, plan.within_tolerance),
         (30 * GIB, true)
     );
+}
+
+#[test]
+fn no_replica_moves_to_a_rack_that_has_as_many() {
+    let mut model = model(&[1_000; 5], &[(&[1, 2, 3, 4][..], 10, 0)]);
+    model.racks = (1..)
+        .zip(["a", "a", "b", "b", "a"].map(String::from))
+        .collect();
+    let assignment = Assignment::new(&model, usize::MAX);
+    let may_move = [0, 1, 2, 3].map(|from| assignment.can_move_replica(0, from, 4));
+    assert_eq!(may_move, [true, true, false, false]);
 }
 
 #[test]

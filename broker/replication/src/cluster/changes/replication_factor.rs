@@ -59,7 +59,7 @@ fn shrink(
             (
                 !alive(*n),
                 !in_sync(*n),
-                layout.shares_rack(*n, &target, Some(*n)),
+                layout.count_in_rack(*n, &target, Some(*n)),
                 !state.takes_more(*n),
             )
         });

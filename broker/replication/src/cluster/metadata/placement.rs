@@ -1,8 +1,9 @@
 //! Where replicas go. Pure: the same state, headroom and request give the same placement.
 //!
-//! Prefers brokers that are alive and whose disks keep up, then racks without a replica. Within those rules, replicas,
-//! leaders and each leader's successors are spread evenly, first within the topic and then over all topics. If free
-//! space or traffic differ widely, `headroom` ranks the brokers instead. A broker that is drained or leaves gets nothing.
+//! Prefers brokers that are alive and whose disks keep up, then the racks with the fewest of a partition's replicas.
+//! Within those rules, replicas, leaders and each leader's successors are spread evenly, first within the topic and then
+//! over all topics. If free space or traffic differ widely, `headroom` ranks the brokers instead. A broker that is
+//! drained or leaves gets nothing.
 
 mod layout;
 mod spread;

@@ -31,17 +31,17 @@ pub fn plan(state: &ClusterState, alive: Alive, default_replication: i16) -> Vec
     layout.into_moves()
 }
 
-/// Replicas that share a rack go to a rack of their own, if there is one.
+/// Replicas that share a rack go to one that has fewer of them, if there is one.
 fn spread_over_racks(layout: &mut Layout, list: usize) {
     // The last of the list first: the preferred leader stays if it can.
     for position in (0..layout.replicas(list).len()).rev() {
         let replicas = layout.replicas(list);
         let from = replicas[position];
-        let shares_rack = |node| layout.shares_rack(node, replicas, Some(from));
-        if shares_rack(from)
+        let in_rack = |node| layout.count_in_rack(node, replicas, Some(from));
+        if in_rack(from) > 0
             && layout.usable().contains(&from)
             && let Some(to) = layout.choose(list, position)
-            && !shares_rack(to)
+            && in_rack(to) < in_rack(from)
         {
             layout.put(list, position, to);
         }

@@ -176,6 +176,21 @@ fn a_new_topic_is_spread_although_one_broker_is_empty() {
 }
 
 #[test]
+fn no_rack_of_three_holds_a_majority_of_five_replicas() {
+    let racks = [0, 0, 0, 1, 1, 2, 2].map(Some);
+    let has_majority = |list: &Vec<i32>| [1, 2, 3].iter().all(|node| list.contains(node));
+    let mut state = cluster(&racks, Vec::new());
+    create(&mut state, 14, 5);
+    assert!(!all_lists(&state).iter().any(has_majority));
+
+    add_topic(&mut state, vec![vec![4, 5, 6, 7, 1]; 7]);
+    add_topic(&mut state, vec![vec![1, 2, 3, 4, 6]; 7]);
+    rebalance(&mut state);
+    let lists = all_lists(&state);
+    assert!(!lists.iter().any(has_majority), "{lists:?}");
+}
+
+#[test]
 fn another_planners_moves_keep_their_leaders_and_brokers() {
     let mut state = cluster(&[None; 4], Vec::new());
     add_topic(&mut state, vec![vec![1, 2, 3]; 6]);

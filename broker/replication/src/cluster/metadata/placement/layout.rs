@@ -238,23 +238,26 @@ impl<'a> Layout<'a> {
         self.usable.binary_search(&node).is_ok()
     }
 
-    /// Whether `node` is in the rack of one of `replicas`, apart from `except`. A broker without a rack is in its own.
-    pub fn shares_rack(&self, node: i32, replicas: &[i32], except: Option<i32>) -> bool {
+    /// How many of `replicas`, apart from `except`, are in the rack of `node`. A broker without a rack is in its own.
+    pub fn count_in_rack(&self, node: i32, replicas: &[i32], except: Option<i32>) -> usize {
         let rack_of = |node: i32| self.state.brokers.get(&node)?.rack.as_deref();
-        let mut others = replicas.iter().filter(|other| Some(**other) != except);
-        rack_of(node).is_some_and(|rack| others.any(|other| rack_of(*other) == Some(rack)))
+        let Some(rack) = rack_of(node) else { return 0 };
+        let others = replicas.iter().filter(|other| Some(**other) != except);
+        others
+            .filter(|other| rack_of(**other) == Some(rack))
+            .count()
     }
 
-    /// Whether a replica may go to another broker. The partition then has at least as many racks.
+    /// Whether a replica may go to another broker. The partition is then spread over racks at least as evenly.
     pub(super) fn can_replace(&self, list: usize, from: i32, to: i32) -> bool {
         let (replicas, constraints) = (self.replicas(list), &self.lists[list].constraints);
-        let shares_rack = |node| self.shares_rack(node, replicas, Some(from));
+        let in_rack = |node| self.count_in_rack(node, replicas, Some(from));
         let is_pinned = constraints.pinned.contains(&from)
             || (constraints.keeps_leader && replicas.first() == Some(&from));
         !replicas.contains(&to)
             && !is_pinned
             && (constraints.destinations.as_ref()).is_none_or(|nodes| nodes.contains(&to))
-            && (!shares_rack(to) || shares_rack(from))
+            && in_rack(to) <= in_rack(from)
     }
 
     /// The best of `candidates` for a position of a list, or for the position after its end.
@@ -284,7 +287,9 @@ impl<'a> Layout<'a> {
         let mut best = candidates.to_vec();
         best.retain(|node| !replicas.contains(node));
         let replaced = replicas.get(position).copied();
-        retain_least(&mut best, |node| self.shares_rack(node, replicas, replaced));
+        retain_least(&mut best, |node| {
+            self.count_in_rack(node, replicas, replaced)
+        });
         if self.headroom.is_uneven() {
             retain_least(&mut best, |node| {
                 let count = self.count(Scope::Cluster, Role::Replica, node);
@@ -297,8 +302,8 @@ impl<'a> Layout<'a> {
         best.first().copied()
     }
 
-    /// The best usable broker for a position of a list: in another rack, then with most headroom, then with least of the
-    /// topic.
+    /// The best usable broker for a position of a list: in the rack with the fewest of its replicas, then with most
+    /// headroom, then with least of the topic.
     pub fn choose(&self, list: usize, position: usize) -> Option<i32> {
         self.choose_among(list, position, &self.usable)
     }
