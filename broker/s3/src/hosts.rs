@@ -24,8 +24,10 @@ const CHECKED_HOSTS_MAX: usize = 256;
 pub struct HostNames {
     /// `BUCKET.DOMAIN` addresses a bucket, and `DOMAIN` the endpoint.
     pub domains: Vec<String>,
-    /// These address the endpoint, and say nothing about the names below them, which may be those of brokers.
-    pub aliases: Vec<String>,
+    /// Clients are told these. They say nothing about the names below them, which may be those of brokers.
+    pub advertised: Vec<String>,
+    /// The names in the certificate. One without a wildcard also lists those of buckets.
+    pub certified: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -42,19 +44,18 @@ impl HostNames {
         let name = host.split(':').next().unwrap_or_default();
         let name = name.trim_end_matches('.').to_ascii_lowercase();
         let is_address = name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok();
-        let is_known = self.domains.contains(&name) || self.aliases.contains(&name);
-        if is_address || is_known || !name.contains('.') {
+        if is_address || self.domains.contains(&name) || !name.contains('.') {
             return Addressing::Path;
         }
         let bucket_in = |domain: &String| name.strip_suffix(domain.as_str())?.strip_suffix('.');
-        match self
-            .domains
-            .iter()
-            .filter_map(bucket_in)
-            .min_by_key(|bucket| bucket.len())
-        {
-            Some(bucket) => Addressing::Bucket(bucket.to_owned()),
-            None => Addressing::Unknown(name),
+        let own_names = || self.advertised.iter().chain(&self.certified);
+        let is_endpoint =
+            own_names().any(|own| *own == name) && own_names().all(|own| bucket_in(own).is_none());
+        let buckets = self.domains.iter().filter_map(bucket_in);
+        match buckets.min_by_key(|bucket| bucket.len()).map(str::to_owned) {
+            Some(bucket) if !self.advertised.contains(&name) => Addressing::Bucket(bucket),
+            None if is_endpoint => Addressing::Path,
+            _ => Addressing::Unknown(name),
         }
     }
 }
@@ -128,11 +129,12 @@ mod tests {
     fn only_a_name_below_a_domain_has_a_bucket() {
         let names = HostNames {
             domains: vec!["example.com".into(), "s3.example.com".into()],
-            aliases: vec!["one.example.com".into(), "logd.svc".into()],
+            advertised: vec!["one.example.com".into(), "logd.svc".into()],
+            certified: Vec::new(),
         };
         for host in [
             "S3.example.com.:9000",
-            "one.example.com",
+            "logd.svc",
             "127.0.0.1:1",
             "[::1]:1",
             "logd",
@@ -141,8 +143,21 @@ mod tests {
         }
         let dotted = names.addressing("a.b.s3.example.com:9000");
         assert_eq!(dotted, Addressing::Bucket("a.b".into()));
-        for host in ["pod.logd.svc", "a.anexample.com"] {
+        for host in ["pod.logd.svc", "a.anexample.com", "one.example.com"] {
             assert_eq!(names.addressing(host), Addressing::Unknown(host.into()));
         }
+    }
+
+    #[test]
+    fn a_certificate_may_list_the_host_name_of_a_bucket() {
+        let host = "uploads.s3.test";
+        let mut names = HostNames {
+            certified: vec!["s3.test".into(), host.into()],
+            ..HostNames::default()
+        };
+        assert_eq!(names.addressing("s3.test"), Addressing::Path);
+        assert_eq!(names.addressing(host), Addressing::Unknown(host.into()));
+        names.domains.push("s3.test".into());
+        assert_eq!(names.addressing(host), Addressing::Bucket("uploads".into()));
     }
 }

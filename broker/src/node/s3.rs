@@ -57,15 +57,19 @@ pub(super) async fn bind(
         .and_then(|certificates| kafka_ports::host(&certificates.now(), address.ip()))
         .or(of_kafka.map(|listener| listener.advertised.0.clone()))
         .unwrap_or_else(|| address.ip().to_string());
-    let mut aliases =
-        certificates.map_or(Vec::new(), |certificates| certificates.now().names.clone());
-    aliases.extend(kafka.iter().map(|listener| listener.advertised.0.clone()));
-    aliases
-        .iter_mut()
-        .for_each(|name| name.make_ascii_lowercase());
-    let domains = config.s3.domains.clone();
+    let mut hosts = HostNames {
+        domains: config.s3.domains.clone(),
+        advertised: vec![host.clone()],
+        certified: certificates.map_or(Vec::new(), |certificates| certificates.now().names.clone()),
+    };
+    hosts
+        .advertised
+        .extend(kafka.iter().map(|listener| listener.advertised.0.clone()));
+    for name in hosts.advertised.iter_mut().chain(&mut hosts.certified) {
+        name.make_ascii_lowercase();
+    }
     port.settings = EndpointSettings {
-        hosts: HostNames { domains, aliases },
+        hosts,
         cors_origins: config.s3.cors_origins.clone(),
     };
     let bound = BoundListener {
