@@ -259,13 +259,13 @@ impl S3Access for Authorization {
             store: self.store.clone(),
             hashing: self.hashing.clone(),
         };
+        let bucket = request.s3_path().get_bucket_name();
         if let Some(permission) = operation.permission {
-            let bucket = request.s3_path().get_bucket_name();
             context.authorize(permission, bucket.ok_or_else(|| s3_error!(InvalidURI))?)?;
         }
-        self.hosts
-            .check(context.head.header("host").unwrap_or_default())
-            .await?;
+        let host = context.head.header("host").unwrap_or_default();
+        let new_bucket = bucket.filter(|_| operation.name == "CreateBucket");
+        self.hosts.check(host, new_bucket).await?;
         context.head.check_supported(operation)?;
         // s3s would pass on the framing as data.
         if context.body.has_signed_chunks() && !context.is_signed {

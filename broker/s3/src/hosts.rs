@@ -8,7 +8,7 @@ use crate::store::{ObjectStore, StoreError};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use s3s::host::{S3Host, VirtualHost};
-use s3s::{S3Result, s3_error};
+use s3s::{S3Error, S3Result, s3_error};
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -85,10 +85,16 @@ impl HostGuard {
         }
     }
 
-    pub async fn check(&self, host: &str) -> S3Result {
+    /// `new_bucket` is the one that the request would create. It counts too: it would lock out all clients of this host.
+    pub async fn check(&self, host: &str, new_bucket: Option<&str>) -> S3Result {
         let Addressing::Unknown(name) = self.names.addressing(host) else {
             return Ok(());
         };
+        if let Some(bucket) = new_bucket
+            && name.starts_with(&format!("{bucket}."))
+        {
+            return Err(ambiguous(&name, bucket));
+        }
         let checked_at = self.checked.lock().get(&name).copied();
         if checked_at.is_some_and(|at| at.elapsed() < RECHECK_AFTER) {
             return Ok(());
@@ -100,17 +106,11 @@ impl HostGuard {
             .map(|bucket| self.store.bucket(bucket))
             .collect();
         for found in join_all(lookups).await {
-            let bucket = match found {
-                Ok(bucket) => bucket.name,
-                Err(StoreError::NoSuchBucket) => continue,
+            match found {
+                Ok(bucket) => return Err(ambiguous(&name, &bucket.name)),
+                Err(StoreError::NoSuchBucket) => {}
                 Err(error) => return Err(error.into()),
-            };
-            let domain = name.get(bucket.len() + 1..).unwrap_or_default();
-            return Err(s3_error!(
-                InvalidRequest,
-                "the host name {name} begins with the bucket {bucket}, so the request is ambiguous. Use path-style addressing \
-                 with the endpoint {domain}, or set s3.domains on the brokers: to {domain} if the bucket is meant, otherwise to {name}"
-            ));
+            }
         }
         let mut checked = self.checked.lock();
         if checked.len() >= CHECKED_HOSTS_MAX {
@@ -119,6 +119,15 @@ impl HostGuard {
         checked.insert(name, Instant::now());
         Ok(())
     }
+}
+
+fn ambiguous(name: &str, bucket: &str) -> S3Error {
+    let domain = name.get(bucket.len() + 1..).unwrap_or_default();
+    s3_error!(
+        InvalidRequest,
+        "the host name {name} begins with the bucket {bucket}, so the request is ambiguous. Use path-style addressing \
+         with the endpoint {domain}, or set s3.domains on the brokers: to {domain} if the bucket is meant, otherwise to {name}"
+    )
 }
 
 #[cfg(test)]

@@ -26,6 +26,16 @@ async fn a_bucket_in_the_host_name_is_served_or_refused() {
 }
 
 #[tokio::test]
+async fn no_bucket_is_created_that_would_make_its_endpoint_ambiguous() {
+    let broker = OneBroker::start(&[]).await;
+    let s3 = &broker.s3;
+    let create = |path| s3.put(path, "").header("host", "storage.other.test");
+    assert_eq!(create("/storage").outcome().await, "400 InvalidRequest");
+    assert_eq!(s3.get("/storage").outcome().await, "404 NoSuchBucket");
+    create("/store").ok().await;
+}
+
+#[tokio::test]
 async fn any_region_works_and_its_signature_is_verified() {
     let broker = OneBroker::start(&[]).await;
     let (s3, id) = (&broker.s3, broker.s3.key.clone().unwrap().id);
