@@ -6,6 +6,7 @@ use super::endpoint::windows;
 use super::incoming::incoming;
 use super::server::Service;
 use super::{MESSAGE_BYTES_MAX, Served};
+use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::broker_server::BrokerServer;
 use std::future::Future;
 use std::io;
@@ -57,12 +58,28 @@ impl RpcListener {
     ///
     /// # Errors
     /// If the transport fails as a whole.
-    pub async fn serve(
+    pub fn serve(
         self,
         served: Served,
         others: Routes,
         stop: impl Future<Output = ()> + Send,
-    ) -> Result<(), tonic::transport::Error> {
+    ) -> impl Future<Output = Result<(), tonic::transport::Error>> + Send {
+        let serving = self.accept(served, others);
+        // A graceful end would wait for streams that never end by themselves.
+        async {
+            tokio::select! {
+                served = serving => served,
+                () = stop => Ok(()),
+            }
+        }
+    }
+
+    /// Boxed, so that the HTTP/2 server is compiled once, with this crate's optimization level.
+    fn accept(
+        self,
+        served: Served,
+        others: Routes,
+    ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
         let service = BrokerServer::new(Service::new(served))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -71,10 +88,6 @@ impl RpcListener {
             .http2_keepalive_timeout(Some(PING_DEADLINE));
         let server = server.add_routes(others.add_service(Receiving(service)));
         let incoming = incoming(self.socket, self.security, CONNECTIONS_MAX);
-        // A graceful end would wait for streams that never end by themselves.
-        tokio::select! {
-            served = server.serve_with_incoming(incoming) => served,
-            () = stop => Ok(()),
-        }
+        Box::pin(server.serve_with_incoming(incoming))
     }
 }
