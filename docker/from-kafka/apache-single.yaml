@@ -1,7 +1,8 @@
-# One node, configured as for the apache/kafka image. Only the image, the volume and the LOGD_ variable differ.
+# One node, configured as for the apache/kafka image. Only the image, the grace period, the volume and the LOGD_ variable differ.
 services:
   broker:
     image: logd
+    stop_grace_period: 45s
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["broker:/var/lib/logd"]
     environment:

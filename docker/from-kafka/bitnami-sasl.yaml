@@ -2,6 +2,7 @@
 services:
   kafka:
     image: logd
+    stop_grace_period: 45s
     ports: ["127.0.0.1:9094:9094"]
     volumes: ["kafka:/var/lib/logd"]
     environment:

@@ -2,6 +2,7 @@
 services:
   kafka:
     image: logd
+    stop_grace_period: 45s
     hostname: kafka
     ports: ["127.0.0.1:9092:9092"]
     volumes: ["kafka:/var/lib/logd"]

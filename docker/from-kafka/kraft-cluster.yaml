@@ -14,6 +14,7 @@ x-settings: &settings
 services:
   kafka-1:
     image: logd
+    stop_grace_period: 45s
     ports: ["127.0.0.1:19092:19092"]
     volumes: ["kafka-1:/var/lib/logd"]
     environment:
@@ -23,6 +24,7 @@ services:
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://kafka-1:9092,EXTERNAL://localhost:19092
   kafka-2:
     image: logd
+    stop_grace_period: 45s
     ports: ["127.0.0.1:29092:29092"]
     volumes: ["kafka-2:/var/lib/logd"]
     environment:
@@ -32,6 +34,7 @@ services:
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://kafka-2:9092,EXTERNAL://localhost:29092
   kafka-3:
     image: logd
+    stop_grace_period: 45s
     ports: ["127.0.0.1:39092:39092"]
     volumes: ["kafka-3:/var/lib/logd"]
     environment:
