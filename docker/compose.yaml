@@ -11,6 +11,8 @@ x-broker: &broker
 x-settings: &settings
   # The same on each, for simplicity: a broker may leave itself out.
   LOGD_NODE__SEEDS: kafka-1:9645,kafka-2:9645,kafka-3:9645
+  # On the admin port. Like the Kafka listeners, it needs no login and allows everything.
+  LOGD_CONSOLE__ENABLE: "true"
 
 services:
   # Each broker has a listener for containers, which know it by its name, and one for this machine. Published
@@ -79,7 +81,7 @@ services:
       timeout: 5s
       retries: 6
 
-  # Sample load for the dashboard: docker compose --profile load up -d
+  # Sample load for the dashboard: docker compose up -d --no-deps load
   load:
     image: logd
     pull_policy: never
