@@ -5,6 +5,7 @@ bad/frames.py and bad/batches.py share one broker; bad/crowds.py, bad/starts.py,
 
 from bad import batches, crowds, disks, frames, kills, starts
 from harness import broker as brokers
+from harness.namespaces import enter_private_mounts
 from harness.report import Report
 from harness.witness import Witness
 
@@ -51,6 +52,7 @@ def on_their_own(options, report):
 
 def main():
     options = brokers.arguments(__doc__)
+    enter_private_mounts()
     report = Report()
     shared = on_one_broker(options, report)
     on_their_own(options, report)

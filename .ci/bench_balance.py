@@ -22,7 +22,8 @@ from typing import Any
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness.broker import HOST, Member, free_port
+from harness.broker import Member
+from harness.ports import HOST, free_port
 
 BROKERS, GOAL, TIMEOUT_SECONDS = 5, 0.15, 120
 RECORD = random.Random(1).randbytes(4096)

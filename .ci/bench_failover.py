@@ -18,7 +18,8 @@ from typing import Any
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness.broker import HOST, Kafka, free_port
+from harness.broker import Kafka
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, until
 from harness.two_brokers import TwoBrokers
 from harness.wire import PRODUCE, Connection, array, batch, string

@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 
 from harness import broker as brokers
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 
 PASSWORD = "s3cret-phrase"
@@ -27,7 +28,7 @@ class TlsBroker(brokers.Member):
 
     def answers(self):
         with socket.socket() as probe:
-            return probe.connect_ex((brokers.HOST, self.port)) == 0
+            return probe.connect_ex((HOST, self.port)) == 0
 
 
 class Case:
@@ -73,7 +74,7 @@ class Case:
 
     def start(self, *keystores, **files):
         """Starts one broker for each keystore, as a cluster."""
-        seeds = [brokers.free_port() for _ in keystores]
+        seeds = [free_port() for _ in keystores]
         for keystore, rpc in zip(keystores, seeds, strict=True):
             broker = TlsBroker(self.options.logd, self.home, settings=self.settings(cert_file=keystore, **files))
             broker.rpc, broker.seeds = rpc, seeds

@@ -23,6 +23,7 @@ from harness import broker as brokers
 from harness import groups
 from harness.agents import Member, Tools
 from harness.examples import Example, Feeder
+from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 from kafka_tools import CommandLine
@@ -336,7 +337,7 @@ def copier_sigkill(s: Scenario) -> None:
 
 
 def http_service(s: Scenario) -> None:
-    service = s.example("http_service", s.name, f"{brokers.HOST}:0")
+    service = s.example("http_service", s.name, f"{HOST}:0")
     address = s.wait("the service listens", lambda: service.lines)[0].removeprefix("listening on ")
     body = b"42 cents \x00\xff"
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{address}/records/order-7", body, DEADLINE) as response:

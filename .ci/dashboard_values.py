@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from closed.cluster import Authority
-from harness.broker import HOST, Member, free_port
+from harness.broker import Member
+from harness.ports import HOST, free_port
 from harness.prometheus import ALERTS, ROOT, Prometheus, dashboards, with_values
 from harness.report import Report, until
 from harness.wire import Connection, batch

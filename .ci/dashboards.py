@@ -16,6 +16,7 @@ import dashboard_values
 from closed.cluster import Authority
 from harness import broker as brokers, promql
 from harness.background import Background
+from harness.ports import HOST, free_port
 from harness.prometheus import ALERTS, GRAFANA, ROOT, Prometheus, dashboards, get, with_values
 from harness.report import Report, until
 from harness.wire import Connection, batch
@@ -140,7 +141,7 @@ class Traffic(Background):
             assert stranger.closes()
 
     def committed(self):
-        producer = Producer({"bootstrap.servers": f"{brokers.HOST}:{self.broker.port}", "transactional.id": "watched"})
+        producer = Producer({"bootstrap.servers": f"{HOST}:{self.broker.port}", "transactional.id": "watched"})
         producer.init_transactions(30)
         producer.begin_transaction()
         producer.produce("seen", b"value")
@@ -153,7 +154,7 @@ class Traffic(Background):
         until(30, "authentication fails", lambda: producer.poll(0.1) and any(error.name() == "_AUTHENTICATION" for error in errors))
 
     def refused(self):
-        sockets = [socket.create_connection((brokers.HOST, self.broker.port)) for _ in range(CONNECTIONS_MAX + 2)]
+        sockets = [socket.create_connection((HOST, self.broker.port)) for _ in range(CONNECTIONS_MAX + 2)]
         time.sleep(0.2)
         for s in sockets:
             s.close()
@@ -174,14 +175,14 @@ def admin_address(broker):
 
 def zookeeper_mode(port):
     """Asks for the server's mode, which makes the broker create the tree."""
-    with socket.create_connection((brokers.HOST, port), timeout=30) as connection:
+    with socket.create_connection((HOST, port), timeout=30) as connection:
         connection.sendall(b"srvr")
         return re.search(r"Mode: (\w+)", connection.makefile().read())
 
 
 def s3_put(port, path, body=b""):
     """Sends an unsigned PUT. Returns whether the bucket or object exists afterwards."""
-    connection = http.client.HTTPConnection(brokers.HOST, port, timeout=30)
+    connection = http.client.HTTPConnection(HOST, port, timeout=30)
     try:
         connection.request("PUT", path, body)
         return connection.getresponse().status in (200, 409)
@@ -248,11 +249,11 @@ def main():
     settings = {"LOGD_LIMITS__MAX_CONNECTIONS_PER_ADDRESS": str(CONNECTIONS_MAX), "LOGD_TLS__MODE": "off", **certificate}
     # Anonymous clients may do everything, but count as authorization failures.
     settings |= {"LOGD_AUTH__MECHANISMS": "SCRAM-SHA-256", "LOGD_AUTH__REQUIRED": "false", "LOGD_AUTH__ACLS": "log"}
-    zookeeper = brokers.free_port()
-    settings |= {"LOGD_ZOOKEEPER__LISTEN": f"{brokers.HOST}:{zookeeper}"}
-    s3, s3_key = brokers.free_port(), authority.folder / "s3.key"
+    zookeeper = free_port()
+    settings |= {"LOGD_ZOOKEEPER__LISTEN": f"{HOST}:{zookeeper}"}
+    s3, s3_key = free_port(), authority.folder / "s3.key"
     s3_key.write_text("k" * 32)
-    settings |= {"LOGD_S3__LISTEN": f"{brokers.HOST}:{s3}", "LOGD_S3__KEY_FILE": str(s3_key)}
+    settings |= {"LOGD_S3__LISTEN": f"{HOST}:{s3}", "LOGD_S3__KEY_FILE": str(s3_key)}
     broker = brokers.make(options, settings=settings).start()
     try:
         admin = admin_address(broker)

@@ -21,6 +21,8 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from containers import DOCKER, settings
 from harness import broker as brokers
+from harness.namespaces import enter_private_network
+from harness.ports import free_port
 from harness.report import DEADLINE, Report, until
 
 Variables = dict[str, str]
@@ -82,7 +84,7 @@ def on_loopback(services: dict[str, Variables], home: Path) -> list[Node]:
     def moved(service: str, variable: str, value: str) -> str:
         def address(match: re.Match[str]) -> str:
             owner = match[2] if match[2] in services else service
-            port = ports.setdefault((owner, match[3]), brokers.free_port())
+            port = ports.setdefault((owner, match[3]), free_port())
             return f"{match[1]}{'127.0.0.1' if is_bind_list(variable) else 'localhost'}:{port}"
 
         return re.sub(r"(://|@)([\w.-]*):(\d+)", address, value)
@@ -92,7 +94,7 @@ def on_loopback(services: dict[str, Variables], home: Path) -> list[Node]:
         node = Node(name, {variable: moved(name, variable, value) for variable, value in variables.items()}, home / name)
         node.home.mkdir()
         node.environment["LOGD_NODE__DATA_DIR"] = str(node.home / "data")
-        node.environment["LOGD_ADMIN__ADDR"] = f"127.0.0.1:{brokers.free_port()}"
+        node.environment["LOGD_ADMIN__ADDR"] = f"127.0.0.1:{free_port()}"
         nodes.append(node)
     return nodes
 
@@ -226,6 +228,7 @@ def check(logd: str, file: Path, stores: Path, home: Path) -> None:
 
 def main() -> None:
     options = brokers.arguments(__doc__)
+    enter_private_network()  # for the ports that a file leaves at their defaults
     report = Report()
     stores = Path(tempfile.mkdtemp(prefix="stores-", dir=options.scratch))
     make_stores(stores)

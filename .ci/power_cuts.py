@@ -14,6 +14,7 @@ import time
 
 from harness import broker as brokers
 from harness.load import Load, Writer, check_partition
+from harness.namespaces import enter_private_mounts
 from harness.recorded_disk import MAKE, RecordedDisk, recorded_disk
 from harness.report import Report, until
 from harness.two_brokers import Leader, TwoBrokers
@@ -170,6 +171,7 @@ def main() -> None:
     options = brokers.arguments(__doc__, witness="two brokers and a witness instead of one broker")
     if options.witness:
         os.environ["REPLICAS"] = "2"
+    enter_private_mounts()
     report = Report()
     for file_system in MAKE:
         if options.only in file_system:

@@ -14,6 +14,7 @@ from xml.etree import ElementTree
 from confluent_kafka import Consumer, Producer, TopicPartition
 from harness.broker import Logd
 from harness.disk import small_disk
+from harness.namespaces import enter_private_mounts, enter_private_network
 from harness.report import until
 
 DEADLINE = 300
@@ -167,4 +168,7 @@ if __name__ == "__main__":
         parser.add_argument(option, required=True, type=lambda text: pathlib.Path(text).resolve())
     parser.add_argument("--full", action="store_true", help="fetch Kafka, and run it with three brokers")
     args, rest = parser.parse_known_args()
+    enter_private_mounts()
+    if not args.full:  # logd-bench does not reserve its ports; --full needs Maven's registry
+        enter_private_network()
     unittest.main(argv=[parser.prog, *rest], verbosity=2)

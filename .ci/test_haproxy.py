@@ -5,9 +5,10 @@ import subprocess
 from pathlib import Path
 
 from harness import broker as brokers
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 
-HOST = brokers.HOST
+HOST = HOST
 # HAProxy connects from this address. Its clients, and the test's own connections, come from HOST.
 PROXY_ADDRESS = "127.0.0.9"
 
@@ -56,11 +57,10 @@ def check_client(options, broker, proxy):
 def main():
     options = brokers.arguments(__doc__)
     report = Report()
-    # The package is unpacked, because installing it would start a service.
-    run("sh", "-c", 'cd "$0" && apt-get download -q haproxy && dpkg-deb -x haproxy_*.deb haproxy', options.scratch)
+    run("bash", "-c", 'source "$0" && unpack_debian haproxy "$1/haproxy"', str(brokers.CI / "harness/install.sh"), options.scratch)
     binary = Path(options.scratch) / "haproxy/usr/sbin/haproxy"
     for option in ("send-proxy", "send-proxy-v2"):
-        port = brokers.free_port()
+        port = free_port()
         settings = {"LOGD_KAFKA__PROXY_PROTOCOL_FROM": PROXY_ADDRESS, "LOGD_KAFKA__ADVERTISE": f"{HOST}:{port}"}
         broker = brokers.make(options, settings=settings).start()
         try:

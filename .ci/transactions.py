@@ -19,6 +19,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartiti
 
 from harness import broker as brokers
 from harness.agents import b64
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 from kafka_tools import CommandLine
@@ -173,13 +174,13 @@ def word_count(line: CommandLine) -> None:
 
 def source(line: CommandLine) -> None:
     """Connect copies the lines of a file; its worker is killed as well."""
-    lines, port = [b"line %06d" % n for n in range(RECORDS // 4)], brokers.free_port()
+    lines, port = [b"line %06d" % n for n in range(RECORDS // 4)], free_port()
     with Connection(line.broker.port) as c:
         assert c.create_topic("lines", PARTITIONS) == 0
     file, replicas = line.folder / "lines.txt", line.options.brokers
     file.write_bytes(b"")
     settings = {
-        "bootstrap.servers": line.broker.bootstrap, "group.id": "connect", "exactly.once.source.support": "enabled", "listeners": f"http://{brokers.HOST}:{port}",
+        "bootstrap.servers": line.broker.bootstrap, "group.id": "connect", "exactly.once.source.support": "enabled", "listeners": f"http://{HOST}:{port}",
         "key.converter": "org.apache.kafka.connect.storage.StringConverter", "value.converter": "org.apache.kafka.connect.storage.StringConverter",
         "plugin.discovery": "service_load", "offset.flush.interval.ms": 1000, "scheduled.rebalance.max.delay.ms": 0,
         **{f"{what}.storage.topic": f"connect-{what}" for what in ("offset", "config", "status")},
@@ -209,7 +210,7 @@ def source(line: CommandLine) -> None:
 
 def put(port: int, path: str, what: dict[str, str | int]) -> bool:
     """Whether somebody took it."""
-    request = urllib.request.Request(f"http://{brokers.HOST}:{port}{path}", json.dumps(what).encode(), {"Content-Type": "application/json"}, method="PUT")
+    request = urllib.request.Request(f"http://{HOST}:{port}{path}", json.dumps(what).encode(), {"Content-Type": "application/json"}, method="PUT")
     try:
         with urllib.request.urlopen(request, timeout=20) as answer:
             return bool(answer.status in (200, 201))

@@ -9,6 +9,7 @@ import time
 import urllib.request
 
 from harness import broker as brokers
+from harness.ports import HOST
 from harness.report import DEADLINE, until
 from harness.wire import METADATA, Connection, Closed, array, batch, string
 
@@ -22,7 +23,7 @@ BESIDE = 400
 def connect(broker, number):
     """A connection from one of several addresses, so that the limit of one address is not what is tested."""
     source = f"127.0.0.{2 + number // (PER_ADDRESS - 100)}"
-    return socket.create_connection((brokers.HOST, broker.port), 30, source_address=(source, 0))
+    return socket.create_connection((HOST, broker.port), 30, source_address=(source, 0))
 
 
 def counts(broker, reason, closed):
@@ -127,7 +128,7 @@ def smaller_frames_on_one_listener(options):
     """A listener's own limit of frames holds there; beyond it nothing is allocated, nor read."""
     broker = brokers.make(options)
     config = broker.home / "logd.toml"
-    config.write_text(f'[[kafka.listeners]]\nname = "outside"\naddr = "{brokers.HOST}:{broker.port}"\nmax_frame_bytes = 2048\n')
+    config.write_text(f'[[kafka.listeners]]\nname = "outside"\naddr = "{HOST}:{broker.port}"\nmax_frame_bytes = 2048\n')
     command = broker.command()
     at = command.index("--kafka-addr")
     broker.command = lambda: [*command[:at], *command[at + 2:], "--config", str(config)]

@@ -13,6 +13,7 @@ from closed.cluster import Authority
 from harness import broker as brokers
 from harness.agents import Tools, b64
 from harness.background import Background
+from harness.ports import HOST
 from harness.report import until
 
 KINDS = ["java", "confluent-kafka", "kafkajs"]
@@ -86,7 +87,7 @@ def an_open_cluster_is_closed(options) -> None:
     home = pathlib.Path(tempfile.mkdtemp(prefix="closing-", dir=options.scratch))
     logctl = pathlib.Path(options.logd).parent / "logctl"
     authority = Authority(logctl, home / "pki")
-    authority.run("issue", "--broker", "kafka-1", "kafka-2", "kafka-3", "--name", brokers.HOST)
+    authority.run("issue", "--broker", "kafka-1", "kafka-2", "kafka-3", "--name", HOST)
     authority.user("admin")
     tools = Tools(options.tools, str(home))
     tools.compile_java()

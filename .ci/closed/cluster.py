@@ -21,6 +21,7 @@ from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, A
 
 from harness import broker as brokers
 from harness.agents import librdkafka
+from harness.ports import HOST
 
 MECHANISMS = {"SCRAM-SHA-256": (ScramMechanism.SCRAM_SHA_256, "sha256"), "SCRAM-SHA-512": (ScramMechanism.SCRAM_SHA_512, "sha512")}
 CERTIFICATE = "certificate"
@@ -59,7 +60,7 @@ class Closed:
         self.own = pathlib.Path(tempfile.mkdtemp(prefix=OWN, dir=self.home))
         self.logctl = pathlib.Path(options.logd).parent / "logctl"
         self.authority = Authority(self.logctl, self.own)
-        self.authority.run("issue", "--broker", "localhost", "--name", brokers.HOST)
+        self.authority.run("issue", "--broker", "localhost", "--name", HOST)
         # Where brokers take theirs from: a test may issue others meanwhile.
         self.served = pathlib.Path(shutil.copytree(self.own / "localhost", self.own / "served"))
         self.operator = self.authority.user("admin")

@@ -15,8 +15,8 @@ from confluent_kafka.admin import AclOperation
 from closed import closing, commands
 from closed.cluster import MECHANISMS, Closed, metric
 from closed.writer import Writer
-from harness import broker as brokers
 from harness.agents import Tools, b64
+from harness.ports import HOST
 from harness.report import DEADLINE, until
 from harness.wire import Connection, string
 from kafka_tools import CommandLine
@@ -81,7 +81,7 @@ def a_new_certificate(options) -> None:
     cluster = Closed(options)
 
     def shown() -> str:
-        return ssl.get_server_certificate((brokers.HOST, cluster.broker.port), timeout=20)
+        return ssl.get_server_certificate((HOST, cluster.broker.port), timeout=20)
 
     def counted(outcome: str) -> float:
         return metric(cluster.members()[0], f'logd_tls_reloads_total{{outcome="{outcome}"}}')
@@ -89,7 +89,7 @@ def a_new_certificate(options) -> None:
     try:
         with writer(cluster, "steady") as steady:
             old = shown()
-            cluster.authority.run("issue", "--force", "--broker", "localhost", "--name", brokers.HOST)
+            cluster.authority.run("issue", "--force", "--broker", "localhost", "--name", HOST)
             shutil.copy(cluster.own / "localhost/tls.crt", cluster.served)
             until(NOTICED_WITHIN, "half a pair is refused", lambda: counted("refused"))
             assert shown() == old, "half a pair is in use"
@@ -148,7 +148,7 @@ def handshakes_that_stop(options) -> None:
             # The head of a first message of 512 bytes, and of these not one.
             begun = struct.pack(">BHH", 22, 0x0301, 512)
             for _ in range(1_000):
-                crowd.append(socket.create_connection((brokers.HOST, cluster.broker.port), 30))
+                crowd.append(socket.create_connection((HOST, cluster.broker.port), 30))
                 crowd[-1].sendall(begun)
             good.goes_on()
             with writer(cluster, "late") as late:

@@ -7,16 +7,14 @@ the end, or at the next start if this process was killed.
 Not here: brokers' processes (see `processes`), which rules make which bad day (see `faults`).
 """
 
-import ctypes
 import os
 import pathlib
 import re
 import subprocess
 
-from harness.broker import free_port
+from harness.ports import free_port
 
 PREFIX = "logdck"
-CLONE_NEWNET, CLONE_NEWNS = 0x40000000, 0x20000
 SUBNET, DRIVER = "10.77.0", "10.77.0.254"
 KAFKA, ADMIN, RPC, ZOOKEEPER = 9092, 9644, 9645, 2181
 
@@ -43,26 +41,12 @@ class Loopback:
         pass
 
 
-def enter_private_network():
-    """Gives this process a network of its own. Before any thread is started: a namespace belongs to a thread."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    assert libc.unshare(CLONE_NEWNET) == 0, f"a network of our own: {os.strerror(ctypes.get_errno())} (needs root)"
-    run("ip", "link", "set", "lo", "up")
-
-
-def enter_private_mounts():
-    """Hides this process's mounts. Otherwise any new mount namespace on the machine keeps a disk mounted through its power cut."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    assert libc.unshare(CLONE_NEWNS) == 0, f"a private mount namespace: {os.strerror(ctypes.get_errno())} (needs root)"
-    run("mount", "--make-rprivate", "/")
-
-
 def sweep():
     """Removes namespaces of processes like this one that are no more."""
     for line in run("ip", "netns", "list").splitlines():
         found = re.match(rf"({PREFIX}(\d+)-\d+)\b", line)
         if found and not pathlib.Path(f"/proc/{found[2]}").exists():
-            run("ip", "netns", "delete", found[1])
+            subprocess.run(["ip", "netns", "delete", found[1]], capture_output=True)  # another stage may be first
 
 
 class Namespaces:

@@ -21,8 +21,9 @@ sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 import faults
 from catalogue import Scenario
 from day import Day
+from harness.namespaces import enter_private_network
 from harness.report import until
-from network import both_ways, enter_private_network
+from network import both_ways
 from partial_failures import controller, node_ids, prefer_leaders
 from processes import Broker
 

@@ -26,8 +26,9 @@ import tellers  # noqa: E402, F401: and these
 import two_replicas  # noqa: E402, F401: and these
 from catalogue import CATALOGUE, also_with_two_replicas, scenario, with_bank  # noqa: E402
 from day import Day  # noqa: E402
+from harness.namespaces import enter_private_mounts, enter_private_network  # noqa: E402
 from harness.report import DEADLINE, until  # noqa: E402
-from network import both_ways, enter_private_network  # noqa: E402
+from network import both_ways  # noqa: E402
 from workload import TOPIC  # noqa: E402
 
 # --- nothing, and processes that end ---------------------------------------------------------------------------
@@ -436,6 +437,7 @@ def main():
     options.logctl = str(pathlib.Path(options.logd).resolve().parent / "logctl")
     options.logd = str(pathlib.Path(options.logd).resolve())
     enter_private_network()
+    enter_private_mounts()
     good = [Day(options, CATALOGUE[name]).run() for name in chosen]
     print(f"{sum(good)} passed, {len(good) - sum(good)} failed")
     sys.exit(0 if all(good) else 1)

@@ -20,8 +20,9 @@ sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 
 import faults
 from ensembles import GoProgram, Logd, ZooKeeper, go
+from harness.namespaces import enter_private_mounts, enter_private_network
 from harness.report import DEADLINE, Report, until
-from network import Namespaces, enter_private_mounts, enter_private_network
+from network import Namespaces
 from tree_faults import FAULTS, Target
 
 PAUSE_HOLDER = "pause-holder"

@@ -22,8 +22,9 @@ from typing import Any, NamedTuple
 sys.path.insert(0, str(pathlib.Path(__file__).parent.parent))
 
 from ensembles import Logd
+from harness.namespaces import enter_private_network
 from harness.report import DEADLINE, Report, until
-from network import Namespaces, enter_private_network
+from network import Namespaces
 from tree_faults import FAULTS, Target
 
 # Arguments: the file, a number for this command, and how often to write (-1: forever). Only SIGKILL stops it.

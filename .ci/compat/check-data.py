@@ -22,6 +22,7 @@ import members  # noqa: E402
 import raw  # noqa: E402
 import transactions  # noqa: E402
 import znodes  # noqa: E402
+from harness.namespaces import enter_private_network  # noqa: E402
 from kit import check, tried  # noqa: E402
 
 # Nothing is to expire while we look; a later build's own defaults would let it, too.
@@ -142,12 +143,6 @@ def open_and_compare(logd, archive):
     expected, allowed = json.loads((kit.HERE / recording).read_text()), kit.Exceptions(recording)
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
         manifest = kit.unpack(archive, folder)
-        ports = [int(address.split(":")[1]) for address in manifest["seeds"]]
-        deadline = time.monotonic() + 120  # of another run of this check, most likely
-        while taken := [port for port in ports if not kit.is_free(port)]:
-            if time.monotonic() > deadline:
-                return check("the ports that the data names", f"{taken} are in use")
-            time.sleep(1)
         env = CALM | manifest.get("env", {})
         brokers = [kit.Broker(logd, Path(folder) / b["folder"], b["rpc"], manifest["seeds"], env) for b in manifest["brokers"]]
         if "s3_key_file" in manifest:
@@ -176,6 +171,7 @@ def main():
     logd = Path(sys.argv[1]).resolve()
     which, release = [*sys.argv[2:], "*", "*"][:2]
     archives = sorted(kit.HERE.glob(f"data-{release}-{which}.tar.xz"))
+    enter_private_network()  # the data names its brokers' ports
     for archive in archives:
         print(f"== {archive.name}")
         open_and_compare(logd, archive)

@@ -5,7 +5,6 @@ import json
 import os
 import shutil
 import signal
-import socket
 import struct
 import subprocess
 import sys
@@ -15,29 +14,14 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parent.parent))  # check-client.sh runs this file without .ci/python
+
+from harness.ports import free_port  # noqa: E402
+
 HERE = Path(__file__).resolve().parent
 failures = 0  # of checks
 FOREVER = 10**15  # a time in milliseconds that no test outlives
 SOURCES = {1: "topic", 2: "node", 3: "cluster", 8: "group"}  # of configurations that somebody set
-
-
-def is_free(port):
-    """Whether nobody listens there; what closed a moment ago does not count."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError:
-            return False
-    return True
-
-
-# Below the ephemeral range and the recorded clusters' ports. Counting up never returns a port twice, as random draws can.
-PORTS = iter(range(11000 + os.getpid() % 40 * 250, 23000))
-
-
-def free_port():
-    return next(port for port in PORTS if is_free(port))
 
 
 def get(url, timeout=5):

@@ -17,7 +17,7 @@ from confluent_kafka import Producer
 from closed.cluster import Authority, Closed
 from cluster.network import Loopback
 from cluster.processes import Cluster
-from harness.broker import HOST, free_port
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 

@@ -8,10 +8,11 @@ import random
 import threading
 import urllib.request
 
-from cluster.network import Namespaces, both_ways, enter_private_mounts, enter_private_network
+from cluster.network import Namespaces, both_ways
 from console.deployment import Deployment, commit_groups, parse, parser, run_tests, selected
 from console.tabs import chromium, number
 from harness.disk import small_disk
+from harness.namespaces import enter_private_mounts, enter_private_network
 from harness.report import DEADLINE, Report, until
 
 PAGES = ["/", "/brokers", "/topics", "/topics/single", "/topics/single/records", "/groups", "/groups?id=readers", "/transactions", "/security/acls"]

@@ -12,7 +12,7 @@ import urllib.parse
 from console.deployment import TOOLS, Deployment, parse, parser, run_tests, selected
 from console.sample import BINARY, FIRST_ORDER_MS, HOSTILE, HOSTILE_SHOWN, MARKUP, ORDERS, shop
 from console.tabs import Chromium, chromium, number
-from harness.broker import HOST, free_port
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 
 ID = urllib.parse.urlencode({"id": HOSTILE})

@@ -10,32 +10,15 @@ import os
 import pathlib
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
 
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, until
 from harness.wire import Connection
 
-HOST = "127.0.0.1"
-
-
-# Below the ports that the kernel gives to connections by itself: one of those could be somebody's before the broker binds it.
-PORTS = itertools.cycle(range(10_000, 16_000))
-for _ in range(os.getpid() * 64 % 6_000):
-    next(PORTS)
-
-
-def free_port():
-    for port in itertools.islice(PORTS, 6_000):
-        with socket.socket() as s:
-            try:
-                s.bind((HOST, port))
-                return port
-            except OSError:
-                continue
-    raise RuntimeError("no port from 10000 to 15999 is free")
+CI = pathlib.Path(__file__).resolve().parent.parent
 
 
 class Broker:

@@ -9,7 +9,7 @@ import urllib.request
 from pathlib import Path
 from typing import Any, Self
 
-from harness.broker import HOST, free_port
+from harness.ports import HOST, free_port
 from harness.report import until
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -5,7 +5,8 @@ import pathlib
 import subprocess
 from typing import Any
 
-from harness.broker import HOST, Member, free_port
+from harness.broker import Member
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, until
 from harness.wire import Connection
 

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 from harness import broker as brokers
-from harness.broker import HOST, free_port
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, until
 from s3 import servers
 from s3.servers import MIB, Endpoint, Store, run, succeeds

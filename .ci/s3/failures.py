@@ -15,6 +15,7 @@ from typing import Any
 from botocore.exceptions import ClientError
 
 from harness.disk import small_disk
+from harness.namespaces import enter_private_mounts
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection, batch
 from s3 import servers
@@ -217,6 +218,7 @@ def main() -> None:
     command_line.add_argument("--only", default="", help="run the tests whose name contains this")
     command_line.add_argument("--seed", type=int, default=1)
     options = servers.parse(command_line)
+    enter_private_mounts()
     report = Report()
     # These mostly wait, each on a cluster of its own.
     with ThreadPoolExecutor() as pool:

@@ -9,14 +9,13 @@ import pathlib
 import random
 import re
 import signal
-import socket
 import subprocess
 from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 
 from harness.background import Background
-from harness.broker import HOST, free_port
+from harness.ports import HOST, free_base_port
 from harness.report import DEADLINE, Report, until
 from s3 import servers
 
@@ -27,20 +26,6 @@ JOB_MANAGERS = ["jobmanager-1", "jobmanager-2"]
 # The example's Flink knows only this broker's S3 port, so it completes no checkpoint without it.
 S3_BROKER = 1
 RECOVERY_DEADLINE = 3 * DEADLINE
-
-
-def free_base_port() -> int:
-    """`logctl dev up` takes ports up to 600 above its base port."""
-    def is_free(port: int) -> bool:
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind((HOST, port))
-            except OSError:
-                return False
-        return True
-    candidates = (free_port() + 600 * attempt for attempt in range(20))
-    return next(int(base) for base in candidates if all(map(is_free, range(base, base + 600))))
 
 
 class Writer(Background):

@@ -22,7 +22,7 @@ from botocore.exceptions import ConnectionError as ConnectError
 
 from closed.cluster import Authority, Closed
 from harness import broker as brokers
-from harness.broker import HOST, free_port
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 

@@ -7,6 +7,7 @@ import argparse
 import pathlib
 import random
 
+from harness.namespaces import enter_private_mounts
 from harness.recorded_disk import MAKE, RecordedDisk, recorded_disk
 from harness.report import DEADLINE, Report, until
 from power_cuts import DISK_MB, SETTINGS
@@ -70,6 +71,7 @@ def main() -> None:
     command_line.add_argument("--changes", type=int, default=80, help="how many changes each of four clients makes")
     command_line.add_argument("--seed", type=int, default=1)
     options = servers.parse(command_line)
+    enter_private_mounts()
     report = Report()
     for number, file_system in enumerate(MAKE):
         cut(options, file_system, len(range(number, options.cuts, len(MAKE))), report)

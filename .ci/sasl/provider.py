@@ -7,7 +7,7 @@ import secrets
 import signal
 import subprocess
 
-from harness.broker import HOST, free_port
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, until
 
 HERE = pathlib.Path(__file__).resolve().parent

@@ -19,6 +19,7 @@ from contextlib import ExitStack, closing
 from closed.cluster import Authority
 from harness import broker as brokers
 from harness.agents import Agent, Tools, b64, refused
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from sasl.provider import AUDIENCE, Provider, TokenProfile
 
@@ -44,7 +45,7 @@ class Deployment:
         self.tools.compile_java()
         self.tools.compile_go()
         self.pki = self.home / "pki"
-        Authority(self.logctl_path, self.pki).run("issue", "--broker", "localhost", "--name", brokers.HOST)
+        Authority(self.logctl_path, self.pki).run("issue", "--broker", "localhost", "--name", HOST)
         self.ca = str(self.pki / "ca.crt")
         self.provider = Provider(self.home, self.pki / "localhost", OAUTH_CLIENTS)
         cleanup.callback(self.provider.stop)
@@ -52,7 +53,7 @@ class Deployment:
         self.password_file = self.secret_file("password", self.password)
         self.cluster = brokers.Cluster(options.logd, options.scratch, size=options.brokers, auto_create=False)
         cleanup.callback(self.cluster.stop)
-        self.plaintext_ports = [brokers.free_port() for _ in self.cluster.brokers]
+        self.plaintext_ports = [free_port() for _ in self.cluster.brokers]
         for broker, port in zip(self.cluster.brokers, self.plaintext_ports, strict=True):
             self.configure(broker, port)
         self.start()
@@ -81,10 +82,10 @@ class Deployment:
         seeds: list[int] = broker.seeds or []
         config.write_text(f"""
             node.data_dir = "{broker.data}"
-            node.seeds = {json.dumps([f"{brokers.HOST}:{seed}" for seed in seeds])}
-            rpc.addr = "{brokers.HOST}:{broker.rpc}"
+            node.seeds = {json.dumps([f"{HOST}:{seed}" for seed in seeds])}
+            rpc.addr = "{HOST}:{broker.rpc}"
             log.audit_file = "{broker.home}/audit.log"
-            admin.addr = "{brokers.HOST}:0"
+            admin.addr = "{HOST}:0"
             tls = {{ cert_file = "{self.pki}/localhost/tls.crt", key_file = "{self.pki}/localhost/tls.key", ca_file = "{self.ca}" }}
             [oauth]
             jwks = "{self.provider.issuer}/jwks"
@@ -101,7 +102,7 @@ class Deployment:
             addr = "{broker.bootstrap}"
             [[kafka.listeners]]
             name = "internal"
-            addr = "{brokers.HOST}:{plaintext_port}"
+            addr = "{HOST}:{plaintext_port}"
             tls = "off"
             mechanisms = ["SCRAM-SHA-512"]
         """)
@@ -124,7 +125,7 @@ class Deployment:
         security = {"mechanism": mechanism, "user": name, "password": self.password}
         bootstrap = self.cluster.bootstrap
         if mechanism.startswith("SCRAM"):
-            bootstrap = ",".join(f"{brokers.HOST}:{port}" for port in self.plaintext_ports)
+            bootstrap = ",".join(f"{HOST}:{port}" for port in self.plaintext_ports)
         else:
             security["ca"] = self.ca
         if mechanism == "OAUTHBEARER":

@@ -6,15 +6,12 @@
 import os
 import re
 import subprocess
-import sys
 import threading
 
 import runner
+from harness.namespaces import enter_private_network
 from listing import Outcome
 from runner import Scenario, Suite, Unit, run_limited
-
-sys.path.append(str(runner.HERE.parent / "cluster"))
-from network import enter_private_network
 
 
 class Crate(Suite):

@@ -15,11 +15,9 @@ import sys
 import threading
 
 import runner
+from harness.namespaces import enter_private_network
 from listing import Outcome
 from runner import Scenario, Suite, Unit, run_limited
-
-sys.path.append(str(runner.HERE.parent / "cluster"))
-from network import enter_private_network
 
 
 class Module(Suite):

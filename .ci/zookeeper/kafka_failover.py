@@ -15,7 +15,7 @@ from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, A
 from closed.cluster import Authority, Closed
 from harness import broker as brokers
 from harness.background import Background
-from harness.broker import HOST
+from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection, batch
 from zookeeper import servers

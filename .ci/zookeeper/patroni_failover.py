@@ -12,7 +12,7 @@ import subprocess
 import tempfile
 from typing import Any
 
-from harness.broker import HOST, free_port
+from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from zookeeper import servers
 

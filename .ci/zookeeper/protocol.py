@@ -9,7 +9,7 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from harness.broker import HOST
+from harness.ports import HOST
 from harness.report import DEADLINE
 from harness.wire import Reader
 
