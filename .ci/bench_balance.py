@@ -14,7 +14,6 @@ import subprocess
 import tempfile
 import threading
 import time
-import urllib.request
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
@@ -22,8 +21,9 @@ from typing import Any
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from harness.broker import Member
-from harness.ports import HOST, free_port
+from harness.broker import Cluster, Logd
+from harness.ports import HOST
+from harness.prometheus import get
 
 BROKERS, GOAL, TIMEOUT_SECONDS = 5, 0.15, 120
 RECORD = random.Random(1).randbytes(4096)
@@ -52,19 +52,8 @@ TOPICS = [
 ]
 
 
-class Broker(Member):
-    def __init__(self, binary: str, scratch: str, rpc: int, seeds: list[int]) -> None:
-        super().__init__(binary, scratch)
-        self.admin = free_port()
-        self.flags = ["--rpc-addr", f"{HOST}:{rpc}", "--seed", ",".join(f"{HOST}:{seed}" for seed in seeds)]
-
-    def command(self) -> list[str]:
-        return [self.binary, "--data-dir", str(self.data), "--kafka-addr", self.bootstrap, "--admin-addr", f"{HOST}:{self.admin}", *self.flags]
-
-    def log_bytes(self) -> float:
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://{HOST}:{self.admin}/metrics", timeout=TIMEOUT_SECONDS) as page:
-            return float(re.findall(r"^logd_storage_log_bytes (\S+)$", page.read().decode(), re.M)[0])
+def log_bytes(broker: Logd) -> float:
+    return float(re.findall(r"^logd_storage_log_bytes (\S+)$", get(f"http://{broker.admin}/metrics"), re.M)[0])
 
 
 class Workload:
@@ -104,11 +93,11 @@ class Workload:
                 sent[topic, partition] = due
 
 
-def measure(title: str, brokers: dict[int, Broker], seconds: float) -> float:
+def measure(title: str, brokers: dict[int, Logd], seconds: float) -> float:
     """Prints each broker's load, and returns the largest deviation from the mean."""
-    first = [(broker.log_bytes(), time.monotonic()) for broker in brokers.values()]
+    first = [(log_bytes(broker), time.monotonic()) for broker in brokers.values()]
     time.sleep(seconds)
-    last = [(broker.log_bytes(), time.monotonic()) for broker in brokers.values()]
+    last = [(log_bytes(broker), time.monotonic()) for broker in brokers.values()]
     disk = [size for size, _ in last]
     inbound = [(size - earlier) / (now - then) for (earlier, then), (size, now) in zip(first, last, strict=True)]
     deviations = [[value / statistics.mean(values) - 1 for value in values] for values in (disk, inbound)]
@@ -125,7 +114,7 @@ def wait_until(what: str, condition: Callable[[], bool]) -> None:
         time.sleep(0.5)
 
 
-def create_topics(bootstrap: str, brokers: list[Broker]) -> dict[int, Broker]:
+def create_topics(bootstrap: str, brokers: list[Logd]) -> dict[int, Logd]:
     """Returns the brokers by node id."""
     admin = AdminClient({"bootstrap.servers": bootstrap})
     wait_until("all brokers have joined", lambda: len(admin.list_topics(timeout=TIMEOUT_SECONDS).brokers) == BROKERS)
@@ -136,7 +125,7 @@ def create_topics(bootstrap: str, brokers: list[Broker]) -> dict[int, Broker]:
     return {nodes[broker.port]: broker for broker in sorted(brokers, key=lambda broker: nodes[broker.port])}
 
 
-def benchmark(options: argparse.Namespace, brokers: list[Broker], rpc: int) -> None:
+def benchmark(options: argparse.Namespace, brokers: list[Logd], rpc: int) -> None:
     def logctl(*arguments: str) -> Any:
         command = [str(pathlib.Path(options.logd).with_name("logctl")), *arguments, "--rpc", f"{HOST}:{rpc}", f"--timeout={TIMEOUT_SECONDS}s", "-qo", "json"]
         return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
@@ -189,10 +178,9 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=15, help="the length of each measurement; the warm-up takes three times as long")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="logd-balance.", dir=options.scratch) as scratch:
-        seeds = [free_port() for _ in range(BROKERS)]
-        brokers = [Broker(options.logd, scratch, rpc, seeds) for rpc in seeds]
+        brokers = Cluster(options.logd, scratch, size=BROKERS).brokers
         try:
-            benchmark(options, brokers, seeds[0])
+            benchmark(options, brokers, brokers[0].rpc)
         except BaseException:
             print(*(broker.log_tail(10) for broker in brokers if broker.process), sep="\n---\n")
             raise

@@ -21,8 +21,9 @@ from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent / "cluster"))
 
-from ensembles import CI, GoProgram, Logd, ZooKeeper, go
+from ensembles import GoProgram, Logd, ZooKeeper, go
 from harness.background import Background
+from harness.driver import install
 from harness.report import DEADLINE, until
 from harness.wire import Connection, batch
 from network import Loopback
@@ -234,7 +235,7 @@ def kill(bench: Bench) -> None:
 
 
 def hang(bench: Bench) -> None:
-    outage(bench, "Hang of the leader", lambda leader: leader.pause()).go_on()
+    outage(bench, "Hang of the leader", lambda leader: leader.pause()).resume()
 
 
 def cold_start(bench: Bench) -> None:
@@ -311,7 +312,7 @@ def main() -> None:
     parser.add_argument("--keep", action="store_true", help="keep the servers' data and logs")
     options = parser.parse_args()
     options.logctl = str(pathlib.Path(options.logd).with_name("logctl"))
-    tools = subprocess.run([CI / "install"], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+    tools = str(install("."))
     failures: list[str] = []
     with tempfile.TemporaryDirectory() as directory:
         options.program = f"{directory}/load"

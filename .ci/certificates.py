@@ -22,10 +22,7 @@ P256 = "ec -pkeyopt ec_paramgen_curve:P-256"
 CLEAN_ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith(("LOGD_", "LOGCTL_"))}
 
 
-class TlsBroker(brokers.Member):
-    def command(self):
-        return super().command() if len(self.seeds) > 1 else brokers.Logd.command(self)
-
+class TlsBroker(brokers.Logd):
     def answers(self):
         with socket.socket() as probe:
             return probe.connect_ex((HOST, self.port)) == 0
@@ -76,8 +73,8 @@ class Case:
         """Starts one broker for each keystore, as a cluster."""
         seeds = [free_port() for _ in keystores]
         for keystore, rpc in zip(keystores, seeds, strict=True):
-            broker = TlsBroker(self.options.logd, self.home, settings=self.settings(cert_file=keystore, **files))
-            broker.rpc, broker.seeds = rpc, seeds
+            broker = TlsBroker(self.options.logd, self.home, settings=self.settings(cert_file=keystore, **files), rpc=rpc,
+                               seeds=seeds if len(seeds) > 1 else ())
             broker.settings["LOGD_KAFKA__ADVERTISE"] = f"localhost:{broker.port}"
             self.brokers.append(broker.start(wait=False))
         for broker in self.brokers:

@@ -7,7 +7,6 @@ Actual values come from the panels' own queries on a real Prometheus. Every step
 import contextlib
 import json
 import re
-import signal
 import subprocess
 import tempfile
 import time
@@ -16,8 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from closed.cluster import Authority
-from harness.broker import Member
-from harness.ports import HOST, free_port
+from harness.broker import Cluster, Logd
+from harness.ports import HOST
 from harness.prometheus import ALERTS, ROOT, Prometheus, dashboards, with_values
 from harness.report import Report, until
 from harness.wire import Connection, batch
@@ -34,21 +33,6 @@ HEALTHY, WARNING, CRITICAL = range(3)
 Partition = tuple[str, int]
 
 
-class ScrapedBroker(Member):
-    """A broker whose admin port stays the same across restarts."""
-
-    def __init__(self, logd: Path, home: Path, settings: dict[str, str], rpc: int, seeds: list[int]) -> None:
-        super().__init__(str(logd), home, settings=dict(settings))
-        self.rpc: Any = rpc
-        self.seeds: Any = seeds
-        self.admin = f"{HOST}:{free_port()}"
-
-    def command(self) -> list[str]:
-        command: list[str] = super().command()
-        command[command.index("--admin-addr") + 1] = self.admin
-        return command
-
-
 def eventually(expected: Mapping[str, object], read: Callable[[str], object]) -> None:
     """Polls until `read` returns the expected value for every key in the same round."""
     deadline = time.monotonic() + TIMEOUT
@@ -58,10 +42,10 @@ def eventually(expected: Mapping[str, object], read: Callable[[str], object]) ->
 
 
 class Scenario:
-    def __init__(self, brokers: list[ScrapedBroker], prometheus: Prometheus, logctl: Path, home: Path) -> None:
+    def __init__(self, brokers: list[Logd], prometheus: Prometheus, logctl: Path, home: Path) -> None:
         self.brokers, self.prometheus, self.logctl, self.home = brokers, prometheus, logctl, home
         self.live = set(brokers)
-        self.replicas: dict[Partition, list[ScrapedBroker]] = {}
+        self.replicas: dict[Partition, list[Logd]] = {}
         self.high_watermarks = {(topic, n): 0 for topic in REPLICATION_FACTORS for n in range(PARTITIONS)}
         panels = [panel for dashboard in dashboards().values() for panel in dashboard["panels"]]
         self.queries = {p["title"]: with_values(p["targets"][0]["expr"]) for p in panels if "targets" in p}
@@ -69,7 +53,7 @@ class Scenario:
     def on_any_broker(self, what: str, request: Callable[[Connection], bool]) -> None:
         """Sends a request to the live brokers in turn until one accepts it."""
 
-        def accepted(broker: ScrapedBroker) -> bool:
+        def accepted(broker: Logd) -> bool:
             with contextlib.suppress(OSError), Connection(broker.port) as connection:
                 return request(connection)
             return False
@@ -107,7 +91,7 @@ class Scenario:
         with Connection(self.brokers[0].port, timeout=TIMEOUT) as connection:
             return dict(connection.metadata(None))
 
-    def kill(self, broker: ScrapedBroker) -> None:
+    def kill(self, broker: Logd) -> None:
         broker.kill()
         self.live.discard(broker)
 
@@ -218,8 +202,7 @@ class Scenario:
     def all_replicas_and_quorum_lost(self) -> None:
         degraded = next(r for r in self.replicas.values() if len(r) > 1 and not self.live.issuperset(r))
         hanging, last = (broker for broker in degraded if broker in self.live)
-        assert hanging.process
-        hanging.process.send_signal(signal.SIGSTOP)
+        hanging.pause()
         self.live.remove(hanging)
         self.expect_availability()
         self.kill(last)
@@ -266,11 +249,7 @@ class Scenario:
 
 def check(report: Report, logd: Path, binaries: Path, scratch: Path) -> None:
     home, logctl = Path(tempfile.mkdtemp(prefix="dashboard-values-", dir=scratch)), logd.with_name("logctl")
-    Authority(logctl, home / "pki").run("issue", "--broker", "localhost", "--name", HOST)
-    settings = {
-        "LOGD_TLS__CERT_FILE": str(home / "pki/localhost/tls.crt"),
-        "LOGD_TLS__KEY_FILE": str(home / "pki/localhost/tls.key"),
-        "LOGD_TLS__CA_FILE": str(home / "pki/ca.crt"),
+    settings = Authority(logctl, home / "pki").broker() | {
         "LOGD_RPC__TLS": "on",
         # The test's clients connect in plaintext; the brokers' own principal has no ACLs.
         "LOGD_TLS__MODE": "optional",
@@ -279,8 +258,7 @@ def check(report: Report, logd: Path, binaries: Path, scratch: Path) -> None:
         "LOGD_AUTH__SUPER_USERS": "User:ANONYMOUS",
         "LOGD_TOPICS__OFFSETS_PARTITIONS": str(PARTITIONS),
     }
-    seeds = [free_port() for _ in range(BROKERS)]
-    brokers = [ScrapedBroker(logd, home, settings, rpc, seeds) for rpc in seeds]
+    brokers = Cluster(logd, home, size=BROKERS, settings=settings).brokers
     # The shipped rules without their delays, which alerts_test.yaml covers.
     rules = home / "alerts.yaml"
     rules.write_text(re.sub(r"(?m)^ +for: \w+\n", "", ALERTS.read_text()))

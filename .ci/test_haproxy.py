@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 from harness import broker as brokers
+from harness.driver import CI
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 
@@ -57,7 +58,7 @@ def check_client(options, broker, proxy):
 def main():
     options = brokers.arguments(__doc__)
     report = Report()
-    run("bash", "-c", 'source "$0" && unpack_debian haproxy "$1/haproxy"', str(brokers.CI / "harness/install.sh"), options.scratch)
+    run("bash", "-c", 'source "$0" && unpack_debian haproxy "$1/haproxy"', str(CI / "harness/install.sh"), options.scratch)
     binary = Path(options.scratch) / "haproxy/usr/sbin/haproxy"
     for option in ("send-proxy", "send-proxy-v2"):
         port = free_port()

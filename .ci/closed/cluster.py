@@ -50,6 +50,12 @@ class Authority:
         self.run("issue", "--user", name)
         return {"ca": str(self.folder / "ca.crt"), "cert": str(self.folder / name / "tls.crt"), "key": str(self.folder / name / "tls.key")}
 
+    def broker(self) -> dict[str, str]:
+        """Issues a certificate for loopback, and returns logd's settings for it."""
+        self.run("issue", "--broker", "localhost", "--name", HOST)
+        return {"LOGD_TLS__CERT_FILE": f"{self.folder}/localhost/tls.crt", "LOGD_TLS__KEY_FILE": f"{self.folder}/localhost/tls.key",
+                "LOGD_TLS__CA_FILE": f"{self.folder}/ca.crt"}
+
 
 class Closed:
     """One broker, or three, that nobody can use who is not named."""

@@ -150,7 +150,7 @@ class Day:
             self.network.heal()
         for broker in self.nodes:
             if broker.alive():
-                broker.go_on()
+                broker.resume()
             else:
                 self.restart(broker)
         self.cluster.wait_ready()

@@ -10,10 +10,10 @@ import subprocess
 from collections.abc import Iterator
 from typing import Any
 
+from harness.driver import CI, install
 from harness.report import DEADLINE, until
 from processes import Broker, Cluster
 
-CI = pathlib.Path(__file__).resolve().parent.parent
 TREE_TOPIC = "__tree"
 
 
@@ -102,7 +102,7 @@ class Logd(Ensemble):
     def __init__(self, binary: str, home: pathlib.Path, network: Any) -> None:
         super().__init__(binary, home, network, 3, 3)
         for broker in self.brokers:
-            broker.environment["LOGD_ZOOKEEPER__LISTEN"] = broker.address("zookeeper")
+            broker.settings["LOGD_ZOOKEEPER__LISTEN"] = broker.address("zookeeper")
 
     def is_replicated(self, leader: Any) -> bool:
         partitions = self.metadata(leader, [TREE_TOPIC])["topics"].get(TREE_TOPIC, {}).get("partitions", [])
@@ -122,7 +122,7 @@ class ZooKeeperServer(Broker):  # type: ignore[misc]
             self.data.mkdir()
             (self.data / "myid").write_text(f"{self.index + 1}\n")
         java = ["java", "-Xmx2g", "-cp", f"{self.cluster.binary}/*", "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(config)]
-        return ["setpriv", "--pdeathsig", "KILL", *network.inside(self.index), *java]
+        return [*network.inside(self.index), *java]
 
 
 class ZooKeeper(Ensemble):
@@ -135,7 +135,7 @@ class ZooKeeper(Ensemble):
     @staticmethod
     def install() -> str:
         """The directory with the server's jars."""
-        return subprocess.run([CI / "zookeeper/install", "zookeeper"], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+        return str(install("zookeeper", "zookeeper"))
 
     def is_replicated(self, leader: Any) -> bool:
         """A follower serves only once it is in sync."""

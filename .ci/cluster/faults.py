@@ -34,7 +34,7 @@ def with_switched_syncs(broker, scratch):
     """Before its start: the broker's syncs can be made slow or fail."""
     switch = broker.home / "switch"
     switch.mkdir(exist_ok=True)
-    broker.environment |= {"LD_PRELOAD": str(syncs_library(scratch)), "SYNCS_SWITCH": str(switch)}
+    broker.settings |= {"LD_PRELOAD": str(syncs_library(scratch)), "SYNCS_SWITCH": str(switch)}
 
 
 def slow_syncs(broker, ms):
@@ -56,7 +56,7 @@ def failed_a_sync(broker):
 def with_own_clock(broker):
     """Before its start: the broker's wall clock can be set. The monotonic one stays as it is."""
     assert FAKETIME.exists(), f"{FAKETIME} is missing: .ci/install brings it"
-    broker.environment |= {"LD_PRELOAD": str(FAKETIME), "FAKETIME_TIMESTAMP_FILE": str(broker.home / "clock"),
+    broker.settings |= {"LD_PRELOAD": str(FAKETIME), "FAKETIME_TIMESTAMP_FILE": str(broker.home / "clock"),
                            "FAKETIME_DONT_FAKE_MONOTONIC": "1", "DONT_FAKE_MONOTONIC": "1", "FAKETIME_CACHE_DURATION": "1"}
     set_clock(broker, 0)
 
@@ -199,4 +199,4 @@ def pause_for(broker, seconds):
     try:
         time.sleep(seconds)
     finally:
-        broker.go_on()
+        broker.resume()

@@ -18,7 +18,7 @@ def lose(day, lost, third):
     for broker in lost:
         broker.kill()
         faults.wipe(broker)
-    third.go_on()
+    third.resume()
     day.note(f"kill -9 {names}, their disks are wiped; SIGCONT {third.name}")
 
 

@@ -118,7 +118,7 @@ def pause_and_resume(day: Any, nodes: dict[Broker, int], number: int) -> tuple[l
             victim.pause()
         day.wait(seconds)
         for victim in victims:
-            victim.go_on()
+            victim.resume()
     result = observe(day, day.brokers, nodes, pause)
     if number % 3 == 0:
         prefer_leaders(day, lambda _topic, index: list(nodes.values())[index % len(nodes)])

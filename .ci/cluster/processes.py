@@ -6,13 +6,11 @@ Not here: where they live (see `network`), what is done to them (see `faults`).
 """
 
 import contextlib
-import os
 import pathlib
-import signal
-import subprocess
 import urllib.error
 import urllib.request
 
+from harness.process import Process, clean_environment, logd_command, stop_all
 from harness.report import DEADLINE, until
 from harness.wire import Connection
 
@@ -27,76 +25,34 @@ SETTINGS = {
 }
 
 
-class Broker:
+class Broker(Process):
+    stop_within = 40
+
     def __init__(self, cluster, index):
-        self.cluster, self.index, self.name = cluster, index, f"broker-{index}"
-        self.home = cluster.home / self.name
+        self.cluster, self.index, self.home = cluster, index, cluster.home / f"broker-{index}"
+        super().__init__(self.home.name, self.home / "broker.log")
         self.home.mkdir()
-        self.data, self.log_path = self.home / "data", self.home / "broker.log"
-        self.environment = {}  # beyond the cluster's: preloaded libraries and their switches
-        self.process = None
-        self.expected_end = False
+        self.data = self.home / "data"
+        self.settings = {}  # beyond the cluster's: further ports, preloaded libraries and their switches
 
     def address(self, door):
         host, port = self.cluster.network.address(self.index, door)
         return f"{host}:{port}"
 
     def command(self):
-        command = [self.cluster.binary, "--data-dir", str(self.data), "--insecure"]
-        for door in ("kafka", "admin", "rpc"):
-            command += [f"--{door}-addr", self.address(door)]
-        if len(self.cluster.nodes) > 1:
-            command += ["--seed", ",".join(node.address("rpc") for node in self.cluster.nodes)]
-        if self in self.cluster.witnesses:
-            command.append("--witness")
-        # By way of setpriv, as a broker that outlives a killed driver would hold its namespace and its mount.
-        return ["setpriv", "--pdeathsig", "KILL", *self.cluster.network.inside(self.index), *command]
+        seeds = [node.address("rpc") for node in self.cluster.nodes] if len(self.cluster.nodes) > 1 else []
+        command = logd_command(self.cluster.binary, self.data, *map(self.address, ("kafka", "admin", "rpc")), seeds)
+        return [*self.cluster.network.inside(self.index), *command, "--insecure", *(["--witness"] if self in self.cluster.witnesses else [])]
+
+    def environment(self):
+        return clean_environment(self.cluster.settings | self.settings)
 
     def start(self):
-        """From the main thread only: the broker ends when the thread that started it does."""
         assert not self.alive(), f"{self.name} runs already"
-        environment = {k: v for k, v in os.environ.items() if not k.startswith("LOGD_")} | self.cluster.settings | self.environment
-        with open(self.log_path, "ab") as log:
-            self.process = subprocess.Popen(self.command(), stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.home, env=environment)
-        self.expected_end = False
-        return self
-
-    def alive(self):
-        return self.process is not None and self.process.poll() is None
-
-    def kill(self):
-        self.expected_end = True
-        if self.process is not None:
-            self.process.kill()
-            self.process.wait()
-
-    def terminate(self):
-        """SIGTERM, once: a second one would make it exit at once."""
-        self.expected_end = True
-        self.process.send_signal(signal.SIGTERM)
-
-    def stop(self, within=40):
-        """SIGTERM; the exit status."""
-        self.terminate()
-        return self.ends(within)
-
-    def ends(self, within=40):
-        try:
-            return self.process.wait(within)
-        except subprocess.TimeoutExpired:
-            self.kill()
-            raise AssertionError(f"{self.name} did not stop within {within} s of SIGTERM") from None
-
-    def pause(self):
-        self.process.send_signal(signal.SIGSTOP)
-
-    def go_on(self):
-        self.process.send_signal(signal.SIGCONT)
+        return super().start()
 
     def ready(self):
-        if not self.alive():
-            status = self.process.returncode if self.process else "none"
-            raise AssertionError(f"{self.name} ended with status {status}:\n{self.log_tail(15)}")
+        self.assert_alive()
         return self.page("/readyz") == 200
 
     def page(self, path):
@@ -114,10 +70,6 @@ class Broker:
         with urllib.request.urlopen(f"http://{self.address('admin')}/metrics", timeout=5) as answer:
             lines = answer.read().decode().splitlines()
         return int(float(next(line.removeprefix(f"{series} ") for line in lines if line.startswith(f"{series} "))))
-
-    def log_tail(self, lines=40):
-        text = self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
-        return "\n".join(text.splitlines()[-lines:])
 
 
 class Cluster:
@@ -194,15 +146,12 @@ class Cluster:
                 if b.process is not None and not b.alive() and not b.expected_end]
 
     def panics(self):
-        return [f"{b.name} panicked: {line}" for b in self.nodes if b.log_path.exists()
-                for line in b.log_path.read_text(errors="replace").splitlines() if "panicked at" in line]
+        return [f"{b.name} panicked: {line}" for b in self.nodes for line in b.log_text().splitlines() if "panicked at" in line]
 
     def stop(self):
         """All in order; {broker's name: exit status}."""
         running = [broker for broker in self.nodes if broker.alive()]
-        for broker in running:
-            broker.terminate()
-        return {broker.name: broker.ends() for broker in running}
+        return {broker.name: status for broker, status in zip(running, stop_all(running))}
 
     def close(self):
         for broker in self.nodes:

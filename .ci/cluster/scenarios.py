@@ -119,7 +119,7 @@ def pause_and_kill(day):
     day.restart(other)
     day.wait(4)
     day.note(f"SIGCONT {leader.name}")
-    leader.go_on()
+    leader.resume()
     day.wait(5)
 
 

@@ -93,7 +93,7 @@ def stop_leader(target: Target) -> Iterator[None]:
 def pause_leader(target: Target) -> Iterator[None]:
     target.leader.pause()
     yield
-    target.leader.go_on()
+    target.leader.resume()
 
 
 @fault()
@@ -108,7 +108,7 @@ def pause_and_isolate_leader(target: Target) -> Iterator[None]:
     target.leader.pause()
     target.ensemble.network.cut(target.leader_links)
     yield
-    target.leader.go_on()
+    target.leader.resume()
     time.sleep(AWAKE_AND_ISOLATED_SECONDS)
     target.ensemble.network.heal()
 

@@ -143,7 +143,7 @@ def replica_hangs(day: Day) -> None:
         victim.pause()
         assert_single_copy(day, survivor)
         day.note(f"SIGCONT {victim.name}")
-        victim.go_on()
+        victim.resume()
         wait_replicated(day)
 
 
@@ -302,7 +302,7 @@ def old_image_without_partner(day: Day) -> None:
         broker.pause()
     image = faults.keep_copy(restored)
     for broker in day.brokers:
-        broker.go_on()
+        broker.resume()
     wait_replicated(day)
     day.wait(3)
     kill(day, restored, partner)

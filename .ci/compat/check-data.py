@@ -19,10 +19,10 @@ import buckets  # noqa: E402
 import failover  # noqa: E402
 import kit  # noqa: E402
 import members  # noqa: E402
-import raw  # noqa: E402
 import transactions  # noqa: E402
 import znodes  # noqa: E402
 from harness.namespaces import enter_private_network  # noqa: E402
+from harness.process import stop_all  # noqa: E402
 from kit import check, tried  # noqa: E402
 
 # Nothing is to expire while we look; a later build's own defaults would let it, too.
@@ -69,11 +69,11 @@ def goes_on(admin, bootstrap, expected):
     leader = kit.leader_of(admin, old["topic"], old["partition"])
     again = (old["producer"], old["epoch"], old["sequence"], [old["value"].encode()], old["timestamp"])
     place = (old["topic"], old["partition"])
-    answer, wrong = tried(lambda: raw.produce(leader, *place, *again))
+    answer, wrong = tried(lambda: kit.produce(leader, *place, *again))
     check("an idempotent producer's batch is known", wrong or ("" if answer == (0, old["offset"]) else f"code and offset are {answer}"),
           f"sent again it is still at {old['offset']}")
     gap = (old["producer"], old["epoch"], old["sequence"] + 9, [b"gap"], old["timestamp"])
-    answer, wrong = tried(lambda: raw.produce(leader, *place, *gap))
+    answer, wrong = tried(lambda: kit.produce(leader, *place, *gap))
     check("its next sequence is known", wrong or ("" if answer[0] == 45 else f"code and offset are {answer}"), "a gap is refused")
 
     def produce_and_read():
@@ -155,9 +155,7 @@ def open_and_compare(logd, archive):
             if ready:
                 compare(brokers, expected, allowed)
         finally:
-            for broker in brokers:  # all before one is waited for
-                broker.tell_to_stop()
-            codes = [broker.stop() for broker in brokers]
+            codes = stop_all(brokers)
         if ready:
             check("it stops in order", "" if set(codes) == {0} else f"exit status {codes}")
         for broker in brokers if kit.failures > failed_before else ():

@@ -25,6 +25,7 @@ import access  # noqa: E402
 import consumer_protocol  # noqa: E402
 import kit  # noqa: E402
 import two_replicas  # noqa: E402
+from harness.process import clean_environment, stop_all  # noqa: E402
 from kit import check, tried  # noqa: E402
 from upgrade_clients import AuthenticatedTransactions  # noqa: E402
 from upgrade_services import Services  # noqa: E402
@@ -84,7 +85,7 @@ class Cluster:
     def tell(self, line):
         """What a command of the old build's logctl says, which may talk to any broker."""
         where = ["--brokers", self.bootstrap, "--rpc", ",".join(self.rpc), "--timeout", f"{PATIENCE}s", "-o", "json"]
-        answer = subprocess.run([self.logctl, *line.split(), *where], capture_output=True, text=True, env=kit.clean_env())
+        answer = subprocess.run([self.logctl, *line.split(), *where], capture_output=True, text=True, env=clean_environment())
         if answer.returncode:
             raise RuntimeError(f"logctl {line} ends with {answer.returncode}: {' '.join((answer.stderr or answer.stdout).split())}")
         return answer.stdout
@@ -122,15 +123,15 @@ class Cluster:
 
     def start(self, broker, logd):
         """The given build on the directory that is there. What is wrong then, with the last line of its log."""
-        broker.logd, begun, disks = str(logd), broker.log.stat().st_size, self.each("disk")
+        broker.logd, begun, disks = str(logd), broker.log_path.stat().st_size, self.each("disk")
         try:
             broker.start().wait_ready(PATIENCE)
             self.tell("cluster health --wait healthy")
             if self.each("disk") != disks:  # the others fill it again, which would hide it
                 raise RuntimeError("it has begun anew, without the data that was there")
             return ""
-        except RuntimeError as error:
-            said = [line.strip() for line in broker.log.read_bytes()[begun:].decode(errors="replace").splitlines()]
+        except (RuntimeError, AssertionError) as error:
+            said = [line.strip() for line in broker.log_path.read_bytes()[begun:].decode(errors="replace").splitlines()]
             if broker.process.poll() is None:  # without what it tells newcomers
                 said = [line for line in said if line[:4].isdigit()]
             last = next((line for line in reversed(said) if line and not line.startswith("hint:")), "nothing")
@@ -145,9 +146,7 @@ class Cluster:
         return self.start(broker, logd)
 
     def stop(self):
-        for broker in self.brokers:  # all before one is waited for
-            broker.tell_to_stop()
-        return [broker.stop() for broker in self.brokers]
+        return stop_all(self.brokers)
 
 
 def wait(what, holds, seconds=PATIENCE):

@@ -3,8 +3,6 @@
 import hashlib
 import json
 import os
-import shutil
-import signal
 import struct
 import subprocess
 import sys
@@ -17,6 +15,9 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parent.parent))  # check-client.sh runs this file without .ci/python
 
 from harness.ports import free_port  # noqa: E402
+from harness.process import Process, clean_environment, logd_command  # noqa: E402
+from harness.report import until  # noqa: E402
+from harness.wire import Connection, batch, string  # noqa: E402
 
 HERE = Path(__file__).resolve().parent
 failures = 0  # of checks
@@ -35,21 +36,16 @@ def get(url, timeout=5):
         return 0, "", str(error)
 
 
-def clean_env(extra=None):
-    """Without settings of whoever calls."""
-    env = {name: value for name, value in os.environ.items() if not name.startswith(("LOGD_", "LOGCTL_", "AWS_"))}
-    return env | (extra or {})
+class Broker(Process):
+    """A broker of any release, on a given data directory. Its addresses are text."""
 
-
-class Broker:
-    """A process of the given program; nobody else's is ever touched."""
+    stop_within = 60
 
     def __init__(self, logd, data, rpc=None, seeds=(), env=None):
-        self.logd, self.data, self.seeds, self.env = str(logd), Path(data), list(seeds), env or {}
+        self.logd, self.data, self.seeds, self.env = os.path.abspath(logd), Path(data), list(seeds), env or {}
+        super().__init__(self.data.name, self.data.parent / f"{self.data.name}.log")
         self.kafka, self.admin = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
         self.rpc = rpc or f"127.0.0.1:{free_port()}"
-        self.log = self.data.parent / f"{self.data.name}.log"
-        self.process, self.told = None, False
 
     def with_services(self, s3_key_file=None):
         """Opens the ZooKeeper port and, given a key file, the S3 port."""
@@ -59,59 +55,44 @@ class Broker:
             self.env |= {"LOGD_S3__LISTEN": self.s3, "LOGD_S3__KEY_FILE": str(s3_key_file)}
         return self
 
-    def start(self):
-        self.told = False
-        command = [self.logd, "--data-dir", self.data, "--kafka-addr", self.kafka, "--admin-addr", self.admin]
-        command += ["--rpc-addr", self.rpc]
-        if self.seeds:
-            command += ["--seed", ",".join(self.seeds)]
-        if shutil.which("setpriv"):  # clients can crash, and us with them: no broker is to be left
-            command = ["setpriv", "--pdeathsig", "KILL", *command]
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=clean_env(self.env))
-        return self
+    def command(self):
+        return logd_command(self.logd, self.data, self.kafka, self.admin, self.rpc, self.seeds)
+
+    def environment(self):
+        return clean_environment(self.env)
 
     def wait_ready(self, seconds=120):
-        deadline = time.monotonic() + seconds
-        while time.monotonic() < deadline:
-            if self.process.poll() is not None:
-                raise RuntimeError(f"the broker ended with {self.process.returncode}:\n{self.said()}")
-            status, _, body = get(f"http://{self.admin}/readyz")
-            if status == 200:
-                return self
-            time.sleep(0.1)
-        raise RuntimeError(f"not ready after {seconds} s ({body.strip()}):\n{self.said()}")
-
-    def said(self, lines=15):
-        return "\n".join("    " + line for line in self.log.read_text(errors="replace").splitlines()[-lines:])
+        url = f"http://{self.admin}/readyz"
+        until(seconds, lambda: f"ready ({get(url)[2].strip()}):\n{self.log_tail(15)}", lambda: self.assert_alive() or get(url)[0] == 200, pause=0.1)
+        return self
 
     def complaints(self, lines=5):
         """The last warnings and errors of its log."""
-        said = [line.strip() for line in self.log.read_text(errors="replace").splitlines() if " WARN " in line or " ERROR " in line]
-        return said[-lines:]
+        return [line.strip() for line in self.log_text().splitlines() if " WARN " in line or " ERROR " in line][-lines:]
 
-    def kill(self):
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
 
-    def tell_to_stop(self):
-        """Once: at the second signal a broker ends in disorder."""
-        if self.process and self.process.poll() is None and not self.told:
-            self.told = True
-            self.process.terminate()
+def ask(address, api, version, body):
+    """The body of the response to one request."""
+    with connect(address) as connection:
+        return connection.call_raw(api, version, body).rest()
 
-    def stop(self, seconds=60):
-        """Its exit status; None if it had to be killed."""
-        if self.process is None:
-            return None
-        self.tell_to_stop()
-        if self.process.poll() is None:
-            try:
-                self.process.wait(seconds)
-            except subprocess.TimeoutExpired:
-                self.kill()
-                return None
-        return self.process.returncode
+
+def new_producer(address):
+    """Its id and epoch (InitProducerId 0)."""
+    _, code, producer, epoch = struct.unpack(">ihqh", ask(address, 22, 0, string(None) + struct.pack(">i", 60000)))
+    assert not code, f"no producer id: code {code}"
+    return producer, epoch
+
+
+def produce(address, topic, partition, producer, epoch, sequence, values, timestamp):
+    """Code and offset of a batch whose producer id, epoch and sequence are chosen: stock clients keep those to themselves."""
+    with connect(address) as connection:
+        return connection.produce(topic, batch(values, timestamp, producer=(producer, epoch, sequence)), partition=partition, version=3, timeout_ms=30_000)
+
+
+def connect(address):
+    host, port = address.rsplit(":", 1)
+    return Connection(int(port), timeout=30, host=host)
 
 
 def write_s3_key(folder):

@@ -20,9 +20,9 @@ import buckets  # noqa: E402
 import failover  # noqa: E402
 import kit  # noqa: E402
 import members  # noqa: E402
-import raw  # noqa: E402
 import transactions  # noqa: E402
 import znodes  # noqa: E402
+from harness.process import clean_environment, stop_all  # noqa: E402
 
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition  # noqa: E402
 from confluent_kafka.admin import (  # noqa: E402
@@ -75,7 +75,7 @@ class User:
 
     def logctl(self, *args):
         command = [self.logctl_path, "--brokers", self.bootstrap, *args]
-        return subprocess.run(command, check=True, stdout=subprocess.PIPE, env=kit.clean_env()).stdout
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, env=clean_environment()).stdout
 
     def topic(self, name, partitions=1, replicas=-1, **config):
         config = {key.replace("_", "."): str(value) for key, value in config.items()}
@@ -340,17 +340,14 @@ def live(which, brokers, logctl):
             for rules, then in ((1, "commit"), (2, "commit"), (number, "abort"), (3 - number, "fence")):
                 still_open |= transactions.leave_open(user, f"open-{number}-v{rules}-{then}", rules, then)
             if act is first:
-                for broker in brokers:
-                    broker.tell_to_stop()
-                for broker in brokers:
-                    broker.stop()
+                stop_all(brokers)
     user.topic("last", 1, len(brokers), max_message_bytes=1_234_567)
     address, producer = kit.leader_of(user.admin, "last", 0), None
-    producer, epoch = raw.new_producer(address)
+    producer, epoch = kit.new_producer(address)
     first_batch = [0, [b"first", b"second"], THEN]
     last_batch = [2, [b"third"], THEN + 1]
     for batch, offset in ((first_batch, 0), (last_batch, 2)):
-        assert raw.produce(address, "last", 0, producer, epoch, *batch) == (0, offset)
+        assert kit.produce(address, "last", 0, producer, epoch, *batch) == (0, offset)
     user.topic("bulk", 2, segment_bytes=2 << 20)
     expected = {part.__name__: part.record(user) for part in (members, znodes, buckets)}
     expected |= kit.everything(user.bootstrap, len(brokers))

@@ -7,8 +7,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from console.deployment import Deployment, commit_groups, parse, parser
+from console.deployment import Deployment, commit_groups, parser
 from console.tabs import Chromium, chromium
+from harness.driver import parse
 
 FIRST_PAINT = """() => new Promise(resolve => new PerformanceObserver(list => {
   for (const entry of list.getEntriesByName("first-contentful-paint")) resolve(entry.startTime);
@@ -54,7 +55,7 @@ def overview_cost(cluster: Deployment, browser: Chromium, seconds: float) -> Non
 
 def dead_broker(cluster: Deployment, browser: Chromium) -> None:
     victim = cluster.brokers[1]
-    for how, fail, recover in [("frozen", victim.pause, victim.go_on), ("killed", victim.kill, victim.start)]:
+    for how, fail, recover in [("frozen", victim.pause, victim.resume), ("killed", victim.kill, victim.start)]:
         with browser.tab(cluster.console()) as tab:
             tab.open("/").shows("The cluster is healthy")
             tab.page.evaluate(SHOWS_DEAD_BROKER)

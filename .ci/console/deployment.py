@@ -17,6 +17,7 @@ from confluent_kafka import Producer
 from closed.cluster import Authority, Closed
 from cluster.network import Loopback
 from cluster.processes import Cluster
+from harness import driver
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
@@ -26,17 +27,9 @@ PASSWORD = "correct horse battery"
 
 
 def parser(description: str | None) -> argparse.ArgumentParser:
-    result = argparse.ArgumentParser(description=description)
-    result.add_argument("--logd", type=os.path.abspath, required=True, help="the logd binary to test; logctl lies beside it")
-    result.add_argument("--scratch", type=os.path.abspath, help="where data, logs and screenshots go")
+    result = driver.parser(description)
     result.add_argument("--only", default="", help="run the tests whose name contains one of these comma-separated words")
     return result
-
-
-def parse(command_line: argparse.ArgumentParser) -> argparse.Namespace:
-    options = command_line.parse_args()
-    options.scratch = pathlib.Path(tempfile.mkdtemp(prefix="console-", dir=options.scratch))
-    return options
 
 
 def selected(options: argparse.Namespace, tests: Iterable[Callable[..., None]]) -> list[Callable[..., None]]:
@@ -65,15 +58,12 @@ class Deployment(Cluster):
         self.tls, self.security = None, {}
         if secured:
             authority = Authority(logctl, home / "ca")
-            authority.run("issue", "--broker", "localhost", "--name", HOST)
             admin = authority.user("admin")
             self.tls = Closed.context(admin)
             self.security = {"security.protocol": "SSL", "ssl.ca.location": admin["ca"], "ssl.certificate.location": admin["cert"],
                              "ssl.key.location": admin["key"]}
             self.logctl_environment["LOGCTL_TLS"] = str(home / "ca/admin")
-            settings |= {"LOGD_TLS__CERT_FILE": f"{home}/ca/localhost/tls.crt", "LOGD_TLS__KEY_FILE": f"{home}/ca/localhost/tls.key",
-                         "LOGD_TLS__CA_FILE": admin["ca"], "LOGD_AUTH__MECHANISMS": "SCRAM-SHA-256,SCRAM-SHA-512",
-                         "LOGD_AUTH__SUPER_USERS": "User:CN=admin;User:operator"}
+            settings |= authority.broker() | {"LOGD_AUTH__MECHANISMS": "SCRAM-SHA-256,SCRAM-SHA-512", "LOGD_AUTH__SUPER_USERS": "User:CN=admin;User:operator"}
         super().__init__(options.logd, home, network or Loopback(3), count=3, replicas=3, settings=settings)
         self.logctl_environment["LOGCTL_BROKERS"] = self.bootstrap
         self.processes: list[subprocess.Popen[bytes]] = []
@@ -81,8 +71,8 @@ class Deployment(Cluster):
             (home / "s3.key").touch(0o600)
             (home / "s3.key").write_text(secrets.token_hex(32))
             for broker in self.brokers:
-                broker.environment = {"LOGD_ZOOKEEPER__LISTEN": broker.address("zookeeper"), "LOGD_S3__LISTEN": f"{HOST}:{free_port()}",
-                                      "LOGD_S3__KEY_FILE": str(home / "s3.key")}
+                broker.settings = {"LOGD_ZOOKEEPER__LISTEN": broker.address("zookeeper"), "LOGD_S3__LISTEN": f"{HOST}:{free_port()}",
+                                   "LOGD_S3__KEY_FILE": str(home / "s3.key")}
 
     def __enter__(self) -> "Deployment":
         try:

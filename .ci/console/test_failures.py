@@ -9,9 +9,10 @@ import threading
 import urllib.request
 
 from cluster.network import Namespaces, both_ways
-from console.deployment import Deployment, commit_groups, parse, parser, run_tests, selected
+from console.deployment import Deployment, commit_groups, parser, run_tests, selected
 from console.tabs import chromium, number
 from harness.disk import small_disk
+from harness.driver import parse
 from harness.namespaces import enter_private_mounts, enter_private_network
 from harness.report import DEADLINE, Report, until
 
@@ -59,7 +60,7 @@ def a_broker_is_down(options, browser):
 
 
 def a_broker_hangs(options, browser):
-    loses_a_broker(options, browser, lambda cluster: cluster.brokers[1].pause(), lambda cluster: cluster.brokers[1].go_on())
+    loses_a_broker(options, browser, lambda cluster: cluster.brokers[1].pause(), lambda cluster: cluster.brokers[1].resume())
 
 
 def a_broker_is_isolated(options, browser):

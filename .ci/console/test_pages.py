@@ -9,9 +9,10 @@ import subprocess
 import time
 import urllib.parse
 
-from console.deployment import TOOLS, Deployment, parse, parser, run_tests, selected
+from console.deployment import TOOLS, Deployment, parser, run_tests, selected
 from console.sample import BINARY, FIRST_ORDER_MS, HOSTILE, HOSTILE_SHOWN, MARKUP, ORDERS, shop
 from console.tabs import Chromium, chromium, number
+from harness.driver import parse
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 
@@ -376,7 +377,7 @@ def main():
     command_line.add_argument("--screenshots", type=pathlib.Path, help="save each page there, in light and dark")
     options, report = parse(command_line), Report()
     cluster = Deployment(options, secured=not options.open, services=True)
-    cluster.brokers[2].environment["LOGD_CONSOLE__PATH_PREFIX"] = "/logd"
+    cluster.brokers[2].settings["LOGD_CONSOLE__PATH_PREFIX"] = "/logd"
     with cluster, shop(cluster), chromium() as browser:
         if not options.open:
             cluster.add_user("operator")

@@ -9,54 +9,41 @@ import itertools
 import os
 import pathlib
 import shutil
-import signal
 import subprocess
 import tempfile
 import time
 
 from harness.ports import HOST, free_port
+from harness.process import Process, clean_environment, logd_command
 from harness.report import DEADLINE, until
 from harness.wire import Connection
 
-CI = pathlib.Path(__file__).resolve().parent.parent
 
-
-class Broker:
-    """The life of one broker process on one data directory. Subclasses say how it is configured and started."""
+class Broker(Process):
+    """A server on loopback with a directory of its own. Subclasses say how it is configured."""
 
     ready_within = DEADLINE
 
     def __init__(self, scratch, auto_create=True, data=None, tls=None):
         self.home = pathlib.Path(tempfile.mkdtemp(prefix=f"{self.kind}-", dir=scratch))
+        super().__init__("the broker", self.home / "broker.log")
         self.data = pathlib.Path(data) if data else self.home / "data"
-        self.log_path = self.home / "broker.log"
         self.port = free_port()
         self.auto_create = auto_create
         self.tls = tls  # an ssl.SSLContext with which it is asked whether it is ready
-        self.process = None
-        self.starts = 0
 
     @property
     def bootstrap(self):
         return f"{HOST}:{self.port}"
 
     def start(self, wait=True):
-        self.starts += 1
-        log = open(self.log_path, "ab")
-        self.process = subprocess.Popen(self.command(), stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.home, env=self.environment())
-        log.close()
+        super().start()
         if wait:
             self.wait_ready()
         return self
 
-    def environment(self):
-        return dict(os.environ)
-
     def wait_ready(self):
-        def answered():
-            assert self.process.poll() is None, f"the broker ended with status {self.process.returncode} at its start:\n{self.log_tail(15)}"
-            return self.answers()
-        until(self.ready_within, "the broker answers", answered)
+        until(self.ready_within, "the broker answers", lambda: self.assert_alive() or self.answers())
 
     def answers(self):
         try:
@@ -65,38 +52,18 @@ class Broker:
         except OSError:
             return False
 
-    def alive(self):
-        return self.process is not None and self.process.poll() is None
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-    def stop(self, within=DEADLINE):
-        if not self.alive():
-            return self.process.returncode if self.process else None
-        self.process.send_signal(signal.SIGTERM)
-        try:
-            return self.process.wait(within)
-        except subprocess.TimeoutExpired:
-            self.kill()
-            raise AssertionError(f"the broker did not stop within {within} s of SIGTERM")
-
     def restart_after_kill(self, pause=0.2):
         self.kill()
         time.sleep(pause)
         self.start()
 
     def discard(self):
-        if self.alive():
-            self.kill()
+        self.kill()
         shutil.rmtree(self.home, ignore_errors=True)
 
-    def log_tail(self, lines=40):
-        return "\n".join(self.log_text().splitlines()[-lines:])
-
-    def log_text(self):
-        return self.log_path.read_text(errors="replace") if self.log_path.exists() else ""
+    def partition_files(self, suffix):
+        """Data files of the partitions, largest first."""
+        return sorted(self.data.rglob(f"*{suffix}"), key=lambda path: -path.stat().st_size)
 
     def memory_mb(self, field="RssAnon"):
         for line in pathlib.Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
@@ -109,45 +76,28 @@ class Broker:
 
 
 class Logd(Broker):
+    """`rpc`, `admin` and `seeds` are ports; with 0 the kernel chooses."""
+
     kind = "logd"
 
-    def __init__(self, binary, scratch, settings=None, **options):
+    def __init__(self, binary, scratch, settings=None, rpc=0, admin=0, seeds=(), **options):
         super().__init__(scratch, **options)
-        self.binary = binary
-        self.settings = settings or {}
+        self.binary, self.settings = binary, dict(settings or {})
+        self.rpc, self.admin, self.seeds = rpc, f"{HOST}:{admin}", seeds
 
     def command(self):
-        return [self.binary, "--data-dir", str(self.data), "--kafka-addr", f"{HOST}:{self.port}",
-                "--admin-addr", f"{HOST}:0", "--rpc-addr", f"{HOST}:0"]
+        return logd_command(self.binary, self.data, self.bootstrap, self.admin, f"{HOST}:{self.rpc}", [f"{HOST}:{seed}" for seed in self.seeds])
 
     def environment(self):
-        settings = {"LOGD_TOPICS__AUTO_CREATE": str(self.auto_create).lower(), **self.settings}
-        return {**{k: v for k, v in os.environ.items() if not k.startswith("LOGD_")}, **settings}
-
-    def partition_files(self, suffix):
-        """Data files of the partitions, largest first."""
-        return sorted(self.data.rglob(f"*{suffix}"), key=lambda path: -path.stat().st_size)
-
-
-class Member(Logd):
-    """One of several brokers that know each other by their seeds."""
-
-    rpc = seeds = None
-
-    def command(self):
-        seeds = ",".join(f"{HOST}:{seed}" for seed in self.seeds)
-        return [self.binary, "--data-dir", str(self.data), "--kafka-addr", f"{HOST}:{self.port}",
-                "--admin-addr", f"{HOST}:0", "--rpc-addr", f"{HOST}:{self.rpc}", "--seed", seeds]
+        return clean_environment({"LOGD_TOPICS__AUTO_CREATE": str(self.auto_create).lower(), **self.settings})
 
 
 class Cluster:
-    """Three brokers that are used like one. A kill takes one of them, another one each time."""
+    """Brokers that are used like one. A kill takes one of them, another one each time."""
 
     def __init__(self, binary, scratch, size=3, **options):
-        self.brokers = [Member(binary, scratch, **options) for _ in range(size)]
-        seeds = [free_port() for _ in self.brokers]
-        for broker, rpc in zip(self.brokers, seeds):
-            broker.rpc, broker.seeds = rpc, seeds
+        seeds = [free_port() for _ in range(size)]
+        self.brokers = [Logd(binary, scratch, rpc=rpc, admin=free_port(), seeds=seeds, **options) for rpc in seeds]
         self.turn = itertools.cycle(self.brokers)
 
     def start(self):
@@ -178,6 +128,16 @@ class Cluster:
     def stop(self):
         for broker in self.brokers:
             broker.stop()
+
+    def kill(self):
+        for broker in self.brokers:
+            broker.kill()
+
+    def metadata(self, topics):
+        """As the first running broker has it."""
+        broker = next(broker for broker in self.brokers if broker.alive())
+        with Connection(broker.port, tls=broker.tls) as connection:
+            return connection.metadata(topics)
 
 
 class Kafka(Broker):
@@ -210,9 +170,6 @@ class Kafka(Broker):
             subprocess.run([*storage, "format", "--standalone", "-t", "bG9nZC1jaS10ZXN0LTAwMQ", "-c", str(config)],
                            check=True, capture_output=True)
         return ["java", "-Xms256m", "-Xmx512m", "-Djava.awt.headless=true", "-cp", self.jars, "kafka.Kafka", str(config)]
-
-    def partition_files(self, suffix):
-        return sorted(self.data.rglob(f"*{suffix}"), key=lambda path: -path.stat().st_size)
 
 
 def arguments(description, **flags):

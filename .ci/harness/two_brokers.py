@@ -5,8 +5,8 @@ import pathlib
 import subprocess
 from typing import Any
 
-from harness.broker import Member
-from harness.ports import HOST, free_port
+from harness.broker import Cluster
+from harness.ports import HOST
 from harness.report import DEADLINE, until
 from harness.wire import Connection
 
@@ -16,11 +16,10 @@ SETTINGS = {"LOGD_TOPICS__DEFAULT_REPLICATION_FACTOR": "2", "LOGD_TOPICS__SINGLE
 class TwoBrokers:
     def __init__(self, binary: str, scratch: str, settings: dict[str, str] | None = None) -> None:
         self.logctl = pathlib.Path(binary).with_name("logctl")
-        roles, seeds = ("broker", "broker", "witness"), [free_port() for _ in range(3)]
-        self.nodes: list[Any] = [Member(binary, scratch, settings={**SETTINGS, **(settings or {}), "LOGD_NODE__ROLE": role}) for role in roles]
+        self.nodes: list[Any] = Cluster(binary, scratch, settings=SETTINGS | (settings or {})).brokers
         self.brokers = self.nodes[:2]
-        for node, rpc in zip(self.nodes, seeds, strict=True):
-            node.rpc, node.seeds = rpc, seeds
+        for node, role in zip(self.nodes, ("broker", "broker", "witness"), strict=True):
+            node.settings["LOGD_NODE__ROLE"] = role
 
     @property
     def port(self) -> int:
@@ -49,8 +48,7 @@ class TwoBrokers:
 
     def kill(self) -> None:
         for node in self.nodes:
-            if node.alive():
-                node.kill()
+            node.kill()
 
     def discard(self) -> None:
         for node in self.nodes:

@@ -17,9 +17,9 @@ from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 from harness import broker as brokers
+from harness import driver
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, until
-from s3 import servers
 from s3.servers import MIB, Endpoint, Store, run, succeeds
 
 LOGD, SEAWEEDFS = "logd", "SeaweedFS"
@@ -36,7 +36,7 @@ class SeaweedFS(brokers.Broker):
 
     def __init__(self, scratch: pathlib.Path) -> None:
         super().__init__(scratch)
-        self.weed = servers.install("seaweedfs") / "bin/weed"
+        self.weed = driver.install("s3", "seaweedfs") / "bin/weed"
         self.endpoint = Endpoint(self.port, "bench", "bench-secret")
         self.ports = {f"{part}.port{kind}": free_port() for part in ["s3", "master", "volume", "filer"] for kind in ["", ".grpc"]} | {"s3.port": self.port}
 
@@ -206,15 +206,15 @@ def cell(samples: list[float]) -> str:
 
 def main() -> None:
     systems, sections = [LOGD, SEAWEEDFS], [section.__name__ for section in SECTIONS]
-    command_line = servers.parser(__doc__)
+    command_line = driver.parser(__doc__)
     command_line.add_argument("--sections", nargs="+", choices=sections, default=sections)
     command_line.add_argument("--systems", nargs="+", choices=systems, default=systems)
     command_line.add_argument("--brokers", type=int, choices=[1, 3], default=1, help="of logd, each with a copy; SeaweedFS always keeps one copy")
     command_line.add_argument("--rounds", type=int, default=3)
     command_line.add_argument("--scale", type=float, default=1, help="a factor for all amounts and durations")
-    options = servers.parse(command_line)
+    options = driver.parse(command_line)
     options.generator = options.scratch / "load"
-    run("go", "build", "-C", servers.HERE / "load", "-buildvcs=false", "-o", options.generator)
+    run("go", "build", "-C", driver.CI / "s3/load", "-buildvcs=false", "-o", options.generator)
     rows: dict[str, dict[str, list[float]]] = {}
     try:
         for section, names in SECTIONS.items():

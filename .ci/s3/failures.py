@@ -14,6 +14,7 @@ from typing import Any
 
 from botocore.exceptions import ClientError
 
+from harness import driver
 from harness.disk import small_disk
 from harness.namespaces import enter_private_mounts
 from harness.report import DEADLINE, Report, until
@@ -140,7 +141,7 @@ def brokers_killed_during_transfers(options: argparse.Namespace, store: Store) -
             store.brokers[victim].start()
             store.wait_serving()
             store.wait_replicated()
-    store.kill_all()
+    store.kill()
     store.start()
     store.wait_serving()
     store.wait_replicated()
@@ -213,11 +214,11 @@ def full_disk(options: argparse.Namespace) -> None:
 
 
 def main() -> None:
-    command_line = servers.parser(__doc__)
+    command_line = driver.parser(__doc__)
     command_line.add_argument("--full", action="store_true", help="more rounds")
     command_line.add_argument("--only", default="", help="run the tests whose name contains this")
     command_line.add_argument("--seed", type=int, default=1)
-    options = servers.parse(command_line)
+    options = driver.parse(command_line)
     enter_private_mounts()
     report = Report()
     # These mostly wait, each on a cluster of its own.

@@ -14,12 +14,13 @@ from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 
+from harness import driver
 from harness.background import Background
 from harness.ports import HOST, free_base_port
 from harness.report import DEADLINE, Report, until
 from s3 import servers
 
-EXAMPLE = servers.HERE.parent.parent / "docs/examples/flink/run"
+EXAMPLE = driver.ROOT / "docs/examples/flink/run"
 EXAMPLE_INPUT = "to be or not to be"
 PARTITIONS = 4
 JOB_MANAGERS = ["jobmanager-1", "jobmanager-2"]
@@ -175,10 +176,10 @@ class Scenario:
 
 
 def main() -> None:
-    command_line = servers.parser(__doc__)
+    command_line = driver.parser(__doc__)
     command_line.add_argument("--seed", type=int, default=1)
     command_line.add_argument("--rounds", type=int, default=1, help="how often each fault happens")
-    options = servers.parse(command_line)
+    options = driver.parse(command_line)
     faults: list[tuple[int | None, str | None]] = [*itertools.product([1, 2, 3], [None, "the leading job manager"]),
                                                    (None, "the leading job manager"), (None, "the task manager")] * options.rounds
     random.Random(options.seed).shuffle(faults)

@@ -9,6 +9,7 @@ from typing import Any
 
 from botocore import UNSIGNED
 
+from harness import driver
 from harness.report import DEADLINE, Report, until
 from s3 import servers, stock_clients
 from s3.servers import Store, keys, read, refused, succeeds
@@ -99,10 +100,10 @@ def no_secret_is_logged_or_stored(store: Store) -> None:
 
 
 def main() -> None:
-    command_line = servers.parser(__doc__)
+    command_line = driver.parser(__doc__)
     command_line.add_argument("--full", action="store_true", help="also the AWS CLI, rclone, restic and unusual keys")
     command_line.add_argument("--only", default="", help="run the tests whose name contains this")
-    options = servers.parse(command_line)
+    options = driver.parse(command_line)
     clients = [stock_clients.boto3_objects, stock_clients.boto3_multipart]
     if options.full:
         clients += [stock_clients.boto3_unusual_keys, stock_clients.aws_cli, stock_clients.rclone, stock_clients.restic]

@@ -24,9 +24,7 @@ from closed.cluster import Authority, Closed
 from harness import broker as brokers
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
-from harness.wire import Connection
 
-HERE = pathlib.Path(__file__).resolve().parent
 MIB = 1 << 20
 REGION = "us-east-1"
 DATA_TOPIC, INDEX_TOPIC = "__object_data", "__object_index"
@@ -37,25 +35,6 @@ ISOLATION = {"AWS_EC2_METADATA_DISABLED": "true", "AWS_CONFIG_FILE": os.devnull,
 for variable in [name for name in os.environ if name.startswith(("AWS_", "LOGCTL_"))]:
     del os.environ[variable]
 os.environ.update(ISOLATION)
-
-
-def parser(description: str | None) -> argparse.ArgumentParser:
-    result = argparse.ArgumentParser(description=description)
-    result.add_argument("--logd", type=os.path.abspath, required=True, help="the logd binary to test; logctl lies beside it")
-    result.add_argument("--scratch", type=os.path.abspath, help="where data and logs go")
-    return result
-
-
-def parse(command_line: argparse.ArgumentParser) -> argparse.Namespace:
-    options = command_line.parse_args()
-    options.scratch = pathlib.Path(tempfile.mkdtemp(prefix="s3-", dir=options.scratch))
-    options.logctl = pathlib.Path(options.logd).with_name("logctl")
-    return options
-
-
-def install(name: str) -> pathlib.Path:
-    """The directory with one set of the dependencies in deps/."""
-    return pathlib.Path(subprocess.run([HERE / "install", name], check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
 
 
 def run(*command: object, environment: dict[str, str] | None = None, within: float = 3 * DEADLINE) -> str:
@@ -144,12 +123,10 @@ class Store(brokers.Cluster):
         self.ca_file, self.tls = None, None
         if secured:
             authority = Authority(options.logctl, self.home / "ca")
-            authority.run("issue", "--broker", "localhost", "--name", HOST)
             admin = authority.user("admin")
             self.ca_file, self.tls = admin["ca"], Closed.context(admin)
             self.logctl_command += ["--tls", self.home / "ca/admin"]
-            common |= {"LOGD_TLS__CERT_FILE": f"{self.home}/ca/localhost/tls.crt", "LOGD_TLS__KEY_FILE": f"{self.home}/ca/localhost/tls.key",
-                       "LOGD_TLS__CA_FILE": admin["ca"], "LOGD_AUTH__SUPER_USERS": "User:CN=admin"}
+            common |= authority.broker() | {"LOGD_AUTH__SUPER_USERS": "User:CN=admin"}
         super().__init__(options.logd, self.home, size=size, auto_create=False, tls=self.tls)
         self.ports = [free_port() for _ in self.brokers]
         for broker, port in zip(self.brokers, self.ports, strict=True):
@@ -163,17 +140,12 @@ class Store(brokers.Cluster):
             self.endpoints = until(DEADLINE, "the cluster creates an access key", self.try_first_key, pause=0.2)
             self.wait_serving()
         except BaseException:
-            self.kill_all()
+            self.kill()
             raise
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.kill_all()
-
-    def kill_all(self) -> None:
-        for broker in self.brokers:
-            if broker.alive():
-                broker.kill()
+        self.kill()
 
     def logctl(self, *arguments: object) -> str:
         return run(*self.logctl_command, "--brokers", self.bootstrap, "--timeout", f"{DEADLINE}s", *arguments)
@@ -191,10 +163,6 @@ class Store(brokers.Cluster):
             if "feature level" not in str(error):
                 raise
             return []
-
-    def metadata(self, topics: list[str]) -> Any:
-        with Connection(next(broker.port for broker in self.brokers if broker.alive()), tls=self.tls) as connection:
-            return connection.metadata(topics)
 
     def wait_serving(self) -> None:
         """Waits until each running broker lists the buckets, which needs every partition of the index."""

@@ -14,6 +14,7 @@ from typing import Any
 
 from boto3.s3.transfer import TransferConfig
 
+from harness import driver
 from harness.report import Report
 from s3 import servers
 from s3.servers import MIB, Endpoint, keys, read, refused, run
@@ -159,7 +160,7 @@ def boto3_invalid_requests(setup: Setup) -> None:
 
 
 def aws_cli(setup: Setup) -> None:
-    home, program = setup.sample_files(), servers.install("clients") / "bin/aws"
+    home, program = setup.sample_files(), driver.install("s3", "clients") / "bin/aws"
 
     def aws(broker: int, *arguments: object) -> str:
         endpoint = setup.endpoint(broker)
@@ -174,7 +175,7 @@ def aws_cli(setup: Setup) -> None:
 
 
 def rclone(setup: Setup) -> None:
-    home, program = setup.sample_files(), servers.install("clients") / "bin/rclone"
+    home, program = setup.sample_files(), driver.install("s3", "clients") / "bin/rclone"
     files, back = home / "files", home / "back"
 
     def call(broker: int, *arguments: object) -> str:
@@ -199,7 +200,7 @@ def rclone(setup: Setup) -> None:
 
 
 def restic(setup: Setup) -> None:
-    home, program = setup.sample_files(), servers.install("clients") / "bin/restic"
+    home, program = setup.sample_files(), driver.install("s3", "clients") / "bin/restic"
 
     def call(broker: int, *arguments: object) -> str:
         endpoint = setup.endpoint(broker)
@@ -220,20 +221,20 @@ def s3s_e2e(setup: Setup) -> None:
     results = setup.scratch / "s3s-e2e.json"
     # This leaves out two cases: the token service and tags.
     selection = [word for fixture in ["^Basic", "^Advanced/(Multipart|ListPagination|PresignedUrl)"] for word in ["--filter", fixture]]
-    run(servers.install("s3s-e2e") / "bin/s3s-e2e", "--json", results, *selection, environment=setup.endpoint(0).environment(setup.scratch))
+    run(driver.install("s3", "s3s-e2e") / "bin/s3s-e2e", "--json", results, *selection, environment=setup.endpoint(0).environment(setup.scratch))
     passed = [case["passed"] for suite in json.loads(results.read_text())["suites"] for fixture in suite["fixtures"] for case in fixture["cases"]]
     assert passed == [True] * 16, passed
 
 
 def main() -> None:
-    command_line = servers.parser(__doc__)
+    command_line = driver.parser(__doc__)
     command_line.add_argument("--full", action="store_true", help="more and larger files, and s3s-e2e")
     command_line.add_argument("--only", default="", help="run the tests whose name contains this")
-    options = servers.parse(command_line)
+    options = driver.parse(command_line)
     tests = [boto3_objects, boto3_multipart, boto3_listings, boto3_unusual_keys, boto3_invalid_requests, aws_cli, rclone, restic]
-    servers.install("clients")
+    driver.install("s3", "clients")
     if options.full:
-        servers.install("s3s-e2e")
+        driver.install("s3", "s3s-e2e")
         tests.append(s3s_e2e)
     report = Report()
     with servers.Store(options, 4) as store:

@@ -7,11 +7,11 @@ import argparse
 import pathlib
 import random
 
+from harness import driver
 from harness.namespaces import enter_private_mounts
 from harness.recorded_disk import MAKE, RecordedDisk, recorded_disk
 from harness.report import DEADLINE, Report, until
 from power_cuts import DISK_MB, SETTINGS
-from s3 import servers
 from s3.servers import Store, keys, read, run, succeeds
 from s3.uploaders import BUCKET, Uploaders
 
@@ -46,7 +46,7 @@ def check(store: Store, image: pathlib.Path, uploaders: Uploaders, position: int
         assert broker.stop() == 0
         print(f"     {intact} objects are intact")
     finally:
-        store.kill_all()
+        store.kill()
         run("umount", mountpoint)
 
 
@@ -66,11 +66,11 @@ def cut(options: argparse.Namespace, file_system: str, cuts: int, report: Report
 
 
 def main() -> None:
-    command_line = servers.parser(__doc__)
+    command_line = driver.parser(__doc__)
     command_line.add_argument("--cuts", type=int, default=30, help="in all, shared between ext4 and XFS")
     command_line.add_argument("--changes", type=int, default=80, help="how many changes each of four clients makes")
     command_line.add_argument("--seed", type=int, default=1)
-    options = servers.parse(command_line)
+    options = driver.parse(command_line)
     enter_private_mounts()
     report = Report()
     for number, file_system in enumerate(MAKE):

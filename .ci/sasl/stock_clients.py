@@ -77,12 +77,11 @@ class Deployment:
         path.write_text(text + "\n")
         return str(path)
 
-    def configure(self, broker: brokers.Member, plaintext_port: int) -> None:
+    def configure(self, broker: brokers.Logd, plaintext_port: int) -> None:
         config = broker.home / "logd.toml"
-        seeds: list[int] = broker.seeds or []
         config.write_text(f"""
             node.data_dir = "{broker.data}"
-            node.seeds = {json.dumps([f"{HOST}:{seed}" for seed in seeds])}
+            node.seeds = {json.dumps([f"{HOST}:{seed}" for seed in broker.seeds])}
             rpc.addr = "{HOST}:{broker.rpc}"
             log.audit_file = "{broker.home}/audit.log"
             admin.addr = "{HOST}:0"

@@ -6,6 +6,7 @@ One class of curator-test is replaced, so that TestingServer and TestingCluster 
 import pathlib
 import subprocess
 
+from harness import driver
 from zookeeper import servers, suite
 
 PACKAGE = "org.apache.curator.framework."
@@ -13,8 +14,8 @@ OPENED = [f"--add-opens=java.base/java.{package}=ALL-UNNAMED" for package in ("l
 
 
 def main() -> None:
-    options = servers.parse(suite.parser(__doc__, jobs=8))
-    jars = servers.install("curator")
+    options = driver.parse(suite.parser(__doc__, jobs=8))
+    jars = driver.install("zookeeper", "curator")
     sources = ["RunTests"] if options.zookeeper else ["RunTests", "ZooKeeperServerEmbeddedAdapter"]
     class_path = ":".join([*(str(servers.compile_java(source, jars, options.scratch)) for source in sources), f"{jars}/*"])
     java = [*servers.JAVA, "-ea", *OPENED, "-cp", class_path, f"-Dlogd.launcher={servers.HERE / 'bin' / 'java'}",

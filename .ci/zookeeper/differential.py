@@ -11,6 +11,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from harness import driver
 from zookeeper import servers
 from zookeeper.protocol import OPEN_ACL, Request, Session, Stat
 from zookeeper.scripts import SESSIONS, Generator, Step
@@ -153,11 +154,11 @@ class Comparison:
 
 
 def main() -> None:
-    parser = servers.parser(__doc__)
+    parser = driver.parser(__doc__)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--scripts", type=int, default=100, help=f"how many scripts of {STEPS} steps to run")
     parser.add_argument("--differences", type=int, default=5, help="stop after this many scripts that differ")
-    options = servers.parse(parser)
+    options = driver.parse(parser)
     with contextlib.ExitStack() as cleanup:
         # Empty containers are removed by a timer, which would make the two differ.
         zookeeper = servers.ZooKeeper(options.scratch, f"-Dznode.container.checkIntervalMs={DAY_MS}")

@@ -13,6 +13,7 @@ import subprocess
 from collections.abc import Iterator
 from typing import Any
 
+from harness import driver
 from harness.report import DEADLINE, Report, until
 from zookeeper import servers
 from zookeeper.protocol import OPEN_ACL, Session
@@ -27,9 +28,9 @@ EPHEMERAL, SEQUENTIAL = 1, 2
 class Locks:
     def __init__(self, options: argparse.Namespace, logd: servers.Ensemble) -> None:
         self.options, self.logd = options, logd
-        jars = servers.install("curator")
+        jars = driver.install("zookeeper", "curator")
         self.curator = [*servers.JAVA, "-cp", f"{servers.compile_java('HoldMutex', jars, options.scratch)}:{jars}/*", "HoldMutex"]
-        self.kazoo = [f"{servers.install('kazoo')}/bin/python", str(servers.HERE / "hold_kazoo_lock.py")]
+        self.kazoo = [f"{driver.install('zookeeper', 'kazoo')}/bin/python", str(servers.HERE / "hold_kazoo_lock.py")]
 
     def commands(self, name: str) -> dict[str, list[str]]:
         """For each client, a command that prints "held" and keeps the lock until its input ends."""
@@ -145,7 +146,7 @@ def check_copy(options: argparse.Namespace, logd: servers.Ensemble) -> None:
 
 
 def main() -> None:
-    options = servers.parse(servers.parser(__doc__))
+    options = driver.parse(driver.parser(__doc__))
     report = Report()
     with servers.Ensemble(options.logd, options.scratch) as logd:
         locks = Locks(options, logd)

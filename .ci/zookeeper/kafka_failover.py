@@ -14,6 +14,7 @@ from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, A
 
 from closed.cluster import Authority, Closed
 from harness import broker as brokers
+from harness import driver
 from harness.background import Background
 from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
@@ -41,7 +42,7 @@ class KafkaBroker(brokers.Broker):
     def command(self) -> list[str]:
         config = self.home / "server.properties"
         config.write_text("".join(f"{name}={value}\n" for name, value in self.settings.items()))
-        return [*servers.JAVA, "-cp", f"{servers.install('kafka')}/*", "kafka.Kafka", str(config)]
+        return [*servers.JAVA, "-cp", f"{driver.install('zookeeper', 'kafka')}/*", "kafka.Kafka", str(config)]
 
 
 class Writer(Background):
@@ -71,12 +72,10 @@ def secure(options: argparse.Namespace) -> tuple[dict[str, str], dict[str, str],
     """Issues certificates, and returns logd's settings, Kafka's settings and the TLS context of a super user."""
     directory = options.scratch / "ca"
     authority = Authority(options.logctl, directory)
-    authority.run("issue", "--broker", "localhost", "--name", HOST)
     admin, kafka = authority.user("admin"), authority.user("kafka")
     keystore = directory / "kafka.pem"
     keystore.write_text(pathlib.Path(kafka["key"]).read_text() + pathlib.Path(kafka["cert"]).read_text())
-    logd_settings = {"LOGD_TLS__CERT_FILE": f"{directory}/localhost/tls.crt", "LOGD_TLS__KEY_FILE": f"{directory}/localhost/tls.key",
-                     "LOGD_TLS__CA_FILE": admin["ca"], "LOGD_AUTH__SUPER_USERS": "User:CN=admin"}
+    logd_settings = authority.broker() | {"LOGD_AUTH__SUPER_USERS": "User:CN=admin"}
     kafka_settings = {"zookeeper.ssl.client.enable": "true", "zookeeper.clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty",
                       "zookeeper.ssl.keystore.location": str(keystore), "zookeeper.ssl.keystore.type": "PEM",
                       "zookeeper.ssl.truststore.location": admin["ca"], "zookeeper.ssl.truststore.type": "PEM", "zookeeper.set.acl": "true"}
@@ -216,9 +215,9 @@ class Scenario:
 
 
 def main() -> None:
-    parser = servers.parser(__doc__)
+    parser = driver.parser(__doc__)
     parser.add_argument("--secured", action="store_true", help="logd requires TLS, and Kafka logs in with a client certificate")
-    options = servers.parse(parser)
+    options = driver.parse(parser)
     report = Report()
     with contextlib.ExitStack() as cleanup:
         scenario = Scenario(options, cleanup)

@@ -4,6 +4,7 @@ import pathlib
 import subprocess
 from xml.etree import ElementTree
 
+from harness import driver
 from zookeeper import servers, suite
 
 # The operations, sessions and watches, and the recipes that most programs use.
@@ -27,11 +28,11 @@ def result_of(case: ElementTree.Element) -> suite.Result:
 def main() -> None:
     parser = suite.parser(__doc__, jobs=4)
     parser.add_argument("--core", dest="only", action="store_const", const=CORE, help="run the part that the merge set has time for")
-    options = servers.parse(parser)
-    venv = servers.install("kazoo")
+    options = driver.parse(parser)
+    venv = driver.install("zookeeper", "kazoo")
     [directory] = venv.glob("lib/*/site-packages/kazoo/tests")
     pytest = [f"{venv}/bin/python", "-m", "pytest", "-q", "-c", "/dev/null", "--rootdir", str(directory), "-p", "no:cacheprovider"]
-    jars = f"{servers.install('zookeeper')}/*" if options.zookeeper else "unused"
+    jars = f"{driver.install('zookeeper', 'zookeeper')}/*" if options.zookeeper else "unused"
 
     def environment(scratch: pathlib.Path) -> dict[str, str]:
         variables = suite.environment(options, scratch)

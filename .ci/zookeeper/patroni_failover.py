@@ -12,6 +12,7 @@ import subprocess
 import tempfile
 from typing import Any
 
+from harness import driver
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from zookeeper import servers
@@ -76,7 +77,7 @@ class Scenario:
         self.logd = cleanup.enter_context(servers.Ensemble(options.logd, options.scratch))
         # The scratch directory and the cache may be closed to USER.
         home = pathlib.Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="logd-patroni.", dir="/tmp")))
-        shutil.copytree(servers.install("patroni"), home / "packages")
+        shutil.copytree(driver.install("zookeeper", "patroni"), home / "packages")
         os.chown(home, USER.pw_uid, USER.pw_gid)
         self.first, self.second = (Node(name, home, options.scratch, self.logd.connect_string) for name in ("first", "second"))
 
@@ -123,7 +124,7 @@ class Scenario:
 
 
 def main() -> None:
-    options = servers.parse(servers.parser(__doc__))
+    options = driver.parse(driver.parser(__doc__))
     report = Report()
     with contextlib.ExitStack() as cleanup:
         scenario = Scenario(options, cleanup)

@@ -1,44 +1,21 @@
 """The servers that ZooKeeper's clients are tested against: logd with its ZooKeeper port, and Apache ZooKeeper for comparison."""
 
-import argparse
-import os
 import pathlib
 import socket
 import ssl
 import subprocess
-import tempfile
 from collections.abc import Callable, Iterable
 from typing import Any
 
 from harness import broker as brokers
+from harness import driver
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
-from harness.wire import Connection
 from zookeeper.protocol import SESSION_TIMEOUT_MS, Session
 
 HERE = pathlib.Path(__file__).resolve().parent
 # These JVMs are short-lived or mostly idle, so the optimizing compiler costs more than it saves.
 JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx512m"]
-
-
-def parser(description: str | None) -> argparse.ArgumentParser:
-    """The command line that all drivers in this directory share."""
-    result = argparse.ArgumentParser(description=description)
-    result.add_argument("--logd", type=os.path.abspath, required=True, help="the logd binary to test; logctl lies beside it")
-    result.add_argument("--scratch", type=os.path.abspath, help="where data and logs go")
-    return result
-
-
-def parse(command_line: argparse.ArgumentParser) -> argparse.Namespace:
-    options = command_line.parse_args()
-    options.scratch = pathlib.Path(tempfile.mkdtemp(prefix="zookeeper-", dir=options.scratch))
-    options.logctl = str(pathlib.Path(options.logd).with_name("logctl"))
-    return options
-
-
-def install(name: str) -> pathlib.Path:
-    """The directory with one set of the dependencies in deps/."""
-    return pathlib.Path(subprocess.run([HERE / "install", name], check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
 
 
 def compile_java(name: str, jars: pathlib.Path, scratch: pathlib.Path) -> pathlib.Path:
@@ -91,7 +68,7 @@ class ZooKeeper(brokers.Broker):
         config = self.home / "zoo.cfg"
         config.write_text(f"tickTime=2000\ndataDir={self.data}\nclientPortAddress={HOST}\nclientPort={self.port}\nmaxClientCnxns=0\n"
                           f"maxSessionTimeout={SESSION_TIMEOUT_MS}\nadmin.enableServer=false\n4lw.commands.whitelist=*\nextendedTypesEnabled=true\nforceSync=no\n")
-        return [*JAVA, *self.properties, "-cp", f"{install('zookeeper')}/*", "org.apache.zookeeper.server.ZooKeeperServerMain", str(config)]
+        return [*JAVA, *self.properties, "-cp", f"{driver.install('zookeeper', 'zookeeper')}/*", "org.apache.zookeeper.server.ZooKeeperServerMain", str(config)]
 
     def answers(self) -> bool:
         return "Mode: " in four_letters(self.port, "srvr")
@@ -119,9 +96,7 @@ class Ensemble(brokers.Cluster):
         return self
 
     def __exit__(self, *_: object) -> None:
-        for broker in self.brokers:
-            if broker.alive():
-                broker.kill()
+        self.kill()
 
     @property
     def connect_string(self) -> str:
@@ -129,8 +104,7 @@ class Ensemble(brokers.Cluster):
 
     def tree_partition(self) -> tuple[Any, int]:
         """The broker that leads `__tree`, if one does, and the number of in-sync replicas."""
-        with Connection(next(broker.port for broker in self.brokers if broker.alive()), tls=self.tls) as connection:
-            metadata = connection.metadata(["__tree"])
+        metadata = self.metadata(["__tree"])
         ports = {node: port for node, _, port, _ in metadata["brokers"]}
         for partition in metadata["topics"]["__tree"]["partitions"]:
             return next((b for b in self.brokers if b.alive() and b.port == ports.get(partition["leader"])), None), len(partition["isr"])

@@ -17,7 +17,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 
-from zookeeper import servers
+from harness import driver
 
 PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
 EXCLUDED = "excluded"  # never run
@@ -69,7 +69,7 @@ class Expectations:
 
 
 def parser(description: str | None, jobs: int) -> argparse.ArgumentParser:
-    result = servers.parser(description)
+    result = driver.parser(description)
     result.add_argument("--zookeeper", action="store_true", help="run against Apache ZooKeeper, also the tests that are excluded for logd")
     result.add_argument("--only", nargs="+", default=["*"], metavar="PATTERN", help="run the tests whose names match, such as '*Lock*'")
     result.add_argument("--jobs", type=int, default=jobs, help="how many classes run at once")
