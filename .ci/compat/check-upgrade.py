@@ -19,7 +19,6 @@ from collections import defaultdict
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path.append(str(Path(__file__).resolve().parent.parent))
 
 import access  # noqa: E402
 import consumer_protocol  # noqa: E402

@@ -14,10 +14,10 @@ from typing import Any
 
 from confluent_kafka import Producer
 
-from closed.cluster import Authority, Closed
 from cluster.network import Loopback
 from cluster.processes import Cluster
 from harness import driver
+from harness.closed import Authority, Closed
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection

@@ -21,7 +21,7 @@ from cloudcoil.models.prometheus_operator.v1 import ServiceMonitor
 
 from harness.report import DEADLINE, Report, until
 from helm.pods import Manifest, Pod, Secrets, create_pods, of_kind
-from packages import is_ready, run, running
+from stages.packages import is_ready, run, running
 
 HERE = pathlib.Path(__file__).resolve().parent
 CHART = HERE.parent.parent / "docker/helm/logd"

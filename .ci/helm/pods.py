@@ -5,7 +5,7 @@ import pathlib
 import re
 from typing import Any
 
-from containers import DOCKER, settings
+from stages.containers import DOCKER, settings
 
 Manifest = dict[str, Any]
 Secrets = dict[str, dict[str, str]]

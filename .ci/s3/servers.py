@@ -20,8 +20,8 @@ from botocore.config import Config
 from botocore.exceptions import ClientError, HTTPClientError, IncompleteReadError
 from botocore.exceptions import ConnectionError as ConnectError
 
-from closed.cluster import Authority, Closed
 from harness import broker as brokers
+from harness.closed import Authority, Closed
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 

@@ -11,9 +11,9 @@ from harness import driver
 from harness.namespaces import enter_private_mounts
 from harness.recorded_disk import MAKE, RecordedDisk, recorded_disk
 from harness.report import DEADLINE, Report, until
-from power_cuts import DISK_MB, SETTINGS
 from s3.servers import Store, keys, read, run, succeeds
 from s3.uploaders import BUCKET, Uploaders
+from stages.power_cuts import DISK_MB, SETTINGS
 
 
 def record(options: argparse.Namespace, store: Store, disk: RecordedDisk) -> tuple[Uploaders, range]:

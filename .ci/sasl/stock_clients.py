@@ -16,9 +16,9 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
-from closed.cluster import Authority
 from harness import broker as brokers
 from harness.agents import Agent, Tools, b64, refused
+from harness.closed import Authority
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from sasl.provider import AUDIENCE, Provider, TokenProfile

@@ -13,7 +13,7 @@ import os
 import re
 
 import runner
-from closed.cluster import Closed
+from harness.closed import Closed
 from listing import Outcome
 from runner import Place, Scenario, Suite, Unit, run_limited
 

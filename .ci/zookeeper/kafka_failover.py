@@ -12,10 +12,10 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, AdminClient, NewPartitions, NewTopic, ResourcePatternType, ResourceType
 
-from closed.cluster import Authority, Closed
 from harness import broker as brokers
 from harness import driver
 from harness.background import Background
+from harness.closed import Authority, Closed
 from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection, batch

@@ -1,5 +1,5 @@
 //! Keys, keystores and handshakes, with material that the tests generate. RSA needs openssl or keytool, and is tested by
-//! `.ci/certificates.py`.
+//! `.ci/stages/certificates.py`.
 
 #![allow(
     clippy::unwrap_used,

@@ -18,11 +18,11 @@ from typing import Callable
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
 from harness import broker as brokers
-from harness.agents import b64
+from harness.agents import CLIENTS, b64
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
-from kafka_tools import CommandLine
+from stages.kafka_tools import CommandLine
 
 RECORDS = 12_000
 PARTITIONS = 4
@@ -150,7 +150,7 @@ def word_count(line: CommandLine) -> None:
     with Connection(line.broker.port) as c:
         assert c.create_topic("counts", PARTITIONS) == 0
     classes = line.folder / "classes"
-    source = pathlib.Path(__file__).parent / "clients/WordCount.java"
+    source = CLIENTS / "WordCount.java"
     subprocess.run(["javac", "-d", str(classes), "-cp", line.jars, str(source)], check=True)
     start = lambda: Program(line, "word-count", "WordCount", line.broker.bootstrap, "words", "counts", str(line.folder / "streams"), classes=str(classes))
     app = start()

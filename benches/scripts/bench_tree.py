@@ -19,7 +19,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from typing import Any
 
-sys.path.insert(0, str(pathlib.Path(__file__).parent / "cluster"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / ".ci/cluster"))
 
 from ensembles import GoProgram, Logd, ZooKeeper, go
 from harness.background import Background

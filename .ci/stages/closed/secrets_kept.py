@@ -4,7 +4,7 @@ import base64
 import pathlib
 import subprocess
 
-from closed.cluster import OWN, Closed, metrics
+from harness.closed import OWN, Closed, metrics
 
 
 def spelt(secret: bytes) -> set[bytes]:

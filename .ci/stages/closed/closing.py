@@ -9,15 +9,16 @@ import subprocess
 import sys
 import tempfile
 
-from closed.cluster import Authority
 from harness import broker as brokers
 from harness.agents import Tools, b64
 from harness.background import Background
+from harness.closed import Authority
+from harness.driver import ROOT
 from harness.ports import HOST
 from harness.report import until
 
 KINDS = ["java", "confluent-kafka", "kafkajs"]
-BUILDS = pathlib.Path(os.environ.get("OLD_BUILDS", pathlib.Path(__file__).parents[3] / "shared/compat/bin"))
+BUILDS = pathlib.Path(os.environ.get("OLD_BUILDS", ROOT.parent / "shared/compat/bin"))
 RELEASE = "logd-9b1067b.xz"
 CHUNK, PACE = 50, 50
 

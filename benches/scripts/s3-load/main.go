@@ -1,4 +1,4 @@
-// A closed-loop S3 load generator for ../bench.py. It prints one line of JSON.
+// A closed-loop S3 load generator for ../bench_s3.py. It prints one line of JSON.
 //
 // It signs requests itself and leaves payloads unsigned and without checksums, because an SDK would take the CPU from the server
 // that it measures. The endpoint and the key come from the usual AWS_ variables.

@@ -12,14 +12,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka.admin import AclOperation
 
-from closed import closing, commands
-from closed.cluster import MECHANISMS, Closed, metric
-from closed.writer import Writer
 from harness.agents import Tools, b64
+from harness.closed import MECHANISMS, Closed, metric
 from harness.ports import HOST
 from harness.report import DEADLINE, until
 from harness.wire import Connection, string
-from kafka_tools import CommandLine
+from stages.closed import closing, commands
+from stages.closed.writer import Writer
+from stages.kafka_tools import CommandLine
 
 SECONDS = 40
 # Who logs in again on the same connection. (Others come on a new one.)

@@ -4,14 +4,14 @@ Not here: building images and running them, for which the gate's machine may hav
 """
 
 import os
-import pathlib
 import re
 import subprocess
 
 from harness import broker as brokers
+from harness.driver import ROOT
 from harness.report import Report
 
-DOCKER = pathlib.Path(__file__).resolve().parent.parent / "docker"
+DOCKER = ROOT / "docker"
 
 
 def settings(text):

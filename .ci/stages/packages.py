@@ -23,9 +23,9 @@ import sys
 import tarfile
 import urllib.request
 
+from harness.driver import ROOT
 from harness.report import Report, until
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
 ADMIN = 9644
 CHROOT = shutil.which("chroot")
 # Largest size of the image's files.

@@ -214,7 +214,7 @@ def main() -> None:
     command_line.add_argument("--scale", type=float, default=1, help="a factor for all amounts and durations")
     options = driver.parse(command_line)
     options.generator = options.scratch / "load"
-    run("go", "build", "-C", driver.CI / "s3/load", "-buildvcs=false", "-o", options.generator)
+    run("go", "build", "-C", driver.ROOT / "benches/scripts/s3-load", "-buildvcs=false", "-o", options.generator)
     rows: dict[str, dict[str, list[float]]] = {}
     try:
         for section, names in SECTIONS.items():

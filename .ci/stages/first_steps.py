@@ -12,9 +12,9 @@ import subprocess
 import sys
 import urllib.request
 
+from harness.driver import ROOT
 from harness.report import until
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
 # A checkout that takes writes and keeps none; its target folder may be elsewhere.
 SET_APART = """
 set -e

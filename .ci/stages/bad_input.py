@@ -3,11 +3,11 @@
 bad/frames.py and bad/batches.py share one broker; bad/crowds.py, bad/starts.py, bad/disks.py and bad/kills.py start their own.
 """
 
-from bad import batches, crowds, disks, frames, kills, starts
 from harness import broker as brokers
 from harness.namespaces import enter_private_mounts
 from harness.report import Report
 from harness.witness import Witness
+from stages.bad import batches, crowds, disks, frames, kills, starts
 
 
 def on_one_broker(options, report):

@@ -12,12 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka.admin import AclOperation
 
-from closed import commands, long, secrets_kept
-from closed.cluster import CERTIFICATE, MECHANISMS, Closed
 from harness import broker as brokers
 from harness.agents import NAMES, Refused, Tools, b64, refused
+from harness.closed import CERTIFICATE, MECHANISMS, Closed
 from harness.report import DEADLINE, Report, until
-from kafka_tools import CommandLine
+from stages.closed import commands, long, secrets_kept
+from stages.kafka_tools import CommandLine
 
 PARTITIONS = 2
 WAYS = [CERTIFICATE, *MECHANISMS]

@@ -14,8 +14,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from closed.cluster import Authority
 from harness.broker import Cluster, Logd
+from harness.closed import Authority
 from harness.ports import HOST
 from harness.prometheus import ALERTS, ROOT, Prometheus, dashboards, with_values
 from harness.report import Report, until

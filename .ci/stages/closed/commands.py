@@ -4,9 +4,9 @@ import copy
 import pathlib
 import secrets
 
-from closed.cluster import Closed
+from harness.closed import Closed
 from harness.report import DEADLINE, until
-from kafka_tools import CommandLine
+from stages.kafka_tools import CommandLine
 
 
 def properties(security: dict[str, str]) -> str:

@@ -17,16 +17,16 @@ from typing import Any, TypeVar
 
 from confluent_kafka.admin import AclOperation, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
-from closed.cluster import Closed
 from compat import kit
 from harness import broker as brokers
 from harness import groups
 from harness.agents import Member, Tools
+from harness.closed import Closed
 from harness.examples import Example, Feeder
 from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
-from kafka_tools import CommandLine
+from stages.kafka_tools import CommandLine
 
 PARTITIONS = 12
 TOPIC_ALREADY_EXISTS = 36

@@ -19,11 +19,11 @@ from typing import Any
 import yaml
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
-from containers import DOCKER, settings
 from harness import broker as brokers
 from harness.namespaces import enter_private_network
 from harness.ports import free_port
 from harness.report import DEADLINE, Report, until
+from stages.containers import DOCKER, settings
 
 Variables = dict[str, str]
 

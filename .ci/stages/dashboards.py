@@ -12,14 +12,14 @@ import time
 
 from confluent_kafka import Producer
 
-import dashboard_values
-from closed.cluster import Authority
 from harness import broker as brokers, promql
 from harness.background import Background
+from harness.closed import Authority
 from harness.ports import HOST, free_port
 from harness.prometheus import ALERTS, GRAFANA, ROOT, Prometheus, dashboards, get, with_values
 from harness.report import Report, until
 from harness.wire import Connection, batch
+from stages import dashboard_values
 
 # What Prometheus itself adds.
 OF_PROMETHEUS = {"up": set()}

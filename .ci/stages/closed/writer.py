@@ -5,8 +5,8 @@ import time
 
 from confluent_kafka import KafkaError, Message, Producer
 
-from closed.cluster import Closed
 from harness.background import Background
+from harness.closed import Closed
 from harness.report import until
 
 
