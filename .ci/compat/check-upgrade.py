@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Upgrades three brokers of a released build, one by one, while stock clients use them; goes back once on the way.
 
-check-upgrade.py LOGD BUILDS     from each release whose programs are in that folder, as logd-RELEASE.xz and logctl-RELEASE.xz
+check-upgrade.py LOGD BUILDS [RELEASE]    from that release, or each whose programs are in that folder, as logd-RELEASE.xz and logctl-RELEASE.xz
 
 One line a check; exit status 0 or 1.
 """
@@ -16,6 +16,7 @@ import tempfile
 import threading
 import time
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -29,6 +30,7 @@ from kit import check, tried  # noqa: E402
 from upgrade_clients import AuthenticatedTransactions  # noqa: E402
 from upgrade_services import Services  # noqa: E402
 
+RELEASES_AT_ONCE = 3  # an upgrade mostly waits
 OFFSETS_PARTITIONS = 6
 ENV = {  # so that groups start at once, and compaction happens while we look
     "LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0",
@@ -408,23 +410,37 @@ def run(act, old, new, logctl):
                 print(f"     {broker.data.name}: {line}")
 
 
+def from_release(new, builds, release):
+    with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
+        old, logctl = (unpacked(builds / f"{name}-{release}.xz", folder) for name in ("logd", "logctl"))
+        print(f"== from {release}, one broker at a time")
+        run(upgrade, old, new, logctl)
+        print(f"== one broker of {release}, two new ones")
+        run(mixed, old, new, logctl)
+    return not kit.failures
+
+
+def in_subprocess(release):
+    """Its output is printed in one piece."""
+    done = subprocess.run([sys.executable, *sys.argv, release], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    print(done.stdout + (f"FAIL from {release}: exit status {done.returncode}\n" if done.returncode else ""), end="", flush=True)
+    return done.returncode == 0
+
+
 def main():
-    if len(sys.argv) != 3:
+    if len(sys.argv) not in (3, 4):
         sys.exit(__doc__)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # not without ending the brokers
-    new, archives = Path(sys.argv[1]).resolve(), sorted(Path(sys.argv[2]).glob("logd-*.xz"))
-    if not archives:
-        sys.exit(f"no logd-*.xz in {sys.argv[2]}: .ci/compat/old-builds provides them")
-    for archive in archives:
-        release = archive.stem.removeprefix("logd-")
-        with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
-            old, logctl = (unpacked(archive.with_name(f"{name}-{release}.xz"), folder) for name in ("logd", "logctl"))
-            print(f"== from {release}, one broker at a time")
-            run(upgrade, old, new, logctl)
-            print(f"== one broker of {release}, two new ones")
-            run(mixed, old, new, logctl)
-    print(f"{kit.failures} of the checks failed" if kit.failures else "it can be upgraded")
-    sys.exit(1 if kit.failures else 0)
+    new, builds = Path(sys.argv[1]).resolve(), Path(sys.argv[2])
+    if len(sys.argv) == 4:
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # not without ending the brokers
+        sys.exit(0 if from_release(new, builds, sys.argv[3]) else 1)
+    releases = sorted(archive.stem.removeprefix("logd-") for archive in builds.glob("logd-*.xz"))
+    if not releases:
+        sys.exit(f"no logd-*.xz in {builds}: .ci/compat/old-builds provides them")
+    with ThreadPoolExecutor(RELEASES_AT_ONCE) as pool:
+        passed = list(pool.map(in_subprocess, releases))
+    print("it can be upgraded" if all(passed) else f"the checks of {passed.count(False)} releases failed")
+    sys.exit(0 if all(passed) else 1)
 
 
 if __name__ == "__main__":
