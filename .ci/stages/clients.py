@@ -6,12 +6,11 @@ on and off, committed offsets and idempotent producers over SIGKILL, and groups 
 
 import collections
 import random
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import agents, broker as brokers
+from harness import broker as brokers
 from harness.background import Background
 from harness.agents import CODECS, DELETES_GROUPS, NAMES, SENDS_NULL_HEADER, STATIC, STRATEGIES, Kcat, Refused, Tools, b64, once_loaded, refused, settled
 from harness.compacted import SETTINGS, CompactedTopics
@@ -20,7 +19,14 @@ from harness.wire import Connection
 
 PARTITIONS = 3
 GROUP_PARTITIONS = 8
+GROUPS_AT_ONCE = 5  # each starts up to three processes, whose sessions expire if they get no CPU
 SIZES = [1, 10, 100, 100, 1_000, 1_000, 20_000]
+
+
+def side_by_side(action, cases, at_once=len(NAMES)):
+    """The results in order. Cases mostly wait, for rebalances and session timeouts."""
+    with ThreadPoolExecutor(at_once) as pool:
+        return list(pool.map(action, cases))
 
 
 class Matrix:
@@ -74,9 +80,7 @@ class Matrix:
     # --- every codec, every pair -------------------------------------------------------------------------------
 
     def produce_everything(self):
-        for name in NAMES:
-            for codec in CODECS:
-                self.produce_known(name, codec)
+        side_by_side(lambda name: [self.produce_known(name, codec) for codec in CODECS], NAMES)
 
     def produce_known(self, name, codec):
         topic = f"from.{name}.{codec}"
@@ -93,8 +97,7 @@ class Matrix:
 
     def read_everything(self):
         want = {t: {str(p): len(rs) for p, rs in parts.items()} for t, parts in self.sent.items()}
-        with ThreadPoolExecutor(3) as pool:
-            list(pool.map(lambda name: self.read_with(name, want), NAMES))
+        side_by_side(lambda name: self.read_with(name, want), NAMES)
 
     def read_with(self, reader, want):
         try:
@@ -223,8 +226,7 @@ class Matrix:
     def no_automatic_creation(self):
         self.start(auto_create=False)
         try:
-            with ThreadPoolExecutor(3) as pool:
-                list(pool.map(self.not_created_by, NAMES))
+            side_by_side(self.not_created_by, NAMES)
         finally:
             self.end()
 
@@ -249,10 +251,13 @@ class Matrix:
         self.clients["java"].produce("commits", "none", [{"p": p, "k": b64(b"k"), "v": b64(b"v")} for p in range(3) for _ in range(10)])
         offsets = {name: {0: n + 1, 1: n + 2, 2: 9} for n, name in enumerate(writers)}
         committed = set()
-        for name in writers:
+
+        def commit(name):
             with self.test(f"offsets/commit/{name}"):
                 self.clients[name].commit(f"commits.{name}", "commits", {str(p): o for p, o in offsets[name].items()})
                 committed.add(name)
+
+        side_by_side(commit, writers)
         self.broker.restart_after_kill()
         for reader in writers:
             with self.test(f"offsets/after SIGKILL/{reader}"):
@@ -313,8 +318,7 @@ class Matrix:
         feed = Feed(self.clients["confluent-kafka"], [f"group.{n}.{s}" for n, s in runs])
         feed.start()
         try:
-            with ThreadPoolExecutor(3) as pool:
-                handed_over = list(pool.map(lambda run: self.rebalances(*run), runs))
+            handed_over = side_by_side(lambda run: self.rebalances(*run), runs, GROUPS_AT_ONCE)
         finally:
             feed.stop()
         self.resume_after_kill(runs, handed_over, feed)
@@ -388,8 +392,7 @@ class Matrix:
                 assert not wrong, f"{len(wrong)} of {len(stored)} records were shown otherwise than the log holds them, such as {sorted(wrong.items())[:2]}"
                 assert sorted(stored.values()) == sorted(feed.values[topic]), "the log does not hold what was produced"
 
-        with ThreadPoolExecutor(3) as pool:
-            list(pool.map(finish, range(len(runs))))
+        side_by_side(finish, range(len(runs)), GROUPS_AT_ONCE)
 
     def run(self):
         def chosen(name, *actions):

@@ -9,6 +9,7 @@ import re
 import socket
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka import Producer
 
@@ -17,7 +18,7 @@ from harness.background import Background
 from harness.closed import Authority
 from harness.ports import HOST, free_port
 from harness.prometheus import ALERTS, GRAFANA, ROOT, Prometheus, dashboards, get, with_values
-from harness.report import Report, until
+from harness.report import DEADLINE, Report, until
 from harness.wire import Connection, batch
 from stages import dashboard_values
 
@@ -202,7 +203,7 @@ def settled_names(admin, within=20):
 
 
 def promtool(binaries, *arguments):
-    done = subprocess.run([binaries / "promtool", *arguments], capture_output=True, text=True, timeout=60)
+    done = subprocess.run([binaries / "promtool", *arguments], capture_output=True, text=True, timeout=DEADLINE)
     assert done.returncode == 0, f"promtool {' '.join(map(str, arguments))}: {done.stdout[-1000:]}{done.stderr[-1000:]}"
 
 
@@ -226,10 +227,7 @@ def check_alerts(report, prometheus, exposed):
                 assert rule["alerts"] == [], f"it is about to fire on a healthy broker: {rule['alerts']}"
 
 
-def main():
-    options = brokers.arguments(__doc__)
-    report = Report()
-    binaries = pathlib.Path(options.tools) / "prometheus/usr/bin"
+def check_files(report, binaries):
     with report.test("dashboards/promtool"):
         promtool(binaries, "check", "rules", ALERTS)
         promtool(binaries, "test", "rules", GRAFANA / "alerts_test.yaml")
@@ -241,6 +239,9 @@ def main():
             check_units(dashboard)
         with report.test(f"dashboards/links/{file}"):
             check_links(dashboard)
+
+
+def check_one_broker(report, binaries, options):
     # It has a certificate, which an alert is about; its clients speak without TLS all the same.
     authority = Authority(pathlib.Path(options.logd).parent / "logctl", pathlib.Path(options.scratch) / "dashboards-pki")
     authority.run("issue", "--broker", "localhost")
@@ -271,7 +272,19 @@ def main():
             check_alerts(report, prometheus, exposed)
     finally:
         broker.stop()
-    dashboard_values.check(report, pathlib.Path(options.logd), binaries, pathlib.Path(options.scratch))
+    return broker
+
+
+def main():
+    options = brokers.arguments(__doc__)
+    report = Report()
+    binaries = pathlib.Path(options.tools) / "prometheus/usr/bin"
+    broker = check_one_broker(report, binaries, options)
+    # The failing cluster mostly waits for timeouts and scrapes, while promtool computes.
+    with ThreadPoolExecutor() as pool:
+        files = pool.submit(check_files, report, binaries)
+        dashboard_values.check(report, pathlib.Path(options.logd), binaries, pathlib.Path(options.scratch))
+        files.result()
     report.finish(broker)
 
 
