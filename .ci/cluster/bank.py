@@ -15,6 +15,8 @@ import threading
 from confluent_kafka import Consumer, IsolationLevel, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
+from harness.driver import CI
+from harness.java import compiled, java
 from harness.report import until
 from workload import CONSUMER, QUIET, Workload
 
@@ -54,7 +56,7 @@ def audit(outcomes: dict[int, str], final: dict[Place, str], seen: dict[Place, s
 class Bank:
     def __init__(self, tools: str, folder: pathlib.Path, workload: Workload) -> None:
         self.workload, self.partitions, self.bootstrap = workload, workload.partitions, workload.bootstrap
-        self.folder, self.jars = folder, f"{tools}/java/*"
+        self.folder, self.java = folder, java(tools, compiled(tools, CI / "clients/Bank.java"))
         self.staffs: list[subprocess.Popen[bytes]] = []
         self.closing, self.seen = threading.Event(), dict[Place, str]()
         self.stable: dict[int, int] = {}
@@ -63,18 +65,15 @@ class Bank:
 
     def open(self) -> None:
         self.workload.create_topic(TOPIC)
-        source = pathlib.Path(__file__).parents[1] / "clients/Bank.java"
-        subprocess.run(["javac", "-d", str(self.folder / "classes"), "-cp", self.jars, str(source)], check=True)
         self.hire()
         self.reader.start()
 
     def hire(self) -> None:
         """Tellers of the same names as all before: of two with one name, the one that began last goes on."""
-        # By way of setpriv, as it would outlive a driver that is killed.
-        java = ["setpriv", "--pdeathsig", "KILL", "java", "-Xmx192m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{self.folder / 'classes'}:{self.jars}"]
         what = [self.bootstrap, TOPIC, self.partitions, TIMEOUT_MS, len(self.staffs) * TRANSFERS_MAX]
         with open(self.folder / "transfers", "ab") as out, open(self.folder / "tellers.log", "ab") as log:
-            self.staffs.append(subprocess.Popen([*java, "Bank", *map(str, what)], stdin=subprocess.PIPE, stdout=out, stderr=log))
+            # By way of setpriv, as it would outlive a driver that is killed.
+            self.staffs.append(subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *self.java, "Bank", *map(str, what)], stdin=subprocess.PIPE, stdout=out, stderr=log))
 
     def close(self) -> list[Anomaly]:
         """Ends the tellers' work, waits until no transaction is open, and audits."""

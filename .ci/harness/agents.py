@@ -6,8 +6,6 @@ member of any of them. What a client cannot do is in its `lacks`, with the reaso
 
 import base64
 import copy
-import fcntl
-import hashlib
 import itertools
 import json
 import os
@@ -19,9 +17,11 @@ import subprocess
 import threading
 import time
 
+from harness.driver import CI, build_once, key_of
+from harness.java import compiled, java
 from harness.report import DEADLINE, until
 
-CLIENTS = pathlib.Path(__file__).resolve().parent.parent / "clients"
+CLIENTS = CI / "clients"
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 NAMES = ["kcat", "confluent-kafka", "kafka-python", "aiokafka", "kafkajs", "java", "franz-go", "sarama"]
 GO = {"franz-go", "sarama"}
@@ -67,24 +67,12 @@ def librdkafka(security: dict[str, str]) -> dict[str, str]:
     return protocol | {names[name]: value for name, value in security.items()}
 
 
-def build_once(output, *commands, **options):
-    """Runs the commands that make `output`, unless another stage has done so. Waits for one that is doing it."""
-    complete = output.with_suffix(".complete")
-    with open(output.with_suffix(".lock"), "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not complete.exists():
-            for command in commands:
-                subprocess.run(command, check=True, timeout=10 * DEADLINE, **options)
-            complete.touch()
-
-
 class Tools:
     """Where the installed clients are, and how their agents are started."""
 
     def __init__(self, folder, scratch):
         self.folder, self.scratch = pathlib.Path(folder), pathlib.Path(scratch)
-        self.classes = self.built("java", [CLIENTS / "Agent.java"])
-        self.go_agent = self.built("go", sorted(CLIENTS.glob("go/*.go")))
+        self.go_agent = self.folder / f"agent-{key_of(sorted(CLIENTS.glob('go/*.go')))}"
         self.security = {}
 
     def secured(self, security: dict[str, str]) -> "Tools":
@@ -93,24 +81,25 @@ class Tools:
         other.security = security
         return other
 
-    def built(self, kind, sources):
-        """Where an agent is kept for all stages, until its sources change."""
-        key = hashlib.sha256(b"".join(source.read_bytes() for source in sources)).hexdigest()[:12]
-        return self.folder / f"agent-{kind}-{key}"
-
     def compile_java(self):
-        build_once(self.classes, ["javac", "-d", self.classes, "-cp", f"{self.folder}/java/*", CLIENTS / "Agent.java"])
+        """The command that starts a JVM with the agent's classes."""
+        return java(self.folder, compiled(self.folder, CLIENTS / "Agent.java"))
 
     def compile_go(self):
         """With what .ci/install left in its folder: nothing is downloaded here. What vets it is built there too."""
         go = {**os.environ, "GOMODCACHE": str(self.folder / "go/modules"), "GOCACHE": str(self.folder / "go/built"), "GOPROXY": "off", "CGO_ENABLED": "0"}
-        build_once(self.go_agent, ["go", "vet", "."], ["go", "build", "-buildvcs=false", "-o", self.go_agent, "."], cwd=CLIENTS / "go", env=go)
+
+        def build():
+            for command in (["vet"], ["build", "-buildvcs=false", "-o", str(self.go_agent)]):
+                subprocess.run(["go", *command, "."], cwd=CLIENTS / "go", env=go, check=True)
+
+        build_once(self.go_agent, build)
 
     def command(self, name, *arguments):
         if name in GO:
             return [str(self.go_agent), name, *arguments]
         if name == "java":
-            return ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{self.classes}:{self.folder}/java/*", "Agent", *arguments]
+            return [*self.compile_java(), "Agent", *arguments]
         if name == "kafkajs":
             return ["node", str(CLIENTS / "agent.js"), *arguments]
         return [str(self.folder / "venv/bin/python"), str(CLIENTS / f"agent_{name.split('-kafka')[0].replace('-', '_')}.py"), *arguments]

@@ -12,6 +12,7 @@ import confluent_kafka
 
 from harness import broker as brokers
 from harness.agents import Tools, b64, once_loaded
+from harness.java import java
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 
@@ -45,14 +46,14 @@ class CommandLine:
     """The tools, and a client that gives them something to look at."""
 
     def __init__(self, options, broker, security: dict[str, str] | None = None) -> None:
-        self.jars, self.broker, self.options = f"{options.tools}/java/*", broker, options
+        self.java, self.broker, self.options = java(options.tools), broker, options
         self.folder = pathlib.Path(options.scratch)
         self.client = Tools(options.tools, options.scratch).secured(security or {}).agent("confluent-kafka", broker.bootstrap)
         self.config = []  # how to connect where brokers ask who does: --command-config FILE
 
     def run(self, tool, *arguments, refused=False, given=""):
         """What it prints. The tools say what went wrong on either stream, and not all of them by their status."""
-        command = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", self.jars, CLASSES[tool]]
+        command = [*self.java, CLASSES[tool]]
         where = ["--bootstrap-server", self.broker.bootstrap, *self.config]
         # Most take their options in any order; this one wants what to do first.
         asked = [*arguments, *where] if tool == "cluster" else [*where, *arguments]

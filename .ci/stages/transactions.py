@@ -19,23 +19,24 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartiti
 
 from harness import broker as brokers
 from harness.agents import CLIENTS, b64
+from harness.java import compiled, java
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection
 from stages.kafka_tools import CommandLine
 
 RECORDS = 12_000
+RECORDS_AFTER_KILLS = 500
 PARTITIONS = 4
 
 
 class Program:
     """A Java program that works until it is stopped."""
 
-    def __init__(self, line: CommandLine, name: str, *arguments: str, classes: str = "") -> None:
+    def __init__(self, line: CommandLine, name: str, *arguments: str, classes: pathlib.Path | None = None) -> None:
         self.log = line.folder / f"{name}.log"
-        java = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", f"{classes}:{line.jars}"]
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen([*java, *arguments], stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+            self.process = subprocess.Popen([*java(line.options.tools, classes), *arguments], stdout=log, stderr=log, stdin=subprocess.DEVNULL)
 
     def ended(self) -> bool:
         return self.process.poll() is not None
@@ -124,10 +125,14 @@ def copier(line: CommandLine) -> None:
     fill(line, "original", values)
     with Connection(line.broker.port) as c:
         assert c.create_topic("copy", PARTITIONS) == 0
-    copiers = [Program(line, f"copier-{n}", "org.apache.kafka.tools.TransactionalMessageCopier", "--broker-list", line.broker.bootstrap,
+
+    def start(n: int, transaction_size: int) -> Program:
+        return Program(line, f"copier-{n}", "org.apache.kafka.tools.TransactionalMessageCopier", "--broker-list", line.broker.bootstrap,
                        "--input-topic", "original", "--input-partition", "-1", "--output-topic", "copy", "--consumer-group", "copiers",
-                       "--transaction-size", "5", "--transactional-id", f"copier-{n}", "--transaction-timeout", "10000",
-                       "--enable-random-aborts", "--group-mode", "--use-group-metadata") for n in range(2)]
+                       "--transaction-size", str(transaction_size), "--transactional-id", f"copier-{n}", "--transaction-timeout", "10000",
+                       "--enable-random-aborts", "--group-mode", "--use-group-metadata")
+
+    copiers = [start(n, 5) for n in range(2)]
     lags = lambda: re.findall(r"^copiers +original +\d+ +\d+ +\d+ +(\d+)", line.run("groups", "--describe", "--group", "copiers"), re.MULTILINE)
     try:
         wait_for_records(line, "copy", 1, copiers[0])
@@ -135,6 +140,11 @@ def copier(line: CommandLine) -> None:
         with Trouble(line.broker, 4 if line.options.brokers > 1 else 8) as trouble:
             trouble.wait_for_kills(3)
         assert not all(each.ended() for each in copiers), "the copy was over before brokers died"
+        wait_for_records(line, "copy", min(len(committed(line, "copy")) + RECORDS_AFTER_KILLS, len(values)), copiers[0])
+        # The input is large so that it outlasts the kills on any machine. Large transactions copy the rest.
+        for each in copiers:
+            each.stop()
+        copiers[0] = start(0, 500)
         wait_for_records(line, "copy", len(values), copiers[0])
         until(DEADLINE, lambda: f"everything is copied\n{copiers[0].tail()}\n{copiers[1].tail()}", lambda: lags() == ["0"] * PARTITIONS, pause=2)
     finally:
@@ -149,10 +159,8 @@ def word_count(line: CommandLine) -> None:
     fill(line, "words", words)
     with Connection(line.broker.port) as c:
         assert c.create_topic("counts", PARTITIONS) == 0
-    classes = line.folder / "classes"
-    source = CLIENTS / "WordCount.java"
-    subprocess.run(["javac", "-d", str(classes), "-cp", line.jars, str(source)], check=True)
-    start = lambda: Program(line, "word-count", "WordCount", line.broker.bootstrap, "words", "counts", str(line.folder / "streams"), classes=str(classes))
+    classes = compiled(line.options.tools, CLIENTS / "WordCount.java")
+    start = lambda: Program(line, "word-count", "WordCount", line.broker.bootstrap, "words", "counts", str(line.folder / "streams"), classes=classes)
     app = start()
     try:
         wait_for_records(line, "counts", 1, app)

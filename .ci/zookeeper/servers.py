@@ -8,14 +8,13 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from harness import broker as brokers
-from harness import driver
+from harness import driver, java
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from zookeeper.protocol import SESSION_TIMEOUT_MS, Session
 
 HERE = pathlib.Path(__file__).resolve().parent
-# These JVMs are short-lived or mostly idle, so the optimizing compiler costs more than it saves.
-JAVA = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xmx512m"]
+JAVA = [*java.JAVA, "-Xmx512m"]
 
 
 def compile_java(name: str, jars: pathlib.Path, scratch: pathlib.Path) -> pathlib.Path:
