@@ -20,7 +20,6 @@ import yaml
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 from harness import broker as brokers
-from harness.namespaces import enter_private_network
 from harness.ports import free_port
 from harness.report import DEADLINE, Report, until
 from stages.containers import DOCKER, settings
@@ -228,7 +227,6 @@ def check(logd: str, file: Path, stores: Path, home: Path) -> None:
 
 def main() -> None:
     options = brokers.arguments(__doc__)
-    enter_private_network()  # for the ports that a file leaves at their defaults
     report = Report()
     stores = Path(tempfile.mkdtemp(prefix="stores-", dir=options.scratch))
     make_stores(stores)

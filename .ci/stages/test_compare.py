@@ -14,7 +14,7 @@ from xml.etree import ElementTree
 from confluent_kafka import Consumer, Producer, TopicPartition
 from harness.broker import Logd
 from harness.disk import small_disk
-from harness.namespaces import enter_private_mounts, enter_private_network
+from harness.namespaces import enter_private_mounts
 from harness.report import until
 
 DEADLINE = 300
@@ -169,6 +169,4 @@ if __name__ == "__main__":
     parser.add_argument("--full", action="store_true", help="fetch Kafka, and run it with three brokers")
     args, rest = parser.parse_known_args()
     enter_private_mounts()
-    if not args.full:  # logd-bench does not reserve its ports; --full needs Maven's registry
-        enter_private_network()
     unittest.main(argv=[parser.prog, *rest], verbosity=2)
