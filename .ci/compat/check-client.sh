@@ -1,11 +1,10 @@
 #!/bin/sh
-# check-client.sh LOGD: compiles proto-api/ and client-api/ with this checkout's crates, and runs client-api against a broker.
+# Compiles proto-api/ and client-api/ with this checkout's crates. kit.py runs the resulting debug/client-api against a broker.
 # Builds where CARGO_TARGET_DIR says, or in the checkout's target folder. Exit status 0 or 1.
 set -u
-[ $# -eq 1 ] || { sed -n 2,3p "$0" >&2; exit 2; }
+[ $# -eq 0 ] || { sed -n 2,3p "$0" >&2; exit 2; }
 here=$(cd "$(dirname "$0")" && pwd)
 checkout=$(cd "$here/../.." && pwd)
-logd=$(realpath "$1")
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$checkout/target}"
 # Copies the crate $1 to the target folder, and enters the copy.
 enter() {
@@ -38,5 +37,4 @@ else
     echo "FAIL an addition breaks programs that name every field and variant (client-api/src/exact.rs)"
     failed=1
 fi
-python3 -B "$here/kit.py" "$logd" "$CARGO_TARGET_DIR/debug/client-api" || { echo "FAIL the program no longer works"; failed=1; }
 exit $failed

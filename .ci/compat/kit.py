@@ -12,12 +12,10 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent))  # check-client.sh runs this file without .ci/python
-
-from harness.ports import free_port  # noqa: E402
-from harness.process import Process, clean_environment, logd_command  # noqa: E402
-from harness.report import until  # noqa: E402
-from harness.wire import Connection, batch, string  # noqa: E402
+from harness.ports import free_port
+from harness.process import Process, clean_environment, logd_command
+from harness.report import until
+from harness.wire import Connection, batch, string
 
 HERE = Path(__file__).resolve().parent
 failures = 0  # of checks

@@ -1,0 +1,99 @@
+"""The CI stages, and which of them may run at the same time. `.ci/run` has their commands."""
+
+import enum
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+
+
+class Load(enum.Enum):
+    """How a stage uses the machine."""
+
+    COMPILER = enum.auto()  # runs at the lowest priority, on the CPU time that tests leave
+    SHARED = enum.auto()  # runs beside other tests
+    EXCLUSIVE = enum.auto()  # has deadlines that other tests would make it miss
+
+
+@dataclass(frozen=True)
+class Stage:
+    name: str
+    budget: int | None = None  # CPU seconds in a cold merge set; None outside it
+    load: Load = Load.SHARED
+    after: tuple[str, ...] = ("tools", "build")  # waits for these if they are selected, and is skipped if they fail
+    target: str | None = None  # the directory of Cargo's that it locks
+
+
+def compiles(name: str, budget: int | None, target: str = "debug") -> Stage:
+    return Stage(name, budget, Load.COMPILER, (), target)
+
+
+# In order of priority. The release build runs during `tests`, and the later compilers during the system tests.
+MERGE = (
+    Stage("format", 10, after=()),
+    Stage("python", 20, after=()),
+    Stage("tools", 250, after=()),
+    compiles("test-build", 1400),
+    compiles("build", 1700, "release"),
+    Stage("tests", 1000, Load.EXCLUSIVE, ("test-build",), "debug"),
+    Stage("shells", 10, after=("tools", "test-build"), target="debug"),
+    compiles("released-api", 200),
+    Stage("upgrade", 200),
+    Stage("clients", 200),
+    Stage("cluster", 100),
+    Stage("tree-histories", 100),
+    Stage("compare", 100, after=("tools", "build", "test-build")),
+    Stage("consumer-groups", 100, after=("tools", "build", "test-build")),
+    Stage("transactions", 100),
+    Stage("dashboards", 50),
+    Stage("bad-input", 50),
+    Stage("secure", 100),
+    Stage("console", 100),
+    Stage("compat", 100, after=("tools", "build", "released-api")),
+    Stage("s3", 100),
+    Stage("zookeeper", 100),
+    Stage("coordinators", 50),
+    Stage("dump-tool", 50),
+    Stage("sasl", 50),
+    Stage("containers", 50),
+    Stage("helm", 50),
+    Stage("packages", 150),
+    compiles("clippy", 500),
+    compiles("doc", 150),
+    Stage("first-steps", 10, target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
+)
+ONLY_IN_ALL = (
+    *map(Stage, ["certificates", "real-data", "kafka-tools", "haproxy", "podman", "mirror", "suites", "curator"]),
+    *map(Stage, ["zookeeper-programs", "zookeeper-differential", "flink", "s3-power-cuts", "partition-heals", "balance", "power-cuts"]),
+    Stage("simulation", after=(), target="release"),
+    Stage("mutants", after=(), target="debug"),
+    Stage("tree-mutant", after=("tools",), target="debug"),
+)
+# `tests` includes these two.
+PARTS = (Stage("unit", after=(), target="debug"), Stage("tidy", after=(), target="debug"))
+QUICK = ("format", "python", "clippy", "unit", "tidy")
+BY_NAME = {stage.name: stage for stage in (*MERGE, *ONLY_IN_ALL, *PARTS)}
+
+
+def select(names: Iterable[str]) -> list[Stage]:
+    """The named stages and the debug builds that they need. System tests use the binaries of the last `build`."""
+    needed = (other for name in names for other in (*BY_NAME[name].after, name) if other == name or BY_NAME[other].target == "debug")
+    return [BY_NAME[name] for name in dict.fromkeys(needed)]
+
+
+def next_stage(waiting: Sequence[Stage], running: Collection[Stage], jobs: int) -> Stage | None:
+    """The first waiting stage that may start now. With one job, compilers wait their turn too."""
+    unfinished = {stage.name for stage in (*waiting, *running)}
+    locked = {stage.target for stage in running if stage.target}
+    tests = [stage for stage in running if jobs == 1 or stage.load is not Load.COMPILER]
+    has_free_job = len(tests) < jobs and all(stage.load is not Load.EXCLUSIVE for stage in tests)
+    for stage in waiting:
+        if unfinished.intersection(stage.after) or stage.target in locked:
+            continue
+        if stage.load is Load.COMPILER and jobs > 1:
+            # Two compilers would share the cores, and delay what waits for the first.
+            if all(other.load is not Load.COMPILER for other in running):
+                return stage
+        elif stage.load is Load.EXCLUSIVE and tests:
+            has_free_job = False  # later stages must not overtake it for ever
+        elif has_free_job:
+            return stage
+    return None
