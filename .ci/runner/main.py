@@ -72,7 +72,9 @@ class Run:
 
     def wait_for_one(self) -> None:
         pid, status, usage = os.wait4(-1, 0)
-        job = self.running.pop(pid)
+        job = self.running.pop(pid, None)
+        if job is None:  # as a container's first process, the runner inherits orphans
+            return
         job.process.returncode = os.waitstatus_to_exitcode(status)
         # Brokers that a failed stage left behind must not slow down the others.
         with contextlib.suppress(ProcessLookupError):

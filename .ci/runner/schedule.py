@@ -32,10 +32,10 @@ MERGE = (
     Stage("python", 20, after=()),
     Stage("tools", 250, after=()),
     compiles("test-build", 1400),
-    compiles("build", 1700, "release"),
-    Stage("tests", 1000, Load.EXCLUSIVE, ("test-build",), "debug"),
+    compiles("build", 2100, "release"),
+    Stage("tests", 1700, Load.EXCLUSIVE, ("test-build",), "debug"),
     Stage("shells", 10, after=("tools", "test-build"), target="debug"),
-    compiles("released-api", 200),
+    compiles("released-api", 350),
     Stage("upgrade", 200),
     Stage("clients", 200),
     Stage("cluster", 100),
@@ -57,7 +57,7 @@ MERGE = (
     Stage("helm", 50),
     Stage("packages", 150),
     compiles("clippy", 500),
-    compiles("doc", 150),
+    compiles("doc", 200),
     Stage("first-steps", 10, target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
 )
 ONLY_IN_ALL = (
