@@ -17,6 +17,7 @@ use super::room::{
     FullDisks, Gate, NO_HEADROOM, NO_ROOM, TOO_FAST, id_of, needs_room, taken_up_to,
 };
 use super::runtime::{Scheduler, off_the_loop};
+use super::snapshot_install::install_snapshot;
 use super::state_machine::Machine;
 use super::types::{DiskId, Timers, TypeConfig};
 use super::wire;
@@ -25,7 +26,6 @@ use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc, GroupMessage};
 use logd_storage::{Log, LogKey};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::raft::AppendEntriesRequest;
 use openraft::{Raft, ServerState};
 use parking_lot::RwLock;
 use std::collections::HashMap;
@@ -425,21 +425,11 @@ async fn answer(
         Kind::Snapshot(request) => {
             let checked = off_the_loop(move || {
                 let files = check_files(&inbox, &request);
-                files.map(|()| request)
+                files.map(|()| (inbox, request))
             });
-            let request = checked.await.map_err(said)??;
+            let (inbox, request) = checked.await.map_err(said)??;
             let (vote, snapshot) = wire::snapshot_in(request).map_err(said)?;
-            // A replica that holds the snapshot's last entry only commits up to it, and openraft then skips the snapshot.
-            // Installing it would move openraft's log progress back, and could be acknowledged before the fsync.
-            let last = snapshot.meta.last_log_id;
-            let commit = AppendEntriesRequest {
-                vote,
-                prev_log_id: last,
-                leader_commit: last,
-                entries: Vec::new(),
-            };
-            raft.append_entries(commit).await.map_err(said)?;
-            let response = raft.install_full_snapshot(vote, snapshot).await;
+            let response = install_snapshot(raft, inbox.log(), vote, snapshot).await;
             let vote = Some(wire::vote_out(&response.map_err(said)?.vote));
             Kind::SnapshotTaken(rpc::SnapshotResponse { vote })
         }

@@ -137,6 +137,10 @@ impl Inbox {
         }
     }
 
+    pub fn log(&self) -> &Log {
+        &self.log
+    }
+
     /// Accepts an offer, or goes on with it. Returns what it wants next. Blocks on the disk.
     pub fn offered(&self, offer: &rpc::FilesOffer) -> Result<rpc::FilesWanted, String> {
         let upto = id_in(offer.last)?;

@@ -27,6 +27,7 @@ mod role;
 mod room;
 mod runtime;
 mod single_copy;
+mod snapshot_install;
 mod state_machine;
 mod throttle;
 mod types;

@@ -4,10 +4,11 @@
 use super::codec::encode_membership;
 use super::exchange::Exchange;
 use super::files::Travelling;
+use super::group::Group;
 use super::log_store::LogStore;
 use super::role::RoleCell;
 use super::state_machine::{Apply, Committed, Machine, OwnerHandle};
-use super::test_entries::{follower, to_follower};
+use super::test_entries::{Deaf, follower, to_follower};
 use super::types::{
     Membership, Payload, Proposal, RaftEntry, StoredMembership, TypeConfig, log_id, unstamped,
 };
@@ -201,66 +202,126 @@ async fn whoever_reads_an_installed_log_finds_its_state_before_the_disk_has_eith
     assert_eq!(reader.synced(), Some(EntryId { term: 2, index: 9 }));
 }
 
-/// The leader missed the acknowledgements of entries 0 to 5, and has purged its log up to entry 3.
-#[tokio::test]
-async fn a_snapshot_that_ends_inside_the_log_leaves_the_later_entries_usable() {
-    let dir = tempfile::tempdir().unwrap();
-    let disk = Disk::open(Arc::new(RealFs), dir.path(), disk_options(), &|_| {}).unwrap();
-    let key = LogKey {
-        topic: [7; 16],
-        partition: 0,
-    };
-    let log = disk.open_log(key, LogOptions::default()).unwrap();
-    let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
-    let group = follower(&exchange, log.clone()).await;
-    let vote = Some(rpc::Vote {
-        term: 1,
+/// A follower on a real disk, driven by the messages of disk 9.
+struct Follower {
+    _dir: tempfile::TempDir,
+    disk: Disk,
+    log: Log,
+    exchange: Exchange,
+    group: Group<Deaf>,
+}
+
+fn leader_vote(term: u64) -> Option<rpc::Vote> {
+    Some(rpc::Vote {
+        term,
         voted_for: 9,
         committed: true,
-    });
-    let id = |index| rpc::LogId { term: 1, index };
-    let append = async |indexes: std::ops::Range<u64>| {
+    })
+}
+
+fn id(term: u64, index: u64) -> Option<rpc::LogId> {
+    Some(rpc::LogId { term, index })
+}
+
+impl Follower {
+    async fn open() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::open(Arc::new(RealFs), dir.path(), disk_options(), &|_| {}).unwrap();
+        let key = LogKey {
+            topic: [7; 16],
+            partition: 0,
+        };
+        let log = disk.open_log(key, LogOptions::default()).unwrap();
+        let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+        let group = follower(&exchange, log.clone()).await;
+        Self {
+            _dir: dir,
+            disk,
+            log,
+            exchange,
+            group,
+        }
+    }
+
+    /// The leader of `term` appends `count` entries after `previous`.
+    async fn append(&self, term: u64, previous: Option<rpc::LogId>, count: u64) {
         let entry = |index| rpc::Entry {
-            term: 1,
+            term,
             index,
             records: 1,
             body: Bytes::from_static(b"batch"),
             ..rpc::Entry::default()
         };
-        let request = rpc::AppendRequest {
-            vote,
-            previous: indexes.start.checked_sub(1).map(id),
+        let first = previous.map_or(0, |id| id.index + 1);
+        let request = Kind::Append(rpc::AppendRequest {
+            vote: leader_vote(term),
+            previous,
             committed: None,
-            entries: indexes.map(entry).collect(),
-        };
-        let response = exchange.deliver(to_follower(Kind::Append(request))).await;
+            entries: (first..first + count).map(entry).collect(),
+        });
+        let response = self.exchange.deliver(to_follower(request)).await;
         let outcome = Some(Outcome::Success(true));
         assert_eq!(response, Kind::Appended(rpc::AppendResponse { outcome }));
-    };
-    append(0..6).await;
+    }
 
-    let travelling = Travelling {
-        with_files: false,
-        next_offset: 4,
-        state: Bytes::new(),
-    };
-    let snapshot = rpc::SnapshotRequest {
-        vote,
-        last: Some(id(3)),
-        membership_at: Some(id(0)),
-        membership: encode_membership(&members(&[5, 9])).unwrap(),
-        state: travelling.encode(),
-    };
-    let response = exchange
-        .deliver(to_follower(Kind::Snapshot(snapshot)))
-        .await;
-    assert_eq!(
-        response,
-        Kind::SnapshotTaken(rpc::SnapshotResponse { vote })
-    );
+    /// The leader of `term` sends a snapshot. Returns the vote in the response.
+    async fn snapshot(&self, term: u64, last: Option<rpc::LogId>) -> Option<rpc::Vote> {
+        let travelling = Travelling {
+            with_files: false,
+            next_offset: last.unwrap().index as i64 + 1,
+            state: Bytes::new(),
+        };
+        let request = Kind::Snapshot(rpc::SnapshotRequest {
+            vote: leader_vote(term),
+            last,
+            membership_at: id(1, 0),
+            membership: encode_membership(&members(&[5, 9])).unwrap(),
+            state: travelling.encode(),
+        });
+        match self.exchange.deliver(to_follower(request)).await {
+            Kind::SnapshotTaken(response) => response.vote,
+            other => panic!("{other:?}"),
+        }
+    }
 
-    append(6..7).await;
-    assert_eq!((log.bounds().purged, log.bounds().end_offset), (None, 7));
-    group.close().await;
-    disk.close().unwrap();
+    /// The last purged index and the end offset.
+    async fn close(self) -> (Option<u64>, i64) {
+        let bounds = self.log.bounds();
+        self.group.close().await;
+        self.disk.close().unwrap();
+        (bounds.purged.map(|id| id.index), bounds.end_offset)
+    }
+}
+
+/// The leader missed the acknowledgements of entries 0 to 5, and has purged its log up to entry 3.
+#[tokio::test]
+async fn a_snapshot_that_ends_inside_the_log_leaves_the_later_entries_usable() {
+    let follower = Follower::open().await;
+    follower.append(1, None, 6).await;
+    assert_eq!(follower.snapshot(1, id(1, 3)).await, leader_vote(1));
+    follower.append(1, id(1, 5), 1).await;
+    assert_eq!(follower.close().await, (None, 7));
+}
+
+/// Entries 3 and later of term 3 were never committed: the leader of term 4 has entries of term 2 there.
+#[tokio::test]
+async fn a_snapshot_replaces_uncommitted_entries_of_a_later_term() {
+    for uncommitted in [1, 6, 7, 12] {
+        let follower = Follower::open().await;
+        follower.append(1, None, 3).await;
+        follower.append(3, id(1, 2), uncommitted).await;
+        assert_eq!(follower.snapshot(4, id(2, 9)).await, leader_vote(4));
+        follower.append(4, id(2, 9), 2).await;
+        assert_eq!(follower.close().await, (Some(9), 12), "{uncommitted}");
+    }
+}
+
+#[tokio::test]
+async fn a_late_snapshot_truncates_nothing() {
+    let follower = Follower::open().await;
+    follower.append(1, None, 3).await;
+    follower.append(3, id(1, 2), 4).await;
+    assert_eq!(follower.snapshot(2, id(2, 9)).await, leader_vote(3));
+    assert_eq!(follower.snapshot(3, id(1, 2)).await, leader_vote(3));
+    assert_eq!(follower.close().await, (None, 7));
 }
