@@ -27,7 +27,8 @@ pub(super) async fn install_snapshot(
     // Installing it would move openraft's log progress back, and could be acknowledged before the fsync.
     let last = snapshot.meta.last_log_id;
     empty_append(last, last).await?;
-    // That append also adopted the sender's vote, so no earlier leader can change the log from here on.
+    // That append also adopted the sender's vote, so no earlier leader can change the log from here on. What the
+    // sender itself appends meanwhile, up to `last`, is committed at once and cannot be truncated.
     if let Some(conflict) = last.and_then(|last| first_conflict(log, last)) {
         empty_append(Some(conflict), None).await?;
     }
@@ -39,5 +40,6 @@ pub(super) async fn install_snapshot(
 fn first_conflict(log: &Log, last: LogId) -> Option<LogId> {
     let term = last.committed_leader_id().term;
     let later_term = log.terms().into_iter().find(|start| start.term > term)?;
-    (later_term.index <= last.index()).then(|| log_id(term, later_term.index))
+    // Term 0 sorts below any commit point, in case the sender has replaced the entry by now.
+    (later_term.index <= last.index()).then(|| log_id(0, later_term.index))
 }
