@@ -38,6 +38,12 @@ class Job:
     started: float
 
 
+def kill_leftovers(job: Job) -> None:
+    """Kills what is left in the process group of a stage that has ended."""
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(job.process.pid, signal.SIGKILL)
+
+
 @dataclass
 class Run:
     waiting: list[Stage]
@@ -77,8 +83,7 @@ class Run:
             return
         job.process.returncode = os.waitstatus_to_exitcode(status)
         # Brokers that a failed stage left behind must not slow down the others.
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(pid, signal.SIGKILL)
+        kill_leftovers(job)
         stage, elapsed, cpu = job.stage, time.monotonic() - job.started, usage.ru_utime + usage.ru_stime
         result = "FAILED" if status else "ok"
         budget = None if self.full else stage.budget
@@ -108,7 +113,8 @@ class Run:
         for job in self.running.values():
             job.process.terminate()
         for job in self.running.values():
-            job.process.wait()  # timeout passes the signal on, and kills after 30 s
+            job.process.wait()  # timeout passes the signal on, but waits only for the stage's shell
+            kill_leftovers(job)  # the first process of a PID namespace ignores SIGTERM
             self.rows.append(f"{job.started - self.began:6.0f} {'-':>8} {'-':>6} {'-':>7}  stopped  {job.stage.name}")
         self.skip(list(self.waiting))
 

@@ -9,7 +9,6 @@ from harness.driver import CI
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 
-HOST = HOST
 # HAProxy connects from this address. Its clients, and the test's own connections, come from HOST.
 PROXY_ADDRESS = "127.0.0.9"
 
