@@ -33,7 +33,7 @@ jobs:
           docker load -i packages/logd-*-image.tar
           docker run --rm --pull never "logd:${GITHUB_REF_NAME#v}" --version
           docker run --rm --pull never --entrypoint logctl "logd:${GITHUB_REF_NAME#v}" --version
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: logd-${{ github.ref_name }}-${{ matrix.architecture }}
           path: |
