@@ -61,7 +61,7 @@ MERGE = (
     Stage("first-steps", 10, target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
 )
 ONLY_IN_ALL = (
-    *map(Stage, ["certificates", "real-data", "kafka-tools", "haproxy", "podman", "mirror", "suites", "curator"]),
+    *map(Stage, ["certificates", "real-data", "kafka-tools", "haproxy", "podman", "manual", "mirror", "suites", "curator"]),
     *map(Stage, ["zookeeper-programs", "zookeeper-differential", "flink", "s3-power-cuts", "partition-heals", "balance", "power-cuts"]),
     Stage("simulation", after=(), target="release"),
     Stage("mutants", after=(), target="debug"),

@@ -1,0 +1,100 @@
+"""Runs the shell blocks of docs/ against real brokers, and lists those that a page exempts.
+
+Each page has its own processes, a network with only loopback, and system directories that discard writes. Its transcript
+and its brokers' logs are in the scratch directory. Needs root.
+"""
+
+import argparse
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections import deque
+from pathlib import Path
+
+from harness import driver
+from harness.java import java
+from harness.namespaces import enter_private_network
+from harness.report import Report
+
+from stages.manual_pages import HOSTS, PLACEHOLDERS, SCENARIOS, three_brokers
+from stages.manual_shell import Shell, commands_of
+
+DOCS = driver.ROOT / "docs"
+# The shell stays as PID 1, to reap the brokers of `logctl dev`; when it exits, the kernel kills whatever is left.
+NAMESPACE_SETUP = """
+set -e
+mkdir overlays && mount -t tmpfs tmpfs overlays
+for directory in /etc /usr /var/lib; do
+  mkdir -p overlays$directory/{upper,work}
+  mount -t overlay -o lowerdir=$directory,upperdir=overlays$directory/upper,workdir=overlays$directory/work overlay $directory
+done
+for directory in /run /etc/logd /var/lib/logd; do mkdir -p $directory; mount -t tmpfs tmpfs $directory; done
+mount --bind ../hosts /etc/hosts
+"$@"
+exit
+"""
+
+
+def install_programs(options: argparse.Namespace) -> None:
+    directory = options.scratch / "bin"
+    directory.mkdir()
+    for program in (Path(options.logd), options.logctl, driver.install("s3", "clients") / "bin/aws"):
+        (directory / program.name).symlink_to(program)
+    script = directory / "kafka-configs.sh"
+    script.write_text(f'#!/bin/sh\nexec {shlex.join(java(options.tools or driver.install(".")))} kafka.admin.ConfigCommand "$@"\n')
+    script.chmod(0o755)
+
+
+def run_page(name: str) -> None:
+    """Runs in the page's namespaces and directory."""
+    enter_private_network()
+    subprocess.run(["ip", "address", "add", "127.0.0.2/8", "dev", "lo"], check=True)  # or librdkafka resolves no host names
+    page, home = DOCS / name, Path.cwd()
+    environment = {"PATH": f"{home.parent}/bin:{os.environ['PATH']}", "HOME": str(home), "PWD": str(home), "TERM": "xterm", "LANG": "C.UTF-8"}
+    environment |= {"NO_COLOR": "1", "AWS_EC2_METADATA_DISABLED": "true"}
+    shell = Shell(page, environment, deque(command.text for command in commands_of(page) if not command.exemption), dict(PLACEHOLDERS))
+    try:
+        SCENARIOS.get(name, three_brokers)(shell)
+        shell.finish()
+    except AssertionError as error:
+        sys.exit(str(error))
+
+
+def check_page(name: str, scratch: Path) -> None:
+    home = scratch / name.removesuffix(".md").replace("/", "-")
+    home.mkdir()
+    unshare = ["setpriv", "--pdeathsig", "KILL", "unshare", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    program = [sys.executable, "-c", f"from stages.manual import run_page; run_page({name!r})"]
+    with home.with_suffix(".log").open("w") as transcript:
+        result = subprocess.run([*unshare, "bash", "-c", NAMESPACE_SETUP, "bash", *program], cwd=home, stdout=transcript, stderr=subprocess.PIPE, text=True)
+    assert result.returncode == 0, f"{result.stderr}see {transcript.name}"
+    shutil.rmtree(home)
+
+
+def main() -> None:
+    parser = driver.parser(__doc__)
+    parser.add_argument("--tools", help="the directory that .ci/install printed")
+    parser.add_argument("--only", default="", metavar="REGEX", help="run the pages whose names match")
+    options = driver.parse(parser)
+    pages = {str(page.relative_to(DOCS)): commands_of(page) for page in sorted(DOCS.rglob("*.md"))}
+    assert SCENARIOS.keys() <= pages.keys(), f"scenarios without a page: {SCENARIOS.keys() - pages.keys()}"
+    pages = {name: commands for name, commands in pages.items() if re.search(options.only, name)}
+    install_programs(options)
+    (options.scratch / "hosts").write_text(HOSTS)
+    report = Report()
+    selected, exempt = [], []
+    for name, commands in pages.items():
+        selected += [(name, command.block) for command in commands if not command.exemption]
+        exempt += [f"docs/{name}:{command.block}: {command.exemption}: {' '.join(command.text.split())}" for command in commands if command.exemption]
+        if not all(command.exemption for command in commands):
+            with report.test(f"manual/{name}"):
+                check_page(name, options.scratch)
+    print(*exempt, f"{len(selected)} commands in {len(set(selected))} blocks, and {len(exempt)} exempt commands", sep="\n")
+    report.finish()
+
+
+if __name__ == "__main__":
+    main()

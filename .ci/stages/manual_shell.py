@@ -1,0 +1,149 @@
+"""The commands of a manual page, and a shell that runs them in order on a terminal."""
+
+import os
+import pty
+import re
+import select
+import subprocess
+import termios
+import textwrap
+import time
+from collections import deque
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from harness.process import Process
+from harness.report import DEADLINE
+from runner.schedule import BY_NAME
+
+BLOCK = re.compile(r"^(?P<marks>(?: *<!--[^\n]*-->\n)*) *```(?P<language>[^\n]*)\n(?P<text>.*?)^ *```$", re.M | re.S)
+MARK = re.compile(r"<!-- (?P<kind>not run|stage (?P<stage>[\w-]+))(?: `(?P<only>[^`]+)`)?: (?P<reason>.+) -->")
+# Any other language is an error, so that a block of `bash` or `console` is not overlooked.
+LANGUAGES = {"sh", "toml", "yaml", "json", "properties", "rust", "sql", "text", "mermaid"}
+PASSWORD = "a-password-for-ci"
+ANSWERS = {r"Password of .+: \Z": PASSWORD, r"\[y/N\] \Z": "y"}
+
+
+@dataclass(frozen=True)
+class Command:
+    block: int  # the line on which its block begins
+    text: str
+    exemption: str | None
+
+
+def commands_of(page: Path) -> list[Command]:
+    text, commands = page.read_text(), []
+    blocks = list(BLOCK.finditer(text))
+    assert text.count("```") == 2 * len(blocks), f"{page}: a code fence is unmatched, or not at the start of its line"
+    for block in blocks:
+        number = text.count("\n", 0, block.start("text"))
+        assert block["language"] in LANGUAGES, f"{page}:{number}: name one of these languages: {sorted(LANGUAGES)}"
+        if block["language"] != "sh":
+            continue
+        lines = [line.strip() for line in block["text"].replace("\\\n", "").splitlines() if re.match(r"\s*[^#\s]", line)]
+        exemptions: dict[str, str] = {}
+        for comment in block["marks"].splitlines():
+            mark = MARK.fullmatch(comment.strip())
+            assert mark, f"{page}:{number}: invalid mark; see .ci/README.md"
+            assert mark["stage"] in (None, *BY_NAME), f"{page}:{number}: there is no stage {mark['stage']}"
+            marked = [line for line in lines if (mark["only"] or "") in line]
+            assert marked, f"{page}:{number}: the mark matches no command"
+            exemptions |= dict.fromkeys(marked, f"{mark['kind']}: {mark['reason']}")
+        commands += [Command(number, line, exemptions.get(line)) for line in lines]
+    return commands
+
+
+def on_terminal(script: str, environment: dict[str, str], interrupt_at: str | None) -> tuple[int, str]:
+    """Answers prompts, and presses Ctrl-C once the output contains `interrupt_at`. Returns the exit code and the output."""
+    terminal, device = pty.openpty()
+    termios.tcsetwinsize(device, (50, 200))
+    shell = ["setsid", "--ctty", "bash", "-eo", "pipefail", "-c", script]
+    process = subprocess.Popen(shell, cwd=environment["PWD"], env=environment, stdin=device, stdout=device, stderr=device)
+    output, deadline = "", time.monotonic() + 2 * DEADLINE
+    try:
+        while True:
+            assert time.monotonic() < deadline, f"did not finish: {script}\n{output[-1000:]}"
+            status = process.poll()
+            if select.select([terminal], [], [], 0.05 if status is None else 0)[0]:
+                output += os.read(terminal, 1 << 16).decode(errors="replace").replace("\r", "")
+                for prompt, answer in ANSWERS.items():
+                    if re.search(prompt, output):
+                        os.write(terminal, f"{answer}\n".encode())
+                if interrupt_at and interrupt_at in output:
+                    os.write(terminal, b"\x03")
+                    interrupt_at = None
+            elif status is not None:
+                return status if status >= 0 else 128 - status, output
+    finally:
+        process.kill()
+        process.wait()
+        os.close(terminal)
+        os.close(device)
+
+
+class Server(Process):
+    """A command that keeps running in a terminal of its own."""
+
+    def __init__(self, line: str, variables: dict[str, str], log_path: Path) -> None:
+        super().__init__(line, log_path)
+        self.variables = variables
+
+    def command(self) -> list[str]:
+        return ["bash", "-c", f"exec {self.name}"]
+
+    def environment(self) -> dict[str, str]:
+        return self.variables
+
+
+@dataclass
+class Shell:
+    """Exported variables and the directory carry over between commands. A `key` is a part of a pending command's text."""
+
+    page: Path
+    environment: dict[str, str]
+    pending: deque[str]
+    placeholders: dict[str, str] = field(default_factory=dict)
+    servers: list[Server] = field(default_factory=list)
+
+    def expand(self, line: str) -> str:
+        return re.sub(r"\b[A-Z]+(-[A-Z]+)*\b", lambda word: self.placeholders.get(word[0], word[0]), line)
+
+    def run(self, script: str, status: int = 0, shows: str = "", interrupt: bool = False) -> str:
+        script, saved = self.expand(textwrap.dedent(script).strip()), Path("environment").resolve()
+        print(f"$ {script}", flush=True)
+        code, output = on_terminal(f"trap 'env -0 >\"{saved}\"' EXIT\n{script}", self.environment, shows if interrupt else None)
+        print(output, flush=True)
+        assert code == status or (interrupt and code == 130), f"exit code {code} instead of {status}: {script}\n{output[-1000:]}"
+        assert shows in output, f"the output lacks '{shows}': {script}\n{output[-1000:]}"
+        if not interrupt:
+            self.environment = dict(entry.split("=", 1) for entry in saved.read_text().split("\0") if entry)
+        return output
+
+    def wait(self, condition: str) -> None:
+        self.run(f"set +o pipefail; until {condition}; do sleep 0.5; done")
+
+    def serve(self, line: str, **variables: str) -> Server:
+        print(f"$ {line} &", flush=True)
+        self.servers.append(Server(self.expand(line), self.environment | variables, Path(f"server-{len(self.servers) + 1}.log").resolve()))
+        return self.servers[-1].start()
+
+    def run_until(self, key: str) -> None:
+        """Runs the page's commands before the one with the key."""
+        assert any(key in line for line in self.pending), f"the scenario expects a further command with '{key}'"
+        while key not in self.pending[0]:
+            self.run(self.pending.popleft())
+
+    def take(self, key: str) -> str:
+        """Returns the command with the key, which the caller must run, after running those before it."""
+        self.run_until(key)
+        return self.pending.popleft()
+
+    def finish(self) -> None:
+        while self.pending:
+            self.run(self.pending.popleft())
+
+    def example(self, key: str) -> str:
+        """The page's first code block that contains the key."""
+        blocks = [block["text"] for block in BLOCK.finditer(self.page.read_text()) if key in block["text"]]
+        assert blocks, f"the scenario expects a code block with '{key}'"
+        return textwrap.dedent(blocks[0])
