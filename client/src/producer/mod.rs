@@ -189,6 +189,7 @@ impl ProducerBuilder {
             wake: Notify::new(),
             buffer: Semaphore::new(options.buffered_bytes_max),
             undelivered: AtomicU64::new(0),
+            last_retry: Mutex::default(),
             scope,
         });
         let (commands, queue) = mpsc::unbounded_channel();
@@ -216,6 +217,7 @@ pub(crate) struct Shared {
     /// One permit per byte that may still be buffered.
     buffer: Semaphore,
     undelivered: AtomicU64,
+    last_retry: Mutex<Option<String>>,
     /// Of a producer whose records belong to transactions.
     scope: Option<Arc<Scope>>,
 }
@@ -224,6 +226,12 @@ impl Shared {
     /// Why nothing more is to be sent: the transaction has failed.
     fn doom(&self) -> Option<DeliveryError> {
         self.scope.as_ref()?.failed()
+    }
+
+    fn last_retry(&self) -> std::sync::MutexGuard<'_, Option<String>> {
+        self.last_retry
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn queues(&self) -> std::sync::MutexGuard<'_, Queues> {
@@ -305,6 +313,11 @@ impl Producer {
                 Err(SendError::Encode(Arc::new(error)))
             }
         }
+    }
+
+    /// The partition and cause of the most recent retry, as text for diagnostics. That batch may have succeeded since.
+    pub fn last_retry_error(&self) -> Option<String> {
+        self.inner.shared.last_retry().clone()
     }
 
     /// Sends buffered records without lingering and waits until each is acknowledged or has failed.

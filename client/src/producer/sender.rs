@@ -460,6 +460,7 @@ impl Sender {
             return;
         };
         tracing::debug!(topic = %key.topic, partition = key.partition, %why, "batch will be retried");
+        *self.shared.last_retry() = Some(format!("{}/{}: {why}", key.topic, key.partition));
         if let Some(failures) = lane.again(id, why) {
             lane.rest(Instant::now(), retry.backoff(failures));
             self.refresh(&key.topic);

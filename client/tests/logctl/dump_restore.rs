@@ -89,3 +89,28 @@ fn bad_lines_are_named_and_the_others_are_stored() {
         .run(&["produce", "copy", "--keep-partitions"])
         .code(2);
 }
+
+#[test]
+fn a_file_is_restored_only_into_a_topic_that_has_all_its_partitions() {
+    let (broker, file) = (
+        Broker::start(),
+        tempfile::NamedTempFile::new().expect("a file"),
+    );
+    let lines = [0, 2, 1].map(|n| format!("{{\"value\":\"{n}\",\"partition\":{n}}}\n"));
+    std::fs::write(&file, lines.concat()).expect("it is written");
+    let path = file.path().to_str().expect("UTF-8");
+    let restore = || broker.run(&[&RESTORE[..], &["--keep-partitions", "-f", path]].concat());
+    broker.run(&["topic", "create", "cop"]).code(0);
+    restore().code(3).says("`logctl topic create copy -p N`");
+    broker.run(&["topic", "create", "copy", "-p", "2"]).code(0);
+    restore()
+        .code(1)
+        .says("`logctl topic add-partitions copy --to 3`");
+    broker
+        .run(&["topic", "add-partitions", "copy", "--to", "3"])
+        .code(0);
+    restore().code(0);
+    let restored = records(&dump(&broker, "copy"));
+    let values: Vec<_> = restored.iter().map(|r| r["value"].clone()).collect();
+    assert_eq!(values, ["0", "1", "2"]);
+}

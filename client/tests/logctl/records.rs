@@ -348,3 +348,35 @@ fn csv_keys_are_unquoted_and_doubtful_rows_are_reported() {
     let read = broker.run(&["consume", "strict", "-e", "-f", "%k|%v\\n"]);
     read.code(0).out("Lee, Ann|Berlin\nBob|Rome\n");
 }
+
+#[test]
+fn csv_dialects_neither_lose_nor_gain_rows() {
+    let (broker, files) = (Broker::start(), Files::new());
+    let rows = [
+        "sku;\"part\nname\"",
+        "a;5\" pipe",
+        "b;3\" nut",
+        "c;\"x\ry\"",
+    ];
+    let options = ["--csv", "-K;", "--skip-header"];
+    let dialects = [
+        rows.join("\r"),
+        rows.join("\r") + "\r\n",
+        format!("\u{feff}sep=;\r\n{}\r\n", rows.join("\r\n")),
+        format!("\"SEP=;\"\r{}\r", rows.join("\r")),
+        format!("\n;\n{}\n", rows.join("\n")),
+    ];
+    for (n, text) in dialects.iter().enumerate() {
+        let topic = &format!("parts-{n}");
+        from_file(&broker, topic, &files.add(topic, text), &options).code(0);
+        broker
+            .run_with(&[&["produce", topic], &options[..]].concat(), text)
+            .code(0);
+        let expected = ["5\" pipe", "3\" nut", "\"x\ry\""].repeat(2);
+        assert_eq!(values(&broker, topic), expected, "{text:?}");
+    }
+    let gap = broker.run_with(&["produce", "parts-0", "--csv"], "1,a\n,\n");
+    gap.says("warning: line 2 is an empty row");
+    let plain = broker.run_with(&["produce", "parts-0", "--skip-header"], "sku\ra\r");
+    plain.says("warning: line 1 has carriage returns");
+}

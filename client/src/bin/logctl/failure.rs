@@ -167,7 +167,7 @@ fn hint_of(code: ErrorCode) -> Option<&'static str> {
             "increase --timeout to wait for the quota; `logctl quota list` shows it"
         }
         ErrorCode::KafkaStorageError => {
-            "the partition's files are corrupt or its disk is failing: run `logctl cluster health` for details"
+            "the disk is full or failing, or the partition's files are corrupt: run `logctl cluster health` for details"
         }
         _ => return None,
     })

@@ -3,7 +3,7 @@
 //! Promise: a line that has arrived is handed on at once, and many that have arrived together; a
 //! line longer than a record may be is skipped and reported, and never held in memory whole. Bytes
 //! stay as they are, except in text from Windows: where every line ends with CRLF, neither
-//! character belongs to the line.
+//! character belongs to the line. CSV rows may also end with CR alone.
 //!
 //! Not here: what a line means; encodings ([`crate::text`]).
 
@@ -96,6 +96,8 @@ enum Ends {
     Unknown,
     Lf,
     CrLf,
+    /// As in "CSV (Macintosh)".
+    Cr,
 }
 
 /// Whether a line end is text of a cell. A quotation mark within one is doubled, so it changes
@@ -104,17 +106,25 @@ enum Ends {
 struct Quotes {
     matter: bool,
     open: bool,
+    /// After an unquoted letter or digit, a quotation mark is literal, as in `5" pipe`.
+    in_word: bool,
 }
 
 impl Quotes {
     fn new(matter: bool) -> Quotes {
-        let open = false;
-        Quotes { matter, open }
+        Quotes {
+            matter,
+            open: false,
+            in_word: false,
+        }
     }
 
     /// Takes the next byte; true within quotation marks.
     fn hold(&mut self, byte: u8) -> bool {
-        self.open ^= self.matter && byte == b'"';
+        match byte {
+            b'"' => self.open ^= self.matter && !self.in_word,
+            _ => self.in_word = !self.open && byte.is_ascii_alphanumeric(),
+        }
         self.open
     }
 }
@@ -142,7 +152,7 @@ impl Lines<io::BufReader<Box<dyn Read + Send>>> {
             ..
         } = reading;
         let text = |source| Box::new(Text::new(source, encoding, out));
-        let (source, ends): (Box<dyn Read + Send>, Ends) = match source {
+        let (mut source, mut ends): (Box<dyn Read + Send>, Ends) = match source {
             Source::File(file) if exact => (Box::new(file), Ends::Lf),
             Source::Stream(stream) if exact => (stream, Ends::Lf),
             Source::Stream(stream) => (text(stream), Ends::Unknown),
@@ -151,6 +161,17 @@ impl Lines<io::BufReader<Box<dyn Read + Send>>> {
                 (Box::new(Text::new(file, encoding, out)), ends)
             }
         };
+        if reading.csv && !exact {
+            let (mut rest, mut head) = (
+                io::BufReader::with_capacity(CHUNK_BYTES, source),
+                Vec::new(),
+            );
+            if first_row_ends_with_cr((&mut rest).take(reading.bytes_max as u64), &mut head)? {
+                ends = Ends::Cr;
+            }
+            head.extend_from_slice(rest.buffer());
+            source = Box::new(io::Cursor::new(head).chain(rest.into_inner()));
+        }
         let reader = io::BufReader::with_capacity(CHUNK_BYTES, source);
         let mut lines = Lines::new(reader, reading.bytes_max, out);
         lines.quotes = Quotes::new(reading.csv);
@@ -199,6 +220,10 @@ impl<R: BufRead> Lines<R> {
             let arrived = Bytes::copy_from_slice(arrived);
             self.reader.consume(bytes);
             let mut lines = self.split(&arrived);
+            if self.ends == Ends::Cr {
+                // A CRLF among such rows must not add a record.
+                lines.retain(|line| line.text != Ok(Bytes::new()));
+            }
             if !lines.is_empty() {
                 self.end(&mut lines);
                 return Ok(lines);
@@ -232,6 +257,7 @@ impl<R: BufRead> Lines<R> {
             match (self.quotes.hold(*byte), byte) {
                 (true, b'\n') => self.held += 1,
                 (false, b'\n') => return Some(at),
+                (false, b'\r') if self.ends == Ends::Cr => return Some(at),
                 _ => {}
             }
         }
@@ -267,6 +293,8 @@ impl<R: BufRead> Lines<R> {
         if ends == Ends::CrLf {
             let note = "lines end with CRLF, as on Windows; the CR is left out (--exact keeps it)";
             self.out.note(note);
+        } else if ends == Ends::Cr {
+            self.out.note("rows end with CR; empty rows are skipped");
         }
     }
 
@@ -288,6 +316,22 @@ impl<R: BufRead> Lines<R> {
             },
         }
     }
+}
+
+/// Whether the first CSV row ends with a CR that no LF follows. Appends what it reads to `head`.
+fn first_row_ends_with_cr(text: impl BufRead, head: &mut Vec<u8>) -> io::Result<bool> {
+    let (mut quotes, mut after_cr) = (Quotes::new(true), false);
+    for byte in text.bytes() {
+        let byte = byte?;
+        head.push(byte);
+        match (quotes.hold(byte), byte) {
+            (false, b'\n') => return Ok(false),
+            (false, b'\r') => after_cr = true,
+            _ if after_cr => break,
+            _ => {}
+        }
+    }
+    Ok(after_cr)
 }
 
 /// Whether a line is text but for the CR at its end.

@@ -30,8 +30,19 @@ pub async fn topic_hint(admin: &Admin, name: &str) -> String {
     }
 }
 
-/// The name most like `name`, if any is.
+/// The name of which `name` is probably a misspelling. `orders-copy` and `orders2` differ from `orders` on purpose, and
+/// suggesting it would direct a write or a deletion at the wrong data.
 pub fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let digits = |text: &str| text.replace(|c: char| !c.is_ascii_digit(), "");
+    let is_typo = |other: &&str| {
+        let edits_max = if name.contains(*other) { 1 } else { 2 };
+        strsim::osa_distance(name, other) <= edits_max && digits(name) == digits(other)
+    };
+    most_similar(name, known.filter(is_typo))
+}
+
+/// The name most like `name`, if any is.
+pub fn most_similar<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let alike = known.map(|other| (strsim::jaro_winkler(name, other), other));
     let best = alike.max_by(|a, b| a.0.total_cmp(&b.0))?;
     (best.0 >= ALIKE_MIN).then_some(best.1)
@@ -59,7 +70,9 @@ mod tests {
         let known = ["orders", "payments", "__consumer_offsets"];
         assert_eq!(nearest("oders", known.into_iter()), Some("orders"));
         assert_eq!(nearest("payment", known.into_iter()), Some("payments"));
-        assert_eq!(nearest("weather", known.into_iter()), None);
+        for other in ["weather", "orders-copy", "orders-b", "orders2"] {
+            assert_eq!(nearest(other, known.into_iter()), None, "{other}");
+        }
         assert_eq!(nearest("x", std::iter::empty()), None);
     }
 }

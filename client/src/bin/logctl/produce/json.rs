@@ -2,13 +2,19 @@
 //!
 //! `value` is required and unknown fields are errors: other JSON must not turn into tombstones or lose its keys.
 
+use std::ops::Range;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use jiff::Timestamp;
 use logd_client::{ConsumedRecord, Record};
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+
+/// The years 1973 to 5138. A recent time in seconds or microseconds is outside of it.
+const PLAUSIBLE_MS: Range<i64> = 100_000_000_000..100_000_000_000_000;
 
 /// The longest line for a record of this size: JSON escapes a control character with six bytes.
 pub(super) fn line_bytes_max(record_bytes: usize) -> usize {
@@ -25,11 +31,11 @@ struct JsonRecord {
     _offset: Option<IgnoredAny>,
     timestamp_ms: Option<i64>,
     /// Used only without `timestamp_ms`.
-    timestamp: Option<String>,
-    key: Option<String>,
+    timestamp: Option<Value>,
+    key: Option<Value>,
     /// May be null, but not absent.
     #[serde(deserialize_with = "Option::deserialize")]
-    value: Option<String>,
+    value: Option<Value>,
     headers: Option<Vec<JsonHeader>>,
     key_encoding: Option<String>,
     value_encoding: Option<String>,
@@ -55,14 +61,18 @@ pub(super) fn parse(line: &[u8], now_ms: i64) -> Result<Option<(Record, Option<i
             return Err("expected one JSON object per line, as `consume -o json` writes".into());
         }
     }
-    let json: JsonRecord = serde_json::from_slice(line).map_err(|error| describe(&error))?;
+    let json: JsonRecord = serde_json::from_slice(line).map_err(|error| describe(line, &error))?;
     let timestamp = match (json.timestamp_ms, json.timestamp) {
         // -1 is Kafka's value for no timestamp.
         (Some(ms), _) => ms,
-        (None, Some(text)) => text
+        (None, Some(Value::String(text))) => text
             .parse::<Timestamp>()
             .map_err(|_| format!("timestamp {text:?} is not like 2026-12-17T10:00:00Z"))?
             .as_millisecond(),
+        (None, Some(other)) => {
+            let ms = other.as_i64().filter(|ms| PLAUSIBLE_MS.contains(ms));
+            ms.ok_or("`timestamp` does not look like milliseconds since 1970; if it is, name it `timestamp_ms`")?
+        }
         (None, None) => now_ms,
     };
     if timestamp < -1 {
@@ -74,13 +84,26 @@ pub(super) fn parse(line: &[u8], now_ms: i64) -> Result<Option<(Record, Option<i
             .map_err(|why| format!("header {:?} {why}", header.name))?;
         headers.push((header.name, value));
     }
+    let content = |name: &str, value, encoding: Option<String>| {
+        let bytes = match value {
+            None => decode(None, encoding),
+            Some(Value::String(text)) => decode(Some(text), encoding),
+            Some(_) if encoding.is_some() => Err("has an encoding, but is not a string".into()),
+            // Serializing it again would reorder fields and round numbers.
+            Some(_) => match fields(line).find(|(field, _)| field == name) {
+                Some((_, range)) => Ok(Some(Bytes::copy_from_slice(line[range].trim_ascii()))),
+                None => Err("is not valid JSON".into()),
+            },
+        };
+        bytes.map_err(|why| format!("the {name} {why}"))
+    };
     let record = ConsumedRecord {
         topic: "".into(),
         partition: -1,
         offset: -1,
         timestamp,
-        key: decode(json.key, json.key_encoding).map_err(|why| format!("the key {why}"))?,
-        value: decode(json.value, json.value_encoding).map_err(|why| format!("the value {why}"))?,
+        key: content("key", json.key, json.key_encoding)?,
+        value: content("value", json.value, json.value_encoding)?,
         headers,
     };
     Ok(Some((record.into(), json.partition)))
@@ -98,13 +121,35 @@ fn decode(text: Option<String>, encoding: Option<String>) -> Result<Option<Bytes
     }
 }
 
-/// Omits the parser's line number, which is always 1.
-fn describe(error: &serde_json::Error) -> String {
+/// The fields of an object with the positions of their values, up to the first syntax error.
+fn fields(line: &[u8]) -> impl Iterator<Item = (String, Range<usize>)> {
+    /// Parses what follows the next `{`, `:` or `,`.
+    fn next<T: DeserializeOwned>(line: &[u8], from: usize) -> Option<(T, Range<usize>)> {
+        let (_, rest) = line[from..].trim_ascii_start().split_first()?;
+        let start = line.len() - rest.len();
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
+        Some((values.next()?.ok()?, start..start + values.byte_offset()))
+    }
+    let mut position = 0;
+    std::iter::from_fn(move || {
+        let (name, range) = next::<String>(line, position)?;
+        let (_, range) = next::<IgnoredAny>(line, range.end)?;
+        position = range.end;
+        Some((name, range))
+    })
+}
+
+/// Names the field, and omits the parser's line number, which is always 1.
+fn describe(line: &[u8], error: &serde_json::Error) -> String {
     let text = error.to_string();
     let (message, _) = text.rsplit_once(" at line ").unwrap_or((&text, ""));
     // The message may quote the input.
     let message = message.replace(char::is_control, "?");
-    format!("{message} (column {})", error.column())
+    let column = error.column();
+    match fields(line).find(|(_, at)| (at.start..=at.end).contains(&column)) {
+        Some((name, _)) => format!("field {name:?}: {message} (column {column})"),
+        None => format!("{message} (column {column})"),
+    }
 }
 
 #[cfg(test)]
@@ -128,7 +173,13 @@ mod tests {
             ("[null]", "one JSON object per line"),
             (r#"{"key":"k"}"#, "missing field `value` (column 11)"),
             (r#"{"Key":"k","value":""}"#, "unknown field `Key`"),
-            (r#"{"value":{"a":1}}"#, "expected a string"),
+            (r#"{"value":"","partition":"1"}"#, "field \"partition\""),
+            (r#"{"headers":{},"value":""}"#, "field \"headers\""),
+            (
+                r#"{"value":1234,"value_encoding":"base64"}"#,
+                "not a string",
+            ),
+            (r#"{"value":"","timestamp":1700000000}"#, "milliseconds"),
             (r#"{"value":""} {}"#, "trailing characters"),
             (r#"{"value":"?","value_encoding":"base64"}"#, "valid base64"),
             (r#"{"value":"","key_encoding":"hex"}"#, "the key has the"),
@@ -138,5 +189,13 @@ mod tests {
             let error = parse(line.as_bytes(), 0).unwrap_err();
             assert!(error.contains(expected), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn keys_and_values_that_are_not_strings_keep_their_text() {
+        let value = r#"{"z": 1.10, "value": ["},", 123456789012345678901234567890]}"#;
+        let line = format!(r#" {{ "timestamp":1700000000123, "value" : {value} ,"key":42}}"#);
+        let record = Record::value(value).key("42").timestamp(1_700_000_000_123);
+        assert_eq!(parse(line.as_bytes(), 0), Ok(Some((record, None))));
     }
 }

@@ -11,6 +11,7 @@ mod json;
 mod keys;
 mod limit;
 mod outcome;
+mod restore;
 mod source;
 mod surprise;
 
@@ -166,12 +167,36 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     options.check_input_format()?;
     source::check(&options.whole)?;
     let client = context.connect_to_store().await?;
-    let info = lookup::topic(&client.admin(), &options.topic).await?;
+    let info = match lookup::topic(&client.admin(), &options.topic).await {
+        // A similar name is probably the source of the dump.
+        Err(failure)
+            if failure.exit() == Exit::NotFound && options.input_format == InputFormat::Json =>
+        {
+            return Err(failure.hint(format!(
+                "create it with `logctl topic create {} -p N`; a restore needs the source's partition count",
+                options.topic
+            )));
+        }
+        found => found?,
+    };
     if let Some(partition) = options.partition {
         lookup::partition(&info, partition)?;
     }
     let input = source::input(context.out, &options)?;
     let limit = Limit::of(&client, &options.topic, options.max_record_size).await?;
+    let reading = Reading {
+        bytes_max: match options.input_format {
+            InputFormat::Text => limit.record_bytes(),
+            InputFormat::Json => json::line_bytes_max(limit.record_bytes()),
+        },
+        exact: options.exact,
+        csv: options.csv,
+        encoding: options.encoding,
+        out: context.out,
+    };
+    if let (true, Input::Lines(Source::File(file))) = (options.keep_partitions, &input) {
+        restore::check_partitions(file, reading, &info).await?;
+    }
     let policy = context.store_policy();
     let producer = client
         .producer()
@@ -184,13 +209,21 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let (handover, deliveries) = mpsc::channel(DELIVERIES_MAX);
     let interrupted = watch::Sender::new(false);
     let (patience, over) = (policy.give_up_after, interrupted.subscribe());
-    let collector = tokio::spawn(collect(deliveries, patience, over, context.out));
+    let collector = tokio::spawn(collect(
+        producer.clone(),
+        deliveries,
+        patience,
+        over,
+        context.out,
+    ));
     let mut signals = Signals::new();
     let mut feed = Feed {
         producer: &producer,
         options: &options,
         partitions: info.partitions.len(),
         limit,
+        reading,
+        before_first_row: options.csv || options.skip_header,
         out: context.out,
         handover,
         refused: Refused::default(),
@@ -226,6 +259,9 @@ struct Feed<'a> {
     /// The topic's partition count.
     partitions: usize,
     limit: Limit,
+    reading: Reading,
+    /// The input is a table, and the row that may hold its column names is still to come.
+    before_first_row: bool,
     out: Out,
     handover: mpsc::Sender<(Origin, Delivery)>,
     refused: Refused,
@@ -249,19 +285,9 @@ impl Feed<'_> {
     }
 
     async fn lines(&mut self, source: Source) -> Result<(), Failure> {
-        let reading = Reading {
-            bytes_max: match self.options.input_format {
-                InputFormat::Text => self.limit.record_bytes(),
-                InputFormat::Json => json::line_bytes_max(self.limit.record_bytes()),
-            },
-            exact: self.options.exact,
-            csv: self.options.csv,
-            encoding: self.options.encoding,
-            out: self.out,
-        };
         let name = self.options.file.as_ref().and_then(|path| path.extension());
         let is_csv = !self.options.csv && name.is_some_and(|name| name.eq_ignore_ascii_case("csv"));
-        let mut chunks = lines::spawn(source, reading);
+        let mut chunks = lines::spawn(source, self.reading);
         while let Some(chunk) = chunks.recv().await {
             let chunk = chunk.map_err(|error| Failure::io("cannot read lines", &error))?;
             for line in chunk {
@@ -274,6 +300,7 @@ impl Feed<'_> {
     /// A line that cannot be a record does not stop the others; a topic that is gone does.
     async fn line(&mut self, line: Line, is_csv: bool) -> Result<(), Failure> {
         let origin = Origin::Line(line.number);
+        let is_first_row = std::mem::take(&mut self.before_first_row);
         match line.text {
             Ok(text) if self.options.input_format == InputFormat::Json => {
                 match self.json_record(&text) {
@@ -283,10 +310,29 @@ impl Feed<'_> {
                 }
                 Ok(())
             }
-            Ok(_) if line.number == 1 && self.options.skip_header => Ok(()),
+            Ok(text)
+                if is_first_row
+                    && !self.options.exact
+                    && is_preamble(&text, self.options.skip_header) =>
+            {
+                self.before_first_row = true;
+                self.note_skipped(&origin, &text);
+                Ok(())
+            }
+            Ok(text) if is_first_row && self.options.skip_header => {
+                if text.trim_ascii_end().contains(&b'\r') {
+                    self.surprises
+                        .look_at_line(text.trim_ascii_end(), &origin, false);
+                }
+                self.note_skipped(&origin, &text);
+                Ok(())
+            }
             Ok(text) => {
-                if line.number == 1 && self.options.csv {
+                if is_first_row {
                     self.surprises.look_at_first_row(&text, &origin);
+                }
+                if self.options.csv && is_empty_row(&text) {
+                    self.surprises.add("is an empty row", &origin);
                 }
                 if is_csv && self.options.key_delimiter.is_some() {
                     self.surprises.look_at_unparsed_key(&text, &origin);
@@ -317,6 +363,12 @@ impl Feed<'_> {
         }
     }
 
+    /// Quotes the line, so that a title or data in place of the header is noticed.
+    fn note_skipped(&self, origin: &Origin, text: &[u8]) {
+        let text = String::from_utf8_lossy(text);
+        self.out.note(&format!("skipped {origin}: {text:.70}"));
+    }
+
     /// `None` for a blank line.
     fn json_record(&self, line: &[u8]) -> Result<Option<Record>, String> {
         let now_ms = jiff::Timestamp::now().as_millisecond();
@@ -330,7 +382,7 @@ impl Feed<'_> {
         let partition = partition.ok_or("--keep-partitions requires the field `partition`")?;
         if !usize::try_from(partition).is_ok_and(|index| index < self.partitions) {
             return Err(format!(
-                "topic {} has no partition {partition}; add partitions or omit --keep-partitions",
+                "topic {} has no partition {partition}",
                 self.options.topic
             ));
         }
@@ -379,6 +431,21 @@ impl Feed<'_> {
             }
         }
     }
+}
+
+/// What spreadsheets write above a table: Excel's `sep=,`, or an empty row before the header.
+fn is_preamble(line: &[u8], has_header: bool) -> bool {
+    let unquoted = line.strip_prefix(b"\"").unwrap_or(line);
+    let rest = match unquoted.split_at_checked("sep=,".len()) {
+        Some((start, rest)) if start[..4].eq_ignore_ascii_case(b"sep=") => rest,
+        _ if has_header => line,
+        _ => return false,
+    };
+    is_empty_row(rest)
+}
+
+fn is_empty_row(row: &[u8]) -> bool {
+    row.iter().all(|byte| b",;\" \t\r".contains(byte))
 }
 
 /// Builds the record for a line.

@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use logd_client::Delivery;
 use logd_client::error::DeliveryError;
+use logd_client::{Delivery, Producer};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
@@ -74,29 +74,41 @@ impl Stored {
     }
 }
 
-/// Awaits every record's fate. Says once if that takes long; records are given up after
+/// Awaits every record's fate. Says if that takes long, and why; records are given up after
 /// `patience`, or soon if nobody acknowledges any after the command was `interrupted`.
 pub(super) async fn collect(
+    producer: Producer,
     mut deliveries: mpsc::Receiver<(Origin, Delivery)>,
     patience: Duration,
     mut interrupted: watch::Receiver<bool>,
     out: Out,
 ) -> Stored {
     let mut stored = Stored::default();
-    let mut said = false;
+    let mut reported = None;
     let mut silence = SILENCE;
     while let Some((origin, mut delivery)) = deliveries.recv().await {
         let settled = match tokio::time::timeout(silence, &mut delivery).await {
             Ok(settled) => settled,
             Err(_) => {
-                if !std::mem::replace(&mut said, true) {
-                    out.note(&format!(
-                        "no broker acknowledges {origin}; records wait up to {patience:?} (--timeout)"
-                    ));
-                }
+                let report = async {
+                    // Once, and again when the first error is known.
+                    while reported != Some(true) {
+                        let error = producer.last_retry_error();
+                        if reported.replace(error.is_some()) != Some(error.is_some()) {
+                            let cause = error.map(|error| format!("\n  last error: {error}"));
+                            out.note(&format!(
+                                "{origin} is not acknowledged yet; retrying for up to {patience:?} (--timeout){}",
+                                cause.unwrap_or_default()
+                            ));
+                        }
+                        tokio::time::sleep(SILENCE).await;
+                    }
+                    std::future::pending().await
+                };
                 tokio::select! {
                     biased;
                     settled = delivery => settled,
+                    never = report => never,
                     () = is_over(&mut interrupted, silence) => {
                         // The others had as much time.
                         silence = Duration::ZERO;
@@ -212,7 +224,11 @@ pub(super) fn conclude(
     if stored.failed > REASONS_MAX as u64 {
         message.push_str("\n  and so on");
     }
-    Err(Failure::new(exit, message))
+    let failure = Failure::new(exit, message);
+    Err(match summary.stored {
+        0 => failure,
+        _ => failure.hint("producing the whole input again would duplicate the stored records"),
+    })
 }
 
 #[cfg(test)]

@@ -139,7 +139,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
                     if left > 0 {
                         context
                             .out
-                            .note(&format!("not begun: {}", count(left as u64, "topic")));
+                            .note(&format!("not started: {}", count(left as u64, "topic")));
                     }
                     ended = Some(exit);
                     break;
@@ -218,7 +218,7 @@ fn loses_last_records(altered: &Altered) -> bool {
 fn no_such(name: &str, settings: &[TopicSetting]) -> Failure {
     let failure = Failure::not_found(format!("topics have no setting {name:?}"));
     let known = settings.iter().map(|setting| setting.name.as_str());
-    failure.hint(match lookup::nearest(name, known) {
+    failure.hint(match lookup::most_similar(name, known) {
         Some(meant) => format!("did you mean {meant}?"),
         None => "list all configs with `logctl topic describe NAME --configs`".to_owned(),
     })
