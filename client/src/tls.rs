@@ -171,6 +171,11 @@ impl Tls {
         })
     }
 
+    /// Whether a client certificate is configured.
+    pub fn has_certificate(&self) -> bool {
+        self.shows_certificate
+    }
+
     /// Trusts the same authorities, but presents no client certificate and resumes none of this client's sessions.
     ///
     /// # Errors

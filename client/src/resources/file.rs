@@ -63,29 +63,13 @@ struct UserEntry {
 #[serde(deny_unknown_fields, expecting = "a table")]
 struct AclEntry {
     principal: String,
-    #[serde(default)]
-    permission: Permission,
+    permission: Option<String>,
     operations: Vec<String>,
     resource: String,
     #[serde(default)]
     names: Vec<String>,
-    pattern_type: Option<PatternType>,
+    pattern_type: Option<String>,
     host: Option<String>,
-}
-
-#[derive(Default, PartialEq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Permission {
-    #[default]
-    Allow,
-    Deny,
-}
-
-#[derive(PartialEq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum PatternType {
-    Literal,
-    Prefixed,
 }
 
 #[derive(Deserialize)]
@@ -287,13 +271,18 @@ fn user(entry: UserEntry, passwords: PasswordReader<'_>) -> Result<User, String>
     })
 }
 
+/// Also accepts Kafka's spellings, such as `DESCRIBE_CONFIGS` and `DescribeConfigs`.
 fn variant<T: Copy>(
     key: &str,
     word: &str,
     all: &[T],
     name: fn(T) -> &'static str,
 ) -> Result<T, String> {
-    let found = all.iter().copied().find(|known| name(*known) == word);
+    let normalized = |word: &str| word.replace(['-', '_'], "").to_ascii_lowercase();
+    let found = all
+        .iter()
+        .copied()
+        .find(|known| normalized(name(*known)) == normalized(word));
     found.ok_or_else(|| {
         let names: Vec<_> = all.iter().copied().map(name).collect();
         format!("unknown {key} {word:?}; expected {}", names.join(", "))
@@ -322,14 +311,20 @@ fn acls(entry: AclEntry) -> Result<BTreeSet<Acl>, String> {
         (false, false) => entry.names,
     };
     require(!entry.operations.is_empty(), "operations is empty")?;
+    let one_of = |key, word: Option<String>, all: [&'static str; 2]| {
+        word.map(|word| variant(key, &word, &all, |name| name))
+            .transpose()
+    };
+    let permission = one_of("permission", entry.permission, ["allow", "deny"])?;
+    let pattern_type = one_of("pattern_type", entry.pattern_type, ["literal", "prefixed"])?;
     let mut acls = BTreeSet::new();
     for operation in &entry.operations {
         let operation = variant("operation", operation, Operation::ALL, Operation::name)?;
         for name in &names {
             let mut acl = Acl::allow(&principal, operation, kind, name).from_host(&host);
-            acl.allowed = entry.permission == Permission::Allow;
-            if let Some(pattern_type) = &entry.pattern_type {
-                acl.is_prefix = *pattern_type == PatternType::Prefixed;
+            acl.allowed = permission != Some("deny");
+            if let Some(pattern_type) = pattern_type {
+                acl.is_prefix = pattern_type == "prefixed";
                 if !is_cluster {
                     acl.name.clone_from(name);
                 }

@@ -87,6 +87,8 @@ fn a_password_user_is_told_that_the_admin_api_needs_a_certificate() {
     let created = broker.admin("user set ann --new-password-file password");
     assert_eq!(created, json!({"user": "ann", "status": "set"}));
     broker.run(PASSWORD, "doctor").code(0);
+    let without_acl = broker.run(PASSWORD, "cluster health");
+    without_acl.code(5).says("a client certificate is required");
     broker.admin("acl allow User:ann --operation describe,alter --on-cluster");
     for line in ["cluster health", "cluster health --wait healthy"] {
         broker.run(PASSWORD, line).code(5).says("mTLS");
@@ -246,4 +248,35 @@ fn lag_in_seconds_is_unknown_without_read_permission() {
         assert_eq!(group.get("lag_seconds"), Some(&Value::Null));
         assert!(broker.admin(line)[0]["lag_seconds"].is_u64());
     }
+}
+
+#[test]
+fn declared_acls_may_use_kafkas_spellings() {
+    let broker = SecuredBroker::start();
+    let apply = |permission: &str| {
+        let file = format!(
+            "[[acls]]\nprincipal = 'User:eve'\npermission = '{permission}'\nresource = 'TRANSACTIONAL_ID'\n\
+             operations = ['TwoPhaseCommit']\nnames = ['pay']\npattern_type = 'Prefixed'"
+        );
+        std::fs::write(broker.home.path().join("acls"), file).expect("a file");
+        broker.run(ADMIN, "apply acls --diff")
+    };
+    let expected = "deny two-phase-commit on transactional-id pay*";
+    assert_eq!(
+        apply("DENY").code(6).json()["changes"][0]["detail"],
+        expected
+    );
+    apply("denied").code(2).says("expected allow, deny");
+}
+
+#[test]
+#[ignore = "needs setsid(1); run by `.ci/run shells`"]
+fn without_a_terminal_user_set_names_its_own_password_flag() {
+    let mut command = std::process::Command::new("setsid");
+    command.args(["-w", env!("CARGO_BIN_EXE_logctl"), "user", "set", "ann"]);
+    let output = command.arg("-b127.0.0.1:0").output().expect("setsid runs");
+    assert!(
+        output.stderr.ends_with(b" --new-password-file\n"),
+        "{output:?}"
+    );
 }

@@ -22,6 +22,15 @@ pub struct ConnectError {
     pub message: String,
 }
 
+impl ConnectError {
+    pub fn certificate_required() -> ConnectError {
+        ConnectError {
+            kind: ConnectErrorKind::CertificateRequired,
+            message: "a client certificate is required".to_owned(),
+        }
+    }
+}
+
 impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
@@ -54,6 +63,7 @@ impl From<AdminError> for ConnectError {
 /// otherwise it has `network_hint`.
 pub fn combine(mut errors: Vec<ConnectError>, network_hint: &str) -> Failure {
     errors.sort();
+    errors.dedup();
     let details: Vec<String> = errors.iter().map(ToString::to_string).collect();
     let details = details.join("; ");
     let hint = match errors.first().map(|error| error.kind) {
@@ -62,8 +72,8 @@ pub fn combine(mut errors: Vec<ConnectError>, network_hint: &str) -> Failure {
              `logctl ca issue DIR --user NAME`, pass it with `--tls DIR/NAME`, and authorize the principal User:CN=NAME"
         }
         Some(ConnectErrorKind::NotAuthorized) => {
-            "run `logctl acl allow PRINCIPAL --operation describe,alter --on-cluster` as a super user (describe alone is \
-             read-only; older brokers also need describe-configs). With TLS, use the principal of your client certificate"
+            "run `logctl acl allow PRINCIPAL --operation describe --on-cluster` as a super user (changes also need \
+             alter; older brokers also need describe-configs). With TLS, use the principal of your client certificate"
         }
         Some(ConnectErrorKind::Unreachable) | None => {
             let message = format!("cannot reach the admin API of any broker: {details}");

@@ -150,7 +150,7 @@ impl Options {
         let profiles = profiles.filter(|_| profile.user.as_deref() == Some(user));
         let password = || match self.password_file.as_ref().or(profiles) {
             Some(file) => password::from_file(file),
-            None => password::asked(user),
+            None => password::asked(user, "--password-file or LOGCTL_PASSWORD_FILE"),
         };
         let scram = || password().map(|password| Login::new(user, password));
         match mechanism {

@@ -16,7 +16,7 @@ use tonic::transport::Channel;
 
 use crate::access::Access;
 use crate::args;
-use crate::connect_error::{self, ConnectError};
+use crate::connect_error::{self, ConnectError, ConnectErrorKind};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::operator::knock;
@@ -80,7 +80,17 @@ impl Discovery {
             let (kafka, id, out) = (kafka.clone(), cluster.id.clone(), self.out);
             let tls = self.tls.clone();
             asking.spawn(async move {
-                let told = address_of(&kafka, broker.id).await?;
+                let lacks_certificate = tls.as_ref().is_some_and(|tls| !tls.has_certificate());
+                let told = address_of(&kafka, broker.id)
+                    .await
+                    .map_err(ConnectError::from);
+                let told = told.map_err(|error| match error.kind {
+                    // No ACL would help: the next step needs a certificate.
+                    ConnectErrorKind::NotAuthorized if lacks_certificate => {
+                        ConnectError::certificate_required()
+                    }
+                    _ => error,
+                })?;
                 let address = told.map(|told| from_here(&told, &broker.addr));
                 let address = address.unwrap_or_else(|| {
                     out.note(&format!(

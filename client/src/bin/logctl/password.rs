@@ -30,13 +30,12 @@ pub fn from_file(path: &Path) -> Result<Vec<u8>, Failure> {
     }
 }
 
-/// What somebody types at the terminal, wherever stdin comes from.
-pub fn asked(user: &str) -> Result<Vec<u8>, Failure> {
+/// What somebody types at the terminal, wherever stdin comes from. `alternative` is the option for scripts.
+pub fn asked(user: &str, alternative: &str) -> Result<Vec<u8>, Failure> {
     let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty");
     let terminal = terminal.map_err(|_| {
         let message = format!("there is no terminal to ask for the password of {user:?}");
-        Failure::usage(message)
-            .hint("provide the password with --password-file or LOGCTL_PASSWORD_FILE")
+        Failure::usage(message).hint(format!("provide the password with {alternative}"))
     })?;
     let typed = silently(terminal, &format!("Password of {}: ", user.escape_debug()));
     let typed = typed.map_err(|error| Failure::io("cannot ask for the password", &error))?;

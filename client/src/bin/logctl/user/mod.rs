@@ -128,8 +128,9 @@ pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
 }
 
 fn typed_twice(user: &str) -> Result<Vec<u8>, Failure> {
-    let once = password::asked(user)?;
-    match password::asked(&format!("{user}, again"))? == once {
+    let ask = |prompt: &str| password::asked(prompt, "--new-password-file");
+    let once = ask(user)?;
+    match ask(&format!("{user}, again"))? == once {
         true => Ok(once),
         false => Err(Failure::usage("the passwords do not match")),
     }
