@@ -79,6 +79,30 @@ fn a_topic_gains_and_loses_replicas_on_added_brokers() {
     run("topic alter strict -r 1")
         .code(1)
         .says("min.insync.replicas");
+    let apply = |factor: u8, min_isr: u8, flags: &str| {
+        let file = cluster.folder.path().join("resources.toml");
+        let text = format!(
+            "[[topics]]\nname = 'strict'\nreplication_factor = {factor}\nconfig.min.insync.replicas = {min_isr}"
+        );
+        std::fs::write(&file, text).expect("a file");
+        run(&format!("apply {}{flags}", file.display()))
+    };
+    apply(4, 1, "").code(1).says("line 1: replication factor");
+    apply(1, 2, " -y").code(1).says("min.insync.replicas");
+    apply(1, 1, "").code(2).says("requires confirmation");
+    let diff = apply(3, 2, " --diff").code(6).json();
+    assert_eq!(
+        column(&diff["changes"], "detail"),
+        ["replication_factor: 2 -> 3"]
+    );
+    for (factor, min_isr, flags) in [(3, 2, ""), (1, 1, " -y")] {
+        apply(factor, min_isr, flags).code(0);
+        run(&format!("topic alter strict -r {factor} --watch"))
+            .code(0)
+            .says("already");
+        assert_eq!(voters("strict")[0].len(), usize::from(factor));
+        apply(factor, min_isr, " --diff").code(0);
+    }
     run("topic alter orders -r 1 --watch").code(0);
     assert_eq!(voters("orders"), vec![first; 2]);
     let read = run("consume orders -e");

@@ -1,5 +1,7 @@
 //! `logctl apply` and `logctl export`: topics, users, ACLs and quotas in one file.
 
+mod replication;
+
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -11,7 +13,9 @@ use serde_json::json;
 use crate::confirm;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::operator::{Operator, Rpc};
 use crate::output::{Format, Shown, Table};
+use replication::FactorChange;
 
 #[derive(Debug, Args)]
 pub struct Options {
@@ -23,9 +27,16 @@ pub struct Options {
     /// Also delete what the file does not declare, for each of the four kinds that it contains
     #[arg(long)]
     prune: bool,
-    /// Skip the confirmation prompt of --prune
+    /// Skip the confirmation prompt for deletions and for lowering a replication factor
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    rpc: Rpc,
+}
+
+enum Step<'a> {
+    Resource(&'a Change),
+    ReplicationFactor(FactorChange),
 }
 
 #[derive(Debug, Serialize)]
@@ -36,8 +47,12 @@ struct Report {
 }
 
 impl Report {
-    fn of(changes: &[Change], applied: bool) -> Report {
-        let changes = changes.iter().flat_map(Change::summaries).collect();
+    fn of(steps: &[Step<'_>], applied: bool) -> Report {
+        let changes = steps.iter().flat_map(|step| match step {
+            Step::Resource(change) => change.summaries(),
+            Step::ReplicationFactor(change) => vec![change.summary()],
+        });
+        let changes = changes.collect();
         Report { applied, changes }
     }
 
@@ -61,7 +76,7 @@ impl Shown for Report {
 }
 
 pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
-    let file = load(&options.file)?;
+    let mut file = load(&options.file)?;
     if options.prune && !options.diff {
         confirm::must_be_able_to_ask(options.yes, "--prune")?;
     }
@@ -71,6 +86,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     } else {
         Mode::Apply
     };
+    let factors = replication::extract(&admin, &mut file).await?;
     let plan = match resources::plan(&admin, &file, mode).await {
         Ok(plan) => plan,
         Err(PlanError::Admin(error)) => return Err(error.into()),
@@ -79,7 +95,22 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
             return Err(Failure::new(Exit::Failed, message).hint("nothing was changed"));
         }
     };
-    let preview = Report::of(&plan.changes, false);
+    let mut operator = Operator::new(context, options.rpc);
+    // ACLs are deleted last, as the caller may depend on them.
+    let (last, first): (Vec<_>, Vec<_>) = plan
+        .changes
+        .iter()
+        .partition(|change| matches!(change, Change::DeleteAcls(_)));
+    let mut steps: Vec<_> = first.into_iter().map(Step::Resource).collect();
+    let mut removes_replicas = false;
+    for change in factors {
+        if change.validate(&mut operator, &plan.changes).await? {
+            removes_replicas |= change.removes_replicas();
+            steps.push(Step::ReplicationFactor(change));
+        }
+    }
+    steps.extend(last.into_iter().map(Step::Resource));
+    let preview = Report::of(&steps, false);
     for warning in &plan.warnings {
         context.out.warn(warning);
     }
@@ -88,7 +119,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
             "passwords can be compared only through a listener that offers SCRAM; those marked `rewrite` may be unchanged",
         );
     }
-    if plan.changes.is_empty() {
+    if steps.is_empty() {
         context.out.note("the cluster matches the file");
     }
     if options.diff {
@@ -104,23 +135,38 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
             Exit::Done
         });
     }
-    let must_ask = !options.yes && preview.has(|action| action == Action::Delete);
+    if removes_replicas {
+        confirm::must_be_able_to_ask(options.yes, "lowering a replication factor")?;
+    }
+    let must_ask =
+        !options.yes && (removes_replicas || preview.has(|action| action == Action::Delete));
     if must_ask && !confirm::agreed(&preview.table(), "Apply these changes?")? {
         context.out.note("nothing was changed");
         return Ok(Exit::Failed);
     }
-    for (done, change) in plan.changes.iter().enumerate() {
-        if let Err(error) = resources::execute(&admin, change).await {
+    for (done, step) in steps.iter().enumerate() {
+        let result = match step {
+            Step::Resource(change) => resources::execute(&admin, change)
+                .await
+                .map_err(Failure::from),
+            Step::ReplicationFactor(change) => change.execute(&mut operator).await,
+        };
+        if let Err(failure) = result {
             // The error matters more than a closed stdout.
-            let completed = Report::of(&plan.changes[..done], true);
+            let completed = Report::of(&steps[..done], true);
             context.out.show(&completed).ok();
             context
                 .out
                 .warn("stopped before the remaining changes; run the command again to continue");
-            return Err(error.into());
+            return Err(failure);
         }
     }
-    context.out.show(&Report::of(&plan.changes, true))?;
+    context.out.show(&Report::of(&steps, true))?;
+    if steps.len() > plan.changes.len() {
+        context
+            .out
+            .note("follow the reassignments with `logctl cluster rebalance status`");
+    }
     Ok(Exit::Done)
 }
 
