@@ -177,6 +177,10 @@ impl Ready {
     }
 
     fn led_by(&self, view: &ClusterState, node: i32) -> usize {
+        // An offline partition keeps the claim of its last leader.
+        if !self.cluster.is_alive(node) {
+            return 0;
+        }
         let partitions = view.topics.values().flat_map(|t| {
             let indexes = 0..t.partitions.len() as i32;
             indexes.map(|index| self.cluster.leaders().get(&t.id, index))
@@ -196,7 +200,10 @@ impl Ready {
             .filter(|n| self.cluster.is_alive(*n) && self.cluster.disk_is_slow(*n))
             .collect();
         let (mut under_replicated, mut leaderless) = (Vec::new(), Vec::new());
-        for topic in view.topics.values() {
+        // Clients show only the first few names.
+        let mut topics: Vec<_> = view.topics.values().collect();
+        topics.sort_by_key(|topic| topic.internal);
+        for topic in topics {
             for (target, index) in topic.partitions.iter().zip(0..) {
                 let name = api::PartitionName {
                     topic: topic.name.clone(),

@@ -100,7 +100,7 @@ fn one_broker_is_found_and_examined_by_its_kafka_address() {
     let said = format!("{} is a web server", bound.admin);
     assert_eq!(finding(&checks, "ports"), ("bad", said.as_str()));
     let checks = diagnosed(&broker.addr, &["--brokers", &bound.rpc.to_string()]);
-    let said = format!("{} is for brokers and operators", bound.rpc);
+    let said = format!("{} is the inter-broker port", bound.rpc);
     assert_eq!(finding(&checks, "ports"), ("bad", said.as_str()));
 
     let mut client = TcpStream::connect(&broker.addr).expect("a connection");

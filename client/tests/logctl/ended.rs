@@ -1,7 +1,7 @@
 //! What a command left behind, and what a test expects of it.
 
 use std::process::Child;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
@@ -26,6 +26,19 @@ impl Ended {
             code: output.status.code(),
             out: text(output.stdout),
             err: text(output.stderr),
+        }
+    }
+
+    /// Repeats a command until its stdout contains `text`.
+    pub fn showing(text: &str, run: impl Fn() -> Ended) -> Ended {
+        let begun = Instant::now();
+        loop {
+            let ended = run();
+            if ended.out.contains(text) {
+                return ended;
+            }
+            assert!(begun.elapsed() < PATIENCE, "no {text:?} in {ended:#?}");
+            std::thread::sleep(Duration::from_millis(100));
         }
     }
 

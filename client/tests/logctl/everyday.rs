@@ -57,7 +57,7 @@ fn topics_come_show_themselves_and_go() {
          orders          0       1      1  1         1            0    0\n\
          orders          1       1      1  1         1            0    0\n\
          \n\
-         TOPIC   PARTITION  SIZE  ON-DISKS\n\
+         TOPIC   PARTITION  SIZE  DISK-USE\n\
          orders          0   0 B       0 B\n\
          orders          1   0 B       0 B\n\
          orders        all   0 B       0 B\n\
@@ -180,7 +180,7 @@ fn a_group_goes_on_exactly_behind_what_was_printed() {
         shown
             .code(0)
             .out
-            .contains("orders          0          5    5    0  -                 0\n"),
+            .contains("orders          0          5    5    0            0\n"),
         "{shown:?}"
     );
     let missing = broker.run(&["group", "describe", "reader"]);

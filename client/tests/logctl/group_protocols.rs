@@ -107,7 +107,7 @@ fn every_group_command_works_with_the_consumer_protocol() {
     assert_eq!(count(&a["assigned"]), Some(2));
     assert_eq!(count(&a["target_assignment"]), Some(1));
     assert_eq!(group["partitions"][0]["member"], "a");
-    let table = run("group describe g");
+    let table = run("group describe g -o wide");
     for text in ["ASSIGNMENT-EPOCH", "uniform", "host-b", "TARGET"] {
         assert!(table.out.contains(text), "{text} in {table:?}");
     }

@@ -182,7 +182,7 @@ fn a_group_with_members_is_left_alone() {
 fn scripts_learn_how_far_a_group_is_behind() {
     let broker = read_in_part();
     let shown = broker.run(&["group", "lag", "readers"]);
-    let table = "GROUP    STATE  MEMBERS  LAG  UNCOMMITTED  FURTHEST     LAG-SECONDS\n\
+    let table = "GROUP    STATE  MEMBERS  LAG  UNCOMMITTED  MAX-LAG      LAG-SECONDS\n\
                  readers  Empty        0    6            0  orders/0: 6  ";
     assert!(shown.code(0).err("").out.starts_with(table), "{shown:?}");
     broker
@@ -240,7 +240,7 @@ fn groups_and_offsets_are_deleted_after_a_yes() {
     let wrong = broker.run(&[&offsets[..], &["--partition", "orders/1", "-y"]].concat());
     wrong
         .code(3)
-        .says("has committed nothing for partition \"orders/1\"");
+        .says("has no committed offsets for partition \"orders/1\"");
     let gone = broker.run(&[&offsets[..], &["--topic", "orders", "-y", "-o", "json"]].concat());
     let row =
         json!({"topic": "orders", "partition": 0, "committed_offset": 4, "status": "deleted"});
@@ -248,7 +248,7 @@ fn groups_and_offsets_are_deleted_after_a_yes() {
     let nothing = broker.run(&["group", "seek", "readers", "--to", "start"]);
     nothing
         .code(3)
-        .says("has committed nothing")
+        .says("has no committed offsets")
         .says("--topic");
     let named = [
         "group", "seek", "readers", "--to", "end", "--topic", "orders",

@@ -1,5 +1,6 @@
 //! `logctl cluster`, `node` and `partition` with real brokers: what they show, what they begin, how they end.
 
+use std::io::{BufRead, BufReader};
 use std::time::Instant;
 
 use crate::broker::Broker;
@@ -271,7 +272,10 @@ fn a_broker_is_drained_and_resumed(cluster: &Cluster) {
 fn what_is_not_there_is_said(cluster: &Cluster) {
     let node = cluster.run(&["node", "describe", "9"]);
     node.code(3).says("there is no broker 9").says("node list");
-    cluster.run(&["node", "drain", "9"]).code(3).says("said by");
+    cluster
+        .run(&["node", "drain", "9"])
+        .code(3)
+        .says("reported by");
     let partition = cluster.run(&["partition", "describe", "orders/9"]);
     partition.code(3).says("there is no partition orders/9");
     let topic = cluster.run(&["partition", "list", "--topic", "bills"]);
@@ -347,7 +351,7 @@ fn a_broker_that_dies_is_missed(cluster: &Cluster) {
     assert_eq!(ill["healthy"], false);
     let wait = ["cluster", "health", "--wait", "healthy", "--timeout", "1s"];
     let late = cluster.run(&wait);
-    late.code(6).says("not over after 1s");
+    late.code(6).says("timed out after 1s");
     assert!(late.out.contains(&format!("dead: {id}")), "{late:#?}");
     cluster.dev(&["start", &node]).code(0);
     cluster
@@ -367,4 +371,67 @@ fn draining_the_only_replica_fails_instead_of_waiting() {
         .run(&["node", "drain", "1", "--watch", "--timeout", "1m"])
         .code(1)
         .says(problem);
+}
+
+#[test]
+fn produce_and_health_name_a_full_disk() {
+    let mut cluster = Cluster::new();
+    cluster.up(&["-n", "1"]).code(0);
+    cluster.run(&["topic", "create", "orders"]).code(0);
+    cluster.dev(&["down"]).code(0);
+    cluster
+        .settings
+        .push(("LOGD_STORAGE__RESERVE_BYTES", "1125899906842624"));
+    cluster.up(&["-n", "1"]).code(0);
+    let health = Ended::showing(" free, reserve 1.00 PiB", || {
+        cluster.run(&["cluster", "health"])
+    });
+    assert!(health.code(6).out.contains("disk full on broker 1: "));
+
+    let mut produce = cluster.spawn(&["produce", "orders", "-kk", "--tombstone"]);
+    let mut notes = BufReader::new(produce.stderr.take().expect("its stderr")).lines();
+    let named = notes.any(|line| {
+        line.expect("a line")
+            .starts_with("  last error: orders/0: the disk is full")
+    });
+    produce.kill().ok();
+    produce.wait().expect("it ends");
+    assert!(named);
+}
+
+#[test]
+fn a_dead_broker_leads_nothing_and_health_advises_starting_it() {
+    let cluster = Cluster::new();
+    cluster.up(&["-n", "3"]).code(0);
+    let run = |line: &str| cluster.run(&Vec::from_iter(line.split(' ')));
+    run("cluster health --wait healthy").code(0);
+    run("topic create single -p 1 -r 1").code(0);
+    run("topic create triple -p 1 -r 3").code(0);
+    run("consume triple -g readers -e").code(0);
+    run("cluster health --wait healthy").code(0);
+    for line in ["node list", "partition list", "top --once"] {
+        let table = run(line);
+        assert!(
+            table.code(0).out.lines().all(|line| line.len() <= 100),
+            "{table:#?}"
+        );
+    }
+    assert!(run("node list -o wide").out.contains("FSYNC"));
+
+    let id = run("partition describe single/0 -o json").json()["target"][0].take();
+    let owner = cluster.nodes().into_iter().find(|n| n["broker_id"] == id);
+    let owner = owner.expect("its node")["node"].to_string();
+    cluster.dev(&["kill", &owner]).code(0);
+    Ended::showing("replicas  bad    triple/0, __consumer_offsets/", || {
+        run("cluster health")
+    });
+    Ended::showing(&format!("dead: {id}\n"), || run("cluster health"))
+        .says("start the dead brokers");
+    let node = until(&cluster, &["node", "describe", &id.to_string()], |node| {
+        node["alive"] == false
+    });
+    assert_eq!(node["leaders"], 0);
+    run(&format!("node drain {id} --watch"))
+        .code(1)
+        .says("holds the only replica");
 }

@@ -146,7 +146,7 @@ fn a_spreadsheet_gets_text_and_no_formulas() {
 }
 
 /// A command on a terminal, which `script` of util-linux provides.
-fn terminal(broker: &Broker, line: &str) -> Command {
+pub fn terminal(broker: &Broker, line: &str) -> Command {
     let logctl = env!("CARGO_BIN_EXE_logctl");
     let mut command = Command::new("script");
     command.args(["-qec", &format!("{logctl} {line}"), "/dev/null"]);

@@ -1,6 +1,7 @@
 //! `logctl top` and the load columns of `logctl node list`, with real brokers.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -8,6 +9,7 @@ use serde_json::Value;
 use crate::broker::Broker;
 use crate::cluster::Cluster;
 use crate::ended::{Ended, PATIENCE};
+use crate::records_read::terminal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -104,11 +106,54 @@ fn load_is_shared_from_feature_level_9() {
 #[test]
 fn in_a_pipe_top_prints_plain_tables_until_the_reader_leaves() {
     let broker = Broker::start();
-    let mut top = broker.spawn(&["top"]);
+    let mut top = broker.spawn(&["top", "--timeout", "3m"]);
     let lines = BufReader::new(top.stdout.take().expect("its stdout")).lines();
     let lines: Vec<String> = lines.take(5).map(|line| line.expect("a line")).collect();
     assert_eq!(lines.len(), 5, "{lines:?}");
     assert!(lines[0].starts_with("NODE") && lines[3].starts_with("NODE"));
     assert!(lines[4].starts_with("   1  yes"), "{lines:?}");
     Ended::of(top, &["top"]).code(0).err("");
+}
+
+#[test]
+fn top_shows_topics_and_the_groups_with_most_lag_first() {
+    let broker = Broker::start();
+    broker
+        .run(&["topic", "create", "orders", "-p", "2"])
+        .code(0);
+    for group in ["slow", "fast"] {
+        let seek = format!("group seek {group} --topic orders --to end --execute");
+        broker.run(&Vec::from_iter(seek.split(' '))).code(0);
+        broker.run_with(&["produce", "orders"], "a\nb\nc\n").code(0);
+    }
+    let tables = "
+TOPIC   PARTITIONS  RECORDS/S
+orders           2          0
+
+GROUP  STATE  MEMBERS  LAG
+slow   Empty        0    6
+fast   Empty        0    3
+";
+    Ended::showing(tables, || broker.run(&["top", "--once"])).code(0);
+}
+
+#[test]
+#[ignore = "needs script(1); run by `.ci/run shells`"]
+fn q_quits_top_and_restores_the_terminal() {
+    let broker = Broker::start();
+    let mut command = terminal(&broker, "top && stty -a");
+    let mut top = command
+        .env("TERM", "xterm")
+        .stdin(Stdio::piped())
+        .spawn()
+        .expect("script runs");
+    let mut keyboard = top.stdin.take().expect("its stdin");
+    let screen = BufReader::new(top.stdout.take().expect("its stdout"));
+    let mut lines = screen.lines().map_while(Result::ok).take(300);
+    assert!(lines.any(|line| line.contains("NODE")));
+    keyboard.write_all(b"q").expect("a key");
+    let restored = lines.any(|line| line.contains(" icanon ") && line.contains(" echo "));
+    top.kill().ok();
+    top.wait().expect("it ends");
+    assert!(restored);
 }

@@ -130,7 +130,7 @@ fn topics_get_more_partitions_and_never_fewer() {
     );
     let fewer = add(&["orders", "--to", "2"]);
     fewer.code(1).out("").err(
-        "error: topic \"orders\" has 5 partitions, which cannot become 2\n  \
+        "error: topic \"orders\" has 5 partitions, which cannot be reduced to 2\n  \
          hint: the partition count cannot be reduced; create a new topic with fewer partitions\n",
     );
     add(&["orders", "--to", "2000000000"])
@@ -183,7 +183,7 @@ fn records_are_counted_and_trimmed() {
     old.code(0).says("there is nothing to delete");
     trim(&["--before", "9", "-y"])
         .code(3)
-        .says("offset 9 is behind the end, which is 5");
+        .says("offset 9 is beyond the end offset, 5");
     trim(&["--before", "soon", "-y"]).code(2).says("2026-12-17");
     trim(&["--before", "2100-01-01", "-y"]).code(0);
     assert_eq!(broker.run(&offsets).json(), row(5));
@@ -387,7 +387,7 @@ fn three_brokers_share_the_work() {
     let sizes = cluster.run(&["topic", "list", "--sizes"]);
     let headers = "TOPIC   PARTITIONS  REPLICAS";
     assert!(sizes.code(0).err("").out.starts_with(headers), "{sizes:?}");
-    assert!(sizes.out.contains("ON-DISKS"), "{sizes:?}");
+    assert!(sizes.out.contains("DISK-USE"), "{sizes:?}");
 
     let fewer = cluster.run(&["partition", "move", "orders/0", "--to", "1,2"]);
     fewer.code(0).says("offline when either replica fails");

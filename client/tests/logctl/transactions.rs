@@ -178,7 +178,7 @@ fn a_transaction_that_nobody_ends_is_found_and_aborted() {
         broker
             .run(&long)
             .code(0)
-            .says("no transaction is open for so long");
+            .says("no transaction has been open that long");
         let described = broker.run(&["txn", "describe", "till", "-o", "json"]);
         let described: Value = described.code(0).json();
         let place = serde_json::json!([{"topic": "pay", "partition": 0}]);

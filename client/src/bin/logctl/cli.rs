@@ -102,7 +102,7 @@ pub enum Command {
         #[command(subcommand)]
         action: node::Action,
     },
-    /// Show the disk use, traffic and CPU use of all brokers, refreshed every second
+    /// Show broker load, the busiest topics and group lag, refreshed every second; q quits
     Top(top::Options),
     /// Show partition leaders and ISR, reassign replicas and transfer leadership
     Partition {

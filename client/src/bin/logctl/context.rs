@@ -1,5 +1,6 @@
 //! What every command starts from: who to ask, how long to wait, where to print.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
@@ -9,7 +10,7 @@ use tracing::level_filters::LevelFilter;
 use crate::access::{self, Access};
 use crate::args;
 use crate::failure::Failure;
-use crate::output::{Format, Out, has_colours};
+use crate::output::{Format, LAYOUT, Layout, Out, has_colours};
 use crate::profile::S3Profile;
 
 /// Somebody watches: ten seconds without an answer are long.
@@ -23,7 +24,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What every command understands, before or behind its name.
 #[derive(Debug, Args)]
-#[command(next_help_heading = "Global options")]
+#[command(next_help_heading = crate::usage::GLOBAL_HEADING)]
 pub struct Global {
     /// Comma-separated bootstrap servers; one reachable broker is enough [default: 127.0.0.1:9092]
     #[arg(
@@ -39,7 +40,7 @@ pub struct Global {
     pub brokers: Vec<String>,
     #[command(flatten)]
     pub access: access::Options,
-    /// Output format; csv is for `consume` and `tail` only
+    /// Output format; wide is a table with all columns, and csv is for `consume` and `tail` only
     #[arg(short, long, value_enum, default_value_t, global = true)]
     pub output: Output,
     /// Timeout including retries, such as 500ms, 10s or 2m [default: 10s; 2m for record delivery]
@@ -58,6 +59,7 @@ pub struct Global {
 pub enum Output {
     #[default]
     Table,
+    Wide,
     Json,
     Csv,
 }
@@ -93,6 +95,11 @@ impl Context {
             .with_writer(std::io::stderr)
             .with_ansi(has_colours(&std::io::stderr()))
             .init();
+        LAYOUT.get_or_init(|| match global.output {
+            Output::Wide => Layout::Wide,
+            _ if std::io::stdout().is_terminal() => Layout::Terminal,
+            _ => Layout::Pipe,
+        });
         Context {
             brokers: global.brokers,
             rpc: Vec::new(),
@@ -103,7 +110,7 @@ impl Context {
             out: Out {
                 format: match global.output {
                     Output::Json => Format::Json,
-                    Output::Table | Output::Csv => Format::Table,
+                    Output::Table | Output::Wide | Output::Csv => Format::Table,
                 },
                 quiet: global.quiet,
             },

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use clap::Args;
 use hyper_util::rt::TokioIo;
-use logd_client::Tls;
 use logd_client::error::{RequestError, TlsError};
+use logd_client::{Admin, RetryPolicy, Tls};
 use logd_proto::rpc::admin as api;
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::s3::s3_admin_client::S3AdminClient;
@@ -215,6 +215,24 @@ impl Operator {
         .await
     }
 
+    /// A Kafka client of the same cluster, which does not retry.
+    pub async fn kafka(&mut self, context: &Context) -> Result<Admin, Failure> {
+        let mut addresses = context.brokers.clone();
+        // With only --rpc, the default address may belong to another cluster.
+        if addresses == [args::BROKER] && !self.addresses.is_empty() {
+            let brokers = self.cluster().await?.brokers;
+            let listeners = brokers.iter().flat_map(|broker| &broker.listeners);
+            addresses = listeners
+                .map(|at| args::host_port(&at.host, at.port))
+                .collect();
+        }
+        let client = context.access.client(addresses);
+        Ok(client
+            .retry(RetryPolicy::until(Duration::ZERO))
+            .build()
+            .admin())
+    }
+
     /// All of a topic, or of all topics.
     pub async fn partitions(
         &mut self,
@@ -303,8 +321,7 @@ pub async fn knock(
     if let (Some(tls), ConnectErrorKind::Unreachable) = (&tls, error.kind) {
         let probe = requires_certificate(tls, &address, timeout);
         if tokio::time::timeout_at(deadline, probe).await == Ok(true) {
-            error.kind = ConnectErrorKind::CertificateRequired;
-            error.message = "a client certificate is required".to_owned();
+            error = ConnectError::certificate_required();
         }
     }
     error.message = format!("{address}: {}", error.message);
@@ -397,7 +414,7 @@ fn late(what: &str, at: &str, timeout: Duration) -> Refused {
 }
 
 fn refused(what: &str, at: &str, status: &Status, lost: bool) -> Refused {
-    let message = format!("{what}: {} (said by {at})", said(status));
+    let message = format!("{what}: {} (reported by {at})", said(status));
     let failure = match status.code() {
         _ if lost => {
             let message = format!("{what}: {at}: {}", said(status));
@@ -444,7 +461,7 @@ mod tests {
         assert_eq!(exit, Exit::NotFound);
         assert_eq!(
             message,
-            "drain of node 9: there is no broker 9 (said by a:1)"
+            "drain of node 9: there is no broker 9 (reported by a:1)"
         );
         assert!(hint.unwrap().contains("logctl node list"));
         let status = Status::failed_precondition("no room");

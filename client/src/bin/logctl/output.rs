@@ -6,13 +6,34 @@
 //! Not here: what the tables say, which each command decides.
 
 use std::io::{self, IsTerminal, Write};
+use std::sync::OnceLock;
 
-use comfy_table::CellAlignment;
 use comfy_table::presets::NOTHING;
+use comfy_table::{CellAlignment, ColumnConstraint, Width};
 use serde::Serialize;
 
 use crate::consume::terminal;
 use crate::failure::{Exit, Failure};
+
+/// Tables fit this width, unless names are long: those are never cut.
+const TABLE_WIDTH: u16 = 100;
+
+/// Final columns that hold sentences, and the width that they get at least.
+const PROSE_HEADERS: [&str; 4] = ["DETAIL", "NOTE", "REASON", "STATUS"];
+const PROSE_WIDTH_MIN: u16 = 24;
+
+/// Set once, from the command line.
+pub static LAYOUT: OnceLock<Layout> = OnceLock::new();
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Layout {
+    /// The main columns, with one line per row.
+    Pipe,
+    /// The main columns, with sentences wrapped.
+    Terminal,
+    /// All columns, with one line per row.
+    Wide,
+}
 
 /// How data is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,6 +162,7 @@ pub fn json(value: &impl Serialize) -> Result<String, Failure> {
 #[derive(Debug)]
 pub struct Table {
     headers: Vec<&'static str>,
+    wide_only: &'static [&'static str],
     rows: Vec<Vec<String>>,
 }
 
@@ -148,8 +170,14 @@ impl Table {
     pub fn new(headers: &[&'static str]) -> Table {
         Table {
             headers: headers.to_vec(),
+            wide_only: &[],
             rows: Vec::new(),
         }
+    }
+
+    /// Shows these columns only with `-o wide`.
+    pub fn wide_only(self, wide_only: &'static [&'static str]) -> Table {
+        Table { wide_only, ..self }
     }
 
     pub fn row(&mut self, cells: impl IntoIterator<Item = String>) {
@@ -162,15 +190,30 @@ impl Table {
     }
 
     pub fn render(self) -> String {
+        self.render_as(LAYOUT.get().copied().unwrap_or(Layout::Pipe))
+    }
+
+    fn render_as(self, layout: Layout) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(NOTHING);
         table.set_header(self.headers.iter().map(|name| name.trim_start_matches('>')));
         table.add_rows(self.rows);
+        let widths = table.column_max_content_widths();
+        let mut remaining = TABLE_WIDTH;
         for (column, header) in table.column_iter_mut().zip(&self.headers) {
             column.set_padding((0, 2));
             if header.starts_with('>') {
                 column.set_cell_alignment(CellAlignment::Right);
             }
+            if layout != Layout::Wide && self.wide_only.contains(&header.trim_start_matches('>')) {
+                column.set_constraint(ColumnConstraint::Hidden);
+                continue;
+            }
+            if layout == Layout::Terminal && PROSE_HEADERS.contains(header) {
+                let width = Width::Fixed(remaining.max(PROSE_WIDTH_MIN) + 2);
+                column.set_constraint(ColumnConstraint::UpperBoundary(width));
+            }
+            remaining = remaining.saturating_sub(widths[column.index].saturating_add(2));
         }
         let lines = table.lines();
         lines
@@ -248,10 +291,17 @@ a-much-longer-name          12  a b
     }
 
     #[test]
-    fn a_long_cell_stays_on_its_line() {
-        let mut table = Table::new(&["CHECK", "DETAIL"]);
-        table.row(["disks".into(), "no room ".repeat(100)]);
-        assert_eq!(table.render().lines().count(), 2);
+    fn only_terminals_wrap_and_only_wide_tables_have_all_columns() {
+        let render = |layout| {
+            let mut table = Table::new(&["CHECK", ">AGE", "DETAIL"]).wide_only(&["AGE"]);
+            table.row(["disks".into(), "7".into(), "full ".repeat(100)]);
+            table.render_as(layout)
+        };
+        let [pipe, terminal, wide] = [Layout::Pipe, Layout::Terminal, Layout::Wide].map(render);
+        assert!(pipe.starts_with("CHECK  DETAIL\n") && wide.starts_with("CHECK  AGE  DETAIL\n"));
+        assert_eq!((pipe.lines().count(), wide.lines().count()), (2, 2));
+        assert!(terminal.lines().all(|line| line.len() <= 100), "{terminal}");
+        assert_eq!(terminal.matches("full").count(), 100);
     }
 
     #[test]

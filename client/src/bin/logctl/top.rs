@@ -1,6 +1,10 @@
-//! `logctl top`: the load of all brokers, from any one of them.
+//! `logctl top`: the load of all brokers, from any one of them, with the busiest topics and groups.
+
+mod activity;
+mod keyboard;
 
 use std::io::{self, IsTerminal};
+use std::time::Duration;
 
 use clap::Args;
 use logd_proto::rpc::admin as api;
@@ -12,6 +16,10 @@ use crate::load::{self, Load};
 use crate::operator::{Operator, Rpc};
 use crate::output::{Format, Shown, Table, or_dash};
 use crate::watch;
+use activity::{Activity, Sampler};
+
+/// A broker that hangs must not freeze the display.
+const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 const CLEAR_SCREEN: &str = "\u{1b}[H\u{1b}[J";
 
@@ -30,6 +38,8 @@ struct Snapshot {
     reported_by: i32,
     gossip_enabled: bool,
     brokers: Vec<Row>,
+    #[serde(flatten)]
+    activity: Activity,
     #[serde(skip)]
     notice: Option<String>,
 }
@@ -53,6 +63,7 @@ impl From<api::DescribeLoadResponse> for Snapshot {
             reported_by: response.node_id,
             gossip_enabled: response.gossip_enabled,
             brokers: rows.collect(),
+            activity: Activity::default(),
             notice,
         }
     }
@@ -60,7 +71,8 @@ impl From<api::DescribeLoadResponse> for Snapshot {
 
 impl Shown for Snapshot {
     fn table(&self) -> String {
-        let mut table = Table::new(&[&[">NODE", "ALIVE", "VERSION"][..], &load::HEADERS].concat());
+        let mut table = Table::new(&[&[">NODE", "ALIVE", "VERSION"][..], &load::HEADERS].concat())
+            .wide_only(&["VERSION"]);
         for Row {
             node_id,
             alive,
@@ -74,7 +86,7 @@ impl Shown for Snapshot {
             ];
             table.row(broker.into_iter().chain(Load::cells(load.as_ref())));
         }
-        table.render()
+        table.render() + &self.activity.tables()
     }
 
     fn alarm(&self) -> Option<&'static str> {
@@ -106,15 +118,40 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         if let Some(notice) = snapshot.notice.as_ref().filter(|_| redraws || is_first) {
             out.note(notice);
         }
+        if let Some(why) = &snapshot.activity.incomplete {
+            out.warn(&format!("topics or groups are missing: {why}"));
+        }
         is_first = false;
         Ok::<(), Failure>(())
     };
+    if !options.once {
+        operator.watching();
+    }
+    let (admin, mut sampler) = (operator.kafka(context).await?, Sampler::default());
+    let mut look = async || {
+        let brokers = snapshot(&mut operator).await?;
+        let activity = Box::pin(sampler.sample(&admin, context.timeout_or(ACTIVITY_TIMEOUT))).await;
+        Ok::<_, Failure>(Snapshot {
+            activity,
+            ..brokers
+        })
+    };
     if options.once {
-        show(&snapshot(&mut operator).await?)?;
+        let mut latest = look().await?;
+        // Rates need a second sample.
+        if !latest.activity.topics.is_empty() {
+            tokio::time::sleep(watch::BETWEEN_LOOKS).await;
+            latest = look().await?;
+        }
+        show(&latest)?;
         return Ok(Exit::Done);
     }
-    operator.watching();
-    watch::changes(out, async || snapshot(&mut operator).await, show).await
+    tokio::select! {
+        // Signal handlers are installed before the terminal's mode changes.
+        biased;
+        ended = watch::changes(out, look, show) => ended,
+        Some(()) = keyboard::quit_key(), if redraws => Ok(Exit::Done),
+    }
 }
 
 #[cfg(test)]
@@ -152,10 +189,10 @@ mod tests {
             brokers: brokers.collect(),
         };
         let expected = "\
-NODE  ALIVE  VERSION      DATA  DISK      IN/S  OUT/S     CPU  FSYNC  AGE  ALARMS
-   1  yes    0.1.0    3.00 GiB   75%  5.00 MiB    0 B  123.4%  0.4ms   1s  -
-   2  no     -             0 B     -       0 B    0 B    0.0%      -   5m  stale,disk_full
-   3  no     -               -     -         -      -       -      -    -  -
+NODE  ALIVE      DATA  DISK      IN/S  OUT/S     CPU  FSYNC  AGE  ALARMS
+   1  yes    3.00 GiB   75%  5.00 MiB    0 B  123.4%  0.4ms   1s  -
+   2  no          0 B     -       0 B    0 B    0.0%      -   5m  stale,disk_full
+   3  no            -     -         -      -       -      -    -  -
 ";
         assert_eq!(Snapshot::from(response).table(), expected);
     }

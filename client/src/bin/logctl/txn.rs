@@ -139,7 +139,8 @@ impl Shown for Described {
             ">PRODUCER-ID",
             ">EPOCH",
             "COORDINATOR",
-        ]);
+        ])
+        .wide_only(&["COORDINATOR"]);
         head.row([
             self.transactional_id.clone(),
             self.state.clone(),
@@ -194,7 +195,7 @@ async fn list(context: &Context, open_for: Option<Duration>) -> Result<Exit, Fai
     context.out.show(&list)?;
     match (list.0.is_empty(), open_for) {
         (true, None) => context.out.note("no transactional ids"),
-        (true, Some(_)) => context.out.note("no transaction is open for so long"),
+        (true, Some(_)) => context.out.note("no transaction has been open that long"),
         (false, _) => {}
     }
     Ok(Exit::Done)

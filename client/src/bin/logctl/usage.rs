@@ -6,8 +6,10 @@ use std::ffi::OsString;
 use std::io::IsTerminal;
 
 use clap::builder::Resettable;
-use clap::error::{ContextKind, ContextValue};
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command, Error};
+
+pub const GLOBAL_HEADING: &str = "Global options";
 
 /// Parses a command line.
 ///
@@ -20,7 +22,33 @@ pub fn parsed(command: Command, line: impl Iterator<Item = OsString>) -> Result<
         false => command.term_width(0),
     };
     let parsed = command.clone().try_get_matches_from(&line);
-    parsed.map_err(|error| without_aliases(typed_alone(error, command, &line)))
+    parsed.map_err(|error| match error.kind() {
+        ErrorKind::DisplayHelp if line.iter().any(|word| word == "help") => error,
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let mut command = command;
+            // Copies the global options into the subcommands.
+            command.build();
+            let brief = command.mut_subcommands(with_brief_help);
+            brief.try_get_matches_from(&line).err().unwrap_or(error)
+        }
+        _ => without_aliases(typed_alone(error, command, &line)),
+    })
+}
+
+/// Lists a subcommand's own options, then those of its family, and only refers to the global ones.
+fn with_brief_help(command: Command) -> Command {
+    /// Clap puts `--help` at 999.
+    const AFTER_OWN_OPTIONS: usize = 998;
+    let own = command.get_after_help().map(|text| format!("{text}\n\n"));
+    let footer = "For global options, such as --brokers, --tls and --output, see `logctl --help`.";
+    let command = command.mut_args(|arg| match arg.get_help_heading() {
+        Some(GLOBAL_HEADING) => arg.hide(true),
+        _ if arg.is_global_set() => arg.display_order(AFTER_OWN_OPTIONS),
+        _ => arg,
+    });
+    command
+        .after_help(own.unwrap_or_default() + footer)
+        .mut_subcommands(with_brief_help)
 }
 
 /// Help is as wide as the terminal, or as `COLUMNS` says. Programs that read it get whole lines.
@@ -31,10 +59,6 @@ fn is_width_known() -> bool {
 /// clap's usage line has every option that has a value, so one with a value from the environment looks as if it were
 /// required. The error is the same without the environment, unless that is what was wrong.
 fn typed_alone(error: Error, command: Command, line: &[OsString]) -> Error {
-    // Help shows the variables too.
-    if !error.use_stderr() {
-        return error;
-    }
     let without = without_variables(command).try_get_matches_from(line);
     match without {
         Err(same) if same.kind() == error.kind() => same,
@@ -89,5 +113,11 @@ mod tests {
         assert!(!pull.contains("tip:"), "{pull}");
         let docter = said(&["logctl", "docter"]);
         assert!(docter.contains("'doctor'"), "{docter}");
+    }
+
+    #[test]
+    fn only_the_help_command_repeats_the_global_options() {
+        assert!(!said(&["logctl", "topic", "list", "--help"]).contains("--keystore"));
+        assert!(said(&["logctl", "help", "topic", "list"]).contains("--keystore"));
     }
 }

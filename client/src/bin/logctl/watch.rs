@@ -19,7 +19,7 @@ use crate::signals::{Signals, reader_gone};
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Between two looks of somebody who only watches.
-const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
+pub const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
 
 /// What a look has shown.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub async fn until_over<T>(
     let mut signals = Signals::new();
     tokio::select! {
         over = looking(out, what, limit, look) => over,
-        exit = signals.next() => Err(Failure::new(exit, format!("{what}: no longer watched"))),
+        exit = signals.next() => Err(Failure::new(exit, format!("{what}: stopped waiting"))),
     }
 }
 
@@ -134,7 +134,7 @@ fn late(what: &str, limit: Duration, last: &str) -> Failure {
         "" => "no broker responded",
         last => last,
     };
-    let message = format!("{what}: not over after {limit:?}; last seen: {last}");
+    let message = format!("{what}: timed out after {limit:?}; last seen: {last}");
     Failure::new(Exit::Unreachable, message)
         .hint("increase --timeout to wait longer; the operation continues in the cluster")
 }

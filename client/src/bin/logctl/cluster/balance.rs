@@ -105,15 +105,11 @@ impl From<api::DescribeBalancerResponse> for BalancerStatus {
 
 impl Shown for BalancerStatus {
     fn table(&self) -> String {
-        let mut table = Table::new(&["STATE", ">NEXT PLAN", "REASON"]);
+        let mut table = Table::new(&["AUTO-BALANCE", ">NEXT PLAN", "REASON"]);
         let next = self
             .next_plan_in_ms
             .map(|ms| format!("{}s", ms.div_ceil(1_000)));
         table.row([self.state.clone(), or_dash(next), self.reason.clone()]);
         table.render()
-    }
-
-    fn alarm(&self) -> Option<&'static str> {
-        Some("paused")
     }
 }

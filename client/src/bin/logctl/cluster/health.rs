@@ -9,6 +9,7 @@ use clap::{Args, ValueEnum};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
+use super::full_disks::{self, FullDisk};
 use crate::args::PartitionName;
 use crate::context::Context;
 use crate::failover::{self, FailoverReplica};
@@ -59,7 +60,9 @@ struct Health {
     metadata_leaderless: bool,
     metadata_voters_missing: u32,
     dead_brokers: Vec<i32>,
+    /// Includes the full ones.
     slow_disks: Vec<i32>,
+    full_disks: Vec<FullDisk>,
     leaderless: Vec<Named>,
     under_replicated: Vec<Named>,
     failed: Vec<Failed>,
@@ -99,6 +102,7 @@ impl From<api::HealthResponse> for Health {
             metadata_voters_missing: told.metadata_voters_missing,
             dead_brokers: told.dead_brokers,
             slow_disks: told.slow_disks,
+            full_disks: Vec::new(),
             leaderless: named(told.leaderless),
             under_replicated: named(told.under_replicated),
             failed: failed.collect(),
@@ -121,10 +125,7 @@ impl Health {
         if !self.dead_brokers.is_empty() {
             words.push(format!("dead brokers {}", joined(&self.dead_brokers)));
         }
-        if !self.slow_disks.is_empty() {
-            let brokers = joined(&self.slow_disks);
-            words.push(format!("slow or full disks on brokers {brokers}"));
-        }
+        words.extend(self.disk_problems());
         for (names, what) in kinds {
             if !names.is_empty() {
                 let names = count(names.len() as u64, "partition");
@@ -146,6 +147,40 @@ impl Health {
             true => "healthy".to_owned(),
             false => format!("unhealthy: {}", words.join(", ")),
         }
+    }
+
+    fn disk_problems(&self) -> impl Iterator<Item = String> {
+        self.slow_disks.iter().map(|node| {
+            match self.full_disks.iter().find(|disk| disk.node_id == *node) {
+                Some(disk) => disk.to_string(),
+                None => format!("disk slow or full on broker {node}"),
+            }
+        })
+    }
+
+    /// The least destructive remedy for the worst problem.
+    fn advice(&self) -> Option<String> {
+        if !self.dead_brokers.is_empty() {
+            let lost = match self.leaderless.is_empty() || self.metadata_leaderless {
+                true => "",
+                false => "; use `logctl partition recover` only if their data is lost",
+            };
+            return Some(format!(
+                "start the dead brokers ({}){lost}",
+                joined(&self.dead_brokers)
+            ));
+        }
+        if !self.full_disks.is_empty() {
+            return Some("a broker refuses writes below storage.reserve_bytes: free disk space or shorten retention".into());
+        }
+        let name = some(
+            self.leaderless
+                .get(..1)
+                .filter(|_| !self.metadata_leaderless)?,
+        );
+        Some(format!(
+            "`logctl partition recover {name} --dry-run` shows the state of each replica of {name}"
+        ))
     }
 
     fn exit(&self) -> Exit {
@@ -185,16 +220,16 @@ impl Shown for Health {
             false => format!("dead: {}", joined(dead)),
         };
         row("brokers", !dead.is_empty(), detail);
-        let slow = &self.slow_disks;
-        let detail = match slow.is_empty() {
-            true => String::new(),
-            false => format!("slow or full: {}", joined(slow)),
-        };
-        row("disks", !slow.is_empty(), detail);
+        if self.slow_disks.is_empty() {
+            row("disks", false, String::new());
+        }
+        for problem in self.disk_problems() {
+            row("disks", true, problem);
+        }
         let missing = self.metadata_voters_missing;
         let detail = match (self.metadata_leaderless, missing) {
             (true, _) => "no controller; metadata cannot be changed".to_owned(),
-            (false, 1..) => format!("{} to come", count(missing.into(), "voter")),
+            (false, 1..) => format!("{} missing", count(missing.into(), "voter")),
             (false, 0) => String::new(),
         };
         let ill = self.metadata_leaderless || missing > 0;
@@ -245,10 +280,13 @@ impl Shown for Health {
     }
 }
 
-async fn look(operator: &mut Operator) -> Result<Health, Failure> {
+async fn look(context: &Context, operator: &mut Operator) -> Result<Health, Failure> {
     let mut health = Health::from(operator.health().await?);
     if !health.healthy {
         health.failovers = failover::list(operator, None).await;
+    }
+    if !health.slow_disks.is_empty() {
+        health.full_disks = full_disks::among(context, operator, &health.slow_disks).await;
     }
     Ok(health)
 }
@@ -262,13 +300,10 @@ pub(super) async fn run(
         (Some(Wait::Healthy), watch) => wait(context, operator, watch).await,
         (None, true) => watch(context, operator).await,
         (None, false) => {
-            let health = look(operator).await?;
+            let health = look(context, operator).await?;
             context.out.show(&health)?;
-            if let (Some(first), false) = (health.leaderless.first(), health.metadata_leaderless) {
-                let name = some(std::slice::from_ref(first));
-                context.out.note(&format!(
-                    "`logctl partition recover {name} --dry-run` shows the state of each replica of {name}"
-                ));
+            if let Some(advice) = health.advice() {
+                context.out.note(&advice);
             }
             Ok(health.exit())
         }
@@ -281,7 +316,7 @@ async fn wait(context: &Context, operator: &mut Operator, watch: bool) -> Result
     let mut last = None;
     let limit = context.timeout_or(WAIT);
     let over = until_over(context.out, "health", limit, async || {
-        let health = look(operator).await?;
+        let health = look(context, operator).await?;
         if watch && last.as_ref() != Some(&health) {
             context.out.show(&health)?;
         }
@@ -313,7 +348,7 @@ async fn wait(context: &Context, operator: &mut Operator, watch: bool) -> Result
 async fn watch(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
     operator.watching();
     let show = |health: &Health| context.out.show(health);
-    changes(context.out, async || look(operator).await, show).await
+    changes(context.out, async || look(context, operator).await, show).await
 }
 
 #[cfg(test)]
@@ -327,6 +362,7 @@ mod tests {
             metadata_voters_missing: 0,
             dead_brokers: vec![],
             slow_disks: vec![],
+            full_disks: vec![],
             leaderless: vec![],
             under_replicated: vec![],
             failed: vec![],
@@ -410,7 +446,7 @@ moves     ok     1 move under way
         let table = ill.table();
         assert!(table.contains("brokers   bad    dead: 2\n"), "{table}");
         assert!(
-            table.contains("disks     bad    slow or full: 3\n"),
+            table.contains("disks     bad    disk slow or full on broker 3\n"),
             "{table}"
         );
         assert!(
@@ -418,13 +454,13 @@ moves     ok     1 move under way
             "{table}"
         );
         assert!(
-            table.contains("metadata  bad    1 voter to come\n"),
+            table.contains("metadata  bad    1 voter missing\n"),
             "{table}"
         );
         let file = "files     bad    t/0 on node 2 (1 more: -o json): its file is damaged\n";
         assert!(table.contains(file), "{table}");
         assert_eq!(ill.exit(), Exit::CheckFailed);
-        let expected = "unhealthy: dead brokers 2, slow or full disks on brokers 3, \
+        let expected = "unhealthy: dead brokers 2, disk slow or full on broker 3, \
                         7 partitions under-replicated, 2 replicas failed, metadata short of 1 voter";
         assert_eq!(ill.summary(), expected);
     }

@@ -7,6 +7,7 @@
 
 mod balance;
 mod config;
+mod full_disks;
 mod health;
 mod info;
 mod quorum;

@@ -21,7 +21,7 @@ pub enum Action {
     Run(Options),
     /// Cancel all reassignments in progress
     Cancel,
-    /// Show what continuous balancing (balance.enable) is doing, or why it is paused
+    /// Show the reassignments in progress, and the state of continuous balancing (balance.enable)
     Status,
 }
 
@@ -163,7 +163,7 @@ pub(super) async fn run(
             "start these reassignments with `logctl cluster rebalance run --by load`"
         }
         (Operation::Plan, false) => "start these reassignments with `logctl cluster rebalance run`",
-        (_, false) => "follow the progress with `logctl partition list`",
+        (_, false) => "follow the progress with `logctl cluster rebalance status`",
     });
     Ok(moves.exit())
 }
@@ -193,12 +193,51 @@ async fn by_load(operator: &mut Operator, operation: Operation) -> Result<Moves,
     Ok(Moves::new(operation, response.moves, Some(forecast)))
 }
 
+#[derive(Debug, Serialize)]
+struct Status {
+    #[serde(flatten)]
+    balancer: BalancerStatus,
+    #[serde(flatten)]
+    running: Moves,
+}
+
+impl Status {
+    fn new(balancer: BalancerStatus, partitions: Vec<api::Partition>) -> Status {
+        let moving = partitions.into_iter().filter(|p| !p.before.is_empty());
+        let moves = moving.map(|p| api::PlannedMove {
+            topic: p.topic,
+            partition: p.partition,
+            from: p.before,
+            to: p.target,
+            refused: String::new(),
+        });
+        let running = Moves::new(Operation::Run, moves.collect(), None);
+        Status { balancer, running }
+    }
+}
+
+impl Shown for Status {
+    fn table(&self) -> String {
+        let running = match self.running.moves.is_empty() {
+            true => "no reassignments are in progress\n".to_owned(),
+            false => self.running.table(),
+        };
+        format!("{running}\n{}", self.balancer.table())
+    }
+
+    fn alarm(&self) -> Option<&'static str> {
+        Some("paused")
+    }
+}
+
 async fn status(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
     let asked = operator.ask("the balancer", |mut client| async move {
         let request = api::DescribeBalancerRequest::default();
         client.describe_balancer(request).await
     });
-    context.out.show(&BalancerStatus::from(asked.await?))?;
+    let balancer = asked.await?.into();
+    let partitions = operator.partitions(None).await?.partitions;
+    context.out.show(&Status::new(balancer, partitions))?;
     Ok(Exit::Done)
 }
 
@@ -224,5 +263,19 @@ t              1  1     2,3  refused: busy
 ";
         assert_eq!(moves.table(), table);
         assert_eq!(moves.exit(), Exit::Failed);
+    }
+
+    #[test]
+    fn status_lists_the_reassignments_in_progress() {
+        let moving = api::Partition {
+            topic: "t".into(),
+            before: vec![1],
+            target: vec![2],
+            ..api::Partition::default()
+        };
+        let balancer = api::DescribeBalancerResponse::default().into();
+        let table = Status::new(balancer, vec![api::Partition::default(), moving]).table();
+        let expected = "STATUS\nt              0  1     2   moving\n\nAUTO-BALANCE";
+        assert!(table.contains(expected), "{table}");
     }
 }

@@ -83,7 +83,7 @@ fn escape(chars: &mut std::str::Chars<'_>) -> Result<u8, String> {
             byte.ok_or_else(|| format!("\\x{digits}: expected two hexadecimal digits"))
         }
         Some(c) => Err(format!(
-            "\\{c} means nothing; there are \\n \\r \\t \\0 \\xNN \\\\"
+            "\\{c} is unknown; expected \\n \\r \\t \\0 \\xNN \\\\"
         )),
         None => Err("a backslash at the end".to_owned()),
     }
@@ -106,7 +106,7 @@ impl Template {
                 self.text(b"%");
                 return Ok(());
             }
-            Some(other) => return Err(format!("%{other} means nothing; there are {FIELDS}")),
+            Some(other) => return Err(format!("%{other} is unknown; expected {FIELDS}")),
             None => return Err(format!("a percent sign at the end; there are {FIELDS}")),
         };
         self.0.push(piece);

@@ -112,6 +112,9 @@ impl Shown for Status {
         headers.extend(self.s3.as_ref().map(|_| "S3"));
         headers.extend([">UPTIME", "READINESS"]);
         let mut table = Table::new(&headers);
+        if self.zookeeper.is_some() || self.s3.is_some() {
+            table = table.wide_only(&["ADMIN", "RPC"]);
+        }
         for row in &self.nodes {
             let mut cells = vec![
                 row.node.to_string(),

@@ -212,7 +212,7 @@ fn agreed(cluster: Cluster, options: &Options, home: &Home) -> Result<Cluster, F
         return Ok(cluster);
     }
     let message = format!(
-        "the cluster in {home} has {} from port {} on, {} TLS, and stays so",
+        "the cluster in {home} has {} from port {} on, {} TLS, which cannot be changed",
         crate::output::count(has as u64, "broker"),
         cluster.base_port,
         if cluster.secure { "with" } else { "without" }

@@ -122,7 +122,7 @@ fn brokers(facts: &Facts) -> Finding {
     const ADVICE: &str = "start the stopped brokers, or list running ones in --brokers or LOGCTL_BROKERS. If a broker \
          is running, check the firewall and that its listener (kafka.addr) is not bound to loopback";
     let silent = facts.named.iter().filter_map(|(address, peer)| match peer {
-        Peer::Nobody(why) => Some(format!("nobody at {address} ({why})")),
+        Peer::Nobody(why) => Some(format!("cannot connect to {address} ({why})")),
         Peer::Silent(why) => Some(format!("no broker at {address} ({why})")),
         _ => None,
     });
@@ -134,7 +134,7 @@ fn brokers(facts: &Facts) -> Finding {
         found.push(format!("dead: {}", joined(&health.dead_brokers)));
     }
     match (facts.kafka(), found.is_empty()) {
-        (None, true) => Finding::unknown("brokers", "something else is there"),
+        (None, true) => Finding::unknown("brokers", "not a Kafka listener"),
         _ => {
             let brokers = facts.kafka().map_or(0, |kafka| kafka.brokers.len());
             Finding::of("brokers", found, ADVICE, count(brokers as u64, "broker"))
@@ -148,7 +148,7 @@ fn ports(facts: &Facts) -> Finding {
          HTTP port, and 9645 is the inter-broker port with the admin API (--rpc)";
     let wrong = facts.named.iter().filter_map(|(address, peer)| match peer {
         Peer::Web => Some(format!("{address} is a web server")),
-        Peer::Operators => Some(format!("{address} is for brokers and operators")),
+        Peer::Operators => Some(format!("{address} is the inter-broker port")),
         _ => None,
     });
     let wrong: Vec<String> = wrong.collect();
@@ -171,7 +171,7 @@ fn tls(facts: &Facts) -> Finding {
         return Finding::of("tls", servers, SERVER, String::new());
     }
     let Ok(cluster) = &facts.cluster else {
-        return Finding::unknown("tls", "no broker tells whether clients try it");
+        return Finding::unknown("tls", "no broker reports TLS attempts");
     };
     let clients = cluster.brokers.iter().filter_map(|broker| {
         let client = &broker.vitals.as_ref()?.tls_client;
@@ -203,7 +203,7 @@ fn addresses(facts: &Facts) -> Finding {
                 Peer::Kafka(there) if there.cluster == kafka.cluster => return None,
                 Peer::Kafka(_) => "another cluster answers there",
                 Peer::Nobody(why) | Peer::Silent(why) => why,
-                Peer::Web | Peer::Operators | Peer::Tls => "something else answers there",
+                Peer::Web | Peer::Operators | Peer::Tls => "not a Kafka listener",
             };
             Some(format!("broker {broker} sends clients to {address}: {why}"))
         });
@@ -219,7 +219,7 @@ fn vitals(cluster: &Cluster) -> impl Iterator<Item = (i32, &api::Vitals)> {
     brokers.filter_map(|broker| Some((broker.node_id, broker.vitals.as_ref()?)))
 }
 
-const OLDER: &str = "brokers are older and do not tell";
+const OLDER: &str = "the brokers are too old to report this";
 
 fn clocks(check: &'static str, cluster: &Cluster) -> Finding {
     const ADVICE: &str = "synchronize all clocks with an NTP service such as chrony or systemd-timesyncd. Retention \
@@ -250,7 +250,7 @@ fn open_files(check: &'static str, cluster: &Cluster) -> Finding {
     let few = vitals(cluster).filter_map(|(broker, vitals)| {
         let (open, max) = (vitals.open_files.unwrap_or(0), vitals.open_files_max?);
         let is_low = max < OPEN_FILES_MIN || open as f64 > max as f64 * OPEN_FILES_SHARE_MAX;
-        is_low.then(|| format!("broker {broker} has {open} open and may have {max}"))
+        is_low.then(|| format!("broker {broker} has {open} open files, with a limit of {max}"))
     });
     Finding::of(check, few.collect(), ADVICE, String::new())
 }
@@ -308,7 +308,7 @@ fn partitions(check: &'static str, cluster: &Cluster) -> Finding {
     let mut found = Vec::new();
     for (names, what) in [
         (&health.leaderless, "without a leader"),
-        (&health.under_replicated, "not whole"),
+        (&health.under_replicated, "under-replicated"),
     ] {
         if !names.is_empty() {
             let many = count(names.len() as u64, "partition");
@@ -334,7 +334,7 @@ fn metadata(check: &'static str, cluster: &Cluster) -> Finding {
     if cluster.health.metadata_leaderless {
         found.push("no majority of the voters is up".to_owned());
     } else if let missing @ 1.. = cluster.health.metadata_voters_missing {
-        found.push(format!("{} to come", count(missing.into(), "voter")));
+        found.push(format!("{} missing", count(missing.into(), "voter")));
     }
     Finding::of(check, found, ADVICE, String::new())
 }

@@ -124,7 +124,7 @@ async fn committed(
         .map(|at| (at.topic.clone(), at.partition))
         .collect();
     if let Some(missing) = narrow.missing(keys.iter()) {
-        let message = format!("group {id:?} has committed nothing for {missing}");
+        let message = format!("group {id:?} has no committed offsets for {missing}");
         return Err(Failure::not_found(message).hint("`logctl group describe` shows its offsets"));
     }
     let meant = all.into_iter();

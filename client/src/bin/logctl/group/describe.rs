@@ -115,7 +115,7 @@ impl Described {
 
     /// The group, its members, its partitions; a section nobody is in is left out.
     fn sections(&self) -> String {
-        let group = table_of(&[self.columns()]);
+        let group = table_of(&[self.columns()]).wide_only(&["ASSIGNMENT-EPOCH"]);
         let members: Vec<_> = self.members.iter().map(Member::columns).collect();
         let members = table_of(&members);
         let headers = [
@@ -127,7 +127,7 @@ impl Described {
             "MEMBER",
             ">LAG-SECONDS",
         ];
-        let mut partitions = Table::new(&headers);
+        let mut partitions = Table::new(&headers).wide_only(&["MEMBER"]);
         for partition in &self.partitions {
             partitions.row([
                 partition.topic.clone(),
@@ -450,10 +450,10 @@ readers  Stable  range     127.0.0.1:9092        1    2            -  classic
 MEMBER    CLIENT  HOST        PARTITIONS
 logctl-1  logctl  /127.0.0.1  orders:0,1
 
-TOPIC   PARTITION  COMMITTED  END  LAG  MEMBER    LAG-SECONDS
-gone            0          7    -    -  -                   -
-orders          0         40   42    2  logctl-1            -
-orders          1          -    5    -  logctl-1            -
+TOPIC   PARTITION  COMMITTED  END  LAG  LAG-SECONDS
+gone            0          7    -    -            -
+orders          0         40   42    2            -
+orders          1          -    5    -            -
 ";
         assert_eq!(AllDescribed(vec![readers()]).table(), expected);
     }

@@ -69,7 +69,7 @@ impl Shown for Lags {
             ">MEMBERS",
             ">LAG",
             ">UNCOMMITTED",
-            "FURTHEST",
+            "MAX-LAG",
             ">LAG-SECONDS",
         ];
         let mut table = Table::new(&headers);
@@ -281,8 +281,8 @@ mod tests {
         let lag = lag(0);
         assert_eq!((lag.lag, lag.uncommitted_lag), (70, 40));
         let table = "\
-GROUP    STATE   MEMBERS  LAG  UNCOMMITTED  FURTHEST  LAG-SECONDS
-readers  Stable        0   70           40  t/1: 40            60
+GROUP    STATE   MEMBERS  LAG  UNCOMMITTED  MAX-LAG  LAG-SECONDS
+readers  Stable        0   70           40  t/1: 40           60
 ";
         assert_eq!(Lags(vec![lag]).table(), table);
     }

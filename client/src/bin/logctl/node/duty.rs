@@ -76,7 +76,13 @@ pub(super) async fn drain(
         return show(context, node_id, "draining");
     }
     watch(context, operator, &what, async |operator| {
-        let left = find(operator.cluster().await?, node_id)?.leaders;
+        let broker = find(operator.cluster().await?, node_id)?;
+        let mut left = broker.leaders;
+        // A dead broker is drained only when others have taken over its partitions.
+        if !broker.alive {
+            let partitions = operator.partitions(None).await?.partitions;
+            left = partitions.iter().filter(|p| p.leader == Some(node_id)).count() as u32;
+        }
         if left > 0 {
             let pinned = sole_replicas(operator, node_id).await?;
             if let Some(problem) = drain_obstacle(node_id, &pinned).filter(|_| left as usize <= pinned.len()) {

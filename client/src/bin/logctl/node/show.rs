@@ -4,6 +4,7 @@ use clap::Args;
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
+use crate::args;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::load::{self, Load};
@@ -95,7 +96,7 @@ impl Shown for List {
         let headers = [
             ">NODE",
             "ALIVE",
-            "DUTY",
+            "STATE",
             ">REPLICAS",
             ">LEADERS",
             "METADATA",
@@ -104,7 +105,8 @@ impl Shown for List {
             "VERSION",
             "RPC",
         ];
-        let mut table = Table::new(&[&headers[..], &load::HEADERS].concat());
+        let mut table = Table::new(&[&headers[..], &load::HEADERS].concat())
+            .wide_only(&["RPC", "DATA", "IN/S", "OUT/S", "CPU", "FSYNC", "AGE"]);
         for NodeWithLoad { node, load } in &self.0 {
             let cells = [
                 node.node_id.to_string(),
@@ -130,7 +132,7 @@ impl Shown for Node {
         let mut row = |field: &str, value: String| table.row([field.to_owned(), value]);
         row("node", self.node_id.to_string());
         row("alive", self.alive());
-        row("duty", self.state());
+        row("state", self.state());
         row("replicas", self.replicas.to_string());
         row("leaders", self.leaders.to_string());
         row("metadata", or_dash(self.metadata_role.as_ref()));
@@ -139,10 +141,7 @@ impl Shown for Node {
         row("version", or_dash(self.version.as_ref()));
         row("rpc", self.rpc_address.clone());
         for listener in &self.listeners {
-            let address = match listener.host.contains(':') {
-                true => format!("[{}]:{}", listener.host, listener.port),
-                false => format!("{}:{}", listener.host, listener.port),
-            };
+            let address = args::host_port(&listener.host, listener.port);
             row(&format!("listener {}", listener.name), address);
         }
         row("disk", format!("{:016x}", self.disk));
@@ -220,8 +219,8 @@ mod tests {
             assert!(table.contains(line), "{table}");
         }
         let table = "\
-NODE  ALIVE  DUTY      REPLICAS  LEADERS  METADATA  LAG  RACK  VERSION  RPC  DATA  DISK  IN/S  OUT/S  CPU  FSYNC  AGE  ALARMS
-   2  no     draining         3        0  -           -  -     -        a:1     -     -     -      -    -      -    -  -
+NODE  ALIVE  STATE     REPLICAS  LEADERS  METADATA  LAG  RACK  VERSION  DISK  ALARMS
+   2  no     draining         3        0  -           -  -     -           -  -
 ";
         assert_eq!(List(vec![NodeWithLoad { node, load: None }]).table(), table);
         let cluster = api::DescribeClusterResponse {

@@ -375,7 +375,8 @@ impl S3Client {
                     _ => Exit::Failed,
                 };
                 let reason = message.map_or_else(|| code.clone(), |text| format!("{code}: {text}"));
-                let failure = Failure::new(exit, format!("{location}: {reason} (said by {at})"));
+                let failure =
+                    Failure::new(exit, format!("{location}: {reason} (reported by {at})"));
                 match self.hint(status, &code, &location.bucket) {
                     Some(hint) => (Some(status), failure.hint(hint)),
                     None => (Some(status), failure),

@@ -150,7 +150,7 @@ fn say_what_it_means(context: &Context, shown: &Recovered) {
         && longest > own.end_offset
     {
         context.out.note(&format!(
-            "another replica ends at offset {longest}: what it has beyond {} is thrown away",
+            "another replica ends at offset {longest}: its records beyond {} are discarded",
             own.end_offset
         ));
     }

@@ -146,7 +146,7 @@ struct List {
 
 impl Shown for List {
     fn table(&self) -> String {
-        let mut table = Table::new(&HEADERS);
+        let mut table = Table::new(&HEADERS).wide_only(&["VOTERS", "LEARNERS"]);
         for partition in &self.partitions {
             table.row(partition.cells());
         }
@@ -156,9 +156,9 @@ impl Shown for List {
 
 impl Shown for Partition {
     fn table(&self) -> String {
-        let mut whole = Table::new(&HEADERS);
+        let mut whole = Table::new(&HEADERS).wide_only(&["VOTERS", "LEARNERS"]);
         whole.row(self.cells());
-        let mut replicas = Table::new(&[">NODE", "ROLE", "WANTED", "IN-SYNC", ">LAG"]);
+        let mut replicas = Table::new(&[">NODE", "ROLE", "TARGET", "IN-SYNC", ">LAG"]);
         let yes = |so| if so { "yes" } else { "no" }.to_owned();
         for node in self.replicas() {
             let lag = self.lags.iter().find(|lag| lag.node_id == node);
@@ -271,10 +271,10 @@ mod tests {
             forced_recoveries: 0,
         });
         let table = "\
-TOPIC  PARTITION  LEADER  EPOCH  REPLICAS  MOVING-FROM  VOTERS  LEARNERS  IN-SYNC  LAG  END
-t              0       1      2  1,3       1,2          1,2     3         1,2       40    7
+TOPIC  PARTITION  LEADER  EPOCH  REPLICAS  MOVING-FROM  IN-SYNC  LAG  END
+t              0       1      2  1,3       1,2          1,2       40    7
 
-NODE  ROLE     WANTED  IN-SYNC  LAG
+NODE  ROLE     TARGET  IN-SYNC  LAG
    1  leader   yes     yes        0
    2  voter    no      yes        0
    3  learner  yes     no        40

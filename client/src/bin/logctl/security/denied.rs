@@ -38,7 +38,7 @@ struct List(Vec<Denied>);
 
 impl Shown for List {
     fn table(&self) -> String {
-        let mut table = Table::new(&["TIMES", "LAST", "TO ALLOW IT"]);
+        let mut table = Table::new(&["COUNT", "LAST", "TO ALLOW IT"]);
         for denied in &self.0 {
             let unnamed = || {
                 let Denied {

@@ -99,7 +99,7 @@ fn total(name: &str, now: i32, to: Option<i32>, add: Option<i32>) -> Result<i32,
     match to {
         Some(fewer) if fewer < now => {
             let has = count(now.unsigned_abs().into(), "partition");
-            let message = format!("topic {name:?} has {has}, which cannot become {fewer}");
+            let message = format!("topic {name:?} has {has}, which cannot be reduced to {fewer}");
             Err(Failure::new(Exit::Failed, message).hint(
                 "the partition count cannot be reduced; create a new topic with fewer partitions",
             ))

@@ -391,7 +391,7 @@ TOPIC   PARTITION  LEADER  EPOCH  REPLICAS  IN-SYNC  START  END
 orders          0       1      2  1,2       1            0   42
 orders          1       -      -  2         -            -    -
 
-TOPIC   PARTITION      SIZE  ON-DISKS
+TOPIC   PARTITION      SIZE  DISK-USE
 orders          0  2.00 KiB  4.00 KiB
 orders          1         -         -
 orders        all         -         -

@@ -22,7 +22,7 @@ pub struct Size {
 }
 
 impl Size {
-    pub const HEADERS: [&str; 2] = [">SIZE", ">ON-DISKS"];
+    pub const HEADERS: [&str; 2] = [">SIZE", ">DISK-USE"];
 
     pub fn cells(self) -> [String; 2] {
         [self.once, self.all].map(|bytes| or_dash(bytes.map(readable::bytes)))

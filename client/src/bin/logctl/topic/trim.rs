@@ -75,7 +75,7 @@ impl Before {
     fn within(self, start: i64, end: i64, at_time: Option<i64>) -> Result<i64, String> {
         match self {
             Before::Offset(offset) if offset > end => {
-                Err(format!("offset {offset} is behind the end, which is {end}"))
+                Err(format!("offset {offset} is beyond the end offset, {end}"))
             }
             Before::Offset(offset) => Ok(offset.max(start)),
             Before::End => Ok(end),
@@ -182,7 +182,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let all = |status| AllTrimmed(cuts.iter().map(|cut| cut.shown(topic, status)).collect());
     if let Before::Time(at) = options.before {
         let at = times::shown(at);
-        context.out.note(&format!("what is older than {at} goes"));
+        context
+            .out
+            .note(&format!("selecting records older than {at}"));
     }
     let records: i64 = cuts.iter().map(|cut| cut.before - cut.start).sum();
     if options.dry_run || records == 0 {

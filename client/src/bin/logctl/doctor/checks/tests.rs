@@ -82,7 +82,10 @@ fn nothing_is_found_where_all_is_well() {
 fn an_address_without_a_broker_and_a_dead_broker() {
     let refused = || Peer::Nobody("connection refused".into());
     let one = found(|facts| facts.named.push(("x:1".into(), refused())));
-    assert_eq!(one, bad("brokers", "nobody at x:1 (connection refused)"));
+    assert_eq!(
+        one,
+        bad("brokers", "cannot connect to x:1 (connection refused)")
+    );
     let dead = in_cluster(|cluster| cluster.health.dead_brokers = vec![2]);
     assert_eq!(dead, bad("brokers", "dead: 2"));
     let none = found(|facts| {
@@ -92,7 +95,7 @@ fn an_address_without_a_broker_and_a_dead_broker() {
     });
     assert_eq!(
         none[0],
-        bad("brokers", "nobody at x:1 (connection refused)")[0]
+        bad("brokers", "cannot connect to x:1 (connection refused)")[0]
     );
     assert!(
         none[1..]
@@ -107,7 +110,7 @@ fn a_wrong_port() {
     let web = found(|facts| facts.named.push(("a:9644".into(), Peer::Web)));
     assert_eq!(web, bad("ports", "a:9644 is a web server"));
     let rpc = found(|facts| facts.named.push(("a:9645".into(), Peer::Operators)));
-    assert_eq!(rpc, bad("ports", "a:9645 is for brokers and operators"));
+    assert_eq!(rpc, bad("ports", "a:9645 is the inter-broker port"));
 }
 
 #[test]
@@ -154,7 +157,10 @@ fn too_few_open_files() {
     let low = in_cluster(|cluster| vitals_of(cluster).open_files_max = Some(1024));
     assert_eq!(
         low,
-        bad("open files", "broker 2 has 100 open and may have 1024")
+        bad(
+            "open files",
+            "broker 2 has 100 open files, with a limit of 1024"
+        )
     );
     let used = in_cluster(|cluster| vitals_of(cluster).open_files = Some(95_000));
     assert_eq!(used[0].0, "open files");
@@ -191,7 +197,8 @@ fn partitions_that_are_not_served_or_not_whole() {
         cluster.health.leaderless = vec![name(3)];
         cluster.health.under_replicated = vec![name(0), name(1)];
     });
-    let said = "1 partition without a leader, such as t/3; 2 partitions not whole, such as t/0";
+    let said =
+        "1 partition without a leader, such as t/3; 2 partitions under-replicated, such as t/0";
     assert_eq!(ill, bad("partitions", said));
 }
 
@@ -200,7 +207,7 @@ fn metadata_without_a_majority() {
     let ill = in_cluster(|cluster| cluster.health.metadata_leaderless = true);
     assert_eq!(ill, bad("metadata", "no majority of the voters is up"));
     let few = in_cluster(|cluster| cluster.health.metadata_voters_missing = 2);
-    assert_eq!(few, bad("metadata", "2 voters to come"));
+    assert_eq!(few, bad("metadata", "2 voters missing"));
 }
 
 #[test]

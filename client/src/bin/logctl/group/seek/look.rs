@@ -52,7 +52,7 @@ async fn no_commit(admin: &Admin, group: &str) -> Result<Failure, Failure> {
     if admin.describe_group(group).await?.state == "Dead" {
         return Ok(describe::unknown(admin, group).await);
     }
-    let message = format!("group {group:?} has committed nothing");
+    let message = format!("group {group:?} has no committed offsets");
     Ok(Failure::not_found(message).hint("select the topics to set offsets for with --topic TOPIC"))
 }
 

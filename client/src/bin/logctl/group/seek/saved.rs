@@ -138,7 +138,7 @@ fn add(offsets: &mut Offsets, topic: String, partition: i32, offset: i64) -> Res
     }
     let name = format!("{topic:?}, partition {partition}");
     match offsets.insert((topic, partition), offset) {
-        Some(other) if other != offset => Err(format!("{name} is there with two offsets")),
+        Some(other) if other != offset => Err(format!("{name} is listed with two offsets")),
         _ => Ok(()),
     }
 }
