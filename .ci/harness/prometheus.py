@@ -21,6 +21,11 @@ def dashboards() -> dict[str, Any]:
     return {path.name: json.loads(path.read_text()) for path in sorted((GRAFANA / "dashboards").glob("*.json"))}
 
 
+def panels_of(dashboard: dict[str, Any]) -> list[Any]:
+    """Includes the panels inside collapsed rows."""
+    return [panel for outer in dashboard["panels"] for panel in (outer, *outer.get("panels", []))]
+
+
 def with_values(expression: str) -> str:
     """Expands variables as Grafana does when "All" is selected."""
     values = {"$__rate_interval": "1m", "$__range": "1h", "$__interval": "15s", "$job": "logd"}

@@ -17,7 +17,7 @@ from typing import Any
 from harness.broker import Cluster, Logd
 from harness.closed import Authority
 from harness.ports import HOST
-from harness.prometheus import ALERTS, ROOT, Prometheus, dashboards, with_values
+from harness.prometheus import ALERTS, ROOT, Prometheus, dashboards, panels_of, with_values
 from harness.report import Report, until
 from harness.wire import Connection, batch
 
@@ -47,7 +47,7 @@ class Scenario:
         self.live = set(brokers)
         self.replicas: dict[Partition, list[Logd]] = {}
         self.high_watermarks = {(topic, n): 0 for topic in REPLICATION_FACTORS for n in range(PARTITIONS)}
-        panels = [panel for dashboard in dashboards().values() for panel in dashboard["panels"]]
+        panels = [panel for dashboard in dashboards().values() for panel in panels_of(dashboard)]
         self.queries = {p["title"]: with_values(p["targets"][0]["expr"]) for p in panels if "targets" in p}
 
     def on_any_broker(self, what: str, request: Callable[[Connection], bool]) -> None:

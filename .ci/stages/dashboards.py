@@ -17,7 +17,7 @@ from harness import broker as brokers, promql
 from harness.background import Background
 from harness.closed import Authority
 from harness.ports import HOST, free_port
-from harness.prometheus import ALERTS, GRAFANA, ROOT, Prometheus, dashboards, get, with_values
+from harness.prometheus import ALERTS, GRAFANA, ROOT, Prometheus, dashboards, get, panels_of, with_values
 from harness.report import DEADLINE, Report, until
 from harness.wire import Connection, batch
 from stages import dashboard_values
@@ -27,6 +27,7 @@ OF_PROMETHEUS = {"up": set()}
 TARGET_LABELS = {"job", "instance"}
 # More than the traffic below needs at a time; one connection beyond it is refused, and counted.
 CONNECTIONS_MAX = 10
+OPTIONAL_ROWS = {"ZooKeeper", "S3"}
 
 
 # --- what the files ask for ----------------------------------------------------------------------------------------
@@ -34,7 +35,7 @@ CONNECTIONS_MAX = 10
 def queries():
     """`(where, expression)` of every panel and variable."""
     for file, dashboard in dashboards().items():
-        for panel in dashboard["panels"]:
+        for panel in panels_of(dashboard):
             for target in panel.get("targets", []):
                 yield f"{file}: {panel['title']} {target['refId']}", with_values(target["expr"])
         for variable in dashboard["templating"]["list"]:
@@ -44,10 +45,17 @@ def queries():
 
 
 def check_layout(dashboard):
-    ids = [panel["id"] for panel in dashboard["panels"]]
+    ids = [panel["id"] for panel in panels_of(dashboard)]
     assert len(ids) == len(set(ids)), "two panels have one id"
+    check_grid(dashboard["panels"])
+    for row in (panel for panel in dashboard["panels"] if panel["type"] == "row"):
+        assert row["collapsed"] == bool(row["panels"]) == (row["title"] in OPTIONAL_ROWS), f"{row['title']!r}: exactly the optional rows must be collapsed"
+        check_grid([row, *row["panels"]])
+
+
+def check_grid(panels):
     taken = {}
-    for panel in dashboard["panels"]:
+    for panel in panels:
         p = panel["gridPos"]
         for cell in ((x, y) for x in range(p["x"], p["x"] + p["w"]) for y in range(p["y"], p["y"] + p["h"])):
             assert cell not in taken, f"{panel['title']!r} lies over {taken[cell]!r}"
@@ -65,7 +73,7 @@ def unit_of(expression):
 
 
 def check_units(dashboard):
-    for panel in dashboard["panels"]:
+    for panel in panels_of(dashboard):
         units = {unit_of(target["expr"]) for target in panel.get("targets", [])}
         assert len(units) <= 1, f"{panel['title']!r} has {sorted(units)} on one axis"
 
@@ -76,7 +84,7 @@ def check_links(dashboard):
     assert all(set(link["tags"]) <= set(other["tags"]) for other in dashboards().values()), "a dashboard is not linked"
     assert sum(other["uid"] == dashboard["uid"] for other in dashboards().values()) == 1, "two dashboards have one uid"
     defined = {variable["name"] for variable in dashboard["templating"]["list"]} - {"datasource"}
-    expressions = " ".join(target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", []))
+    expressions = " ".join(target["expr"] for panel in panels_of(dashboard) for target in panel.get("targets", []))
     used = set(re.findall(r"\$([a-z]\w*)", expressions))
     assert used == defined, f"it defines {sorted(defined)} and uses {sorted(used)}"
 
