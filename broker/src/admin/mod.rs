@@ -87,10 +87,21 @@ fn router(health: Health, guard: Guard, mount_point: MountPoint) -> Router {
         .route("/metrics", get(metrics))
         .route("/v1/status", get(status))
         .route_layer(from_fn_with_state(guard.clone(), guard::check));
-    let mounted = move |Extension(client): Extension<Client>, request: Request| async move {
+    let mounted = move |State(health): State<Health>,
+                        Extension(client): Extension<Client>,
+                        request: Request| async move {
         let (path, headers) = (request.uri().path(), request.headers());
         let Some(site) = mount_point.site().filter(|site| site.owns(path, headers)) else {
-            return unknown(path);
+            let wants_console =
+                mount_point.site().is_none() && path.split('/').any(|part| part == "console");
+            return unknown(
+                path,
+                if wants_console {
+                    console_hint(&health)
+                } else {
+                    ""
+                },
+            );
         };
         match guard.refusal(headers, Audience::Browsers) {
             Some(refusal) => refusal,
@@ -150,8 +161,20 @@ async fn status(State(health): State<Health>) -> Response {
         .into_response()
 }
 
-fn unknown(path: &str) -> Response {
-    let body = serde_json::json!({ "error": format!("there is no {path}"), "paths": ["/livez", "/readyz", "/startupz", "/metrics", "/v1/status"] });
+fn console_hint(health: &Health) -> &'static str {
+    match health.phase() {
+        _ if !cfg!(feature = "console") => ": this build lacks the cargo feature console",
+        Phase::Ready | Phase::Draining => {
+            ": the console is off; set console.enable = true (LOGD_CONSOLE__ENABLE=true) and restart the broker"
+        }
+        _ => {
+            ": the broker is still starting; console.enable decides whether it will serve the console"
+        }
+    }
+}
+
+fn unknown(path: &str, hint: &str) -> Response {
+    let body = serde_json::json!({ "error": format!("there is no {path}{hint}"), "paths": ["/livez", "/readyz", "/startupz", "/metrics", "/v1/status"] });
     (
         StatusCode::NOT_FOUND,
         [(header::CONTENT_TYPE, "application/json")],

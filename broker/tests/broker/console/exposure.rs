@@ -52,7 +52,9 @@ async fn beyond_loopback_the_console_needs_its_setting_the_token_and_a_login() {
     let [kafka, admin, rpc] = place();
     let everywhere = SocketAddr::from(([0, 0, 0, 0], admin.port()));
     let mut broker = Member::start([kafka, everywhere, rpc], &[]);
-    assert_eq!(overview_status(admin).await, 404);
+    let off = Browser::of(admin).await.get("/console/").await;
+    assert_eq!(off.status, 404);
+    assert!(off.body.contains("console.enable = true"), "{off:?}");
     let mut restart_with = |name, value: &str| {
         broker.kill();
         broker.set(&[(name, value)]);
