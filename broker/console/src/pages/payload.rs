@@ -55,6 +55,7 @@ pub(super) struct Payload {
     spans: Vec<(&'static str, String)>,
     size: usize,
     shown: usize,
+    schema_id: Option<u32>,
 }
 
 impl Excerpt {
@@ -95,7 +96,15 @@ impl Excerpt {
             spans,
             size: self.size,
             shown: self.head.len(),
+            schema_id: self.schema_id(),
         }
+    }
+
+    /// A schema registry's serializers write a zero byte and a 32-bit id first. Other binary data can start alike, so
+    /// this ignores implausible ids, and eight bytes, which are more often a 64-bit integer.
+    fn schema_id(&self) -> Option<u32> {
+        let id = u32::from_be_bytes(*self.head.strip_prefix(&[0])?.first_chunk()?);
+        (self.size != 8 && (1..1 << 24).contains(&id)).then_some(id)
     }
 }
 
@@ -203,6 +212,16 @@ mod tests {
         assert_eq!(shown(json, 99, Format::Auto), (Format::Json, inline.into()));
         let indented = "{\n  \"a\": [\n    1.0,\n    {}\n  ]\n}";
         assert_eq!(shown(br#"{"a":[1.0,{}]}"#, 99, Format::Json).1, indented);
+    }
+
+    #[test]
+    fn only_a_plausible_prefix_is_a_schema_id() {
+        let id = |bytes: &[u8]| Excerpt::new(bytes, 99).schema_id();
+        assert_eq!(id(b"\0\0\x01\x86\xa1\x08Lyon"), Some(100_001));
+        let timestamp = 1_700_000_000_000_u64.to_be_bytes();
+        for other in [&timestamp[..], &[0; 9], b"\0\0\0\x07", b"\0text", b""] {
+            assert_eq!(id(other), None, "{other:?}");
+        }
     }
 
     #[test]
