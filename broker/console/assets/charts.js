@@ -22,7 +22,7 @@
     millicores: { text: (value) => `${short(value / 10)} %`, least: 100 },
     micros: { text: (value) => `${short(value / 1000)} ms`, least: 1000 },
   };
-  const clock = (seconds, timeStyle) => new Date(seconds * 1000).toLocaleTimeString([], { timeStyle, hourCycle: "h23" });
+  const clock = (seconds, timeStyle) => `${new Date(seconds * 1000).toLocaleTimeString("en-GB", { timeStyle, timeZone: "UTC" })} UTC`;
 
   let samples = [];
 
@@ -57,7 +57,7 @@
       {
         width: target.clientWidth,
         height: HEIGHT,
-        padding: [10, 16, 0, 0],
+        padding: [10, 32, 0, 0],
         legend: { show: false },
         cursor: { y: false, drag: { x: false }, sync: { key: "history" } },
         scales: {
@@ -69,7 +69,8 @@
             ...axis,
             grid: { show: false },
             size: 26,
-            space: 64,
+            gap: 10,
+            space: 80,
             incrs: [60, 120, 300, 600, 900, 1800],
             values: (_, ticks) => ticks.map((tick) => clock(tick, "short")),
           },

@@ -42,8 +42,14 @@ fn if_exists<T>(result: Result<T, coordination::Error>) -> Result<Option<T>, coo
 }
 
 fn disabled(viewer: &Viewer) -> Response {
-    let detail = "This broker does not serve the tree. Set zookeeper.listen to enable it.";
-    render::message(viewer, StatusCode::NOT_FOUND, "Tree not enabled", detail)
+    let detail =
+        "This broker does not serve the ZooKeeper protocol. Set zookeeper.listen to enable it.";
+    render::message(
+        viewer,
+        StatusCode::NOT_FOUND,
+        "ZooKeeper not enabled",
+        detail,
+    )
 }
 
 #[derive(Debug, Serialize)]
@@ -132,7 +138,7 @@ async fn node(viewer: Viewer, query: ListQuery) -> Response {
             values! { path, ancestry, notices, command },
         )
     };
-    let Some(session) = notices.load("the tree", viewer.tree()).await else {
+    let Some(session) = notices.load("the ZooKeeper nodes", viewer.tree()).await else {
         return unknown(&notices);
     };
     let read = async {
