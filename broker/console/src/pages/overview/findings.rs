@@ -4,7 +4,7 @@ use logd_proto::rpc::admin::{FailoverReplica, HealthResponse, PartitionName};
 use serde::Serialize;
 
 use crate::Viewer;
-use crate::format::{Command, count};
+use crate::format::{Command, bytes, count};
 use crate::render::Notices;
 
 /// A cluster that has lost half its brokers has thousands of affected partitions.
@@ -15,6 +15,7 @@ pub(super) struct Health {
     pub healthy: bool,
     /// Some requests fail now.
     unavailable: bool,
+    disk_full: bool,
     /// What `/status` answers while this is current.
     status: String,
     findings: Vec<Finding>,
@@ -37,13 +38,28 @@ pub(super) async fn load(viewer: &Viewer, notices: &Notices) -> Option<Health> {
         false => notices.fetch("the failovers", viewer.failovers()).await,
     };
     let failovers = failovers.as_ref().map_or(&[][..], |list| &list.replicas);
+    let full_disks = full_disks(viewer, &health).await;
     Some(Health {
+        disk_full: !full_disks.is_empty(),
         healthy: health.healthy,
         unavailable: health.metadata_leaderless || !health.leaderless.is_empty(),
         status: dead_brokers(&health.dead_brokers),
-        findings: findings(&health, failovers),
+        findings: findings(&health, failovers, &full_disks),
         moving: health.moving,
     })
+}
+
+/// Brokers and their free bytes. The health check does not tell full disks from slow ones, but the load reports do.
+async fn full_disks(viewer: &Viewer, health: &HealthResponse) -> Vec<(i32, u64)> {
+    let load = viewer.load().await;
+    let brokers = load.iter().flat_map(|load| &load.brokers);
+    let suspects = brokers.filter(|broker| health.slow_disks.contains(&broker.node_id));
+    let full = suspects.filter_map(|broker| {
+        let load = broker.load.as_ref().filter(|load| !load.stale)?;
+        let is_full = load.alarms.iter().any(|alarm| alarm == "disk_full");
+        is_full.then_some((broker.node_id, load.disk_free_bytes))
+    });
+    full.collect()
 }
 
 /// Empty if there are none.
@@ -67,7 +83,11 @@ fn name(partition: &PartitionName) -> String {
     format!("{}/{}", partition.topic, partition.partition)
 }
 
-fn findings(health: &HealthResponse, failovers: &[FailoverReplica]) -> Vec<Finding> {
+fn findings(
+    health: &HealthResponse,
+    failovers: &[FailoverReplica],
+    full_disks: &[(i32, u64)],
+) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |title: String, detail: String, command: Command| {
         findings.push(Finding {
@@ -94,17 +114,35 @@ fn findings(health: &HealthResponse, failovers: &[FailoverReplica]) -> Vec<Findi
     }
     if let Some(first) = health.leaderless.first() {
         let names = first_few(&health.leaderless, name);
+        let advice = match health.dead_brokers.is_empty() {
+            true => "",
+            false => {
+                " Start the brokers that are down. Only if their data is lost, use logctl partition recover."
+            }
+        };
         add(
             format!("{} offline", count(health.leaderless.len(), "partition")),
             format!(
-                "No reads or writes until a majority of the replicas elects a leader: {names}."
+                "No reads or writes until a majority of the replicas elects a leader: {names}.{advice}"
             ),
-            match health.metadata_leaderless {
+            match health.metadata_leaderless || !health.dead_brokers.is_empty() {
                 true => Command::new("partition list").flag("--offline"),
                 false => Command::new("partition recover")
                     .arg(name(first))
                     .flag("--dry-run"),
             },
+        );
+    }
+    if !full_disks.is_empty() {
+        let brokers = first_few(full_disks, |(id, free)| {
+            format!("broker {id} ({} free)", bytes(*free))
+        });
+        add(
+            format!("Disk full on {brokers}"),
+            "A broker rejects records while its free space is below storage.reserve_bytes. Delete or trim topics, \
+             lower their retention, or enlarge the disk."
+                .into(),
+            Command::new("topic list").flag("--sizes"),
         );
     }
     let (blocked, alone): (Vec<_>, Vec<_>) =
@@ -139,8 +177,10 @@ fn findings(health: &HealthResponse, failovers: &[FailoverReplica]) -> Vec<Findi
             );
         }
     }
-    if let Some(first) = health.slow_disks.first() {
-        let ids = first_few(&health.slow_disks, |id| format!("broker {id}"));
+    let mut slow_disks = health.slow_disks.clone();
+    slow_disks.retain(|id| full_disks.iter().all(|(full, _)| full != id));
+    if let Some(first) = slow_disks.first() {
+        let ids = first_few(&slow_disks, |id| format!("broker {id}"));
         add(
             format!("Slow or full disk on {ids}"),
             "Other brokers lead its partitions where they can. Free some space, or check the device.".into(),
@@ -185,7 +225,7 @@ mod tests {
 
     #[test]
     fn every_failed_check_has_a_finding() {
-        assert!(findings(&HealthResponse::default(), &[]).is_empty());
+        assert!(findings(&HealthResponse::default(), &[], &[]).is_empty());
         let health = HealthResponse {
             healthy: false,
             under_replicated: partitions(7),
@@ -193,7 +233,7 @@ mod tests {
             dead_brokers: vec![2, 3],
             moving: 1,
             metadata_leaderless: true,
-            slow_disks: vec![1],
+            slow_disks: vec![1, 4],
             failed: vec![FailedReplica::default()],
             metadata_voters_missing: 2,
         };
@@ -201,12 +241,13 @@ mod tests {
             offline_reason,
             ..FailoverReplica::default()
         });
-        let found = findings(&health, &failovers);
+        let found = findings(&health, &failovers, &[(4, 5)]);
         let titles: Vec<&str> = found.iter().map(|f| f.title.as_str()).collect();
         let expected = [
             "Brokers 2, 3 are down",
             "There is no controller",
             "1 partition offline",
+            "Disk full on broker 4 (5 B free)",
             "1 replica unable to fail over",
             "1 replica on a single copy",
             "1 replica failed",
@@ -215,20 +256,29 @@ mod tests {
             "The metadata quorum lacks 2 voters",
         ];
         assert_eq!(titles, expected);
-        assert!(found[7].detail.ends_with("t/3, t/4 and 2 more."));
+        assert!(found[8].detail.ends_with("t/3, t/4 and 2 more."));
     }
 
     #[test]
-    fn recovery_is_suggested_only_with_a_controller() {
-        let command = |metadata_leaderless| {
+    fn recovery_is_suggested_only_with_a_controller_and_no_broker_to_start() {
+        let command = |metadata_leaderless, dead_brokers| {
             let health = HealthResponse {
                 leaderless: partitions(1),
                 metadata_leaderless,
+                dead_brokers,
                 ..HealthResponse::default()
             };
-            findings(&health, &[]).last().unwrap().command.to_string()
+            findings(&health, &[], &[])
+                .last()
+                .unwrap()
+                .command
+                .to_string()
         };
-        assert_eq!(command(false), "logctl partition recover t/0 --dry-run");
-        assert_eq!(command(true), "logctl partition list --offline");
+        assert_eq!(
+            command(false, vec![]),
+            "logctl partition recover t/0 --dry-run"
+        );
+        assert_eq!(command(false, vec![2]), "logctl partition list --offline");
+        assert_eq!(command(true, vec![]), "logctl partition list --offline");
     }
 }
