@@ -33,6 +33,7 @@ def produce_records(deployment: Deployment) -> None:
         producer.produce("oddities", None, "deleted")
         producer.produce("oddities", "", None)
         producer.produce("oddities", json.dumps({MARKUP: ["</span></td>", 12345678901234567890123]}))
+        producer.produce("oddities", b"\0\0\0\0\x2a\x08Lyon", "avro")
 
 
 def add_services(deployment: Deployment) -> None:

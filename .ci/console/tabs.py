@@ -124,6 +124,8 @@ class Tab:
         size = self.page.viewport_size
         self.page.set_viewport_size({"width": 375, "height": 700})
         width = self.page.evaluate("document.documentElement.scrollWidth")
+        if screenshot:
+            self.page.screenshot(path=f"{screenshot}-phone.png", caret="initial", full_page=True)
         self.page.set_viewport_size(size)
         assert width <= 375, f"{self.page.url} is {width} pixels wide on a phone"
 
@@ -139,7 +141,7 @@ class Chromium:
     @contextlib.contextmanager
     def tab(self, root: str, user: str | None = None, reloads: bool = False) -> Iterator[Tab]:
         """With cookies and a cache of its own. `reloads`: see Tab.complete."""
-        context = self.browser.new_context(viewport={"width": 1360, "height": 900}, reduced_motion="reduce")
+        context = self.browser.new_context(viewport={"width": 1360, "height": 900}, reduced_motion="reduce", timezone_id="Asia/Kolkata")
         try:
             context.set_default_timeout(DEADLINE * 1000)
             context.add_init_script(REPORT_VIOLATIONS)

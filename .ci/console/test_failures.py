@@ -39,12 +39,14 @@ def loses_a_broker(options, browser, fail, recover, **how):
         fail(cluster)
         overview.shows(f"Broker {victim} is down")
         assert overview.stat("Brokers up") == "2 of 3"
+        overview.shows("Start the brokers that are down")
         overview.audit()
         for path in PAGES:
             tab.open(path)
         tab.open("/groups?id=readers").shows("at least 20")
         assert sorted(row["Lag"] for row in tab.table("Partitions")) == ["10", "10", "unknown"] and tab.stat("Behind by") == "unknown"
         tab.open("/groups").shows("at least 20")
+        tab.open("/topics/single/consumers").shows("at least 20")
         assert len(tab.open("/topics/single/records").table("Records")) == 20 and "1 partition are missing" in tab.text("#notices")
         assert sorted(row["End offset"] for row in tab.open("/topics/single").table("Partitions")) == ["10", "10", "unknown"]
         tab.until("a replicated topic is complete", lambda: len(tab.open("/topics/safe/records").table("Records")) == 30)
@@ -117,7 +119,8 @@ def a_disk_is_full(options, browser):
             victim = cluster.node_id(1)
             partition = next(index for index, leader in cluster.leaders("single").items() if leader is cluster.brokers[1])
             disk.fill(leave_mb=2)
-            tab.open("/").shows(f"full disk on broker {victim}")
+            tab.open("/").shows(f"Disk full on broker {victim}")
+            assert "tolerates fewer failures" not in tab.text("#health header")
             assert len(tab.open("/topics/single/records").table("Records")) == 30
             tab.open("/topics/single/produce").submit("Produce", 503, value="x", partition=str(partition))
             disk.give_back()

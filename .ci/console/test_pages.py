@@ -25,7 +25,8 @@ PAGES = {
     "members": "/groups?id=shipping&view=members", "reset": f"/groups/reset?{ID}&to=-5", "transactions": "/transactions",
     "transaction": f"/transactions?{ID}", "users": "/security", "acls": "/security/acls", "quotas": "/security/quotas", "keys": "/security/keys",
     "denials": "/security/denials", "tree": "/tree?path=/shop", "node": "/tree?path=/shop/config", "locks": "/locks", "lock": "/locks?name=nightly-report",
-    "buckets": "/buckets", "bucket": "/buckets/invoices",
+    "buckets": "/buckets", "bucket": "/buckets/invoices", "consumers": "/topics/orders/consumers", "add-partitions": "/topics/orders/add-partitions",
+    "delete-group": f"/groups/delete?{ID}", "avro-record": "/topics/oddities/records/0/5",
 }
 
 
@@ -94,10 +95,11 @@ def a_reader_sees_only_what_its_acls_allow(setup):
         assert len(tab.open("/topics/orders/records").table("Records")) == 50 and not tab.has("link", "Produce record")
         assert "permission to read" in tab.open("/topics/payments/records").text("#notices") and not tab.table("Records")
         tab.audit()
-        for path in ("/topics/oddities/records", "/topics/payments/records/0/0", "/topics/payments/records/0/0/value"):
+        for path in ("/topics/oddities/records", "/topics/oddities/consumers", "/topics/payments/records/0/0", "/topics/payments/records/0/0/value"):
             assert "permission" in tab.open(path, 403).text()
         [group] = tab.open("/groups").table("Consumer groups")
         assert (group["Group"], group["Lag"]) == ("archive", "115") and group["Behind by"].startswith(("59 min", "1 h")), group
+        assert [row["Group"] for row in tab.open("/topics/orders/consumers").table("Consumer groups")] == ["archive"]
 
 
 def a_reader_changes_nothing(setup):
@@ -106,6 +108,9 @@ def a_reader_changes_nothing(setup):
         tab.open("/groups/reset?id=archive&to=end").submit("Reset 3 partitions", 403)
         tab.open("/create-topic").submit("Create topic", 403, name="mine")
         tab.open("/topics/orders/delete").submit("Delete topic", 403, confirmation="orders")
+        assert not tab.open("/topics/orders").has("link", "Add partitions") and not tab.open("/groups?id=archive").has("link", "Delete group")
+        tab.open("/topics/orders/add-partitions").submit("Add partitions", 403)
+        tab.open("/groups/delete?id=archive").submit("Delete group", 403)
     with setup.tab() as tab:
         denials = [(row["Principal"], row["Operation"], row["Name"]) for row in tab.open("/security/denials").table("Denials")]
         assert ("User:reader", "delete", "orders") in denials, denials
@@ -141,9 +146,32 @@ def topics_are_created_configured_and_deleted(setup):
         until(DEADLINE, "the topic has its config", lambda: retention() == "3600000")
         tab.open("/topics/made/configuration?edit=retention.ms").submit("Save", value="2h")
         until(DEADLINE, "the config changes", lambda: retention() == "7200000")
+        tab.open("/topics/made").click("Add partitions")
+        setup.cluster.shell(tab.command() + " --dry-run")
+        for invalid in (MARKUP, "2", "-1"):
+            tab.submit("Add partitions", 400, total=invalid)
+        tab.submit("Add partitions", total="3")
+        tab.until("the partition is added", lambda: tab.stat("Partitions") == "3")
         tab.open("/topics/made/delete").submit("Delete topic", confirmation="made")
         until(DEADLINE, "the topic is gone", lambda: "made" not in [topic["topic"] for topic in setup.cluster.json("topic", "list")])
         tab.open("/topics/made/records", 404)
+
+
+def configs_are_explained(setup):
+    with setup.tab() as tab:
+        configs = dict(row["Config"].split(" ", 1) for row in tab.open("/topics/orders/configuration").table("Configuration"))
+        assert next(iter(configs)) == "retention.ms" and "segments are deleted" in configs["retention.ms"]
+        ineffective = [name for name, text in configs.items() if text.startswith("no effect")]
+        assert {"flush.ms", "preallocate"} <= set(ineffective) and list(configs)[-len(ineffective):] == ineffective
+        tab.click("Edit flush.ms")
+        assert "No effect" in tab.text("#edit")
+
+
+def charts_are_in_utc(setup):
+    with setup.tab() as tab:
+        tab.page.route("**/history?*", lambda route: route.fulfill(json=[{"time": 3600, "totals": {"bytes_in_per_second": 7}}]))
+        tab.open("/").shows("7 B/s", "#charts")
+        tab.until("the cursor shows the time", lambda: tab.page.locator(".u-over").first.hover() or "01:00:00 UTC" in tab.text("#charts"))
 
 
 def records_are_paged_in_both_directions(setup):
@@ -182,11 +210,12 @@ def records_are_selected_by_position_and_content(setup):
 def odd_records_stay_text(setup):
     in_value = HOSTILE_SHOWN.replace(r"\n", "\n")
     with setup.tab() as tab:
-        hostile, binary, tombstone, empty, markup = tab.open("/topics/oddities/records?order=oldest").table("Records")
+        hostile, binary, tombstone, empty, markup, avro = tab.open("/topics/oddities/records?order=oldest").table("Records")
         assert hostile["Key"] == in_value and hostile["Value"].startswith(in_value) and hostile["Value"].endswith("null=null")
         assert (binary["Key"], binary["Value"]) == ("00 00 00 07", BINARY.hex(" "))
         assert (tombstone["Value"], empty["Key"], empty["Value"]) == ("tombstone", "null", "empty")
         assert json.loads(markup["Value"]) == {MARKUP: ["</span></td>", 12345678901234567890123]}
+        assert avro["Value"].startswith("schema id 42 00 ") and "cannot decode Avro" in tab.open("/topics/oddities/records/0/5").text("#value")
         assert tab.open("/topics/oddities/records/0/0").table("Headers") == [{"Name": MARKUP, "Value": in_value}, {"Name": "null", "Value": "null"}]
         tab.click("Hex")
         assert tab.text("#value pre").startswith("00000000  3c 69 6d 67")
@@ -280,6 +309,25 @@ def a_reset_applies_what_was_previewed(setup):
     cluster.logctl("group", "delete", group, "--yes")
 
 
+def a_topic_lists_its_consumers_until_they_are_deleted(setup):
+    cluster, group = setup.cluster, HOSTILE + "3"
+    for topic in ("orders", "oddities"):
+        cluster.logctl("group", "seek", group, "--topic", topic, "--to", 2, "--execute")
+    with setup.tab() as tab:
+        tab.page.set_viewport_size({"width": 390, "height": 800})
+        lag = tab.open("/groups").page.get_by_role("columnheader", name="Lag")
+        assert lag.evaluate("cell => cell.getBoundingClientRect().right") <= 390
+        tab.open("/topics/oddities").click("Consumers")
+        assert [(row["Group"], row["Lag"]) for row in tab.table("Consumer groups")] == [(HOSTILE_SHOWN + "3", "4")]
+        tab.click(HOSTILE_SHOWN + "3")
+        tab.click("Delete group")
+        tab.submit("Delete group")
+        assert "was deleted" in tab.text("#notices") and "No consumer groups" in tab.open("/topics/oddities/consumers").text()
+        tab.open("/groups/delete?id=billing").submit("Delete group", 409)
+        assert "Stop its consumers" in tab.text() and committed(cluster, "billing") == [10, 10, 10]
+        tab.open("/topics/nothing/consumers", 404)
+
+
 def transactions_agree_with_logctl(setup):
     with setup.tab() as tab:
         [row] = tab.open("/transactions").table("Transactions")
@@ -362,11 +410,13 @@ def the_console_works_behind_a_proxy_with_a_path_prefix(setup):
 EVERYWHERE = [every_page_is_accessible_and_has_a_command, a_form_needs_its_token, brokers_and_topics_agree_with_logctl,
               records_are_paged_in_both_directions, records_are_selected_by_position_and_content, odd_records_stay_text, groups_agree_with_logctl,
               transactions_agree_with_logctl, the_tree_locks_and_buckets_agree_with_logctl, topics_are_created_configured_and_deleted,
-              a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed]
+              a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed, configs_are_explained, charts_are_in_utc,
+              a_topic_lists_its_consumers_until_they_are_deleted]
 SECURED = [anonymous_visitors_get_only_the_login_page, a_reader_sees_only_what_its_acls_allow, a_reader_changes_nothing,
            users_acls_and_quotas_agree_with_logctl, a_deleted_users_live_tail_ends, the_console_works_behind_a_proxy_with_a_path_prefix]
 CORE = [every_page_is_accessible_and_has_a_command, anonymous_visitors_get_only_the_login_page, a_reader_changes_nothing, odd_records_stay_text,
-        records_are_paged_in_both_directions, groups_agree_with_logctl, a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed]
+        records_are_paged_in_both_directions, groups_agree_with_logctl, a_produced_record_arrives_in_the_live_tail, a_reset_applies_what_was_previewed,
+        a_topic_lists_its_consumers_until_they_are_deleted]
 
 
 def main():
@@ -374,7 +424,7 @@ def main():
     scope = command_line.add_mutually_exclusive_group()
     scope.add_argument("--core", action="store_true", help="run only the tests of the merge set")
     scope.add_argument("--open", action="store_true", help="use a cluster without authentication instead of a secured one")
-    command_line.add_argument("--screenshots", type=pathlib.Path, help="save each page there, in light and dark")
+    command_line.add_argument("--screenshots", type=pathlib.Path, help="save each page there, in light, in dark and on a phone")
     options, report = parse(command_line), Report()
     cluster = Deployment(options, secured=not options.open, services=True)
     cluster.brokers[2].settings["LOGD_CONSOLE__PATH_PREFIX"] = "/logd"

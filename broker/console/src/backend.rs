@@ -58,6 +58,8 @@ pub trait Backend: Send + Sync + 'static {
     fn cluster_id(&self) -> &str;
     fn features(&self) -> Features;
 
+    fn topic_config_help(&self, name: &str) -> Option<ConfigHelp>;
+
     /// The viewer who has not logged in. `None` while the cluster is secured.
     fn anonymous(&self) -> Option<Arc<dyn Account>>;
 
@@ -98,6 +100,16 @@ pub trait Backend: Send + Sync + 'static {
 
     /// From memory. `None` without a metadata quorum, or while the load of a live broker is unknown or stale.
     fn totals(&self) -> Option<Totals>;
+}
+
+/// The documentation of a topic config.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct ConfigHelp {
+    /// What it does, or why it does nothing.
+    pub description: &'static str,
+    pub valid_values: String,
+    /// The broker behaves the same with every value.
+    pub no_effect: bool,
 }
 
 /// The optional services that have pages.

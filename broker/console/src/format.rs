@@ -64,6 +64,14 @@ pub(crate) fn time(milliseconds: i64) -> String {
     }
 }
 
+/// The nearest whole number, or `<1` if a nonzero value would round to zero.
+pub(crate) fn thousandths(value: u64) -> String {
+    match value {
+        1..500 => "<1".to_owned(),
+        _ => number((i128::from(value) + 500) / 1000),
+    }
+}
+
 /// Control characters, and characters that are invisible or reorder the text around them. Joiners are not among them,
 /// because emoji and several scripts need them.
 fn is_hidden(c: char) -> bool {
@@ -167,6 +175,12 @@ impl Serialize for Command {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn thousandths_are_rounded_to_nearest_but_not_to_zero() {
+        let shown = [0, 200, 980, 1020, 5499, 1_999_500].map(thousandths);
+        assert_eq!(shown, ["0", "<1", "1", "1", "5", "2,000"]);
+    }
 
     #[test]
     fn numbers_are_grouped() {

@@ -21,7 +21,8 @@ mod viewer;
 
 pub use access::Console;
 pub use backend::{
-    Account, Backend, BackendError, Features, Gateway, ObjectEntry, ObjectPage, ObjectQuery, Reply,
+    Account, Backend, BackendError, ConfigHelp, Features, Gateway, ObjectEntry, ObjectPage,
+    ObjectQuery, Reply,
 };
 pub use browser::{Peer, Settings};
 pub use history::Totals;

@@ -1,6 +1,6 @@
 //! The extractor through which a page reaches the cluster, with the permissions of the request's principal.
 
-use crate::backend::{Backend, BackendError, Features, ObjectPage, ObjectQuery, Reply};
+use crate::backend::{Backend, BackendError, ConfigHelp, Features, ObjectPage, ObjectQuery, Reply};
 use crate::cache::{Cache, Fetched};
 use crate::history::Sample;
 use crate::session::Connections;
@@ -75,6 +75,10 @@ impl Viewer {
 
     pub fn features(&self) -> Features {
         self.state.backend.features()
+    }
+
+    pub fn topic_config_help(&self, name: &str) -> Option<ConfigHelp> {
+        self.state.backend.topic_config_help(name)
     }
 
     /// For hiding what would be refused. The broker still authorizes every request.

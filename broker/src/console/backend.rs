@@ -2,12 +2,21 @@
 
 use super::account::{ConsoleParts, password_mechanisms};
 use super::login::ConsoleAuthenticator;
-use logd_console::{Account, Backend, BackendError, Features, Reply, Totals};
+use crate::config::topic;
+use logd_console::{Account, Backend, BackendError, ConfigHelp, Features, Reply, Totals};
 use logd_proto::rpc::admin::admin_server::Admin;
 use logd_proto::rpc::{admin, s3};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tonic::{Code, Request, Response, Status};
+
+/// Topic configs that the broker honours without reading them, because what it always does satisfies every valid value.
+const ALWAYS_SATISFIED: [&str; 4] = [
+    "flush.messages",
+    "flush.ms",
+    "index.interval.bytes",
+    "remote.storage.enable",
+];
 
 pub(super) struct BrokerBackend {
     parts: Arc<ConsoleParts>,
@@ -53,6 +62,16 @@ impl Backend for BrokerBackend {
             tree: self.parts.tree.is_some(),
             buckets: self.parts.settings.now().config.s3.listener.is_some(),
         }
+    }
+
+    fn topic_config_help(&self, name: &str) -> Option<ConfigHelp> {
+        let (_, _, valid_values, description) = topic::documentation().find(|row| row.0 == name)?;
+        let is_unused = topic::without_effect([&name.to_owned()]).next().is_some();
+        Some(ConfigHelp {
+            description,
+            valid_values,
+            no_effect: is_unused || ALWAYS_SATISFIED.contains(&name),
+        })
     }
 
     fn anonymous(&self) -> Option<Arc<dyn Account>> {

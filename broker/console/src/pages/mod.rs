@@ -3,6 +3,7 @@
 mod brokers;
 mod buckets;
 mod coordinators;
+mod forms;
 mod groups;
 mod overview;
 mod payload;

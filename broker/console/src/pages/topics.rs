@@ -44,6 +44,10 @@ pub(super) fn routes(rates: Arc<TopicRates>) -> Router {
             "/topics/{name}/delete",
             get(actions::delete_form).post(actions::delete),
         )
+        .route(
+            "/topics/{name}/add-partitions",
+            get(actions::add_partitions_form).post(actions::add_partitions),
+        )
         // Not below /topics, where any word may be a topic's name.
         .route(
             "/create-topic",
@@ -58,7 +62,7 @@ fn path(topic: &str) -> String {
     format!("/topics/{name}")
 }
 
-fn is_unknown_topic(error: &AdminError) -> bool {
+pub(super) fn is_unknown_topic(error: &AdminError) -> bool {
     use ErrorCode::{InvalidTopic, UnknownTopicOrPartition};
     matches!(
         error.kafka_code(),
@@ -181,6 +185,7 @@ struct TopicRow<'a> {
     /// The worst state of its partitions, and how many are in it.
     state: PartitionState,
     partitions_in_state: usize,
+    /// In thousandths of a record per second.
     rate: Option<u64>,
     size: Option<u64>,
 }

@@ -30,6 +30,7 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "bucket.html",
     "buckets.html",
     "group.html",
+    "group_delete.html",
     "group_reset.html",
     "groups.html",
     "groups_macros.html",
@@ -45,6 +46,7 @@ const TEMPLATES: &[(&str, &str)] = templates![
     "tree.html",
     "overview.html",
     "topic.html",
+    "topic_add_partitions.html",
     "topic_configuration.html",
     "topic_create.html",
     "topic_delete.html",
@@ -70,6 +72,9 @@ pub(super) static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(||
     environment.add_filter("bytes", |value: Value| numeric(value, format::bytes));
     environment.add_filter("rate", |value: Value| {
         numeric(value, |bytes| format::bytes(bytes) + "/s")
+    });
+    environment.add_filter("thousandths", |value: Value| {
+        numeric(value, format::thousandths)
     });
     environment.add_filter("duration", |value: Value| numeric(value, format::duration));
     environment.add_filter("time", |value: Value| numeric(value, format::time));

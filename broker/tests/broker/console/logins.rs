@@ -162,3 +162,29 @@ async fn securing_a_running_cluster_locks_out_anonymous_viewers() {
     altered.expect("secured");
     browser.until_locked_out().await;
 }
+
+#[tokio::test]
+async fn adding_partitions_and_deleting_a_group_need_the_token_and_an_acl() {
+    let pki = Pki::new();
+    let (broker, admin) = secured(&pki, &[]).await;
+    let topic = NewTopic::new("orders").partitions(1);
+    admin.create_topic(&topic).await.expect("a topic");
+    let ann = Browser::of(broker.admin).await.log_in(ANN).await;
+    let add = "/console/topics/orders/add-partitions";
+    let delete = "/console/groups/delete?id=absent";
+    let form = format!("csrf={}&total=2", ann.csrf_token(delete).await);
+    for (path, operation, kind, name) in [
+        (add, Operation::Alter, ResourceKind::Topic, "orders"),
+        (delete, Operation::Delete, ResourceKind::Group, "absent"),
+    ] {
+        assert_eq!(ann.post(path, &form).await.status, 403, "{path}");
+        let acl = Acl::allow("User:ann", operation, kind, name);
+        admin.create_acls(&[acl]).await.expect("an ACL");
+        assert_eq!(ann.post(path, "total=2").await.status, 403, "{path}");
+        let page = until_seen("an answer", || ann.post(path, &form), |p| p.status != 503).await;
+        // 400: the group does not exist, or an attempt that timed out has added the partition.
+        assert!([303, 400].contains(&page.status), "{page:?}");
+    }
+    let topic = admin.describe_topic("orders").await.expect("the topic");
+    assert_eq!(topic.partitions.len(), 2);
+}

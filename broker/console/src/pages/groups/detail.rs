@@ -152,6 +152,7 @@ pub(super) async fn page(viewer: &Viewer, id: &str, query: &ListQuery) -> Respon
     let context = values! {
         id, group, notices, lag, shows_members,
         may_reset => viewer.permits(Operation::Read, ResourceKind::Group, id),
+        may_delete => viewer.permits(Operation::Delete, ResourceKind::Group, id),
         command => Command::new("group describe").arg(id),
     };
     render::page(

@@ -1,4 +1,4 @@
-//! All groups with their lag. The number of requests does not depend on the number of groups.
+//! All groups, or those of one topic, with their lag. The number of requests does not depend on the number of groups.
 
 use axum::response::Response;
 use logd_client::inspect::survey::{self, GroupSurvey};
@@ -69,13 +69,14 @@ struct Groups {
     is_complete: bool,
 }
 
-async fn load(viewer: &Viewer, notices: &Notices) -> Groups {
+/// With a `topic`, only the groups that consume it, and only their lag in it.
+async fn load(viewer: &Viewer, notices: &Notices, topic: Option<&str>) -> Groups {
     let admin = viewer.client().admin();
     let Some(mut topics) = notices.load("the groups", admin.list_topics()).await else {
         return Groups::default();
     };
     let found = survey::groups(&admin, SOURCE_TIMEOUT).await;
-    let is_complete = coordinators::check(
+    let mut is_complete = coordinators::check(
         notices,
         "groups",
         &found.failures,
@@ -88,6 +89,16 @@ async fn load(viewer: &Viewer, notices: &Notices) -> Groups {
         partition.leader = partition.leader.filter(has_answered);
     }
     let mut rows: Vec<_> = found.items.into_iter().map(GroupRow::new).collect();
+    if let Some(topic) = topic {
+        if rows.iter().any(|row| row.lag.is_none()) {
+            notices.warn("Some groups may be missing, because their offsets are unknown.");
+            is_complete = false;
+        }
+        rows.retain_mut(|row| {
+            row.partitions.retain(|at| at.topic == topic);
+            !row.partitions.is_empty()
+        });
+    }
     rows.sort_by(|a, b| a.id.cmp(&b.id));
     let partitions = rows.iter_mut().map(|row| &mut row.partitions).collect();
     lag::count_records(viewer, notices, &topics, partitions).await;
@@ -108,8 +119,11 @@ async fn add_ages(viewer: &Viewer, notices: &Notices, topics: &[TopicInfo], rows
     rows.iter_mut().for_each(GroupRow::summarize);
 }
 
-pub(super) async fn page(viewer: &Viewer, query: &ListQuery) -> Response {
+pub(super) async fn page(viewer: &Viewer, topic: Option<&str>, query: &ListQuery) -> Response {
     let notices = Notices::default();
+    if query.get("done") == Some("deleted") {
+        notices.success("The group was deleted.");
+    }
     if !viewer.permits(Operation::Describe, ResourceKind::Group, "*")
         || !viewer.permits(Operation::Describe, ResourceKind::Topic, "*")
     {
@@ -119,7 +133,7 @@ pub(super) async fn page(viewer: &Viewer, query: &ListQuery) -> Response {
         rows,
         topics,
         is_complete,
-    } = load(viewer, &notices).await;
+    } = load(viewer, &notices, topic).await;
     let searched = |row: &GroupRow| format!("{} {} {}", row.id, row.state, row.topics.join(" "));
     let mut list = query.list(rows, searched, COLUMNS);
     add_ages(viewer, &notices, &topics, &mut list.rows).await;
@@ -127,7 +141,7 @@ pub(super) async fn page(viewer: &Viewer, query: &ListQuery) -> Response {
     render::page(
         viewer,
         "groups.html",
-        values! { notices, list, is_complete, command },
+        values! { notices, list, is_complete, command, topic },
     )
 }
 
@@ -141,7 +155,7 @@ pub(crate) async fn lagging(viewer: &Viewer, notices: &Notices, count: usize) ->
             mut rows,
             topics,
             is_complete,
-        } = load(&viewer, &notices).await;
+        } = load(&viewer, &notices, None).await;
         let total = rows.len();
         let is_known = |row: &GroupRow| {
             row.lag

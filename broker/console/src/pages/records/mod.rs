@@ -12,6 +12,7 @@ use axum::Router;
 use axum::routing::get;
 
 pub(super) use scan::reader_permit;
+pub(super) use topic::describe as describe_topic;
 
 pub(super) fn routes() -> Router {
     Router::new()

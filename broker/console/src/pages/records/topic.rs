@@ -13,7 +13,7 @@ use crate::render::{self, Notices, SOURCE_TIMEOUT, SourceError};
 use crate::{Viewer, format};
 
 /// The topic, or the page that says why there is none.
-pub(super) async fn describe(viewer: &Viewer, name: &str) -> Result<TopicInfo, Box<Response>> {
+pub(crate) async fn describe(viewer: &Viewer, name: &str) -> Result<TopicInfo, Box<Response>> {
     let admin = viewer.client().admin();
     let described = tokio::time::timeout(SOURCE_TIMEOUT, admin.describe_topic(name)).await;
     let missing = [ErrorCode::UnknownTopicOrPartition, ErrorCode::InvalidTopic].map(Some);

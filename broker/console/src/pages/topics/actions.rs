@@ -1,50 +1,20 @@
-//! Creating and deleting a topic. A rejected form is shown again with its input and the broker's reason.
+//! Creating a topic, adding partitions to it, and deleting it.
 
 use std::str::FromStr;
 
 use axum::Form;
 use axum::extract::Path;
 use axum::response::Response;
-use http::StatusCode;
 use logd_client::NewTopic;
 use logd_client::display::config_value;
-use logd_client::error::AdminError;
 use serde::{Deserialize, Serialize};
 
 use super::path;
 use crate::Viewer;
 use crate::format::Command;
-use crate::render::{self, SourceError, values};
-
-#[derive(Debug)]
-pub(super) struct FormError {
-    pub status: StatusCode,
-    pub message: String,
-}
-
-impl FormError {
-    fn invalid(message: String) -> FormError {
-        let status = StatusCode::BAD_REQUEST;
-        FormError { status, message }
-    }
-}
-
-impl From<AdminError> for FormError {
-    fn from(error: AdminError) -> FormError {
-        let (status, message) = if error.is_denied() {
-            let message = format!("You do not have permission to do this: {error}");
-            (StatusCode::FORBIDDEN, message)
-        } else if error.is_retriable() && !super::is_unknown_topic(&error) {
-            let message =
-                format!("The change was not confirmed, but may still take effect: {error}");
-            (StatusCode::SERVICE_UNAVAILABLE, message)
-        } else {
-            let message = format!("The broker rejected this: {error}");
-            (StatusCode::BAD_REQUEST, message)
-        };
-        FormError { status, message }
-    }
-}
+use crate::pages::forms::{FormError, form_page};
+use crate::pages::records::describe_topic;
+use crate::render::{self, values};
 
 /// Empty fields mean the broker's defaults.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -94,17 +64,6 @@ impl CreateForm {
     }
 }
 
-fn form_page(
-    viewer: &Viewer,
-    template: &str,
-    error: Option<FormError>,
-    context: minijinja::Value,
-) -> Response {
-    let status = error.as_ref().map_or(StatusCode::OK, |error| error.status);
-    let context = minijinja::context! { error => error.map(|error| error.message), ..context };
-    render::page_with_status(viewer, status, template, context)
-}
-
 fn create_page(viewer: &Viewer, form: &CreateForm, error: Option<FormError>) -> Response {
     let command = match form.parse() {
         Ok((_, command)) if !form.name.is_empty() => command,
@@ -131,6 +90,52 @@ pub(super) async fn create(viewer: Viewer, Form(form): Form<CreateForm>) -> Resp
         Ok(topic) => render::redirect(&viewer, &(path(&topic.name) + "?done=created")),
         Err(error) => create_page(&viewer, &form, Some(error)),
     }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct PartitionsForm {
+    /// Not the number to add, so that submitting twice does not add twice.
+    total: String,
+}
+
+fn add_partitions_page(
+    viewer: &Viewer,
+    name: &str,
+    current: Option<usize>,
+    total: &str,
+    error: Option<FormError>,
+) -> Response {
+    let command = Command::new("topic add-partitions")
+        .arg(name)
+        .option("--to", total);
+    let context = values! { name, current, total, command };
+    form_page(viewer, "topic_add_partitions.html", error, context)
+}
+
+pub(super) async fn add_partitions_form(viewer: Viewer, Path(name): Path<String>) -> Response {
+    let current = match describe_topic(&viewer, &name).await {
+        Ok(topic) => topic.partitions.len(),
+        Err(response) => return *response,
+    };
+    let total = (current + 1).to_string();
+    add_partitions_page(&viewer, &name, Some(current), &total, None)
+}
+
+pub(super) async fn add_partitions(
+    viewer: Viewer,
+    Path(name): Path<String>,
+    Form(form): Form<PartitionsForm>,
+) -> Response {
+    let (admin, total) = (viewer.client().admin(), form.total.trim());
+    let error = match total.parse() {
+        Ok(total) => match admin.add_partitions(&name, total, false).await {
+            Ok(()) => return render::redirect(&viewer, &(path(&name) + "?done=added")),
+            Err(error) => error.into(),
+        },
+        Err(_) => FormError::invalid(format!("{total:?} is not a number of partitions.")),
+    };
+    add_partitions_page(&viewer, &name, None, total, Some(error))
 }
 
 #[derive(Debug, Default, Deserialize)]

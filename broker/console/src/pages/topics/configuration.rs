@@ -10,16 +10,19 @@ use logd_client::display::{config_meaning, config_value};
 use logd_client::{Operation, ResourceKind, SettingSource, TopicSetting};
 use serde::{Deserialize, Serialize};
 
-use super::actions::FormError;
 use super::{is_unknown_topic, not_found, path};
-use crate::Viewer;
 use crate::format::{self, Command};
 use crate::listing::ListQuery;
+use crate::pages::forms::FormError;
 use crate::render::{self, Notices, values};
+use crate::{ConfigHelp, Viewer};
+
+const LISTED_FIRST: [&str; 3] = ["retention.ms", "retention.bytes", "cleanup.policy"];
 
 #[derive(Debug, Serialize)]
 struct ConfigRow {
     name: String,
+    help: ConfigHelp,
     value: Option<String>,
     meaning: Option<String>,
     is_override: bool,
@@ -30,10 +33,11 @@ struct ConfigRow {
 }
 
 impl ConfigRow {
-    fn new(setting: TopicSetting) -> ConfigRow {
+    fn new(viewer: &Viewer, setting: TopicSetting) -> ConfigRow {
         let meaning =
             |value: &Option<String>| config_meaning(&setting.name, value.as_ref()?, format::bytes);
         ConfigRow {
+            help: viewer.topic_config_help(&setting.name).unwrap_or_default(),
             meaning: meaning(&setting.value),
             default_meaning: meaning(&setting.default),
             default_source: match setting.default_source {
@@ -48,6 +52,16 @@ impl ConfigRow {
             is_override: setting.is_own,
             default: setting.default,
         }
+    }
+
+    /// Retention, then overrides, then the other configs that have an effect.
+    fn rank(&self) -> usize {
+        let first = LISTED_FIRST.iter().position(|name| *name == self.name);
+        first.unwrap_or(match (self.is_override, self.help.no_effect) {
+            (true, _) => LISTED_FIRST.len(),
+            (false, false) => LISTED_FIRST.len() + 1,
+            (false, true) => LISTED_FIRST.len() + 2,
+        })
     }
 }
 
@@ -121,13 +135,15 @@ async fn page(
     };
     let edited = form.as_ref().and_then(|form| {
         let setting = settings.as_ref()?.iter().find(|s| s.name == form.config)?;
-        Some(ConfigRow::new(setting.clone()))
+        Some(ConfigRow::new(viewer, setting.clone()))
     });
     let list = settings.map(|settings| {
+        let rows = settings.into_iter().map(|s| ConfigRow::new(viewer, s));
         query.list(
-            settings.into_iter().map(ConfigRow::new).collect(),
-            |row| row.name.clone(),
+            rows.collect(),
+            |row| format!("{} {}", row.name, row.help.description),
             &[
+                ("rank", |row| row.rank().into()),
                 ("source", |row| (!row.is_override).into()),
                 ("name", |row| row.name.as_str().into()),
             ],

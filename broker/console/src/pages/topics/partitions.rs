@@ -84,8 +84,10 @@ pub(super) async fn show(
     query: ListQuery,
 ) -> Response {
     let notices = Notices::default();
-    if query.get("done") == Some("created") {
-        notices.success("The topic was created.");
+    match query.get("done") {
+        Some("created") => notices.success("The topic was created."),
+        Some("added") => notices.success("The partitions were added."),
+        _ => {}
     }
     let command = Command::new("topic describe").arg(&name);
     let admin = viewer.client().admin();
@@ -185,6 +187,7 @@ pub(super) async fn show(
         measuring => rates.is_none() && may_describe_cluster(&viewer),
         moving => moving().count(),
         reassignments => reassignments.collect::<Vec<_>>(),
+        may_add_partitions => viewer.permits(Operation::Alter, ResourceKind::Topic, &name),
         may_delete => viewer.permits(Operation::Delete, ResourceKind::Topic, &name),
     };
     render::page(&viewer, "topic.html", context)

@@ -23,7 +23,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(120);
 /// The time between the first two samples.
 const FIRST_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Rates by topic name. A topic whose rate is unknown is absent.
+/// Thousandths of a record per second, by topic name. A topic whose rate is unknown is absent.
 type Rates = HashMap<String, u64>;
 
 #[derive(Debug, Default)]
@@ -61,13 +61,12 @@ impl Sample {
         }
     }
 
-    /// Rounded up, so that a topic with any traffic does not look idle.
     fn rates_since(&self, earlier: &Sample) -> Rates {
         let milliseconds = ((self.at - earlier.at).as_millis() as u64).max(1);
         let rates = self.topics.iter().filter_map(|(name, (partitions, sum))| {
             let (_, earlier_sum) = earlier.topics.get(name).filter(|e| e.0 == *partitions)?;
             let records = u64::try_from(sum - earlier_sum).ok()?;
-            let rate = records.saturating_mul(1000).div_ceil(milliseconds);
+            let rate = records.saturating_mul(1_000_000) / milliseconds;
             Some((name.clone(), rate))
         });
         rates.collect()
@@ -150,7 +149,7 @@ mod tests {
             ("slow", Some(1)),
         ];
         let now = sample(start + Duration::from_secs(5), &now);
-        let expected = Rates::from([("busy".into(), 10), ("slow".into(), 1)]);
+        let expected = Rates::from([("busy".into(), 10_000), ("slow".into(), 200)]);
         assert_eq!(now.rates_since(&sample(start, &earlier)), expected);
     }
 }
