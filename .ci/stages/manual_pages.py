@@ -159,7 +159,7 @@ def durability(shell: Shell) -> None:
 @scenario
 def full_disk(shell: Shell) -> None:
     shell.run(f"logctl dev up -n 4; {ORDERS}; logctl partition move orders/0 --to 1,2,3 --watch; logctl topic create unused -p 4")
-    shell.run("logctl dev kill 1; LOGD_STORAGE__RESERVE_BYTES=1TiB logctl dev start 1")
+    shell.run("logctl dev kill 1; LOGD_STORAGE__RESERVE_BYTES=1000TiB logctl dev start 1")
     shell.wait("logctl cluster health | grep full")
     shell.run(shell.take("cluster health"), status=6, shows="full")
     shell.run(shell.take("topic delete").replace("TOPIC", "unused"))
