@@ -106,8 +106,10 @@ enum Ends {
 struct Quotes {
     matter: bool,
     open: bool,
-    /// After an unquoted letter or digit, a quotation mark is literal, as in `5" pipe`.
+    /// After an unquoted letter, digit or fraction, a quotation mark is literal, as in `5" pipe`.
     in_word: bool,
+    /// So are all later ones in the same field.
+    after_literal: bool,
 }
 
 impl Quotes {
@@ -116,14 +118,20 @@ impl Quotes {
             matter,
             open: false,
             in_word: false,
+            after_literal: false,
         }
     }
 
     /// Takes the next byte; true within quotation marks.
     fn hold(&mut self, byte: u8) -> bool {
         match byte {
-            b'"' => self.open ^= self.matter && !self.in_word,
-            _ => self.in_word = !self.open && byte.is_ascii_alphanumeric(),
+            b'"' if self.in_word || self.after_literal => self.after_literal = true,
+            b'"' => self.open ^= self.matter,
+            _ if self.open => {}
+            b',' | b';' | b'|' | 0..b' ' => *self = Quotes::new(self.matter),
+            // The last bytes of ¼, ½ and ¾. Other non-ASCII characters, such as §, may be separators.
+            0xbc..=0xbe => self.in_word = true,
+            _ => self.in_word = byte.is_ascii_alphanumeric(),
         }
         self.open
     }
@@ -462,6 +470,20 @@ mod tests {
         }
         for text in ["", "a", "a\n", "a\r\nb\n", "a\r\nb\r", "a\rb\r\n", "\0\r\n"] {
             assert!(!all(text), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn literal_quotation_marks_do_not_open_a_field() {
+        let is_open = |text: &str| {
+            let mut quotes = Quotes::new(true);
+            text.bytes().fold(false, |_, byte| quotes.hold(byte))
+        };
+        for text in ["a,5\" x ⅜\"", "a,f\"(x)\"", "a,½\" pipe", "a,say \"no,\""] {
+            assert!(!is_open(text), "{text}");
+        }
+        for text in ["5\",\"x", "5\"\n\"x", "a§\"x", "a, \"x", "\"5\"\",x"] {
+            assert!(is_open(text), "{text}");
         }
     }
 
