@@ -103,6 +103,15 @@ fn a_topic_gains_and_loses_replicas_on_added_brokers() {
         assert_eq!(voters("strict")[0].len(), usize::from(factor));
         apply(factor, min_isr, " --diff").code(0);
     }
+    run("topic create mixed -p 2 -r 3").code(0);
+    run("cluster health --wait healthy").code(0);
+    run("partition move mixed/0 --to 1 --watch").code(0);
+    run("cluster health --wait healthy").code(0);
+    let file = cluster.folder.path().join("mixed.toml");
+    std::fs::write(&file, "[[topics]]\nname = 'mixed'\nreplication_factor = 2").expect("a file");
+    run(&format!("apply {}", file.display()))
+        .code(2)
+        .says("requires confirmation");
     run("topic alter orders -r 1 --watch").code(0);
     assert_eq!(voters("orders"), vec![first; 2]);
     let read = run("consume orders -e");

@@ -103,7 +103,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         .partition(|change| matches!(change, Change::DeleteAcls(_)));
     let mut steps: Vec<_> = first.into_iter().map(Step::Resource).collect();
     let mut removes_replicas = false;
-    for change in factors {
+    for mut change in factors {
         if change.validate(&mut operator, &plan.changes).await? {
             removes_replicas |= change.removes_replicas();
             steps.push(Step::ReplicationFactor(change));

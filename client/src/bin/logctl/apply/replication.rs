@@ -58,10 +58,16 @@ impl FactorChange {
 
     /// Has a broker validate the change, which is to follow `earlier`. Returns false if it is in progress already.
     pub async fn validate(
-        &self,
+        &mut self,
         operator: &mut Operator,
         earlier: &[Change],
     ) -> Result<bool, Failure> {
+        let planned = self.request(operator, true).await;
+        // Partitions can differ, so one may lose replicas while another gains some.
+        let sizes = planned.iter().flatten().map(|m| m.from.len() as u32);
+        if let Some(largest) = sizes.max().filter(|size| *size > self.to) {
+            self.from = largest;
+        }
         let new_min_isr = earlier.iter().find_map(|change| match change {
             Change::AlterTopicConfig { topic, new, .. } if topic.value == self.topic => {
                 new.get("min.insync.replicas")
@@ -76,7 +82,7 @@ impl FactorChange {
         if will_fit == Some(false) {
             return Err(self.failure("it is below the declared min.insync.replicas"));
         }
-        match self.request(operator, true).await {
+        match planned {
             Err(refused)
                 if will_fit.is_some() && refused.code == Some(Code::FailedPrecondition) =>
             {
