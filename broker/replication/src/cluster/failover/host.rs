@@ -3,7 +3,7 @@
 use crate::cluster::handle::Cluster;
 use crate::cluster::metadata::command::{Answer, Command};
 use crate::cluster::metadata::machine::{Metadata, View};
-use crate::peers::{Hearing, Standings};
+use crate::peers::{Hearing, Standing, Standings};
 use crate::raft::{CallError, DiskId, Group, ProposeError};
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::envelope::Body;
@@ -44,11 +44,17 @@ pub trait FailoverHost: Send + Sync + 'static {
 
 /// Whether a controller and a majority of the metadata's voters are reachable.
 pub(super) fn has_controller(host: &dyn FailoverHost) -> bool {
-    let hearing = host.hearing();
+    let standings = host.standings();
     let is_reachable =
-        |disk| disk == host.disk() || hearing.hears(disk) && hearing.is_heard_by(disk);
+        |disk| disk == host.disk() || is_connected(disk, &standings.borrow(), host.hearing());
     let group = host.metadata_group();
     group.outlook().leader.is_some_and(is_reachable) && group.has_majority(is_reachable)
+}
+
+/// Recent heartbeats are not enough: they outlast a peer whose connections are reset instead of refused.
+fn is_connected(peer: DiskId, standings: &Standings, hearing: &Hearing) -> bool {
+    let is_alive = standings.get(&peer).is_some_and(Standing::is_alive);
+    is_alive && hearing.hears(peer) && hearing.is_heard_by(peer)
 }
 
 impl FailoverHost for Cluster {
@@ -95,5 +101,26 @@ impl FailoverHost for Cluster {
 
     fn on_failover(&self, partner: DiskId) {
         self.flapping.lock().record(partner, Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dead_peer_is_no_part_of_a_quorum_although_its_heartbeats_are_recent() {
+        let hearing = Hearing::default();
+        hearing.heard(3, false, &[]);
+        hearing.answered(3, Instant::now());
+        let counts = |standing| is_connected(3, &[(3, standing)].into(), &hearing);
+        assert!(counts(Standing::Alive {
+            connection: 1,
+            start: 1,
+            features: 1,
+            encrypted: false,
+        }));
+        let why = "connection reset".to_owned();
+        assert!(!counts(Standing::Dead { why }));
     }
 }
