@@ -1,6 +1,6 @@
-//! Consumers that read from a follower in their own rack (KIP-392), and what followers serve.
+//! Consumers that read from a follower in their own rack (KIP-392), what followers serve, and metadata voters across racks.
 
-use crate::common::members::{Member, until, until_seen};
+use crate::common::members::{Member, place, until, until_seen};
 use crate::common::requests::{ask, fresh_batch, produce, produced};
 use crate::common::{PATIENCE, metric};
 use logd_proto::messages::*;
@@ -216,4 +216,31 @@ async fn nobody_is_sent_to_a_follower_that_died_and_one_without_a_leader_sends_t
         |p| p.error_code == ErrorCode::NotLeaderOrFollower.code(),
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_metadata_survives_the_loss_of_the_rack_that_founded_the_cluster() {
+    let mut members = Member::found_in(&["a", "a", "b"]).await;
+    members.push(Member::begin_with(
+        place(),
+        &members[0].rpc.to_string(),
+        "c",
+    ));
+    members[3].wait();
+    for member in &members {
+        let is_spread = |(voters, observers): &(Vec<i32>, Vec<i32>)| {
+            voters.len() == 3
+                && matches!(observers[..], [node] if members[node as usize - 1].rack == "a")
+        };
+        until_seen(
+            "one broker of each rack votes",
+            || member.quorum(),
+            is_spread,
+        )
+        .await;
+    }
+    members.retain(|member| member.rack != "a");
+    let health = || members[1].health();
+    until_seen("the rack is missed", health, |h| h.dead_brokers.len() == 2).await;
+    members[1].create("orders", &[&[4]]).await;
 }

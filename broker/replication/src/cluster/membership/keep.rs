@@ -9,7 +9,7 @@ use crate::cluster::metadata::features::Told;
 use crate::cluster::metadata::level::FeatureLevel;
 use crate::cluster::metadata::state::ClusterState;
 use crate::cluster::moving::voters::{
-    Step, leave_joint, metadata_voters, missing_metadata_voters, next_step,
+    Step, leave_joint, metadata_voters, missing_metadata_voters, next_step, spread_over_racks,
 };
 use crate::peers::Standing;
 use crate::raft::DiskId;
@@ -174,10 +174,16 @@ async fn step(cluster: &Cluster) {
     let witnesses = witnesses.map(|b| b.replica).collect();
     let voters = metadata_voters(&now, &staying, &witnesses, me, alive);
     let learners = brokers.difference(&voters).copied().collect();
+    let racks = view
+        .brokers
+        .values()
+        .filter(|b| staying.contains(&b.replica));
+    let racks = racks.filter_map(|b| Some((b.replica, b.rack.as_deref()?)));
     let step = match heir {
         _ if !now.joint.is_empty() => leave_joint(&now, me),
         Some(heir) if leaving.contains(&me) => Some(Step::HandOver(heir)),
-        _ => next_step(&now, &voters, &learners),
+        _ => next_step(&now, &voters, &learners)
+            .or_else(|| spread_over_racks(&now, &racks.collect(), &witnesses, me, alive)),
     };
     let Some(step) = step else {
         return;

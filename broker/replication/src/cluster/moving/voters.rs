@@ -5,7 +5,7 @@
 //! Not here: who should be a member (`placement`, the brokers that have joined).
 
 use crate::raft::{DiskId, Members};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Voters of the metadata group at most: more of them make every change slower, not safer.
 pub const METADATA_VOTERS_MAX: usize = 5;
@@ -145,6 +145,35 @@ pub fn metadata_voters(
     } else {
         now.voters.clone()
     }
+}
+
+/// Replaces one voter of the fullest rack by a learner of the emptiest, if that evens them out, so that no rack holds
+/// a majority needlessly. `racks` has the brokers that have a rack and may vote. The leader `me` and witnesses stay.
+pub fn spread_over_racks(
+    now: &Members,
+    racks: &BTreeMap<DiskId, &str>,
+    witnesses: &BTreeSet<DiskId>,
+    me: DiskId,
+    alive: impl Fn(DiskId) -> bool,
+) -> Option<Step> {
+    if now.changing || !now.voters.iter().all(|voter| alive(*voter)) {
+        return None;
+    }
+    let with_rack_size = |disk: &DiskId| {
+        let rack = racks
+            .get(disk)
+            .filter(|_| *disk != me && !witnesses.contains(disk))?;
+        let in_rack = now.voters.iter().filter(|v| racks.get(v) == Some(rack));
+        Some((in_rack.count(), *disk))
+    };
+    let ready = now
+        .learners
+        .iter()
+        .filter(|l| alive(**l) && now.lag(**l) <= LAG_MAX);
+    let (fewest, promoted) = ready.filter_map(with_rack_size).min()?;
+    let (most, demoted) = now.voters.iter().filter_map(with_rack_size).max()?;
+    let kept = now.voters.iter().copied().filter(|voter| *voter != demoted);
+    (most > fewest + 1).then(|| Step::SetVoters(kept.chain([promoted]).collect()))
 }
 
 #[cfg(test)]
@@ -371,6 +400,26 @@ mod tests {
             metadata_voters(&now, &all, &set(&[]), 1, |_| true),
             set(&[1, 2, 3, 4, 5])
         );
+    }
+
+    #[test]
+    fn metadata_voters_spread_over_racks_and_then_stay() {
+        let racks: BTreeMap<_, _> = (1..)
+            .zip(["a", "a", "a", "a", "a", "b", "b", "c"])
+            .collect();
+        let (all, none) = (racks.keys().copied().collect(), set(&[]));
+        let mut now = members(&[1, 2, 3, 4, 5], &[6, 7, 8], &[]);
+        let spread = |now: &Members, dead| spread_over_racks(now, &racks, &none, 5, |r| r != dead);
+        assert_eq!(spread(&now, 0), None, "no learner has caught up");
+        now.matched = (1..=8).map(|disk| (disk, 1_000)).collect();
+        assert_eq!(spread(&now, 2), None, "a voter is down");
+        for voters in [[1, 2, 3, 5, 6], [1, 2, 5, 6, 8], [1, 5, 6, 7, 8]] {
+            assert_eq!(spread(&now, 0), Some(Step::SetVoters(set(&voters))));
+            now.voters = set(&voters);
+            assert_eq!(metadata_voters(&now, &all, &none, 5, |_| true), now.voters);
+            now.learners = &all - &now.voters;
+        }
+        assert_eq!(spread(&now, 0), None);
     }
 
     #[test]
