@@ -125,6 +125,10 @@ class Run:
         print(" start  elapsed    CPU  budget  result   stage (seconds; the budget is CPU time)", *self.rows, "", sep="\n")
         times = f"{time.monotonic() - self.began:.0f} s ({self.cpu_seconds:.0f} CPU seconds) with LOGD_CI_SEED={self.seed}"
         if self.failed:
+            # A test's panic follows its brokers' logs, so an excerpt of the output would otherwise lack it.
+            for log in (self.log_of(name) for name in self.failed if name in BY_NAME):
+                for panic in re.findall(r"^thread .* panicked at .*\n.*", log.read_text(errors="replace"), re.MULTILINE)[-5:]:
+                    print(panic[:1000])
             print(f"CI FAILED after {times} in: {' '.join(self.failed)}; logs and data are in {self.scratch}")
         else:
             shutil.rmtree(self.scratch, ignore_errors=True)
