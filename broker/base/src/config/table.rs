@@ -499,7 +499,7 @@ pub const TABLE: &[Row] = &[
         Kind::Boolean,
         Applies::AtRestart,
         "While the disk is busy, large writes bypass the write-ahead log and go directly to their \
-         segments. Requires feature level 4.",
+         segments.",
     ),
     row(
         "storage.retention_check_interval_ms",
