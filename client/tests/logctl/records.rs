@@ -379,4 +379,8 @@ fn csv_dialects_neither_lose_nor_gain_rows() {
     gap.says("warning: line 2 is an empty row");
     let plain = broker.run_with(&["produce", "parts-0", "--skip-header"], "sku\ra\r");
     plain.says("warning: line 1 has carriage returns");
+    broker.run(&["topic", "create", "unnamed"]).code(0);
+    let unnamed = broker.run_with(&["produce", "unnamed", "--skip-header"], "\nfirst\n");
+    unnamed.code(0);
+    assert_eq!(values(&broker, "unnamed"), ["first"]);
 }

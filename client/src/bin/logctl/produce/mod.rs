@@ -313,7 +313,7 @@ impl Feed<'_> {
             Ok(text)
                 if is_first_row
                     && !self.options.exact
-                    && is_preamble(&text, self.options.skip_header) =>
+                    && is_preamble(&text, self.options.csv && self.options.skip_header) =>
             {
                 self.before_first_row = true;
                 self.note_skipped(&origin, &text);
