@@ -1,6 +1,6 @@
 """What a broker's CPU does for readers of committed data, beside what it does for readers of everything.
 
-Not a stage of the gate: benches/RESULTS.md has its figures. A log of transactions, every tenth of them aborted, is read again and again with
+Not a CI stage. A log of transactions, every tenth of them aborted, is read again and again with
 either isolation level, in turns. What comes is not looked at, so that the reader is never what is waited for.
 """
 

@@ -1,6 +1,6 @@
 """What ten thousand groups cost a broker: seconds to make, list, describe, find again after SIGKILL and delete them, and memory.
 
-Not a stage of the gate: benches/RESULTS.md has its figures. broker/tests/many_groups.rs shows that all of it is right.
+Not a CI stage. broker/tests/many_groups.rs shows that all of it is right.
 """
 
 import struct

@@ -1,6 +1,6 @@
 """What 3,000 small synced writes cost a device: bare ones with either flag, and single records that a broker acknowledges.
 
-Not a stage of the gate: benches/RESULTS.md has its figures. ext4 with a journal, on a loop device of its own; needs root.
+Not a CI stage. ext4 with a journal, on a loop device of its own; needs root.
 """
 
 import argparse
