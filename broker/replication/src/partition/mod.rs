@@ -25,6 +25,8 @@ mod lease;
 mod line;
 mod lookup;
 mod marker_index;
+#[cfg(test)]
+mod ordering_tests;
 mod pairing;
 mod producers;
 mod read;
