@@ -4,8 +4,8 @@
 
 #![allow(clippy::expect_used, reason = "a test says what it expects")]
 
-use logd::config::live::{Applies, TABLE};
-use logd::config::start::{Raw, texts};
+use logd::config::live::{Applies, SETTINGS};
+use logd::config::start::{RawConfig, texts};
 use logd::config::topic as topic_config;
 use logd::metrics;
 use std::collections::BTreeSet;
@@ -46,28 +46,28 @@ fn cell(text: &str) -> String {
 
 #[test]
 fn every_setting_is_in_the_manual() {
-    let defaults = texts(&Raw::default());
+    let defaults = texts(&RawConfig::default());
     let mut page = String::from("\n## Broker settings\n");
     let mut section = "";
-    for row in TABLE {
-        let (of, key) = row.key.split_once('.').expect("section.key");
+    for setting in SETTINGS {
+        let (of, key) = setting.key.split_once('.').expect("section.key");
         if of != section {
             section = of;
             let head =
                 "| key | default | update mode | Kafka name | description |\n|---|---|---|---|---|";
             writeln!(page, "\n### `[{section}]`\n\n{head}").expect("text");
         }
-        let default = defaults.get(row.key).map_or("", String::as_str);
+        let default = defaults.get(setting.key).map_or("", String::as_str);
         let default = if default.is_empty() {
             ""
         } else {
             &format!("`{default}`")
         };
-        let applies = match row.applies {
+        let applies = match setting.applies {
             Applies::AtOnce => "dynamic",
             Applies::AtRestart => "restart",
         };
-        let (name, meaning) = (row.name, cell(row.meaning));
+        let (name, meaning) = (setting.name, cell(setting.meaning));
         writeln!(
             page,
             "| `{key}` | {default} | {applies} | `{name}` | {meaning} |"

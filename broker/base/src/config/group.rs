@@ -5,87 +5,15 @@
 //! groups, so each would make a promise that is not kept (how often a record is delivered, how many
 //! replicas stand by). Nor who may set what, and where it is kept (`cluster`).
 
-use super::topic::{Described, Kind, Layer, Source};
-use serde::{Deserialize, Serialize};
+use super::described::{Described, Kind, Layer, Source};
+use super::sections::group::{
+    ASSIGNMENT_INTERVAL, ASSIGNMENT_INTERVAL_MS_MAX, HEARTBEAT_INTERVAL, SESSION_TIMEOUT,
+};
+pub use super::sections::group::{ConsumerSettings, MigrationPolicy};
 use std::collections::BTreeMap;
 
 /// Part of each setting's description.
 const NOTE: &str = "It has no effect on classic members, which send their own timeouts.";
-
-const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
-const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
-const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
-
-pub const ASSIGNMENT_INTERVAL_MS_MAX: i64 = 15_000;
-
-/// Whether a group that has members may change from classic to consumer (upgrade), and back.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum MigrationPolicy {
-    Bidirectional,
-    Upgrade,
-    Downgrade,
-    Disabled,
-}
-
-impl MigrationPolicy {
-    pub fn allows_upgrade(self) -> bool {
-        matches!(self, Self::Bidirectional | Self::Upgrade)
-    }
-
-    pub fn allows_downgrade(self) -> bool {
-        matches!(self, Self::Bidirectional | Self::Downgrade)
-    }
-}
-
-/// The broker's `group.consumer.*` settings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ConsumerSettings {
-    pub session_timeout_ms: i64,
-    pub min_session_timeout_ms: i64,
-    pub max_session_timeout_ms: i64,
-    pub heartbeat_interval_ms: i64,
-    pub min_heartbeat_interval_ms: i64,
-    pub max_heartbeat_interval_ms: i64,
-    pub assignment_interval_ms: i64,
-    pub migration_policy: MigrationPolicy,
-}
-
-impl Default for ConsumerSettings {
-    /// Kafka's defaults.
-    fn default() -> Self {
-        Self {
-            session_timeout_ms: 45_000,
-            min_session_timeout_ms: 45_000,
-            max_session_timeout_ms: 60_000,
-            heartbeat_interval_ms: 5_000,
-            min_heartbeat_interval_ms: 5_000,
-            max_heartbeat_interval_ms: 15_000,
-            assignment_interval_ms: 1_000,
-            migration_policy: MigrationPolicy::Bidirectional,
-        }
-    }
-}
-
-impl ConsumerSettings {
-    /// Applies a group's configuration.
-    pub fn with_overrides(mut self, overrides: Option<&BTreeMap<String, String>>) -> Self {
-        for (name, value) in [
-            (ASSIGNMENT_INTERVAL, &mut self.assignment_interval_ms),
-            (HEARTBEAT_INTERVAL, &mut self.heartbeat_interval_ms),
-            (SESSION_TIMEOUT, &mut self.session_timeout_ms),
-        ] {
-            *value = overrides
-                .and_then(|set| set.get(name)?.parse().ok())
-                .unwrap_or(*value);
-        }
-        // The two can be set independently, and a session must outlast the interval.
-        if self.heartbeat_interval_ms >= self.session_timeout_ms {
-            self.heartbeat_interval_ms = (self.session_timeout_ms / 3).max(1);
-        }
-        self
-    }
-}
 
 /// One setting of a group; each is a whole number.
 struct Row {

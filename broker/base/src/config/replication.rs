@@ -1,6 +1,6 @@
 //! The replication factor of a new topic whose creator does not choose one.
 
-use super::start::Topics;
+use super::start::TopicsConfig;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
@@ -15,7 +15,7 @@ pub struct ClusterSize {
 }
 
 impl ClusterSize {
-    pub fn default_factor(self, topics: &Topics) -> i16 {
+    pub fn default_factor(self, topics: &TopicsConfig) -> i16 {
         match topics.default_replication_factor {
             0 => self.automatic_factor,
             configured => configured,
@@ -23,7 +23,7 @@ impl ClusterSize {
     }
 
     /// The replication factor of an internal topic, if it is above the default.
-    pub fn raised_factor(self, topics: &Topics, topic: &str) -> Option<i16> {
+    pub fn raised_factor(self, topics: &TopicsConfig, topic: &str) -> Option<i16> {
         let minimum = match topic {
             OFFSETS_TOPIC => topics.offsets_replication_factor,
             TRANSACTIONS_TOPIC => topics.transactions_replication_factor,
@@ -40,11 +40,11 @@ mod tests {
 
     #[test]
     fn a_minimum_raises_its_own_topic_as_far_as_there_are_brokers() {
-        let topics = Topics {
+        let topics = TopicsConfig {
             default_replication_factor: 1,
             offsets_replication_factor: 3,
             transactions_replication_factor: 2,
-            ..Topics::default()
+            ..TopicsConfig::default()
         };
         let raised = |brokers| {
             let size = ClusterSize {

@@ -85,13 +85,13 @@ impl Unused {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::table;
+    use crate::config::raw::SETTINGS;
     use crate::config::topic::names_of_broker;
 
     #[test]
     fn nothing_that_has_an_effect_is_called_unused() {
         let of_topics = names_of_broker().map(|(name, _)| name);
-        let own = table::TABLE.iter().map(|row| row.name);
+        let own = SETTINGS.iter().map(|row| row.name);
         for name in of_topics.chain(own) {
             assert!(unused_of(name).is_none(), "{name}");
         }

@@ -2,13 +2,13 @@
 
 use super::verifiers::Verifiers;
 use crate::access::{CertificateRules, Users};
-use crate::config::start::Terms;
+use crate::config::start::ListenerSecurity;
 use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Admission {
-    pub terms: Terms,
+    pub terms: ListenerSecurity,
     /// The largest frame before a login.
     pub frame_bytes_max: usize,
     /// How much later a failed login is answered, at least.

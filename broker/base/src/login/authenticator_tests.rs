@@ -3,7 +3,9 @@
 use super::oauth::tests::Signer;
 use super::*;
 use crate::access::{CertificateRules, Principal, StoredKeys, UserChange, Users};
-use crate::config::start::{ClientCertificates, JwksLocation, SaslMechanism, Terms, TlsMode};
+use crate::config::start::{
+    ClientCertificates, JwksLocation, ListenerSecurity, SaslMechanism, TlsMode,
+};
 use bytes::Bytes;
 use logd_proto::api::served::ApiKey;
 use logd_proto::api::{decode_response, encode_request};
@@ -38,7 +40,7 @@ pub(super) fn users(all: &[(&str, &str)]) -> Arc<Users> {
 
 fn admission(required: bool, session: Option<u64>) -> Admission {
     Admission {
-        terms: Terms {
+        terms: ListenerSecurity {
             tls: TlsMode::Off,
             client_certificates: ClientCertificates::None,
             mechanisms: vec![SaslMechanism::Scram(SHA_256)],

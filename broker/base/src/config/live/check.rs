@@ -1,197 +1,19 @@
-//! Whether a setting can be changed while brokers run, and the result of several changes together.
-//! Pure.
+//! Validates a dynamic change before it is proposed. Pure.
 
-use super::now::Now;
-use super::said::Said;
-use super::throttled::{self, THROTTLES};
-use crate::config::start::{Config, NOBODY_IS_ASKED, Raw, overlay, texts};
-use crate::config::table::{Applies, Row, TABLE};
-use crate::config::topic::{self as topic_config, check_default, names_of_broker};
+use super::merge::{SettingError, check_kafka_only, merge, names, setting_named, unknown};
+use super::overrides::ConfigOverrides;
+use super::snapshot::ConfigSnapshot;
+use super::throttled;
+use crate::config::start::{Config, NO_AUTH_METHOD, texts};
+use crate::config::topic::{self as topic_config, check_default};
 use crate::config::units::Unit;
 use crate::config::unused::unused_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Why a setting is refused.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum SettingError {
-    #[error("Unknown broker config name: {name}{}", did_you_mean(.suggestion))]
-    Unknown {
-        name: String,
-        suggestion: Option<&'static str>,
-    },
-    #[error(
-        "{name} takes effect with a restart only and cannot be set while brokers run: write `{key}` to the file given \
-         with --config, or {variable} to the environment, of each broker concerned, and restart it"
-    )]
-    NeedsRestart {
-        name: &'static str,
-        key: &'static str,
-        variable: String,
-    },
-    #[error("{0} cannot be set: it describes this broker and follows from other settings")]
-    Fixed(String),
-    #[error(transparent)]
-    Topic(#[from] topic_config::ConfigError),
-    #[error("Invalid value {value:?} for configuration {name}: {why}")]
-    Invalid {
-        name: String,
-        value: String,
-        why: String,
-    },
-    #[error("{0} is no list, so nothing can be appended to it or subtracted from it; set it")]
-    NotAList(String),
-}
-
-fn did_you_mean(suggestion: &Option<&'static str>) -> String {
-    suggestion.map_or_else(String::new, |s| format!(" (did you mean {s}?)"))
-}
-
-/// The name that a setting is kept and shown under: Kafka's where it has one. Our own name, as in
-/// the file, is accepted too.
-pub fn name_of(asked: &str) -> &str {
-    let own = asked.strip_prefix("logd.").unwrap_or(asked);
-    let row = TABLE.iter().find(|row| row.key == own);
-    row.map_or(asked, |row| row.name)
-}
-
-fn row_of(name: &str) -> Option<&'static Row> {
-    TABLE.iter().find(|row| row.name == name)
-}
-
-/// Every name there is.
-fn names() -> impl Iterator<Item = &'static str> {
-    let own = TABLE.iter().map(|row| row.name);
-    own.chain(names_of_broker().map(|(name, _)| name))
-        .chain(THROTTLES.map(|(name, _)| name))
-}
-
-fn unknown(name: &str) -> SettingError {
-    let scored = names().map(|known| (strsim::jaro_winkler(known, name), known));
-    let best = scored.max_by(|a, b| a.0.total_cmp(&b.0));
-    SettingError::Unknown {
-        name: name.to_owned(),
-        suggestion: best
-            .filter(|(likeness, _)| *likeness > 0.85)
-            .map(|(_, s)| s),
-    }
-}
-
-/// Checks the value of a setting that only Kafka has; `None` if the name is none of those.
-fn check_kafkas(name: &str, value: &str) -> Option<Result<String, SettingError>> {
-    let checked = match unused_of(name) {
-        Some(unused) => unused.checked(value),
-        None if throttled::is_throttle(name) => throttled::checked(value),
-        None => return None,
-    };
-    Some(checked.map_err(|why| SettingError::Invalid {
-        name: name.to_owned(),
-        value: value.to_owned(),
-        why,
-    }))
-}
-
-/// The key in the file of a setting that changes at once; `None` for topics' defaults, and for
-/// settings that only Kafka has.
-fn key_of(name: &str, value: &str) -> Result<Option<&'static str>, SettingError> {
-    if let Some(checked) = check_default(name, value) {
-        checked?;
-        return Ok(None);
-    }
-    if let Some(checked) = check_kafkas(name, value) {
-        checked?;
-        return Ok(None);
-    }
-    match row_of(name) {
-        Some(row) => match row.applies {
-            Applies::AtOnce => Ok(Some(row.key)),
-            Applies::AtRestart => Err(SettingError::NeedsRestart {
-                name: row.name,
-                key: row.key,
-                variable: format!("LOGD_{}", row.key.to_uppercase().replace('.', "__")),
-            }),
-        },
-        None if super::describe::is_derived(name) => Err(SettingError::Fixed(name.to_owned())),
-        None => Err(unknown(name)),
-    }
-}
-
-/// A broker's settings with others laid over them, and the values that are not possible together.
-pub(super) struct LaidOver {
-    pub raw: Raw,
-    pub config: Config,
-    pub left_out: BTreeMap<String, SettingError>,
-}
-
-/// Lays values over what the broker was started with: all of them if they are possible together, or
-/// else as many as are.
-pub(super) fn lay_over(base: &Config, values: &BTreeMap<String, String>) -> LaidOver {
-    let mut left_out = BTreeMap::new();
-    let mut waiting = Vec::new();
-    for (name, value) in values {
-        match key_of(name, value) {
-            Ok(Some(key)) => waiting.push((name, key, value)),
-            Ok(None) => {}
-            Err(why) => drop(left_out.insert(name.clone(), why)),
-        }
-    }
-    let mut laid = (base.written.clone(), base.clone());
-    if let Ok(all) = try_over(base, &base.written, &waiting) {
-        laid = all;
-        waiting.clear();
-    }
-    // Values that do not fit must not keep out others. One may fit only after another, so all are
-    // tried until no more fit.
-    let mut moved = true;
-    while moved {
-        moved = false;
-        waiting.retain(|one| match try_over(base, &laid.0, &[*one]) {
-            Ok(next) => {
-                (laid, moved) = (next, true);
-                false
-            }
-            Err(_) => true,
-        });
-    }
-    for one in waiting {
-        if let Err(why) = try_over(base, &laid.0, &[one]) {
-            let (name, _, value) = one;
-            let (name, value) = (name.clone(), value.clone());
-            left_out.insert(name.clone(), SettingError::Invalid { name, value, why });
-        }
-    }
-    let (raw, config) = laid;
-    LaidOver {
-        raw,
-        config,
-        left_out,
-    }
-}
-
-fn try_over(
-    base: &Config,
-    below: &Raw,
-    values: &[(&String, &'static str, &String)],
-) -> Result<(Raw, Config), String> {
-    let pairs = values.iter().map(|(_, key, value)| (*key, value.as_str()));
-    let raw = overlay(below, pairs).map_err(|e| e.to_string())?;
-    let config = base.changed(&raw).map_err(|e| e.to_string())?;
-    Ok((raw, config))
-}
-
-/// The least values that can be set while brokers run. A file may have lower ones; set live, they
-/// could keep out those who want to take them back.
-const LEAST: [(&str, u64); 4] = [
-    ("connections.max.idle.ms", 1_000),
-    ("logd.limits.handshake_timeout_ms", 1_000),
-    ("logd.limits.stalled_timeout_ms", 1_000),
-    ("max.connections", 10),
-];
-
-fn check_least(name: &str, value: &str) -> Result<(), SettingError> {
-    let least = LEAST.iter().find(|(known, _)| *known == name);
-    match least {
-        Some((_, least)) if value.parse::<u64>().is_ok_and(|v| v < *least) => {
+fn check_dynamic_min(name: &str, value: &str) -> Result<(), SettingError> {
+    match setting_named(name).map(|setting| setting.dynamic_min) {
+        Some(least) if value.parse::<u64>().is_ok_and(|v| v < least) => {
             Err(SettingError::Invalid {
                 name: name.to_owned(),
                 value: value.to_owned(),
@@ -205,13 +27,13 @@ fn check_least(name: &str, value: &str) -> Result<(), SettingError> {
     }
 }
 
-/// Whoever wants names from now on must be able to get them.
-fn check_asks(name: &str, value: &str, config: &Config) -> Result<(), SettingError> {
-    match name == "logd.auth.required" && value == "true" && !config.asks() {
+/// Authentication can be required only while a method is enabled.
+fn check_auth_method(name: &str, value: &str, config: &Config) -> Result<(), SettingError> {
+    match name == "logd.auth.required" && value == "true" && !config.authenticates() {
         true => Err(SettingError::Invalid {
             name: name.to_owned(),
             value: value.to_owned(),
-            why: NOBODY_IS_ASKED.to_owned(),
+            why: NO_AUTH_METHOD.to_owned(),
         }),
         false => Ok(()),
     }
@@ -219,8 +41,8 @@ fn check_asks(name: &str, value: &str, config: &Config) -> Result<(), SettingErr
 
 /// What a setting's number counts; `None` if it is a plain count, or no number.
 fn unit_of(name: &str) -> Option<Unit> {
-    match row_of(name) {
-        Some(row) => Unit::of(row.key),
+    match setting_named(name) {
+        Some(setting) => Unit::of(setting.key),
         None if throttled::is_throttle(name) => Some(Unit::Bytes),
         None => Unit::of(name),
     }
@@ -231,8 +53,8 @@ fn unit_of(name: &str) -> Option<Unit> {
 fn in_numbers(
     broker: Option<i32>,
     named: &BTreeSet<String>,
-    after: &Said,
-) -> Result<Said, SettingError> {
+    after: &ConfigOverrides,
+) -> Result<ConfigOverrides, SettingError> {
     let mut values = after.of(broker);
     for (name, value) in values.iter_mut().filter(|(name, _)| named.contains(*name)) {
         let Some(unit) = unit_of(name).filter(|_| value.parse::<i64>().is_err()) else {
@@ -257,36 +79,32 @@ fn in_numbers(
 /// # Errors
 /// The first that cannot, and why.
 pub fn check(
-    now: &Now,
+    snapshot: &ConfigSnapshot,
     broker: Option<i32>,
     named: &BTreeSet<String>,
-    after: &Said,
+    after: &ConfigOverrides,
 ) -> Result<BTreeMap<String, String>, SettingError> {
     let after = in_numbers(broker, named, after)?;
-    let base = Config {
-        written: now.started.clone(),
-        ..now.config.clone()
-    };
     // No broker has the number -1, so only what is set for all counts.
     let node = broker.unwrap_or(-1);
     let mut values = after.of(None);
     values.extend(after.of(Some(node)));
-    let mut laid = lay_over(&base, &values);
-    let texts = texts(&laid.raw);
+    let mut merged = merge(&snapshot.config, &values);
+    let texts = texts(&merged.raw);
     let mut kept = BTreeMap::new();
     for (name, value) in after.of(broker) {
         if !named.contains(&name) {
             continue;
         }
-        if let Some(why) = laid.left_out.remove(&name) {
+        if let Some(why) = merged.rejected.remove(&name) {
             return Err(why);
         }
-        check_least(&name, &value)?;
-        check_asks(&name, &value, &laid.config)?;
-        let kept_as = match (check_default(&name, &value), row_of(&name)) {
+        check_dynamic_min(&name, &value)?;
+        check_auth_method(&name, &value, &merged.config)?;
+        let kept_as = match (check_default(&name, &value), setting_named(&name)) {
             (Some(checked), _) => checked?,
-            (None, Some(row)) => texts.get(row.key).cloned().unwrap_or(value),
-            (None, None) => match check_kafkas(&name, &value) {
+            (None, Some(setting)) => texts.get(setting.key).cloned().unwrap_or(value),
+            (None, None) => match check_kafka_only(&name, &value) {
                 Some(checked) => checked?,
                 None => value,
             },
@@ -301,7 +119,7 @@ pub fn check(
 /// # Errors
 /// If the setting is not a list.
 pub fn list_here(
-    said: &Arc<Said>,
+    overrides: &Arc<ConfigOverrides>,
     broker: Option<i32>,
     name: &str,
 ) -> Result<String, SettingError> {
@@ -312,22 +130,24 @@ pub fn list_here(
             false => unknown(name),
         });
     };
-    let own = said.of(broker).remove(name);
-    let list = own.or_else(|| said.all.get(name).cloned());
+    let own = overrides.of(broker).remove(name);
+    let list = own.or_else(|| overrides.all.get(name).cloned());
     Ok(list.unwrap_or_else(|| usual.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::live::Keeper;
+    use crate::config::live::{ConfigPublisher, name_of};
+    use crate::config::start::RawConfig;
 
     fn set(name: &str, value: &str) -> Result<String, SettingError> {
-        let (_keeper, live) = Keeper::new(Config::try_from(Raw::default()).unwrap());
-        let mut after = Said::default();
+        let (_publisher, live) =
+            ConfigPublisher::new(Config::try_from(RawConfig::default()).unwrap());
+        let mut after = ConfigOverrides::default();
         after.set(None, BTreeMap::from([(name.to_owned(), value.to_owned())]));
         let named = BTreeSet::from([name.to_owned()]);
-        check(&live.now(), None, &named, &after).map(|mut kept| kept.remove(name).unwrap())
+        check(&live.snapshot(), None, &named, &after).map(|mut kept| kept.remove(name).unwrap())
     }
 
     #[test]
@@ -371,7 +191,12 @@ mod tests {
 
     #[test]
     fn nothing_is_set_that_could_keep_everybody_out() {
-        for (name, least) in LEAST {
+        for (name, least) in [
+            ("connections.max.idle.ms", 1_000),
+            ("logd.limits.handshake_timeout_ms", 1_000),
+            ("logd.limits.stalled_timeout_ms", 1_000),
+            ("max.connections", 10),
+        ] {
             let why = set(name, &(least - 1).to_string()).unwrap_err();
             assert!(why.to_string().contains("take it back"), "{why}");
             assert!(set(name, &least.to_string()).is_ok());
@@ -379,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_door_without_a_lock_is_not_said_to_be_closed() {
+    fn authentication_cannot_be_required_without_a_method() {
         let why = set("logd.auth.required", "true").unwrap_err().to_string();
         assert!(why.contains("auth.mechanisms"), "{why}");
         assert!(set("logd.auth.required", "false").is_ok());
@@ -440,12 +265,13 @@ mod tests {
 
     #[test]
     fn a_value_that_was_wrong_before_does_not_stand_in_the_way_of_others() {
-        let (_keeper, live) = Keeper::new(Config::try_from(Raw::default()).unwrap());
-        let mut after = Said::default();
+        let (_publisher, live) =
+            ConfigPublisher::new(Config::try_from(RawConfig::default()).unwrap());
+        let mut after = ConfigOverrides::default();
         let pairs = [("of.a.later.version", "1"), ("num.partitions", "3")];
         let values = pairs.map(|(k, v)| (k.to_owned(), v.to_owned()));
         after.set(None, BTreeMap::from(values));
         let named = BTreeSet::from(["num.partitions".to_owned()]);
-        assert!(check(&live.now(), None, &named, &after).is_ok());
+        assert!(check(&live.snapshot(), None, &named, &after).is_ok());
     }
 }

@@ -4,51 +4,38 @@
 //! Promise: each value shown is the one that this broker uses, with the values that would apply
 //! without it. A setting that needs a restart is read-only, and says so.
 
-use super::now::Now;
+use super::snapshot::ConfigSnapshot;
 use super::throttled::{THROTTLES, UNLIMITED};
+use crate::config::raw::SETTINGS;
 use crate::config::replication::{ClusterSize, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use crate::config::start::{Raw, texts};
-use crate::config::table::{Applies, FIXED, Row, TABLE};
+use crate::config::setting::{Applies, FIXED, Setting};
+use crate::config::start::{RawConfig, texts};
 use crate::config::topic::{Described, Kind, Layer, Source, UNUSED, names_of_broker, of_broker};
 use crate::config::unused::{Unused, unused_of};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a broker reports that is not a setting: some is found out at the start, some follows from
-/// settings.
-const DERIVED: [&str; 7] = [
-    "advertised.listeners",
-    "broker.id",
-    "listeners",
-    "logd.operators.address",
-    "logd.s3.endpoint",
-    "logd.zookeeper.address",
-    "node.id",
-];
-
-pub(super) fn is_derived(name: &str) -> bool {
-    DERIVED.contains(&name)
-}
-
 /// Every setting's value as text, by key: now, as the broker was started, and by default.
 struct Values {
-    now: BTreeMap<String, String>,
+    current: BTreeMap<String, String>,
     started: BTreeMap<String, String>,
-    usual: BTreeMap<String, String>,
+    defaults: BTreeMap<String, String>,
     size: ClusterSize,
 }
 
-impl Now {
+impl ConfigSnapshot {
     /// Every setting, and what else the broker reports about itself, by name.
     pub fn described(&self, identity: &[Described], size: ClusterSize) -> Vec<Described> {
         let values = Values {
-            now: texts(&self.raw),
-            started: texts(&self.started),
-            usual: texts(&Raw::default()),
+            current: texts(&self.raw),
+            started: texts(&self.config.written),
+            defaults: texts(&RawConfig::default()),
             size,
         };
         let of_topics: Vec<&str> = names_of_broker().map(|(name, _)| name).collect();
-        let own = TABLE.iter().filter(|row| !of_topics.contains(&row.name));
-        let mut all: Vec<Described> = own.map(|row| self.describe(row, &values)).collect();
+        let own = SETTINGS
+            .iter()
+            .filter(|setting| !of_topics.contains(&setting.name));
+        let mut all: Vec<Described> = own.map(|setting| self.describe(setting, &values)).collect();
         all.extend(of_broker(&self.topics).into_iter().map(noted));
         all.extend(THROTTLES.map(|(name, meaning)| self.throttle(name, meaning)));
         all.extend(self.unused());
@@ -60,7 +47,7 @@ impl Now {
     /// What was set for all brokers while they ran, and nothing else.
     pub fn described_for_all(&self, size: ClusterSize) -> Vec<Described> {
         let known = self.described(&[], size);
-        let set = self.said.all.iter();
+        let set = self.overrides.all.iter();
         set.map(|(name, value)| {
             let known = known.iter().find(|d| d.name == *name);
             Described {
@@ -77,37 +64,37 @@ impl Now {
         .collect()
     }
 
-    fn describe(&self, row: &Row, values: &Values) -> Described {
+    fn describe(&self, setting: &Setting, values: &Values) -> Described {
         let set = [
-            (self.one.get(row.name), Source::BrokerNow),
-            (self.all.get(row.name), Source::AllBrokersNow),
+            (self.one.get(setting.name), Source::BrokerNow),
+            (self.all.get(setting.name), Source::AllBrokersNow),
             (
                 values
                     .started
-                    .get(row.key)
-                    .filter(|v| Some(*v) != values.usual.get(row.key)),
+                    .get(setting.key)
+                    .filter(|v| Some(*v) != values.defaults.get(setting.key)),
                 Source::Broker,
             ),
-            (values.usual.get(row.key), Source::Default),
+            (values.defaults.get(setting.key), Source::Default),
         ];
         let mut layers: Vec<Layer> = set
             .into_iter()
-            .filter_map(|(value, source)| Some(layer(row.name, value?, source)))
+            .filter_map(|(value, source)| Some(layer(setting.name, value?, source)))
             .collect();
         // The value in use may be spelled differently, or be less than was asked for.
-        if let (Some(first), Some(here)) = (layers.first_mut(), values.now.get(row.key)) {
+        if let (Some(first), Some(here)) = (layers.first_mut(), values.current.get(setting.key)) {
             first.value.clone_from(here);
         }
         for layer in &mut layers {
-            if let Some(effective) = self.effective(row.key, &layer.value, values.size) {
+            if let Some(effective) = self.effective(setting.key, &layer.value, values.size) {
                 layer.value = effective;
             }
         }
         Described {
-            name: row.name.to_owned(),
-            kind: row.kind,
-            read_only: row.applies == Applies::AtRestart,
-            documentation: format!("{} {}", row.meaning, row.applies.note()),
+            name: setting.name.to_owned(),
+            kind: setting.kind,
+            read_only: setting.applies == Applies::AtRestart,
+            documentation: format!("{} {}", setting.meaning, setting.applies.note()),
             layers,
         }
     }
@@ -205,21 +192,21 @@ fn noted(mut described: Described) -> Described {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::live::Said;
+    use crate::config::live::ConfigOverrides;
     use crate::config::start::Config;
     use std::sync::Arc;
 
-    fn shown(change: impl FnOnce(&mut Raw), said: Said) -> Vec<Described> {
-        let mut raw = Raw::default();
+    fn shown(change: impl FnOnce(&mut RawConfig), overrides: ConfigOverrides) -> Vec<Described> {
+        let mut raw = RawConfig::default();
         change(&mut raw);
         let config = Config::try_from(raw).unwrap();
-        let (now, left_out) = Now::resolve(&config, Some(3), Arc::new(said));
-        assert_eq!(left_out, [""; 0]);
+        let (snapshot, rejected) = ConfigSnapshot::resolve(&config, Some(3), Arc::new(overrides));
+        assert_eq!(rejected, [""; 0]);
         let size = ClusterSize {
             automatic_factor: 3,
             brokers: 4,
         };
-        now.described(&[], size)
+        snapshot.described(&[], size)
     }
 
     fn of<'a>(all: &'a [Described], name: &str) -> Vec<(&'a str, Source)> {
@@ -237,14 +224,20 @@ mod tests {
 
     #[test]
     fn what_was_set_is_told_from_what_is_usual() {
-        let all = shown(|r| r.topics.default_partitions = 12, Said::default());
+        let all = shown(
+            |r| r.topics.default_partitions = 12,
+            ConfigOverrides::default(),
+        );
         assert_eq!(
             of(&all, "num.partitions"),
             [("12", Source::Broker), ("1", Source::Default)]
         );
         let usual = of(&all, "auto.create.topics.enable");
         assert_eq!(usual, [("true", Source::Default)]);
-        let retention = shown(|r| r.topics.retention_ms = 1_000, Said::default());
+        let retention = shown(
+            |r| r.topics.retention_ms = 1_000,
+            ConfigOverrides::default(),
+        );
         assert_eq!(
             of(&retention, "log.retention.ms")[0],
             ("1000", Source::Broker)
@@ -253,7 +246,7 @@ mod tests {
 
     #[test]
     fn kafkas_names_show_effective_values_instead_of_sentinels() {
-        let all = shown(|_| {}, Said::default());
+        let all = shown(|_| {}, ConfigOverrides::default());
         for (name, value) in [
             ("default.replication.factor", "3"),
             ("offsets.topic.replication.factor", "3"),
@@ -263,12 +256,12 @@ mod tests {
         ] {
             assert_eq!(of(&all, name), [(value, Source::Default)], "{name}");
         }
-        let change = |r: &mut Raw| {
+        let change = |r: &mut RawConfig| {
             r.topics.default_replication_factor = 2;
             r.topics.offsets_replication_factor = 5;
             (r.tls.cert_file, r.tls.ca_file) = ("/keys.p12".into(), "/ca.crt".into());
         };
-        let all = shown(change, Said::default());
+        let all = shown(change, ConfigOverrides::default());
         assert_eq!(
             of(&all, "default.replication.factor"),
             [("2", Source::Broker), ("3", Source::Default)]
@@ -282,13 +275,13 @@ mod tests {
 
     #[test]
     fn each_layer_is_shown_in_the_order_in_which_they_hold() {
-        let mut said = Said::default();
-        said.set(
+        let mut overrides = ConfigOverrides::default();
+        overrides.set(
             None,
             set(&[("num.partitions", "05"), ("log.retention.ms", "9")]),
         );
-        said.set(Some(3), set(&[("num.partitions", "7")]));
-        let all = shown(|r| r.topics.default_partitions = 12, said);
+        overrides.set(Some(3), set(&[("num.partitions", "7")]));
+        let all = shown(|r| r.topics.default_partitions = 12, overrides);
         assert_eq!(
             of(&all, "num.partitions"),
             [
@@ -306,7 +299,7 @@ mod tests {
 
     #[test]
     fn no_name_is_shown_twice_and_what_needs_a_restart_is_read_only_and_says_so() {
-        let all = shown(|_| {}, Said::default());
+        let all = shown(|_| {}, ConfigOverrides::default());
         let names: BTreeSet<_> = all.iter().map(|d| &d.name).collect();
         assert_eq!(names.len(), all.len());
         let notes = [
@@ -316,17 +309,17 @@ mod tests {
             UNUSED,
         ];
         for shown in &all {
-            let said = &shown.documentation;
-            assert!(notes.iter().any(|note| said.ends_with(note)), "{said}");
+            let text = &shown.documentation;
+            assert!(notes.iter().any(|note| text.ends_with(note)), "{text}");
         }
-        for row in TABLE {
-            let shown = all.iter().find(|d| d.name == row.name).unwrap();
+        for setting in SETTINGS {
+            let shown = all.iter().find(|d| d.name == setting.name).unwrap();
             assert_eq!(
                 shown.read_only,
-                row.applies == Applies::AtRestart,
-                "{row:?}"
+                setting.applies == Applies::AtRestart,
+                "{setting:?}"
             );
-            let note = row.applies.note();
+            let note = setting.applies.note();
             assert!(shown.documentation.ends_with(note), "{shown:?}");
         }
     }

@@ -5,7 +5,7 @@
 //! Not here: the broker's own setting for the same (`rpc.learner_bytes_per_second`), which holds
 //! too, and the code that enforces the rate (`raft::Throttle`).
 
-use super::said::Said;
+use super::overrides::ConfigOverrides;
 
 /// What a broker sends.
 const SENT: &str = "leader.replication.throttled.rate";
@@ -43,14 +43,14 @@ pub fn checked(rate: &str) -> Result<String, String> {
 
 /// How much a broker may send whose own setting is `own`. 0 means no limit, in the setting and in
 /// the result.
-pub fn limit(own: u64, said: &Said, node: Option<i32>) -> u64 {
+pub fn limit(own: u64, overrides: &ConfigOverrides, node: Option<i32>) -> u64 {
     let rate = |rate: &String| rate.parse::<u64>().ok();
-    let me = node.and_then(|me| said.each.get(&me));
+    let me = node.and_then(|me| overrides.each.get(&me));
     let sent = me.and_then(|set| set.get(SENT));
-    let sent = sent.or_else(|| said.all.get(SENT)).and_then(rate);
-    let others = said.each.iter().filter(|(id, _)| Some(**id) != node);
+    let sent = sent.or_else(|| overrides.all.get(SENT)).and_then(rate);
+    let others = overrides.each.iter().filter(|(id, _)| Some(**id) != node);
     let others = others.filter_map(|(_, set)| set.get(TAKEN));
-    let taken = others.chain(said.all.get(TAKEN)).filter_map(rate);
+    let taken = others.chain(overrides.all.get(TAKEN)).filter_map(rate);
     // A rate of 0 would mean no limit.
     let least = taken.chain(sent).min().map(|rate| rate.max(1));
     match least {
@@ -64,37 +64,37 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    fn said(each: &[(i32, &str, &str)], all: &[(&str, &str)]) -> Said {
-        let mut said = Said::default();
+    fn overrides(each: &[(i32, &str, &str)], all: &[(&str, &str)]) -> ConfigOverrides {
+        let mut overrides = ConfigOverrides::default();
         for (node, name, rate) in each {
-            let mut set = said.of(Some(*node));
+            let mut set = overrides.of(Some(*node));
             set.insert((*name).to_owned(), (*rate).to_owned());
-            said.set(Some(*node), set);
+            overrides.set(Some(*node), set);
         }
         let all = all.iter();
         let all: BTreeMap<_, _> = all
             .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
             .collect();
-        said.set(None, all);
-        said
+        overrides.set(None, all);
+        overrides
     }
 
     #[test]
     fn a_broker_keeps_to_its_rate_and_to_what_others_are_to_be_sent() {
-        let nobody = said(&[], &[]);
+        let nobody = overrides(&[], &[]);
         assert_eq!(limit(0, &nobody, Some(1)), 0);
         assert_eq!(limit(70, &nobody, Some(1)), 70);
-        let one = said(&[(1, SENT, "50"), (2, TAKEN, "60"), (1, TAKEN, "5")], &[]);
+        let one = overrides(&[(1, SENT, "50"), (2, TAKEN, "60"), (1, TAKEN, "5")], &[]);
         assert_eq!(limit(0, &one, Some(1)), 50);
         assert_eq!(limit(20, &one, Some(1)), 20, "its own setting holds too");
         assert_eq!(limit(0, &one, Some(3)), 5, "what the first is to be sent");
-        let all = said(&[(1, SENT, "50")], &[(SENT, "7")]);
+        let all = overrides(&[(1, SENT, "50")], &[(SENT, "7")]);
         assert_eq!((limit(0, &all, Some(1)), limit(0, &all, Some(2))), (50, 7));
     }
 
     #[test]
     fn a_rate_of_nothing_is_not_taken_for_no_limit() {
-        assert_eq!(limit(0, &said(&[], &[(SENT, "0")]), Some(1)), 1);
+        assert_eq!(limit(0, &overrides(&[], &[(SENT, "0")]), Some(1)), 1);
     }
 
     #[test]

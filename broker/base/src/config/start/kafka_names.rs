@@ -7,7 +7,7 @@
 //! of topics' settings and of what has no effect; this file adds those that only stand in Kafka's
 //! own files.
 
-use crate::config::table::TABLE;
+use crate::config::raw::SETTINGS;
 use crate::config::topic::{check_default, default_without_effect, names_of_broker};
 use crate::config::units::Unit;
 use crate::config::unused::unused_of;
@@ -133,8 +133,9 @@ pub fn is_known(name: &str) -> bool {
 
 /// Every name that has a meaning.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    let rows = TABLE.iter().map(|row| row.name);
-    rows.filter(|name| !name.starts_with("logd."))
+    let settings = SETTINGS.iter().map(|setting| setting.name);
+    settings
+        .filter(|name| !name.starts_with("logd."))
         .chain(names_of_broker().map(|(name, _)| name))
         .chain(IN_OTHER_UNITS.map(|(name, ..)| name))
         .chain(FIXED.iter().map(|(name, ..)| *name))
@@ -154,11 +155,11 @@ pub fn read(name: &str, text: &str) -> Option<Result<Meaning, String>> {
         };
     }
     let name = if name == "log.dir" { "log.dirs" } else { name };
-    if let Some(row) = TABLE.iter().find(|row| row.name == name) {
+    if let Some(setting) = SETTINGS.iter().find(|setting| setting.name == name) {
         let is_several = name == "log.dirs" && text.contains(',');
         return Some(match is_several {
             true => Err("logd stores all data in one directory: specify only one".to_owned()),
-            false => Ok(Meaning::Key(row.key, text.to_owned())),
+            false => Ok(Meaning::Key(setting.key, text.to_owned())),
         });
     }
     if let Some((_, only, why)) = FIXED.iter().find(|(known, ..)| *known == name) {

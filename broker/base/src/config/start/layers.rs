@@ -1,13 +1,14 @@
-//! Laying the sources over each other, and remembering where each value came from.
+//! Merges the file, the environment and the flags, and records each value's origin.
 
 use super::compat::{self, Host, InlineSecrets, LocalHost, NativeSettings, Translation};
-use super::error::ConfigError;
 use super::kafka_names::{self, Meaning, SECTION};
 use super::lines::Lines;
 use super::origin::{LoadError, Origin};
-use super::raw::Raw;
 use super::resolve::Config;
 use super::services::is_about_a_service;
+use crate::config::error::ConfigError;
+use crate::config::raw::{RawConfig, SECTION_NAMES, SETTINGS};
+use crate::config::setting::SettingValue;
 use crate::config::units::Unit;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,8 +19,8 @@ pub type Overrides = Vec<(&'static str, &'static str, String)>;
 
 /// The merged settings and each value's origin, by dotted key.
 #[derive(Debug, Clone)]
-pub struct Loaded {
-    pub raw: Raw,
+pub struct LoadedConfig {
+    pub raw: RawConfig,
     pub origins: BTreeMap<String, Origin>,
     /// Variables of the environment that tell of Kubernetes' services and are no settings.
     pub services: Vec<String>,
@@ -35,7 +36,7 @@ pub struct Loaded {
     pub is_whole: bool,
 }
 
-impl Loaded {
+impl LoadedConfig {
     /// The settings as the broker uses them, with the passwords that Kafka's configuration holds inline.
     ///
     /// # Errors
@@ -43,7 +44,7 @@ impl Loaded {
     pub fn resolve(&self) -> Result<Config, ConfigError> {
         let mut config = Config::try_from(self.raw.clone())?;
         self.inline.clone().apply(&mut config);
-        config.admin.probes_only |= self.closes_admin_port && !config.admin_addr.ip().is_loopback();
+        config.admin.probes_only |= self.closes_admin_port && !config.admin.addr.ip().is_loopback();
         config.warnings.extend(self.warnings.iter().cloned());
         Ok(config)
     }
@@ -57,33 +58,30 @@ impl Loaded {
     }
 }
 
-/// Lays file, environment and flags over the defaults.
+/// Applies file, environment and flags to the defaults.
 ///
 /// # Errors
-/// The first of what [`load_all`] finds wrong.
+/// The first of what [`load_with_errors`] finds wrong.
 pub fn load(
     file: Option<&Path>,
     env: impl Iterator<Item = (String, String)>,
     flags: Overrides,
-) -> Result<Loaded, LoadError> {
-    let (loaded, wrong) = load_all(file, env, flags)?;
+) -> Result<LoadedConfig, LoadError> {
+    let (loaded, wrong) = load_with_errors(file, env, flags);
     match wrong.into_iter().next() {
         Some(error) => Err(error),
         None => Ok(loaded),
     }
 }
 
-/// Lays file, environment and flags over the defaults, and says everything that is wrong with
+/// Applies file, environment and flags to the defaults, and says everything that is wrong with
 /// them: a file that cannot be parsed, a key that does not exist, a value of the wrong type. Those
 /// are left out.
-///
-/// # Errors
-/// If the rest does not fit together, which would be a mistake of ours.
-pub fn load_all(
+pub fn load_with_errors(
     file: Option<&Path>,
     env: impl Iterator<Item = (String, String)>,
     flags: Overrides,
-) -> Result<(Loaded, Vec<LoadError>), LoadError> {
+) -> (LoadedConfig, Vec<LoadError>) {
     load_on(&LocalHost, file, env, flags)
 }
 
@@ -92,88 +90,82 @@ pub(super) fn load_on(
     file: Option<&Path>,
     env: impl Iterator<Item = (String, String)>,
     flags: Overrides,
-) -> Result<(Loaded, Vec<LoadError>), LoadError> {
-    let mut layers = Layers::new();
-    if let Some(Err(error)) = file.map(|path| layers.lay_file(path)) {
-        layers.wrong.push(error);
+) -> (LoadedConfig, Vec<LoadError>) {
+    let mut loader = ConfigLoader::new();
+    if let Some(Err(error)) = file.map(|path| loader.apply_file(path)) {
+        loader.errors.push(error);
     }
-    let (mut services, mut kafkas) = (Vec::new(), Vec::new());
+    let (mut services, mut properties) = (Vec::new(), Vec::new());
     let (of_kafka, env): (Vec<_>, Vec<_>) = env.partition(|v| compat::is_kafka_variable(&v.0));
     for (name, value) in env {
         let Some(key) = name.strip_prefix("LOGD_") else {
             continue;
         };
         let key = key.to_lowercase().replace("__", ".");
-        if let Some(kafkas_name) = key.strip_prefix(SECTION).and_then(|k| k.strip_prefix('.')) {
-            kafkas.push((kafkas_name.replace('_', "."), value, name));
-        } else if !layers.origins.contains_key(&key) && is_about_a_service(&name, &value) {
+        if let Some(property) = key.strip_prefix(SECTION).and_then(|k| k.strip_prefix('.')) {
+            properties.push((property.replace('_', "."), value, name));
+        } else if !loader.origins.contains_key(&key) && is_about_a_service(&name, &value) {
             services.push(name);
         } else {
-            layers.lay_text(&key, &value, Origin::Env(name));
+            loader.apply_text(&key, &value, Origin::Env(name));
         }
     }
     // After the others, to find those that mean the same.
-    for (kafkas_name, value, name) in kafkas {
-        layers.lay_kafkas(&kafkas_name, &value, Origin::Env(name));
+    for (property, value, name) in properties {
+        loader.apply_kafka_property(&property, &value, Origin::Env(name));
     }
     for (key, flag, value) in flags {
-        layers.lay_text(key, &value, Origin::Flag(flag.to_owned()));
+        loader.apply_text(key, &value, Origin::Flag(flag.to_owned()));
     }
-    let raw = layers.raw()?;
-    let native = NativeSettings::new(&texts(&raw), &layers.origins, raw.compat.container_image);
+    let raw = &loader.raw;
+    let native = NativeSettings::new(&texts(raw), &loader.origins, raw.compat.container_image);
     let mut translation = compat::translate(&raw.compat, &of_kafka, &native, host);
     let is_translated = translation.errors.is_empty();
-    layers.lay_translation(&mut translation);
-    let loaded = Loaded {
-        raw: layers.raw()?,
+    loader.apply_translation(&mut translation);
+    let loaded = LoadedConfig {
+        raw: loader.raw,
         warnings: translation.warnings,
         inline: translation.inline,
         closes_admin_port: translation.restricts_access && native.is_from_image("node.insecure"),
-        origins: layers.origins,
+        origins: loader.origins,
         services,
-        without_effect: layers.without_effect,
-        is_whole: is_translated && !layers.wrong.iter().any(LoadError::is_of_whole_file),
+        without_effect: loader.without_effect,
+        is_whole: is_translated && !loader.errors.iter().any(LoadError::is_of_whole_file),
     };
-    Ok((loaded, layers.wrong))
+    (loaded, loader.errors)
 }
 
-/// The settings laid over each other so far, and the mistakes found.
-struct Layers {
-    table: Table,
+/// The settings merged so far, and the errors found.
+struct ConfigLoader {
+    raw: RawConfig,
     origins: BTreeMap<String, Origin>,
     without_effect: Vec<String>,
-    wrong: Vec<LoadError>,
+    errors: Vec<LoadError>,
 }
 
-impl Layers {
+impl ConfigLoader {
     fn new() -> Self {
-        let table = Table::try_from(Raw::default()).unwrap_or_default();
-        let origins = keys(&table).into_iter().map(|k| (k, Origin::Default));
+        let origins = SETTINGS.iter().map(|s| (s.key.to_owned(), Origin::Default));
         Self {
+            raw: RawConfig::default(),
             origins: origins.collect(),
-            table,
             without_effect: Vec::new(),
-            wrong: Vec::new(),
+            errors: Vec::new(),
         }
     }
 
-    fn raw(&self) -> Result<Raw, LoadError> {
-        let raw = Value::Table(self.table.clone()).try_into();
-        raw.map_err(|e| LoadError::Shape(Box::new(e)))
-    }
-
-    fn lay_translation(&mut self, translation: &mut Translation) {
-        self.wrong.append(&mut translation.errors);
+    fn apply_translation(&mut self, translation: &mut Translation) {
+        self.errors.append(&mut translation.errors);
         self.without_effect.append(&mut translation.notes);
         for (key, value, origin) in translation.settings.drain(..) {
             match value {
-                Value::String(text) => self.lay_translated(key, text, origin),
-                other => self.lay(&key, other, origin),
+                Value::String(text) => self.apply_translated(key, text, origin),
+                other => self.apply(&key, other, origin),
             }
         }
     }
 
-    fn lay_file(&mut self, path: &Path) -> Result<(), LoadError> {
+    fn apply_file(&mut self, path: &Path) -> Result<(), LoadError> {
         let text = std::fs::read_to_string(path).map_err(|source| LoadError::Read {
             path: path.to_owned(),
             source,
@@ -184,23 +176,23 @@ impl Layers {
         })?;
         let lines = Lines::of(&text);
         let origin = |key: &str| Origin::File(path.to_owned(), lines.line(key));
-        let kafkas = over.remove(SECTION);
+        let properties = over.remove(SECTION);
         for (section, values) in over {
             match values {
-                Value::Table(values) if self.table.contains_key(&section) => {
+                Value::Table(values) if SECTION_NAMES.contains(&section.as_str()) => {
                     for (key, value) in values {
                         let key = format!("{section}.{key}");
                         let origin = origin(&key);
-                        self.lay(&key, value, origin);
+                        self.apply(&key, value, origin);
                     }
                 }
                 other => self.unknown_section(&section, &other, &origin),
             }
         }
         // After the others, to find those that mean the same.
-        for (name, value) in kafkas.iter().flat_map(|all| leaves("", all)) {
+        for (name, value) in properties.iter().flat_map(|all| leaves("", all)) {
             let origin = origin(&format!("{SECTION}.{name}"));
-            self.lay_kafkas(&name, &text_of(value), origin);
+            self.apply_kafka_property(&name, &text_of(value), origin);
         }
         Ok(())
     }
@@ -212,8 +204,8 @@ impl Layers {
         if !value.is_table() {
             return self.unknown(name, &origin(name));
         }
-        let suggestion = nearest(name, self.table.keys().map(String::as_str).chain([SECTION]));
-        self.wrong.push(LoadError::Unknown {
+        let suggestion = nearest(name, SECTION_NAMES.iter().copied().chain([SECTION]));
+        self.errors.push(LoadError::Unknown {
             origin: origin(name),
             key: name.to_owned(),
             suggestion,
@@ -225,16 +217,16 @@ impl Layers {
     fn is_misplaced(&mut self, key: &str, value: &Value, origin: &impl Fn(&str) -> Origin) -> bool {
         let names = leaves(key, value).into_iter().map(|(name, _)| name);
         let names = names.filter(|name| kafka_names::is_known(name));
-        let before = self.wrong.len();
-        self.wrong.extend(names.map(|name| LoadError::Misplaced {
+        let before = self.errors.len();
+        self.errors.extend(names.map(|name| LoadError::Misplaced {
             origin: origin(&name),
             name,
         }));
-        self.wrong.len() > before
+        self.errors.len() > before
     }
 
     /// A setting under the name that Kafka's brokers have for it.
-    fn lay_kafkas(&mut self, name: &str, text: &str, origin: Origin) {
+    fn apply_kafka_property(&mut self, name: &str, text: &str, origin: Origin) {
         let name_here = format!("{SECTION}.{name}");
         let (key, value) = match kafka_names::read(name, text) {
             Some(Ok(Meaning::Key(key, value))) => (key.to_owned(), value),
@@ -245,12 +237,12 @@ impl Layers {
             }
             Some(Err(why)) => {
                 let name = name.to_owned();
-                return self.wrong.push(LoadError::Kafkas { origin, name, why });
+                return self.errors.push(LoadError::Kafkas { origin, name, why });
             }
             None => {
                 let suggestion = nearest(name, kafka_names::names());
                 let key = name_here;
-                return self.wrong.push(LoadError::Unknown {
+                return self.errors.push(LoadError::Unknown {
                     origin,
                     key,
                     suggestion,
@@ -259,35 +251,29 @@ impl Layers {
         };
         let other = self.origins.get(&key).filter(|o| o.is_beside(&origin));
         if let Some(other) = other {
-            return self.wrong.push(LoadError::Twice {
+            return self.errors.push(LoadError::Twice {
                 other: other.clone(),
                 key,
                 name: name.to_owned(),
                 origin,
             });
         }
-        self.lay_translated(key, value, origin);
+        self.apply_translated(key, value, origin);
     }
 
     /// Sets one of our keys, or a default for topics in the section of Kafka's names.
-    fn lay_translated(&mut self, key: String, value: String, origin: Origin) {
+    fn apply_translated(&mut self, key: String, value: String, origin: Origin) {
         match key.strip_prefix(SECTION).and_then(|k| k.strip_prefix('.')) {
             Some(name) => {
-                let section = self
-                    .table
-                    .entry(SECTION)
-                    .or_insert(Value::Table(Table::new()));
-                if let Value::Table(section) = section {
-                    section.insert(name.to_owned(), Value::String(value));
-                }
+                self.raw.kafka_names.insert(name.to_owned(), value);
                 self.origins.insert(key, origin);
             }
-            None => self.lay_text(&key, &value, origin),
+            None => self.apply_text(&key, &value, origin),
         }
     }
 
-    fn lay(&mut self, key: &str, mut value: Value, origin: Origin) {
-        let Some(place) = slot(&mut self.table, key) else {
+    fn apply(&mut self, key: &str, mut value: Value, origin: Origin) {
+        let Some(field) = self.raw.value_mut(key) else {
             if !self.is_misplaced(key, &value, &|_| origin.clone()) {
                 self.unknown(key, &origin);
             }
@@ -296,21 +282,22 @@ impl Layers {
         if let ("console.enable", Value::Boolean(on)) = (key, &value) {
             value = Value::String(on.to_string());
         }
-        let unit = Unit::of(key).filter(|_| place.is_integer());
+        let current = field.get();
+        let unit = Unit::of(key).filter(|_| current.is_integer());
         if let (Some(_), Value::String(text)) = (unit, &value) {
-            return self.lay_text(key, text, origin);
+            return self.apply_text(key, text, origin);
         }
         let misread = in_numbers(&mut value).err();
         let found = || format!("{} ({})", value, value.type_str());
-        let wrong = misread.or_else(|| match place.type_str() == value.type_str() {
-            true => Some((found(), unfit(key, &value)?)),
+        let wrong = misread.or_else(|| match current.type_str() == value.type_str() {
+            true => Some((found(), assign(field, &value).err()?)),
             false => Some((
                 found(),
-                unit.map_or(place.type_str(), Unit::takes).to_owned(),
+                unit.map_or(current.type_str(), Unit::takes).to_owned(),
             )),
         });
         if let Some((found, expected)) = wrong {
-            self.wrong.push(LoadError::Type {
+            self.errors.push(LoadError::Type {
                 origin,
                 key: key.to_owned(),
                 found,
@@ -318,18 +305,17 @@ impl Layers {
             });
             return;
         }
-        *place = value;
         self.origins.insert(key.to_owned(), origin);
     }
 
     /// A value written as text, as the environment and flags do: it takes the type the key has.
-    fn lay_text(&mut self, key: &str, text: &str, origin: Origin) {
-        let Some(place) = slot(&mut self.table, key) else {
+    fn apply_text(&mut self, key: &str, text: &str, origin: Origin) {
+        let Some(field) = self.raw.value_mut(key) else {
             return self.unknown(key, &origin);
         };
-        match typed(place, key, text) {
-            Ok(value) => self.lay(key, value, origin),
-            Err(expected) => self.wrong.push(LoadError::Type {
+        match typed(&field.get(), key, text) {
+            Ok(value) => self.apply(key, value, origin),
+            Err(expected) => self.errors.push(LoadError::Type {
                 origin,
                 key: key.to_owned(),
                 found: format!("`{text}`"),
@@ -357,7 +343,7 @@ impl Layers {
             }
             _ => nearest(key, known()),
         };
-        self.wrong.push(LoadError::Unknown {
+        self.errors.push(LoadError::Unknown {
             origin: origin.clone(),
             key: key.to_owned(),
             suggestion,
@@ -368,27 +354,6 @@ impl Layers {
 /// The variable of the environment that sets a key.
 fn variable(key: &str) -> String {
     format!("LOGD_{}", key.to_uppercase().replace('.', "__"))
-}
-
-/// Every dotted key of the defaults.
-fn keys(table: &Table) -> Vec<String> {
-    let sections = table.iter().filter_map(|(s, v)| Some((s, v.as_table()?)));
-    sections
-        .flat_map(|(s, t)| t.keys().map(move |k| format!("{s}.{k}")))
-        .collect()
-}
-
-/// What a value must be in addition to having the right type: -1 does not fit where no number can
-/// be below zero.
-fn unfit(key: &str, value: &Value) -> Option<String> {
-    let mut table = Table::try_from(Raw::default()).ok()?;
-    *slot(&mut table, key)? = value.clone();
-    let error = Value::Table(table).try_into::<Raw>().err()?;
-    Some(match value {
-        Value::Integer(..0) => "a non-negative number".to_owned(),
-        Value::Integer(_) => "a smaller number".to_owned(),
-        _ => format!("another form: {}", error.message()),
-    })
 }
 
 /// Replaces times and sizes in a list of tables by plain numbers.
@@ -445,7 +410,7 @@ fn typed(slot: &Value, key: &str, text: &str) -> Result<Value, String> {
     }
 }
 
-/// Why a value cannot be laid over settings.
+/// Why a value cannot be applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OverlayError {
     #[error("there is no key `{0}`")]
@@ -458,45 +423,44 @@ pub enum OverlayError {
     },
 }
 
-/// Lays values written as text over settings, by dotted key.
+/// Applies values given as text, by dotted key.
 ///
 /// # Errors
 /// A key that does not exist, or a value that is not of its type.
 pub fn overlay<'a>(
-    base: &Raw,
+    base: &RawConfig,
     values: impl IntoIterator<Item = (&'a str, &'a str)>,
-) -> Result<Raw, OverlayError> {
-    let table = Table::try_from(base);
-    let mut table = table.map_err(|e| misfit("settings", "what is there", &e.to_string()))?;
+) -> Result<RawConfig, OverlayError> {
+    let mut raw = base.clone();
     for (key, text) in values {
-        let place = slot(&mut table, key).ok_or_else(|| OverlayError::Unknown(key.to_owned()))?;
-        let value = typed(place, key, text).map_err(|expected| misfit(key, text, &expected))?;
-        if let Some(expected) = unfit(key, &value) {
-            return Err(misfit(key, text, &expected));
-        }
-        *place = value;
+        let unknown = || OverlayError::Unknown(key.to_owned());
+        let field = raw.value_mut(key).ok_or_else(unknown)?;
+        let assigned = typed(&field.get(), key, text).and_then(|value| assign(field, &value));
+        assigned.map_err(|expected| OverlayError::Type {
+            key: key.to_owned(),
+            text: text.to_owned(),
+            expected,
+        })?;
     }
-    let raw = Value::Table(table).try_into();
-    raw.map_err(|e: toml::de::Error| misfit("settings", "what was given", e.message()))
+    Ok(raw)
 }
 
-fn misfit(key: &str, text: &str, expected: &str) -> OverlayError {
-    OverlayError::Type {
-        key: key.to_owned(),
-        text: text.to_owned(),
-        expected: expected.to_owned(),
-    }
+/// Stores a value of the right TOML type. If the field's Rust type cannot hold it, returns what was expected.
+fn assign(field: &mut dyn SettingValue, value: &Value) -> Result<(), String> {
+    field.set(value.clone()).map_err(|error| match value {
+        Value::Integer(..0) => "a non-negative number".to_owned(),
+        Value::Integer(_) => "a smaller number".to_owned(),
+        _ => format!("another form: {}", error.message()),
+    })
 }
 
 /// Every value as text, by dotted key: what [`overlay`] would take.
-pub fn texts(raw: &Raw) -> BTreeMap<String, String> {
-    let table = Table::try_from(raw).unwrap_or_default();
-    let sections = table.iter().filter_map(|(s, v)| Some((s, v.as_table()?)));
-    let each = |(section, values): (&String, &Table)| {
-        let text = |(key, value): (&String, &Value)| (format!("{section}.{key}"), text_of(value));
-        values.iter().map(text).collect::<Vec<_>>()
-    };
-    sections.flat_map(each).collect()
+pub fn texts(raw: &RawConfig) -> BTreeMap<String, String> {
+    let own = raw.entries();
+    let own = own.map(|(setting, value)| (setting.key.to_owned(), text_of(&value.get())));
+    let kafka = raw.kafka_names.iter();
+    let kafka = kafka.map(|(name, value)| (format!("{SECTION}.{name}"), value.clone()));
+    own.chain(kafka).collect()
 }
 
 fn text_of(value: &Value) -> String {
@@ -527,11 +491,6 @@ fn listener(text: &str) -> Option<Value> {
     let fields = [("name", name), ("addr", addr), ("advertise", advertise)];
     let fields = fields.map(|(key, value)| (key.to_owned(), value.trim().into()));
     Some(Value::Table(Table::from_iter(fields)))
-}
-
-fn slot<'t>(table: &'t mut Table, key: &str) -> Option<&'t mut Value> {
-    let (section, name) = key.split_once('.')?;
-    table.get_mut(section)?.as_table_mut()?.get_mut(name)
 }
 
 /// The candidate within two fifths of its length in edits, if there is one.

@@ -1,10 +1,9 @@
 //! Everything that is wrong with settings, at once.
 
-use super::error::ConfigError;
-use super::raw::Raw;
 use super::resolve::Config;
+use crate::config::error::ConfigError;
+use crate::config::raw::RawConfig;
 use std::fmt;
-use toml::{Table, Value};
 
 /// Mistakes in settings: each with the key, and what to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +18,7 @@ impl fmt::Display for Mistakes {
 impl std::error::Error for Mistakes {}
 
 /// All mistakes in the settings: finds the first, mends it, finds the next, and so on.
-pub fn mistakes(raw: &Raw) -> Vec<ConfigError> {
+pub fn mistakes(raw: &RawConfig) -> Vec<ConfigError> {
     let (mut raw, mut found, mut given_up) = (raw.clone(), Vec::new(), false);
     while let Err(error) = Config::try_from(raw.clone()) {
         if !found.contains(&error) {
@@ -43,7 +42,7 @@ pub fn mistakes(raw: &Raw) -> Vec<ConfigError> {
 }
 
 /// Replaces a wrong value with one that can do no harm.
-fn mend(raw: &mut Raw, error: &ConfigError) {
+fn mend(raw: &mut RawConfig, error: &ConfigError) {
     match error {
         ConfigError::Address { key, value } if key == "node.seeds" => {
             raw.node.seeds.retain(|seed| seed != value);
@@ -65,7 +64,7 @@ fn mend(raw: &mut Raw, error: &ConfigError) {
             if key == "kafka.listeners.max_frame_bytes" {
                 let listeners = raw.kafka.listeners.iter_mut();
                 listeners.for_each(|l| l.max_frame_bytes = 0);
-            } else if key == super::accept::LISTENER_PROXIES {
+            } else if key == super::listeners::LISTENER_PROXIES {
                 let listeners = raw.kafka.listeners.iter_mut();
                 listeners.for_each(|l| l.proxy_protocol_from = None);
             } else {
@@ -84,19 +83,11 @@ fn mend(raw: &mut Raw, error: &ConfigError) {
 }
 
 /// Gives a key its default.
-fn reset(raw: &mut Raw, key: &str) {
-    let tables = (Table::try_from(&*raw), Table::try_from(Raw::default()));
-    let ((Ok(mut table), Ok(defaults)), Some((section, name))) = (tables, key.split_once('.'))
-    else {
-        return;
-    };
-    let default = defaults.get(section).and_then(|s| s.get(name));
-    let place = table.get_mut(section).and_then(|s| s.get_mut(name));
-    if let (Some(place), Some(default)) = (place, default) {
-        default.clone_into(place);
-    }
-    if let Ok(mended) = Value::Table(table).try_into() {
-        *raw = mended;
+fn reset(raw: &mut RawConfig, key: &str) {
+    if let (Some(field), Some(default)) = (raw.value_mut(key), RawConfig::default().value_mut(key))
+    {
+        // A default always fits its own field.
+        let _ = field.set(default.get());
     }
 }
 
@@ -107,7 +98,7 @@ mod tests {
 
     #[test]
     fn every_mistake_is_said_once() {
-        let mut raw = Raw::default();
+        let mut raw = RawConfig::default();
         assert_eq!(mistakes(&raw), []);
         raw.topics.default_partitions = 0;
         raw.topics.segment_bytes = 1;
@@ -131,7 +122,7 @@ mod tests {
 
     #[test]
     fn what_its_default_does_not_mend_is_said_once_too() {
-        let mut raw = Raw::default();
+        let mut raw = RawConfig::default();
         raw.limits.max_frame_bytes = 1 << 30;
         raw.log.format = "xml".into();
         let found = mistakes(&raw);

@@ -3,44 +3,43 @@
 //! Promise: a key nobody knows is an error with a suggestion, a value that cannot work says why and what
 //! to do, and every value knows where it came from. Nothing else in the broker reads the environment.
 
-mod accept;
 mod compat;
-mod console;
-mod error;
 mod kafka_names;
 mod layers;
 mod lines;
+mod listeners;
 mod mistakes;
 mod origin;
 mod ranges;
-mod raw;
 mod resolve;
-mod resources;
-mod s3;
-mod sasl;
+#[cfg(test)]
+mod sasl_tests;
 mod security;
 mod services;
 mod tls_files;
 #[cfg(test)]
 mod written_tests;
 
-pub use accept::AcceptConfig;
+pub use super::error::ConfigError;
+pub use super::raw::RawConfig;
+pub use super::sections::auth::{Acls, AuthConfig, FirstUsers, SaslMechanism};
+pub use super::sections::kafka::{KafkaConfig, ReplicaSelector};
+pub use super::sections::listener::{AcceptConfig, ListenerConfig, ListenerSecurity};
+pub use super::sections::oauth::{JwksLocation, OAuthConfig};
+pub use super::sections::tls::{ClientCertificates, TlsFiles, TlsMode};
+pub use super::sections::{
+    admin::AdminConfig, balance::BalanceConfig, console::ConsoleConfig, group::GroupConfig,
+    limits::LimitsConfig, log::LogFormat, node::NodeConfig, rpc::RpcConfig, s3::S3Config,
+    storage::StorageConfig, topics::TopicsConfig, zookeeper::ZooKeeperConfig,
+};
 pub use compat::is_kafka_variable;
-pub use console::ConsoleConfig;
-pub use error::ConfigError;
 pub use kafka_names::SECTION as KAFKA_NAMES;
-pub use layers::{Loaded, OverlayError, Overrides, load, load_all, overlay, texts};
+pub use layers::{LoadedConfig, OverlayError, Overrides, load, load_with_errors, overlay, texts};
 pub use logd_crypto::{Password, Secret};
 pub use mistakes::{Mistakes, mistakes};
 pub use origin::{LoadError, Origin};
 pub use ranges::range_of;
-pub use raw::{Balance, Raw, Topics};
-pub use resolve::{
-    AdminConfig, Config, GroupConfig, KafkaConfig, LimitsConfig, ListenerConfig, LogFormat,
-    NodeConfig, ReplicaSelector, S3Config, StorageConfig, ZooKeeperConfig,
-};
-pub use sasl::{FirstUsers, JwksLocation, OAuthConfig, SaslMechanism};
-pub use security::{
-    Acls, AuthConfig, ClientCertificates, NOBODY_IS_ASKED, RpcSecurity, Terms, TlsMode,
-};
-pub use tls_files::TlsFiles;
+pub use resolve::Config;
+pub use security::NO_AUTH_METHOD;
+
+pub use super::transitional::{Balance, Loaded, NOBODY_IS_ASKED, Raw, Terms, Topics, load_all};

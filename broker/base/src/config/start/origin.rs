@@ -72,8 +72,6 @@ pub enum LoadError {
         key: String,
         other: Origin,
     },
-    #[error("{0}")]
-    Shape(Box<toml::de::Error>),
 }
 
 impl LoadError {

@@ -1,4 +1,4 @@
-use crate::config::start::{Config, JwksLocation, Raw, overlay};
+use crate::config::start::{Config, JwksLocation, RawConfig, overlay};
 
 const TLS: [(&str, &str); 2] = [("tls.cert_file", "tls.crt"), ("tls.key_file", "tls.key")];
 const OAUTH: [(&str, &str); 3] = [
@@ -11,7 +11,7 @@ const EXPOSED: (&str, &str) = ("kafka.addr", "0.0.0.0:9092");
 const TLS_OFF: (&str, &str) = ("tls.mode", "off");
 
 fn start(base: &[(&str, &str)], more: &[(&str, &str)]) -> Result<Config, String> {
-    let raw = overlay(&Raw::default(), base.iter().chain(more).copied()).unwrap();
+    let raw = overlay(&RawConfig::default(), base.iter().chain(more).copied()).unwrap();
     Config::try_from(raw).map_err(|error| error.to_string())
 }
 

@@ -2,35 +2,12 @@
 //!
 //! Not here: reading the files (`tls`).
 
-use super::error::ConfigError;
-use super::raw::{Listener, Raw};
+use crate::config::error::ConfigError;
+use crate::config::raw::RawConfig;
+use crate::config::sections::listener::RawListener;
+use crate::config::sections::tls::TlsFiles;
 use logd_crypto::Password;
 use std::path::PathBuf;
-
-/// The files that TLS takes, each in PEM or PKCS#12.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TlsFiles {
-    /// The Kafka listener that they are for; `None` for those of `[tls]`.
-    pub listener: Option<String>,
-    pub cert: PathBuf,
-    /// The same as `cert` if that file has the key too.
-    pub key: PathBuf,
-    /// Of the keystore, or of an encrypted key.
-    pub key_password: Option<Password>,
-    pub ca: Option<PathBuf>,
-    /// Of the truststore.
-    pub ca_password: Option<Password>,
-}
-
-impl TlsFiles {
-    /// The full name of a setting such as `cert_file`, for messages.
-    pub fn setting(&self, name: &str) -> String {
-        match &self.listener {
-            Some(listener) => format!("kafka.listeners.{listener}.{name}"),
-            None => format!("tls.{name}"),
-        }
-    }
-}
 
 /// The names of the files as written; empty for none.
 #[derive(Clone, Copy)]
@@ -45,7 +22,7 @@ pub(super) struct FileNames<'a> {
 impl<'a> FileNames<'a> {
     /// Those of `[tls]`, with what a listener replaces: the certificate with its key and password, and the CA file with
     /// its password.
-    pub(super) fn of(raw: &'a Raw, own: Option<&'a Listener>) -> Self {
+    pub(super) fn of(raw: &'a RawConfig, own: Option<&'a RawListener>) -> Self {
         let mut names = Self {
             cert: &raw.tls.cert_file,
             key: &raw.tls.key_file,
@@ -96,11 +73,11 @@ impl<'a> FileNames<'a> {
     }
 }
 
-fn has_own_certificate(own: &Listener) -> bool {
+fn has_own_certificate(own: &RawListener) -> bool {
     own.cert_file.is_some() || own.key_file.is_some() || own.key_password_file.is_some()
 }
 
-fn has_own_ca(own: &Listener) -> bool {
+fn has_own_ca(own: &RawListener) -> bool {
     own.ca_file.is_some() || own.ca_password_file.is_some()
 }
 
@@ -108,7 +85,7 @@ fn has_own_ca(own: &Listener) -> bool {
 ///
 /// # Errors
 /// If a file is missing that another one needs.
-pub(super) fn of_broker(raw: &Raw) -> Result<Option<TlsFiles>, ConfigError> {
+pub(super) fn of_broker(raw: &RawConfig) -> Result<Option<TlsFiles>, ConfigError> {
     let names = FileNames::of(raw, None);
     match names.missing() {
         Some((key, needed)) => Err(ConfigError::Security {
@@ -123,7 +100,10 @@ pub(super) fn of_broker(raw: &Raw) -> Result<Option<TlsFiles>, ConfigError> {
 ///
 /// # Errors
 /// If a file is missing that another one needs.
-pub(super) fn of_listener(raw: &Raw, own: &Listener) -> Result<Option<TlsFiles>, ConfigError> {
+pub(super) fn of_listener(
+    raw: &RawConfig,
+    own: &RawListener,
+) -> Result<Option<TlsFiles>, ConfigError> {
     if !has_own_certificate(own) && !has_own_ca(own) {
         return Ok(None);
     }
@@ -152,7 +132,7 @@ mod tests {
     fn resolve(broker: &str, listener: &str) -> Result<Config, ConfigError> {
         let text =
             format!("{broker}[[kafka.listeners]]\nname = 'out'\naddr = '127.0.0.1:1'\n{listener}");
-        Config::try_from(toml::from_str::<Raw>(&text).unwrap())
+        Config::try_from(toml::from_str::<RawConfig>(&text).unwrap())
     }
 
     fn listener(broker: &str, own: &str) -> ListenerConfig {

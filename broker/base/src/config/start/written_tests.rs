@@ -1,12 +1,12 @@
 //! Settings as people write them: with units, under Kafka's names, in the wrong place.
 
-use super::{LoadError, Loaded, Raw, load, load_all, mistakes};
+use super::{LoadError, LoadedConfig, RawConfig, load, load_with_errors, mistakes};
 
-fn all(file: &str, env: &[(&str, &str)]) -> (Loaded, Vec<LoadError>) {
+fn all(file: &str, env: &[(&str, &str)]) -> (LoadedConfig, Vec<LoadError>) {
     let at = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(at.path(), file).unwrap();
     let env = env.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
-    load_all(Some(at.path()), env, vec![]).unwrap()
+    load_with_errors(Some(at.path()), env, vec![])
 }
 
 /// What is wrong, each without the name of the file.
@@ -181,7 +181,7 @@ fn kafkas_names_in_the_wrong_place_are_known() {
 #[test]
 fn a_file_that_cannot_be_parsed_does_not_hide_other_mistakes() {
     let (loaded, said) = all("[topics\n", &[("LOGD_DATA_DIR", "/x")]);
-    assert!(!loaded.is_whole && loaded.raw == Raw::default());
+    assert!(!loaded.is_whole && loaded.raw == RawConfig::default());
     let said: Vec<String> = said.iter().map(ToString::to_string).collect();
     assert_eq!(said.len(), 2, "{said:#?}");
     assert!(

@@ -4,58 +4,9 @@
 //! Not here: Kafka's numbers for kinds and sources.
 
 use super::rule::Rule;
-use super::table::{Kind, Row, TABLE};
+use super::table::{Row, TABLE};
 use super::{TopicConfig, TopicDefaults, UNUSED, static_default_of};
-
-/// Where a value comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
-    /// The topic says so.
-    Topic,
-    /// The group says so.
-    Group,
-    /// It was set for this broker while it ran.
-    BrokerNow,
-    /// It was set for all brokers while they ran.
-    AllBrokersNow,
-    /// This broker's settings say so, since it started.
-    Broker,
-    /// Nobody has set it.
-    Default,
-}
-
-/// One of the values that a configuration has or would have.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Layer {
-    /// Its name at that source: brokers have other names for most.
-    pub name: String,
-    pub value: String,
-    pub source: Source,
-}
-
-/// One configuration.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
-    pub name: String,
-    pub kind: Kind,
-    /// No other value can be set.
-    pub read_only: bool,
-    pub documentation: String,
-    /// The value that applies, then the one that would apply without it, and so on; at least one.
-    pub layers: Vec<Layer>,
-}
-
-impl Described {
-    /// The value that applies.
-    pub fn value(&self) -> &str {
-        self.layers.first().map_or("", |l| &l.value)
-    }
-
-    /// Where that comes from.
-    pub fn source(&self) -> Source {
-        self.layers.first().map_or(Source::Default, |l| l.source)
-    }
-}
+use crate::config::described::{Described, Layer, Source};
 
 impl TopicConfig {
     /// Every configuration of the topic, by name.
@@ -133,6 +84,7 @@ fn documentation(row: &Row) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::described::Kind;
     use std::collections::BTreeMap;
 
     fn of(asked: &[(&str, &str)], defaults: TopicDefaults, name: &str) -> Described {

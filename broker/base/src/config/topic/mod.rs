@@ -7,16 +7,20 @@
 //! Not here: who may change a configuration, and where the broker's own defaults come from.
 
 mod describe;
+mod error;
 mod overlay;
 mod rule;
 mod since;
 mod table;
 
-pub use describe::{Described, Layer, Source, of_broker};
+pub use super::described::{Described, Kind, Layer, Source};
+pub use describe::of_broker;
+pub use error::ConfigError;
 pub use overlay::{Overlay, check_default, default_without_effect, list_of, names_of_broker};
 pub use since::{batch_since, in_sync_since, since};
-pub use table::{Kind, SINGLE_COPY};
+pub use table::SINGLE_COPY;
 
+use super::sections::topics::TopicsConfig;
 use logd_proto::record_batch::{Codec, Compression, RecordRules};
 use logd_storage::retention::Policy;
 use logd_storage::{LogOptions, PAYLOAD_BYTES_MAX};
@@ -37,16 +41,21 @@ pub struct TopicDefaults {
     pub overlay: Overlay,
 }
 
+impl TopicDefaults {
+    pub(super) fn new(topics: &TopicsConfig, overlay: Overlay) -> Self {
+        Self {
+            max_message_bytes: topics.max_message_bytes,
+            segment_bytes: topics.segment_bytes,
+            retention_ms: topics.retention_ms,
+            retention_bytes: topics.retention_bytes,
+            overlay,
+        }
+    }
+}
+
 impl Default for TopicDefaults {
     fn default() -> Self {
-        Self {
-            // 1 MiB of records and the batch's own header, as in Kafka.
-            max_message_bytes: 1_048_588,
-            segment_bytes: 128 << 20,
-            retention_ms: 7 * 24 * 3600 * 1000,
-            retention_bytes: -1,
-            overlay: Overlay::default(),
-        }
+        Self::new(&TopicsConfig::default(), Overlay::default())
     }
 }
 
@@ -60,38 +69,6 @@ pub struct CompactionRules {
 
 /// Part of the description of a setting that has no effect.
 pub const UNUSED: &str = "Kept for tools, without effect in logd.";
-
-/// Why a configuration is refused: INVALID_CONFIG with this text.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
-    #[error("Unknown topic config name: {name}{}", did_you_mean(.suggestion))]
-    Unknown {
-        name: String,
-        suggestion: Option<&'static str>,
-    },
-    #[error("Invalid value {value:?} for configuration {name}: {expected}")]
-    Invalid {
-        name: &'static str,
-        value: String,
-        expected: String,
-    },
-    #[error("{name}={value} cannot be honoured by this version (it takes {takes}): {why}")]
-    NotHonoured {
-        name: &'static str,
-        value: String,
-        takes: String,
-        why: &'static str,
-    },
-    #[error(
-        "min.compaction.lag.ms={least} is above max.compaction.lag.ms={most}: records would have to be compacted before \
-         they may be"
-    )]
-    NeverCompacted { least: i64, most: i64 },
-}
-
-fn did_you_mean(suggestion: &Option<&'static str>) -> String {
-    suggestion.map_or_else(String::new, |s| format!(" (did you mean {s}?)"))
-}
 
 /// A topic's configuration, checked and resolved.
 ///

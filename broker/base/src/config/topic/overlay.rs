@@ -3,8 +3,8 @@
 //! Invariant: every value has passed its table row. Not here: who set it, and where it is kept.
 
 use super::rule::Rule;
-use super::table::{Kind, Row, TABLE};
-use super::{ConfigError, Source};
+use super::table::{Row, TABLE};
+use super::{ConfigError, Kind, Source};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -3,9 +3,6 @@
 //!
 //! Invariant: a value in the form in which it is shown is accepted again, and means the same.
 
-use super::ConfigError;
-use super::table::{Kind, Row};
-
 /// What values a configuration takes.
 #[derive(Debug, Clone, Copy)]
 pub enum Rule {
@@ -39,7 +36,7 @@ impl Rule {
     }
 
     /// The value in the form in which it is shown, if it is valid.
-    fn read(&self, value: &str) -> Option<String> {
+    pub fn read(&self, value: &str) -> Option<String> {
         match self {
             Rule::Int(min, max) => {
                 let number = value.parse::<i64>().ok()?;
@@ -85,53 +82,4 @@ fn is_replica(word: &str) -> bool {
     let is_number = |n: &str| !n.is_empty() && n.bytes().all(|b| b.is_ascii_digit());
     let pair = word.split_once(':');
     pair.is_some_and(|(partition, broker)| is_number(partition) && is_number(broker))
-}
-
-impl Row {
-    /// The value in the form it is shown.
-    pub fn check(&self, value: &str) -> Result<String, ConfigError> {
-        let value = value.trim();
-        let read = match self.kind {
-            Kind::Boolean => self.rule.read(&value.to_ascii_lowercase()),
-            Kind::Int => match value.parse::<i64>() {
-                Ok(number) => self.rule.read(&number.to_string()),
-                Err(_) => None,
-            },
-            _ => self.rule.read(value),
-        };
-        read.ok_or_else(|| self.refusal(value))
-    }
-
-    /// The same for the brokers' default of this setting.
-    pub fn check_of_brokers(&self, value: &str) -> Result<String, ConfigError> {
-        match (self.rule, value.trim().parse::<i64>()) {
-            (Rule::Int(least, _), Ok(less)) if self.brokers_take_less && less < least => {
-                Ok(least.to_string())
-            }
-            _ => self.check(value),
-        }
-    }
-
-    /// Whether builds of the first feature levels take the value too. They take fewer spellings.
-    pub fn was_taken_at_first(&self, value: &str) -> bool {
-        let rule = self.at_first.unwrap_or(self.rule);
-        rule.read(value.trim()).is_some()
-    }
-
-    fn refusal(&self, value: &str) -> ConfigError {
-        let (name, value, takes) = (self.name, value.to_owned(), self.rule.takes());
-        match self.rule {
-            Rule::Only(_, why) => ConfigError::NotHonoured {
-                name,
-                value,
-                takes,
-                why,
-            },
-            _ => ConfigError::Invalid {
-                name,
-                value,
-                expected: format!("{takes} is needed"),
-            },
-        }
-    }
 }

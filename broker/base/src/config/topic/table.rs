@@ -5,7 +5,9 @@
 //! logd does.
 //! Not here: what the values are used for, and how they may be spelled (`rule`).
 
+use super::error::ConfigError;
 use super::rule::Rule;
+use crate::config::described::Kind;
 
 /// A segment below this is mostly overhead: two files, two descriptors and a map each.
 const SEGMENT_BYTES_MIN: i64 = 16 << 10;
@@ -15,18 +17,6 @@ const SEGMENT_BYTES_MAX: i64 = i32::MAX as i64;
 
 /// The longest array that Java allocates.
 const RECORD_BYTES_MAX: i64 = i32::MAX as i64 - 8;
-
-/// What a value is, as Kafka tells its clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Boolean,
-    String,
-    Int,
-    Short,
-    Long,
-    Double,
-    List,
-}
 
 #[derive(Debug, Clone, Copy)]
 pub struct Row {
@@ -47,6 +37,55 @@ pub struct Row {
     pub needs_level_11: bool,
     /// The brokers' setting accepts numbers below the least one, and treats them as that one.
     pub brokers_take_less: bool,
+}
+
+impl Row {
+    /// The value in the form it is shown.
+    pub fn check(&self, value: &str) -> Result<String, ConfigError> {
+        let value = value.trim();
+        let read = match self.kind {
+            Kind::Boolean => self.rule.read(&value.to_ascii_lowercase()),
+            Kind::Int => match value.parse::<i64>() {
+                Ok(number) => self.rule.read(&number.to_string()),
+                Err(_) => None,
+            },
+            _ => self.rule.read(value),
+        };
+        read.ok_or_else(|| self.refusal(value))
+    }
+
+    /// The same for the brokers' default of this setting.
+    pub fn check_of_brokers(&self, value: &str) -> Result<String, ConfigError> {
+        match (self.rule, value.trim().parse::<i64>()) {
+            (Rule::Int(least, _), Ok(less)) if self.brokers_take_less && less < least => {
+                Ok(least.to_string())
+            }
+            _ => self.check(value),
+        }
+    }
+
+    /// Whether builds of the first feature levels take the value too. They take fewer spellings.
+    pub fn was_taken_at_first(&self, value: &str) -> bool {
+        let rule = self.at_first.unwrap_or(self.rule);
+        rule.read(value.trim()).is_some()
+    }
+
+    fn refusal(&self, value: &str) -> ConfigError {
+        let (name, value, takes) = (self.name, value.to_owned(), self.rule.takes());
+        match self.rule {
+            Rule::Only(_, why) => ConfigError::NotHonoured {
+                name,
+                value,
+                takes,
+                why,
+            },
+            _ => ConfigError::Invalid {
+                name,
+                value,
+                expected: format!("{takes} is needed"),
+            },
+        }
+    }
 }
 
 const fn row(

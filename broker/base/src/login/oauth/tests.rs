@@ -2,7 +2,7 @@ use super::fetch::JwksSource;
 use super::keys::{KeyError, KeySet};
 use super::token::validate;
 use super::*;
-use crate::config::start::{JwksLocation, OAuthConfig};
+use crate::config::start::{JwksLocation, OAuthConfig, RawConfig};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::Algorithm;
@@ -85,15 +85,10 @@ impl Signer {
 }
 
 pub fn config(jwks: JwksLocation) -> OAuthConfig {
-    OAuthConfig {
-        jwks,
-        ca_file: None,
-        refresh: Duration::from_secs(300),
-        issuer: "idp".into(),
-        audience: vec!["logd".into(), "kafka".into()],
-        subject_claim: "sub".into(),
-        skew: Duration::from_secs(30),
-    }
+    let mut raw = RawConfig::default().oauth;
+    raw.issuer = "idp".into();
+    raw.audience = vec!["logd".into(), "kafka".into()];
+    OAuthConfig::resolve(&raw, jwks).unwrap()
 }
 
 fn jwks(keys: &[&Value]) -> String {

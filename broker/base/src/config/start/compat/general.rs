@@ -2,10 +2,10 @@
 
 use super::properties::{JAAS_FILE, Property};
 use super::translator::Translator;
+use crate::config::sections::limits::RawLimits;
+use crate::config::setting::YEAR_MS;
 use crate::config::start::kafka_names::{self, Meaning, SECTION};
 use crate::config::start::origin::{LoadError, Origin};
-use crate::config::start::ranges::YEAR_MS;
-use crate::config::start::raw::Limits;
 use std::path::Path;
 
 /// Properties that set the same thing, the strongest first.
@@ -249,7 +249,7 @@ fn stricter_in_kafka(t: &Translator<'_>, property: &Property) -> Option<&'static
             Some("topics with cleanup.policy=compact are always compacted: remove it")
         }
         ("offsets.retention.check.interval.ms", interval) => {
-            let is_never = interval.parse().is_ok_and(|ms: i128| ms > YEAR_MS);
+            let is_never = interval.parse().is_ok_and(|ms: i128| ms > YEAR_MS.into());
             is_never
                 .then_some("logd always expires offsets: raise offsets.retention.minutes instead")
         }
@@ -260,7 +260,7 @@ fn stricter_in_kafka(t: &Translator<'_>, property: &Property) -> Option<&'static
                 .get("limits.max_connections_per_address")
                 .or(shared.as_deref());
             let shared = shared.and_then(|n| n.parse().ok());
-            let shared = shared.unwrap_or(Limits::default().max_connections_per_address);
+            let shared = shared.unwrap_or(RawLimits::default().max_connections_per_address);
             let limit = |item: &str| item.rsplit_once(':')?.1.trim().parse::<usize>().ok();
             let is_lower = property.items().any(|item| limit(item) < Some(shared));
             is_lower.then_some("logd has one limit for all addresses: use max.connections.per.ip")

@@ -2,9 +2,9 @@
 //! would weaken security, durability or retention: then it stays, and stops the start.
 
 use super::translator::Translator;
+use crate::config::raw::SETTINGS;
+use crate::config::sections::limits::RawLimits;
 use crate::config::start::ranges::bounds_of;
-use crate::config::start::raw::Limits;
-use crate::config::table::TABLE;
 use crate::config::units::Unit;
 use toml::Value;
 
@@ -68,7 +68,7 @@ pub(super) fn fit(t: &mut Translator<'_>) {
 
 /// Kafka does not limit the memory for requests by default. logd always does, to no less than the largest request.
 fn request_memory(t: &mut Translator<'_>) {
-    let defaults = Limits::default();
+    let defaults = RawLimits::default();
     let native_frame = t.native.get(MAX_FRAME).and_then(|n| n.parse().ok());
     let frame = number(t, MAX_FRAME).or(native_frame);
     let frame = frame.unwrap_or(defaults.max_frame_bytes as i64);
@@ -102,10 +102,10 @@ fn number(t: &Translator<'_>, key: &str) -> Option<i64> {
 }
 
 fn replace(t: &mut Translator<'_>, key: &str, asked: i64, fitted: i64) {
-    let name = TABLE
+    let name = SETTINGS
         .iter()
-        .find(|row| row.key == key)
-        .map_or(key, |row| row.name);
+        .find(|setting| setting.key == key)
+        .map_or(key, |setting| setting.name);
     for (_, value, origin) in t.result.settings.iter_mut().filter(|s| s.0 == key) {
         *value = fitted.into();
         t.result.warnings.push(format!(

@@ -25,12 +25,12 @@ pub(super) use inline::InlineSecrets;
 pub use sources::is_kafka_variable;
 pub(super) use translator::{NativeSettings, Translation};
 
-use crate::config::start::raw::Compat;
+use crate::config::sections::compat::CompatConfig;
 use translator::Translator;
 
 /// `variables`: those for which [`is_kafka_variable`] holds.
 pub(super) fn translate(
-    compat: &Compat,
+    compat: &CompatConfig,
     variables: &[(String, String)],
     native: &NativeSettings,
     host: &dyn Host,

@@ -5,7 +5,7 @@ use super::properties::Property;
 use super::sasl::{OAUTH, jaas_modules, lookup};
 use super::sources::jvm_option;
 use super::translator::Translator;
-use crate::config::table::TABLE;
+use crate::config::raw::SETTINGS;
 use std::collections::BTreeMap;
 
 const FAMILY: &str = "sasl.oauthbearer.";
@@ -48,10 +48,13 @@ pub(super) fn translate(t: &mut Translator<'_>, listeners: &[&Listener]) {
     if listeners.is_empty() {
         return;
     }
-    for row in TABLE.iter().filter(|row| row.name.starts_with(FAMILY)) {
-        let values = listeners.iter().map(|l| lookup(t, l, OAUTH, row.name));
+    for setting in SETTINGS
+        .iter()
+        .filter(|setting| setting.name.starts_with(FAMILY))
+    {
+        let values = listeners.iter().map(|l| lookup(t, l, OAUTH, setting.name));
         let values = values.collect();
-        set_shared(t, row.key, values);
+        set_shared(t, setting.key, values);
     }
     let truststores = listeners.iter().map(|l| jwks_truststore(t, l)).collect();
     set_shared(t, "oauth.ca_file", truststores);
@@ -86,7 +89,7 @@ fn check_remaining(t: &mut Translator<'_>, property: &Property) {
     let harmless = HARMLESS.iter().find(|(start, _)| rest.starts_with(start));
     let why = match harmless {
         Some((_, why)) => why,
-        None if TABLE.iter().any(|row| row.name == name) => return,
+        None if SETTINGS.iter().any(|setting| setting.name == name) => return,
         None if rest != "jwt.validator.class" => {
             let why = "logd has no such setting for tokens: remove it if that is acceptable";
             return t.refuse(property, why);

@@ -4,8 +4,8 @@ use super::general;
 use super::host::Host;
 use super::properties::{BITNAMI_PREFIX, JAAS_FILE, Property, normalize};
 use super::translator::Translator;
+use crate::config::sections::compat::CompatConfig;
 use crate::config::start::origin::{LoadError, Origin};
-use crate::config::start::raw::Compat;
 use crate::config::start::services::is_about_a_service;
 use std::path::{Path, PathBuf};
 
@@ -89,7 +89,7 @@ impl DoubtfulVariables {
 
 pub(super) fn read(
     t: &mut Translator<'_>,
-    compat: &Compat,
+    compat: &CompatConfig,
     variables: &[(String, String)],
 ) -> DoubtfulVariables {
     let variables = variables.iter();
@@ -149,7 +149,7 @@ fn enables_first_users(variable: &Property) -> bool {
 }
 
 /// The file to read and, unless the user has named it, the image that looks for it there. Warns of all other files.
-fn choose_file(t: &mut Translator<'_>, compat: &Compat) -> Option<(PathBuf, Option<Image>)> {
+fn choose_file(t: &mut Translator<'_>, compat: &CompatConfig) -> Option<(PathBuf, Option<Image>)> {
     let named = Some(compat.server_properties.as_str()).filter(|path| !path.is_empty());
     let may_be_mounted = compat.kafka_environment || compat.container_image;
     let host = t.host;

@@ -5,7 +5,7 @@ use super::host::Host;
 use super::translator::IMAGE_DEFAULTS;
 use crate::config::start::layers::load_on;
 use crate::config::start::{
-    Acls, ClientCertificates, Config, Loaded, Origin, Password, Secret, TlsMode, mistakes,
+    Acls, ClientCertificates, Config, LoadedConfig, Origin, Password, Secret, TlsMode, mistakes,
 };
 use std::io;
 use std::path::Path;
@@ -65,12 +65,12 @@ fn dockerfile_variables() -> String {
 }
 
 /// `blocks`: lines of `NAME=value`, where a later line replaces an earlier one. Errors are joined by line breaks.
-fn load(blocks: &[&str], files: &[(&str, &str)]) -> Result<Loaded, String> {
+fn load(blocks: &[&str], files: &[(&str, &str)]) -> Result<LoadedConfig, String> {
     let lines = blocks.iter().flat_map(|block| block.lines());
     let pairs = lines.filter_map(|line| line.trim().split_once('='));
     let env: std::collections::BTreeMap<_, _> = pairs.collect();
     let env = env.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned()));
-    let (loaded, wrong) = load_on(&FakeHost(files), None, env, vec![]).unwrap();
+    let (loaded, wrong) = load_on(&FakeHost(files), None, env, vec![]);
     let mut errors: Vec<String> = wrong.iter().map(ToString::to_string).collect();
     if loaded.is_whole {
         errors.extend(mistakes(&loaded.raw).iter().map(|m| loaded.placed(m)));
@@ -92,7 +92,7 @@ fn in_image(blocks: &[&str], files: &[(&str, &str)]) -> Result<Config, String> {
     Ok(loaded.resolve().unwrap())
 }
 
-fn from_file(text: &str) -> Result<Loaded, String> {
+fn from_file(text: &str) -> Result<LoadedConfig, String> {
     load(&["LOGD_COMPAT__SERVER_PROPERTIES=/p"], &[("/p", text)])
 }
 
@@ -145,8 +145,8 @@ fn without_the_switch_variables_are_named_and_change_nothing() {
 fn a_combined_node_serves_brokers_on_its_controller_listener() {
     let config = in_image(&[], &[]).unwrap();
     assert_eq!(config.node.seeds, ["a:9093", "b:9193", "[fd00::3]:9093"]);
-    assert_eq!(config.rpc_addr.to_string(), "0.0.0.0:9093");
-    assert_eq!(config.rpc_advertise, Some(("b".into(), 9193)));
+    assert_eq!(config.rpc.addr.to_string(), "0.0.0.0:9093");
+    assert_eq!(config.rpc.advertise, Some(("b".into(), 9193)));
     let listeners = config.written.kafka.listeners.iter();
     let listeners: Vec<_> = listeners
         .map(|l| format!("{} {} {}", l.name, l.addr, l.advertise))
@@ -170,7 +170,7 @@ fn separate_roles_become_witnesses_and_brokers() {
     assert!(config.node.witness && config.kafka.listeners[0].addr.ip().is_loopback());
     let config = in_image(&["KAFKA_PROCESS_ROLES=broker\nKAFKA_NODE_ID=7"], &[]).unwrap();
     assert_eq!((config.node.witness, config.node.seeds.len()), (false, 3));
-    assert_eq!(config.rpc_advertise, Some(("this-host".into(), 9645)));
+    assert_eq!(config.rpc.advertise, Some(("this-host".into(), 9645)));
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn zookeeper_mode_needs_seeds() {
         "KAFKA_PROCESS_ROLES=\nKAFKA_CONTROLLER_QUORUM_VOTERS=\nKAFKA_ZOOKEEPER_CONNECT=zk:2181";
     refused(in_image(&[mode], &[]), "LOGD_NODE__SEEDS");
     let config = in_image(&[mode, "LOGD_NODE__SEEDS=a:9645,this-host:9645"], &[]).unwrap();
-    assert_eq!(config.rpc_advertise, Some(("this-host".into(), 9645)));
+    assert_eq!(config.rpc.advertise, Some(("this-host".into(), 9645)));
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn the_inter_broker_port_is_as_protected_as_in_kafka() {
     let config = in_image(&[&sasl, STORES, "LOGD_RPC__TLS=on"], &[]).unwrap();
     assert!(config.rpc.tls == TlsMode::On && !config.written.node.insecure);
     let config = in_image(&[&sasl, STORES, ALONE], &[]).unwrap();
-    assert!(config.rpc_addr.ip().is_loopback() && config.node.seeds.is_empty());
+    assert!(config.rpc.addr.ip().is_loopback() && config.node.seeds.is_empty());
     assert!(config.admin.probes_only && !config.written.node.insecure);
     refused(
         in_image(&[&sasl, STORES, ALONE, "LOGD_RPC__ADDR=0.0.0.0:1"], &[]),
@@ -263,7 +263,7 @@ fn a_certificate_never_replaces_sasl() {
     let config = in_image(&[&base, STORES, "KAFKA_SSL_CLIENT_AUTH=required"], &[]).unwrap();
     let terms = &config.kafka.listeners[1].terms;
     assert!(terms.required && terms.client_certificates == ClientCertificates::None);
-    assert!(!config.kafka.listeners[0].terms.asks() && config.rpc.tls == TlsMode::Off);
+    assert!(!config.kafka.listeners[0].terms.authenticates() && config.rpc.tls == TlsMode::Off);
     let own = "KAFKA_LISTENER_NAME_OUT__SIDE_SSL_CLIENT_AUTH=required";
     refused(in_image(&[&base, STORES, own], &[]), "without SASL");
 }

@@ -3,8 +3,8 @@
 use super::host::Host;
 use super::inline::InlineSecrets;
 use super::properties::{Properties, Property};
+use crate::config::setting::AUTO;
 use crate::config::start::origin::{LoadError, Origin};
-use crate::config::start::raw::AUTO;
 use std::collections::BTreeMap;
 use toml::Value;
 

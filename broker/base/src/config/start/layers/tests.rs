@@ -92,7 +92,7 @@ fn what_kubernetes_says_of_services_is_no_setting() {
         ("LOGD_PORT", "tcp://10.0.0.1:9092"),
     ];
     let loaded = load(None, env(&vars), vec![]).unwrap();
-    assert_eq!(loaded.raw, Raw::default());
+    assert_eq!(loaded.raw, RawConfig::default());
     assert_eq!(loaded.services, ["LOGD_SERVICE_HOST", "LOGD_PORT"]);
     assert!(load(None, env(&[("LOGD_PORT", "9092")]), vec![]).is_err());
 }
@@ -104,7 +104,7 @@ fn all_that_is_wrong_is_said_and_the_rest_is_taken() {
         ("LOGD_LIMITS__MAX_CONNECTIONS", "many"),
         ("LOGD_ADMIN__ADDR", "1.1.1.1:1"),
     ];
-    let (loaded, wrong) = load_all(Some(f.path()), env(&vars), vec![]).unwrap();
+    let (loaded, wrong) = load_with_errors(Some(f.path()), env(&vars), vec![]);
     assert_eq!(loaded.raw.admin.addr, "1.1.1.1:1");
     let said: Vec<String> = wrong.iter().map(ToString::to_string).collect();
     let said = said.join("\n");
@@ -117,7 +117,7 @@ fn all_that_is_wrong_is_said_and_the_rest_is_taken() {
 
 #[test]
 fn a_number_that_does_not_fit_is_named_with_what_would() {
-    let raw = Raw::default();
+    let raw = RawConfig::default();
     let refused = overlay(&raw, [("limits.max_connections", "-1")]).unwrap_err();
     let expected = "`limits.max_connections` is `-1`, expected a non-negative number";
     assert_eq!(refused.to_string(), expected);
@@ -145,7 +145,7 @@ fn a_value_of_the_wrong_type_says_what_was_expected() {
 
 #[test]
 fn every_value_has_a_text_that_is_taken_back() {
-    let raw = Raw::default();
+    let raw = RawConfig::default();
     let all = texts(&raw);
     assert_eq!(all["kafka.fetch_max_bytes"], "57671680");
     assert_eq!(all["topics.auto_create"], "true");
@@ -158,7 +158,7 @@ fn every_value_has_a_text_that_is_taken_back() {
 
 #[test]
 fn what_is_laid_over_must_be_a_key_and_of_its_type() {
-    let refused = |key, text| overlay(&Raw::default(), [(key, text)]).unwrap_err();
+    let refused = |key, text| overlay(&RawConfig::default(), [(key, text)]).unwrap_err();
     assert!(matches!(refused("no.key", "1"), OverlayError::Unknown(_)));
     for (key, text) in [
         ("limits.max_connections", "many"),

@@ -1,7 +1,8 @@
 use super::*;
+use crate::config::sections::listener::RawListener;
 
-fn with(change: impl FnOnce(&mut Raw)) -> Result<Config, ConfigError> {
-    let mut raw = Raw::default();
+fn with(change: impl FnOnce(&mut RawConfig)) -> Result<Config, ConfigError> {
+    let mut raw = RawConfig::default();
     change(&mut raw);
     Config::try_from(raw)
 }
@@ -72,7 +73,7 @@ fn seeds_are_addresses_and_need_one_to_come_back_to() {
         everywhere(""),
         Err(ConfigError::NoRpcAdvertise(_))
     ));
-    let advertised = everywhere("a:9645").unwrap().rpc_advertise;
+    let advertised = everywhere("a:9645").unwrap().rpc.advertise;
     assert_eq!(advertised, Some(("a".into(), 9645)));
 }
 
@@ -106,11 +107,24 @@ fn offsets_that_are_to_be_kept_for_ever_are() {
 }
 
 #[test]
+fn a_dynamic_change_keeps_the_adjustments_of_startup() {
+    let mut config = with(|raw| raw.tls.cert_file = "broker.p12".into()).unwrap();
+    config.tls.as_mut().unwrap().key = "other".into();
+    config.first_users.file = Some("users".into());
+    (config.rpc.by_flag, config.rpc.tls) = (true, TlsMode::Optional);
+    config.admin.probes_only = true;
+    config.limits.requests_in_flight_is_set = true;
+    (config.storage.open_segments_max, config.connections_room) = (7, 20_000);
+    let changed = config.changed(&config.written).unwrap();
+    assert_eq!(format!("{changed:?}"), format!("{config:?}"));
+}
+
+#[test]
 fn two_listeners_may_not_share_a_name() {
-    let l = |addr: &str| Listener {
+    let l = |addr: &str| RawListener {
         name: "x".into(),
         addr: addr.into(),
-        ..Listener::default()
+        ..RawListener::default()
     };
     assert_eq!(
         with(|r| r.kafka.listeners = vec![l("127.0.0.1:1"), l("127.0.0.1:2")]).unwrap_err(),
@@ -121,7 +135,7 @@ fn two_listeners_may_not_share_a_name() {
 #[test]
 fn the_zookeeper_listener_is_off_by_default_and_exposed_only_if_secured() {
     assert!(with(|_| {}).unwrap().zookeeper.listener.is_none());
-    let exposed = |change: fn(&mut Raw)| {
+    let exposed = |change: fn(&mut RawConfig)| {
         with(|raw| {
             raw.zookeeper.listen = "0.0.0.0:2181".into();
             change(raw);

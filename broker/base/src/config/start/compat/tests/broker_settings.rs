@@ -71,7 +71,7 @@ fn kafkas_defaults_start_alone_and_together() {
 #[test]
 fn every_setting_is_translated_ignored_warned_of_or_refused() {
     let base = format!("{PLAINTEXT}\n{SECURED}\n");
-    let effect = |loaded: &Loaded| {
+    let effect = |loaded: &LoadedConfig| {
         let config = loaded.resolve().unwrap();
         let passwords = config.kafka.listeners.iter().filter_map(|l| l.tls.clone());
         let passwords = passwords.chain(config.tls.clone());

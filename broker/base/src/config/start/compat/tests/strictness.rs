@@ -146,10 +146,10 @@ fn the_images_open_ports_do_not_survive_a_restricted_configuration() {
         )
     };
     let config = single(&secured("127.0.0.1")).unwrap();
-    assert!(config.rpc_addr.ip().is_loopback() && !config.written.node.insecure);
+    assert!(config.rpc.addr.ip().is_loopback() && !config.written.node.insecure);
     let with_service = secured("127.0.0.1") + "\nLOGD_ZOOKEEPER__LISTEN=0.0.0.0:2181";
     let config = single(&with_service).unwrap();
-    assert!(config.rpc_addr.ip().is_loopback() && config.admin.probes_only);
+    assert!(config.rpc.addr.ip().is_loopback() && config.admin.probes_only);
     let authorizer = "KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
     for lines in [
         &secured("192.0.2.1"),
@@ -158,20 +158,20 @@ fn the_images_open_ports_do_not_survive_a_restricted_configuration() {
         authorizer,
     ] {
         let config = single(lines).unwrap();
-        assert!(config.rpc_addr.ip().is_loopback(), "{lines}");
+        assert!(config.rpc.addr.ip().is_loopback(), "{lines}");
         assert!(config.admin.probes_only, "{lines}");
         let opened = single(&format!("{lines}\nLOGD_RPC__TLS=off")).unwrap();
-        assert!(opened.rpc_addr.ip().is_unspecified(), "{lines}");
+        assert!(opened.rpc.addr.ip().is_unspecified(), "{lines}");
     }
     let open = single("KAFKA_LISTENERS=PLAINTEXT://:9092").unwrap();
-    assert!(open.rpc_addr.ip().is_unspecified() && !open.admin.probes_only);
+    assert!(open.rpc.addr.ip().is_unspecified() && !open.admin.probes_only);
     let advertised = "KAFKA_LISTENERS=PLAINTEXT://192.0.2.1:9092\nLOGD_RPC__ADVERTISE=kafka:9645";
-    assert!(single(advertised).unwrap().rpc_addr.ip().is_unspecified());
+    assert!(single(advertised).unwrap().rpc.addr.ip().is_unspecified());
     refused(single("KAFKA_HOST_NAME=127.0.0.1"), "`listeners`");
 
     let local = "KAFKA_LISTENERS=IN://127.0.0.1:9092,OUT_SIDE://:9094,CONTROLLER://:9093";
     let config = in_image(&[ALONE, local], &[]).unwrap();
-    assert!(config.rpc_addr.ip().is_loopback());
+    assert!(config.rpc.addr.ip().is_loopback());
     let warnings = in_image(&[authorizer], &[]).unwrap().warnings;
     assert!(warnings.iter().any(|w| w.contains("bypasses logins")));
 }

@@ -1,5 +1,6 @@
 //! What is wrong with a value in the settings: which key, and what to do.
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -30,6 +31,19 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
+    pub(super) fn invalid(key: &'static str, text: impl Display, allowed: &str) -> Self {
+        Self::Range {
+            key,
+            value: format!("`{text}`"),
+            allowed: allowed.to_owned(),
+        }
+    }
+
+    pub(super) fn security(key: &'static str, why: impl Display) -> Self {
+        let why = why.to_string();
+        Self::Security { key, why }
+    }
+
     /// The key whose value is wrong.
     pub fn key(&self) -> &str {
         match self {

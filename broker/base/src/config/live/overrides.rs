@@ -1,23 +1,23 @@
-//! What was set while brokers ran, by Kafka's names, as the cluster keeps it.
+//! Dynamic overrides by Kafka's names, as the cluster metadata stores them.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// For all brokers, and for single ones by their number.
+/// The cluster-wide overrides, and those of each broker by its id.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Said {
+pub struct ConfigOverrides {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub all: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub each: BTreeMap<i32, BTreeMap<String, String>>,
 }
 
-impl Said {
+impl ConfigOverrides {
     pub fn is_empty(&self) -> bool {
         self.all.is_empty() && self.each.is_empty()
     }
 
-    /// What was set for one broker, or for all.
+    /// One broker's overrides, or the cluster-wide ones for `None`.
     pub fn of(&self, broker: Option<i32>) -> BTreeMap<String, String> {
         match broker {
             None => self.all.clone(),

@@ -1,6 +1,42 @@
-//! The host names and origins in the section `s3`.
+//! `[s3]`: the S3 endpoint and the object store.
 
-use super::ConfigError;
+use super::listener::ListenerConfig;
+use crate::config::convert::{millis, optional};
+use crate::config::error::ConfigError;
+use crate::config::setting::{YEAR_MS, settings};
+use std::path::PathBuf;
+use std::time::Duration;
+
+settings! {
+    [s3] RawS3 => S3Config {
+        /// `None` without `listen`. The times still apply if this broker leads a part of the store.
+        /// With a listener, `key_file` is always set.
+        listener: Option<ListenerConfig>,
+    };
+
+    /// Bind address of the S3 endpoint; empty: disabled.
+    listen: String = "" => ();
+
+    /// File with the secret from which S3 access keys are derived; the same on all brokers.
+    key_file: String = "" => (key_file: Option<PathBuf> = optional);
+
+    /// Host names of the S3 endpoint. Clients may put a bucket before them: BUCKET.DOMAIN.
+    domains: Vec<String> = vec![] => (domains: Vec<String> = domains);
+
+    /// Origins whose web pages may send S3 requests, such as https://app.example.org; * for any,
+    /// empty for none.
+    cors_origins: Vec<String> = vec![] => (cors_origins: Vec<String> = cors_origins);
+
+    /// The data of a deleted or replaced object is kept this long, so that downloads can finish.
+    garbage_delay_ms: u64 = 900_000, range 0..=YEAR_MS => (garbage_delay: Duration = millis);
+
+    /// A multipart upload that gets no part for this long is aborted; 0: never.
+    upload_expiry_ms: u64 = 0, range 0..=YEAR_MS => (upload_expiry: Option<Duration> = expiry);
+}
+
+fn expiry(ms: &u64) -> Result<Option<Duration>, ConfigError> {
+    Ok((*ms > 0).then(|| Duration::from_millis(*ms)))
+}
 
 /// The entries in lower case, if all are valid.
 fn checked(
@@ -11,11 +47,7 @@ fn checked(
 ) -> Result<Vec<String>, ConfigError> {
     let check = |entry: &String| match entry.to_ascii_lowercase() {
         entry if is_valid(&entry) => Ok(entry),
-        _ => Err(ConfigError::Range {
-            key,
-            value: format!("`{}`", entry.escape_debug()),
-            allowed: allowed.into(),
-        }),
+        _ => Err(ConfigError::invalid(key, entry.escape_debug(), allowed)),
     };
     entries.iter().map(check).collect()
 }
@@ -26,7 +58,7 @@ fn is_host_name(text: &str) -> bool {
         .all(|label| !label.is_empty() && label.chars().all(is_allowed))
 }
 
-pub(super) fn domains(entries: &[String]) -> Result<Vec<String>, ConfigError> {
+fn domains(entries: &[String]) -> Result<Vec<String>, ConfigError> {
     let allowed = "host names such as s3.example.org, without scheme, port or wildcard";
     checked("s3.domains", entries, is_host_name, allowed)
 }
@@ -50,7 +82,7 @@ fn is_origin(text: &str) -> bool {
     })
 }
 
-pub(super) fn cors_origins(entries: &[String]) -> Result<Vec<String>, ConfigError> {
+fn cors_origins(entries: &[String]) -> Result<Vec<String>, ConfigError> {
     let allowed = "`*`, or origins such as https://app.example.org, without path or default port";
     checked("s3.cors_origins", entries, is_origin, allowed)
 }

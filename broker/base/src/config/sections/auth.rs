@@ -1,0 +1,122 @@
+//! `[auth]`: authentication and authorization.
+
+use crate::access::{CertificateRules, Policy};
+use crate::config::convert::millis;
+use crate::config::described::Kind;
+use crate::config::error::ConfigError;
+use crate::config::setting::{AUTO, YEAR_MS, settings};
+use logd_crypto::Secret;
+use logd_proto::scram::Mechanism;
+use std::path::PathBuf;
+use std::time::Duration;
+
+settings! {
+    [auth] RawAuth => AuthConfig {
+        acls: Acls,
+        policy: Policy,
+    };
+
+    /// Enabled SASL mechanisms: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN, OAUTHBEARER.
+    mechanisms: Vec<String> = vec![], alias "sasl.enabled.mechanisms", dynamic => ();
+
+    /// Offer PLAIN and OAUTHBEARER on connections without TLS, where anyone on the network can read
+    /// the password or token.
+    cleartext_without_tls: bool = false => ();
+
+    /// File with lines of name:password. A new cluster starts with these users; later it is
+    /// ignored.
+    first_user_file: String = "" => ();
+
+    /// Require authentication on listeners that offer SASL or mTLS; false: unauthenticated clients
+    /// connect as User:ANONYMOUS.
+    required: bool = true, dynamic => ();
+
+    /// ACL authorization. on: enforced; log: denials are logged but not enforced; off; auto: on if
+    /// any listener authenticates clients.
+    acls: String = AUTO, dynamic => ();
+
+    /// Principals that bypass ACLs, separated by semicolons: User:ann;User:CN=admin.
+    super_users: String = "", alias "super.users" => ();
+
+    /// Allow everyone access to resources that have no ACL.
+    allow_if_no_acl: bool = false, alias "allow.everyone.if.no.acl.found", dynamic => ();
+
+    /// Rules that map a certificate subject to a principal name: RULE:pattern/replacement/, or
+    /// DEFAULT for the full subject.
+    certificate_rules: String = "DEFAULT", alias "ssl.principal.mapping.rules"
+        => (certificate_rules: CertificateRules = certificate_rules);
+
+    /// SASL session lifetime, within which a client must re-authenticate; 0: unlimited.
+    session_ms: u64 = 0, range 0..=YEAR_MS, alias "connections.max.reauth.ms", dynamic => ();
+
+    /// Delay before the response to a failed authentication.
+    failure_delay_ms: u64 = 100, range 0..=10_000,
+        alias "connection.failed.authentication.delay.ms", kind Kind::Int, dynamic
+        => (failure_delay: Duration = millis);
+
+    /// Maximum request size before authentication.
+    frame_bytes_max: usize = 64 << 10, range 1024..=16 << 20, alias "sasl.server.max.receive.size",
+        dynamic;
+}
+
+fn certificate_rules(text: &str) -> Result<CertificateRules, ConfigError> {
+    CertificateRules::parse(text)
+        .map_err(|why| ConfigError::security("auth.certificate_rules", why))
+}
+
+/// Whether ACLs are enforced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acls {
+    Off,
+    /// Denials are only logged.
+    Log,
+    On,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SaslMechanism {
+    Scram(Mechanism),
+    Plain,
+    OAuthBearer,
+}
+
+impl SaslMechanism {
+    pub const ALL: [Self; 4] = [
+        Self::Scram(Mechanism::Sha512),
+        Self::Scram(Mechanism::Sha256),
+        Self::Plain,
+        Self::OAuthBearer,
+    ];
+
+    /// The name in `auth.mechanisms` and in SaslHandshake.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Scram(mechanism) => mechanism.name(),
+            Self::Plain => "PLAIN",
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|known| known.name() == name)
+    }
+
+    /// Whether the client sends its password or token itself, rather than a proof of it.
+    pub fn is_cleartext(self) -> bool {
+        !matches!(self, Self::Scram(_))
+    }
+}
+
+/// The users that a new cluster starts with.
+#[derive(Debug, Clone, Default)]
+pub struct FirstUsers {
+    pub file: Option<PathBuf>,
+    /// Names and passwords from Kafka's settings, which declare users inline.
+    pub inline: Vec<(String, Secret)>,
+}
+
+impl FirstUsers {
+    pub fn is_empty(&self) -> bool {
+        self.file.is_none() && self.inline.is_empty()
+    }
+}

@@ -1,0 +1,33 @@
+//! Errors in a topic's configuration.
+
+/// Why a configuration is refused: INVALID_CONFIG with this text.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ConfigError {
+    #[error("Unknown topic config name: {name}{}", did_you_mean(.suggestion))]
+    Unknown {
+        name: String,
+        suggestion: Option<&'static str>,
+    },
+    #[error("Invalid value {value:?} for configuration {name}: {expected}")]
+    Invalid {
+        name: &'static str,
+        value: String,
+        expected: String,
+    },
+    #[error("{name}={value} cannot be honoured by this version (it takes {takes}): {why}")]
+    NotHonoured {
+        name: &'static str,
+        value: String,
+        takes: String,
+        why: &'static str,
+    },
+    #[error(
+        "min.compaction.lag.ms={least} is above max.compaction.lag.ms={most}: records would have to be compacted before \
+         they may be"
+    )]
+    NeverCompacted { least: i64, most: i64 },
+}
+
+fn did_you_mean(suggestion: &Option<&'static str>) -> String {
+    suggestion.map_or_else(String::new, |s| format!(" (did you mean {s}?)"))
+}
