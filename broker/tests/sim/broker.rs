@@ -17,8 +17,8 @@ use crate::services::{Catalog, Services};
 use crate::{CLOCK_BEGINS_MS, COMPACTED, FOUNDERS, PARTITIONS, RETAINED, TOPIC, topic_config};
 use bytes::Bytes;
 use logd::cluster::{
-    self, BUILD, Command, METADATA_TOPIC, Metadata, Step, Takeover, Told, View, outlooks,
-    partition_step,
+    self, BUILD, Command, ElectionTask, METADATA_TOPIC, Metadata, Step, Told, View,
+    handle_pre_vote, partition_step,
 };
 use logd::partition::{CompactionSettings, Partition, Registry, Spec, keep_compacted};
 use logd::raft::{self, Exchange, Group, GroupSpec, Proposal, ProposeError, Timers, unstamped};
@@ -211,13 +211,13 @@ impl Broker {
             .build()
             .expect("a runtime");
         let links = Links::new(self.replica(), self.start, self.inline_bytes_max);
-        let (heard, space) = (links.hearing.clone(), disk.clone());
+        let (heard, space) = (links.detector.clone(), disk.clone());
         let exchange = Exchange::new(
-            Arc::new(move |disk| heard.hears(disk)),
+            Arc::new(move |disk| heard.has_heartbeat_from(disk)),
             Arc::new(|| true),
             Arc::new(move || space.space().accepting),
         );
-        let paused = links.hearing.clone();
+        let paused = links.detector.clone();
         let exchange = exchange.with_pause_detection(Arc::new(move || paused.has_just_resumed()));
         let mut up = Up {
             runtime,
@@ -242,11 +242,11 @@ impl Broker {
         for peer in FOUNDERS.into_iter().filter(|d| *d != self.replica()) {
             up.runtime.spawn(up.links.clone().keep(peer));
         }
-        let takeover = Takeover {
-            neighbours: Arc::new(up.links.clone()),
+        let elections = ElectionTask {
+            host: Arc::new(up.links.clone()),
             registry: up.registry.clone(),
         };
-        up.runtime.spawn(takeover.run());
+        up.runtime.spawn(elections.run());
         liveness::start_stall_detection(&up);
         let (settings, clock) = (self.compaction(), self.clock.clone());
         let compacts = keep_compacted(
@@ -312,8 +312,8 @@ impl Broker {
 
     fn spec(&self, up: &Up, partition: u32) -> Spec {
         let clock = self.clock.clone();
-        let (hearing, lapses) = (up.links.hearing.clone(), up.links.hearing.clone());
-        let lately = up.links.hearing.clone();
+        let (detector, lapses) = (up.links.detector.clone(), up.links.detector.clone());
+        let lately = up.links.detector.clone();
         let founds = FOUNDERS[partition as usize % FOUNDERS.len()] == self.replica();
         Spec {
             topic_id: Uuid::from_bytes(TOPIC),
@@ -336,9 +336,9 @@ impl Broker {
             } else {
                 0
             },
-            heard_by: Arc::new(move |disk| hearing.is_heard_by(disk)),
-            heard_lately_by: Arc::new(move |disk| lately.was_heard_lately_by(disk)),
-            lapses: Arc::new(move || lapses.lapses()),
+            heard_by: Arc::new(move |disk| detector.has_lease_from(disk)),
+            heard_lately_by: Arc::new(move |disk| lately.had_recent_lease_from(disk)),
+            lapses: Arc::new(move || lapses.lease_expiries()),
             timers: Timers::None,
             links: self.links(up),
             on_role: Arc::new(|_| {}),
@@ -513,15 +513,15 @@ impl Up {
             Inbound::HandOver => {
                 for partition in self.registry.all() {
                     if partition.leadership().serving {
-                        let hearing = self.links.hearing.clone();
+                        let detector = self.links.detector.clone();
                         tokio::spawn(async move {
-                            partition.hand_over(|d| hearing.is_heard_by(d)).await
+                            partition.hand_over(|d| detector.has_lease_from(d)).await
                         });
                     }
                 }
             }
             Inbound::Move(wanted) => {
-                let there = |disk| self.links.hearing.is_heard_by(disk);
+                let there = |disk| self.links.detector.has_lease_from(disk);
                 for partition in self.registry.all() {
                     let members = partition.members();
                     let step = partition_step(&members, &wanted, self.links.disk, there);
@@ -541,7 +541,7 @@ impl Up {
 
     fn hear(&self, call: u64, from: u64, body: Body) {
         let outbox = self.links.outbox.clone();
-        let hearing = &self.links.hearing;
+        let detector = &self.links.detector;
         let body = match body {
             Body::Group(message) => {
                 let answer = self.exchange.deliver(message);
@@ -556,7 +556,7 @@ impl Up {
                 return;
             }
             Body::Ping(ping) => {
-                hearing.heard(from, ping.disk_is_slow, &[]);
+                detector.record_heartbeat(from, ping.disk_is_slow, &[]);
                 if !ping.disk_is_slow {
                     self.exchange.keeps_up(from);
                 }
@@ -567,7 +567,7 @@ impl Up {
                 })
             }
             Body::Orphans(orphans) => {
-                Body::Outlooks(outlooks(&self.registry, &self.links, &orphans))
+                Body::Outlooks(handle_pre_vote(&self.registry, &self.links, &orphans))
             }
             Body::ReplicaStatusRequest(_) | Body::Gossip(_) => {
                 let host = self.groups.lock().failover_host.clone();

@@ -9,11 +9,11 @@ use crate::link::Links;
 use crate::net::{Answer as PeerAnswer, unreachable};
 use futures_util::future::{BoxFuture, join_all};
 use logd::cluster::{
-    Answer, BUILD, BrokerInfo, ClusterState, Command, Failover, FailoverHost, FailoverTask,
-    Metadata, TopicId, View, partition_step, replace_dead_controller, replica_statuses,
+    Answer, BUILD, BrokerInfo, ClusterState, Command, Failover, FailoverHost, Metadata, TopicId,
+    TwoReplicaFailoverTask, View, monitor_controller, partition_step, replica_statuses,
 };
 use logd::partition::{Partition, Registry, Spec};
-use logd::peers::{Hearing, Standing, Standings};
+use logd::peers::{FailureDetector, PeerState, PeerStates};
 use logd::raft::{DiskId, Group, ProposeError};
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// As in `cluster::moving::moves`.
+/// As in `cluster::reassignment::moves`.
 const STEP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Who decides failovers.
@@ -150,8 +150,8 @@ impl SimFailoverHost {
 
     async fn promote_learners(&self) {
         loop {
-            let standings = self.links.standings.borrow().clone();
-            let is_alive = |disk| standings.get(&disk).is_some_and(Standing::is_alive);
+            let peer_states = self.links.detector.states();
+            let is_alive = |disk| peer_states.get(&disk).is_some_and(PeerState::is_alive);
             let mut steps = Vec::new();
             for partition in self.registry.all() {
                 let step = partition_step(&partition.members(), &DATA_DISKS, self.disk(), is_alive);
@@ -183,12 +183,12 @@ impl FailoverHost for SimFailoverHost {
         &self.group
     }
 
-    fn hearing(&self) -> &Hearing {
-        &self.links.hearing
+    fn detector(&self) -> &FailureDetector {
+        &self.links.detector
     }
 
-    fn standings(&self) -> watch::Receiver<Standings> {
-        logd::cluster::Neighbours::standings(&self.links)
+    fn peer_states(&self) -> watch::Receiver<PeerStates> {
+        logd::cluster::ElectionHost::peer_states(&self.links)
     }
 
     fn leader_changes(&self) -> watch::Receiver<()> {
@@ -269,8 +269,8 @@ pub fn run(
         if let Some(private) = &host.private_view {
             private.send_replace(host.view.borrow().clone());
         }
-        tokio::spawn(FailoverTask::new(host.clone(), registry).run());
-        tokio::spawn(replace_dead_controller(host.clone()));
+        tokio::spawn(TwoReplicaFailoverTask::new(host.clone(), registry).run());
+        tokio::spawn(monitor_controller(host.clone()));
         host.promote_learners().await;
     }
 }

@@ -6,9 +6,12 @@
 use crate::FOUNDERS;
 use crate::net::{Answer, Outbox, Outgoing, unreachable};
 use futures_util::future::BoxFuture;
-use logd::cluster::{BUILD, Neighbours};
+use logd::cluster::{BUILD, ElectionHost};
 use logd::partition::Partition;
-use logd::peers::{Hearing, SILENCE, Standing, Standings};
+use logd::peers::{
+    FailureDetector, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, HeartbeatTick, HeartbeatTimer,
+    PeerState, PeerStates,
+};
 use logd::raft::{CallError, DiskId, Transport};
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
@@ -20,8 +23,6 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
-const PING_EVERY: Duration = Duration::from_millis(200);
-
 /// Everything that the links of one broker share.
 #[derive(Clone)]
 pub struct Links {
@@ -30,10 +31,9 @@ pub struct Links {
     /// A longer payload is sent ahead of its append.
     pub inline_bytes_max: usize,
     pub outbox: Outbox,
-    pub hearing: Hearing,
-    pub standings: watch::Sender<Standings>,
+    pub detector: FailureDetector,
     /// One channel per subscriber: the receivers of a shared channel wake in an order that no seed decides.
-    subscribers: Arc<Mutex<Vec<watch::Sender<Standings>>>>,
+    subscribers: Arc<Mutex<Vec<watch::Sender<PeerStates>>>>,
     connected: Arc<Mutex<BTreeSet<DiskId>>>,
     leaderless_reported: Arc<Notify>,
 }
@@ -45,8 +45,7 @@ impl Links {
             start,
             inline_bytes_max,
             outbox: Outbox::default(),
-            hearing: Hearing::default(),
-            standings: watch::channel(Standings::new()).0,
+            detector: FailureDetector::default(),
             subscribers: Arc::default(),
             connected: Arc::default(),
             leaderless_reported: Arc::default(),
@@ -78,8 +77,9 @@ impl Links {
         })
     }
 
-    fn stands(&self, of: DiskId, now: Standing) {
-        for channel in self.subscribers.lock().iter().chain([&self.standings]) {
+    fn set_state(&self, of: DiskId, now: PeerState) {
+        self.detector.set_state(of, &now);
+        for channel in self.subscribers.lock().iter() {
             channel.send_if_modified(|all| all.insert(of, now.clone()).as_ref() != Some(&now));
         }
     }
@@ -87,15 +87,15 @@ impl Links {
     fn is_dead(&self, peer: DiskId, why: &str) {
         self.connected.lock().remove(&peer);
         let why = why.to_owned();
-        self.stands(peer, Standing::Dead { why });
+        self.set_state(peer, PeerState::Dead { why });
     }
 
     /// Pings one peer for ever.
     pub async fn keep(self, peer: DiskId) {
-        self.stands(peer, Standing::Unknown);
-        let mut ticks = tokio::time::interval(PING_EVERY);
+        self.set_state(peer, PeerState::Unknown);
+        let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut heard, mut ticked) = (Instant::now(), Instant::now());
+        let mut timer = HeartbeatTimer::new(Instant::now());
         let mut pinged: Option<(Instant, oneshot::Receiver<Answer>)> = None;
         let (mut connection, mut start) = (0, 0);
         loop {
@@ -109,21 +109,14 @@ impl Links {
                 biased;
                 answered = answered => answered,
                 _ = ticks.tick() => {
-                    // A process that was stopped for a while has heard nobody, and must not blame them.
-                    let is_suspended = self.hearing.heartbeats_are_suspended();
-                    if ticked.elapsed() > SILENCE / 2 || is_suspended {
-                        heard = Instant::now();
+                    match timer.tick(self.detector.heartbeats_are_suspended(), Instant::now()) {
+                        HeartbeatTick::Send => {}
+                        HeartbeatTick::Suspended => continue,
+                        HeartbeatTick::TimedOut => self.is_dead(peer, "silent"),
                     }
-                    ticked = Instant::now();
-                    if is_suspended {
-                        continue;
-                    }
-                    if heard.elapsed() > SILENCE {
-                        self.is_dead(peer, "silent");
-                    }
-                    pinged = pinged.filter(|(sent, _)| sent.elapsed() < SILENCE);
+                    pinged = pinged.filter(|(sent, _)| sent.elapsed() < HEARTBEAT_TIMEOUT);
                     if pinged.is_none() {
-                        let (start, disk_is_slow) = (self.start, self.hearing.own_disk_is_slow());
+                        let (start, disk_is_slow) = (self.start, self.detector.own_disk_is_slow());
                         let ping = Body::Ping(Ping { start, disk_is_slow, ..Ping::default() });
                         pinged = Some((Instant::now(), self.ask(peer, ping)));
                     }
@@ -133,17 +126,17 @@ impl Links {
             pinged = None;
             match answer {
                 Ok(Ok(Body::Ping(pong))) => {
-                    heard = Instant::now();
+                    timer.record_response(Instant::now());
                     if start != pong.start || self.connected.lock().insert(peer) {
                         connection += 1;
                         start = pong.start;
                         self.connected.lock().insert(peer);
                     }
-                    self.hearing.answered(peer, sent);
+                    self.detector.record_ack(peer, sent);
                     let features = BUILD.number();
-                    self.stands(
+                    self.set_state(
                         peer,
-                        Standing::Alive {
+                        PeerState::Alive {
                             connection,
                             start,
                             features,
@@ -153,7 +146,7 @@ impl Links {
                 }
                 // Its process has ended, so nothing that it said counts any more.
                 Ok(Err(CallError::Refused { why, .. })) => {
-                    self.hearing.gone(peer);
+                    self.detector.forget(peer);
                     self.is_dead(peer, &why);
                 }
                 // The connection broke; it is dialled again.
@@ -189,32 +182,32 @@ impl Transport for Links {
     }
 }
 
-impl Neighbours for Links {
+impl ElectionHost for Links {
     fn disk(&self) -> DiskId {
         self.disk
     }
 
-    fn vetted(&self) -> bool {
+    fn may_vote(&self) -> bool {
         true
     }
 
-    fn standings(&self) -> watch::Receiver<Standings> {
-        let (sender, receiver) = watch::channel(self.standings.borrow().clone());
+    fn peer_states(&self) -> watch::Receiver<PeerStates> {
+        let (sender, receiver) = watch::channel(self.detector.states());
         let mut subscribers = self.subscribers.lock();
         subscribers.retain(|subscriber| !subscriber.is_closed());
         subscribers.push(sender);
         receiver
     }
 
-    fn hearing(&self) -> &Hearing {
-        &self.hearing
+    fn detector(&self) -> &FailureDetector {
+        &self.detector
     }
 
     fn leaderless_reported(&self) -> &Notify {
         &self.leaderless_reported
     }
 
-    fn outlooks(
+    fn pre_vote(
         &self,
         of: DiskId,
         orphans: rpc::Orphans,

@@ -7,7 +7,9 @@ use crate::lies::Lie;
 use crate::net::BROKERS;
 use crate::world::World;
 use crate::{PARTITIONS, each_seed, seeds, trace};
-use logd::cluster::{Syncs, avoid_slow_disk, watch_disk, watch_writes};
+use logd::cluster::{
+    SyncLatencies, TransferReason, monitor_slow_disk, monitor_stalled_disk, monitor_stalled_writes,
+};
 use std::sync::Arc;
 
 /// Five seconds for the brokers, and up to four for a simulated client's timeout and its search for the leader.
@@ -15,27 +17,29 @@ const GAP_MAX_MS: u64 = 9_000;
 
 /// Starts the tasks that make a broker give way when it cannot commit.
 pub fn start_stall_detection(up: &Up) {
-    let (links, syncs) = (Arc::new(up.links.clone()), Arc::<Syncs>::default());
-    let (hearing, groups) = (links.hearing.clone(), up.groups.clone());
+    let (links, syncs) = (Arc::new(up.links.clone()), Arc::<SyncLatencies>::default());
+    let (detector, groups) = (links.detector.clone(), up.groups.clone());
     let transfer_controller = move || {
-        let (metadata, hearing) = (groups.lock().metadata.clone(), hearing.clone());
+        let (metadata, detector) = (groups.lock().metadata.clone(), detector.clone());
         tokio::spawn(async move {
             let (group, _) = metadata.filter(|(group, _)| group.is_serving())?;
-            let heir = group.heir(|disk| hearing.may_lead(disk)).await?;
+            let heir = group
+                .heir(|disk| TransferReason::Degraded.accepts(detector.health(disk)))
+                .await?;
             group.hand_over(heir).await.ok()
         });
     };
     let (registry, disk) = (up.registry.clone(), up.disk.clone());
     up.runtime
-        .spawn(watch_writes(links.clone(), registry.clone()));
-    up.runtime.spawn(watch_disk(
+        .spawn(monitor_stalled_writes(links.clone(), registry.clone()));
+    up.runtime.spawn(monitor_stalled_disk(
         links.clone(),
         syncs.clone(),
         disk.clone(),
         transfer_controller,
     ));
     up.runtime
-        .spawn(avoid_slow_disk(links, registry, syncs, disk));
+        .spawn(monitor_slow_disk(links, registry, syncs, disk));
 }
 
 fn start(seed: u64, has_two_replicas: bool) -> World {

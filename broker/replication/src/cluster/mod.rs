@@ -1,71 +1,87 @@
-//! The cluster as one broker knows it: the replicated metadata, and what this broker does about it.
+//! The cluster as one broker takes part in it. [`start_cluster`] returns a [`Cluster`], which holds the parts.
 //!
-//! Promise: [`Cluster::view`] is a committed state. Once the creation of a topic is answered, the
-//! topic serves.
-//! Not here: bytes of the protocol, and how a partition works.
+//! | Part | Responsibility |
+//! |---|---|
+//! | [`MetadataClient`] | Reads the replicated metadata, and proposes commands |
+//! | [`Controller`] | On the metadata's leader: voters, feature level, decommissioning, balancing |
+//! | [`ReplicaReconciler`] | Opens, rebuilds and deletes the local replicas |
+//! | [`LeadershipManager`] | Finds, announces and transfers partition leaders |
+//! | [`TopicAdmin`] and the other admins | Validate requests, and turn them into commands |
 
+mod admin;
 mod balance;
-mod changes;
+mod controller;
 mod failover;
 mod forced_recovery;
 mod handle;
+mod identity;
 mod leaders;
+mod lineage;
+mod liveness;
 mod load;
 mod membership;
 mod metadata;
-mod moving;
+mod metadata_client;
+mod peer_requests;
+mod producer_ids;
+mod reassignment;
 mod replicas;
+mod start;
+mod transitional;
 
-pub use balance::balancer::keep_balanced;
-pub use balance::measure::sample_write_rates;
+pub use admin::access::{AccessAdmin, AlterAccessError};
+pub use admin::add_partitions::{CreatePartitionsError, NewPartitions};
+pub use admin::brokers::{BrokerAdmin, DutyError, TrustError, UnregisterError};
+pub use admin::group_settings::AlterGroupError;
+pub use admin::reassignments::{MoveError, MoveResults, ReassignmentAdmin};
+pub use admin::replication_factor::ReplicationFactorError;
+pub use admin::settings::AlterBrokerError;
+pub use admin::topic_configs::ConfigAdmin;
+pub use admin::topics::{
+    CreateTopicError, CreatedTopic, DeleteTopicError, MutationQuotaExceeded, NewTopic, TopicAdmin,
+};
+pub use balance::measure::LoadBalancer;
 pub use balance::model::{BrokerForecast, BrokerUsage, LoadPlan};
 pub use balance::policy::BalancerStatus;
 pub use balance::rebalance::LoadRebalance;
 pub use balance::reports::LoadPlanError;
-pub use changes::access::{ACLS_MAX, AlterAccessError, QUOTAS_MAX, USERS_MAX};
-pub use changes::add_partitions::{CreatePartitionsError, NewPartitions};
-pub use changes::group_settings::{AlterGroupError, GROUPS_MAX};
-pub use changes::operate::{ElectError, MemberState, MoveError, QuorumState};
-pub use changes::replication_factor::ReplicationFactorError;
-pub use changes::settings::AlterBrokerError;
-pub use changes::topic_configs::AlterTopicError;
-pub use changes::topics::{
-    CreateTopicError, CreatedTopic, DeleteTopicError, MutationQuotaExceeded, NewTopic,
-};
+pub use controller::Controller;
+pub use failover::host::TwoReplicaFailover;
 pub use failover::{
-    FailoverHost, FailoverStatus, FailoverTask, replace_dead_controller, replica_statuses,
+    FailoverHost, FailoverStatus, TwoReplicaFailoverTask, monitor_controller, replica_statuses,
 };
 pub use forced_recovery::metadata::{Rescue, RescueError, RescueRefusal};
-pub use forced_recovery::partition::RecoverError;
+pub use forced_recovery::partition::{PartitionRecovery, RecoverError};
 pub use forced_recovery::rules::{Choice, Held, RecoveryRefusal, decide as decide_recovery};
-pub use handle::{Cluster, ProducerIdError};
-pub use leaders::claims::Claims;
-pub use leaders::relay::fetch_relayed_claims;
-pub use leaders::slow_disk::{Syncs, avoid_slow_disk};
-pub use leaders::stalled_disk::watch_disk;
-pub use leaders::stalled_writes::watch_writes;
-pub use leaders::table::{Claim, Leaders, publish as publish_leaders};
-pub use leaders::takeover::{Neighbours, Takeover, outlooks};
+pub use handle::Cluster;
+pub use identity::BrokerIdentity;
+pub use leaders::claims::ClaimQueue;
+pub use leaders::disk_monitor::{SyncLatencies, monitor_slow_disk, monitor_stalled_disk};
+pub use leaders::election::{ElectionHost, ElectionTask, handle_pre_vote};
+pub use leaders::manager::LeadershipManager;
+pub use leaders::policy::transfer::TransferReason;
+pub use leaders::stalled_writes::monitor_stalled_writes;
+pub use leaders::table::{Claim, LeaderTable};
+pub use leaders::transfer::ElectError;
+pub use lineage::{Lineage, MetadataSuperseded};
+pub use liveness::BrokerLiveness;
+pub use load::monitor::LoadMonitor;
 pub use load::report::{
     BrokerLoad, ImplausibleLoad, LOAD_SAMPLE_INTERVAL, LOAD_STALE_AFTER, LoadReport, LoadView,
 };
-pub use load::spread::spread_load;
 pub use load::table::LoadTable;
-pub use membership::card::{Card, CardError, Unfinished};
-pub use membership::certificates::TrustError;
 pub use membership::cluster_id::was_created_at_level_10;
-pub use membership::identity::Identity;
-pub use membership::introductions::StartError;
-pub use membership::keep::{follow_brokers, hand_over_all, keep_metadata_members};
-pub use membership::lineage::{Lineage, Surpassed};
-pub use membership::peer_requests::PeerRequests;
-pub use membership::start::start;
-pub use membership::surroundings::{BrokerSpec, Surroundings};
+pub use membership::context::{BrokerContext, BrokerSpec};
+pub use membership::discovery::ClusterStartError;
+pub use membership::file::{MembershipFile, MembershipFileError, PendingMetadataChange};
+pub use membership::lifecycle::BrokerLifecycle;
+pub use metadata::access::{ACLS_MAX, QUOTAS_MAX, USERS_MAX};
 pub use metadata::command::{
     Addition, Alteration, Answer, BrokerAlteration, BrokerInfo, Command, ConfigChange, Duty,
     Forced, GroupAlteration, Move, MoveRefusal, PRODUCER_ID_BLOCK, Recovery, Refusal, TopicId,
     TopicRecord,
 };
+pub use metadata::configs::{AlterTopicError, GROUPS_MAX};
 pub use metadata::failovers::Failover;
 pub use metadata::features::Told;
 pub use metadata::level::{AboveLevel, BUILD, FeatureLevel};
@@ -73,10 +89,12 @@ pub use metadata::machine::{METADATA_TOPIC, Metadata, Outgrown, View};
 pub use metadata::placement::PlacementError;
 pub use metadata::state::{ClusterState, GroupSettings, Topic};
 pub use metadata::targets::Moving;
-pub use moving::moves::{MOVING_AT_ONCE, Moves};
-pub use moving::preferred::keep_preferred_leaders;
-pub use moving::retire::{DutyError, UnregisterError, retire_brokers};
-pub use moving::voters::{Step, partition_step};
-pub use replicas::acknowledged::tell_acknowledged;
-pub use replicas::reconcile::{Action, Reconciler, SpecOf, diff};
-pub use replicas::vetting::Vetting;
+pub use metadata_client::{MemberState, MetadataClient, QuorumState};
+pub use peer_requests::PeerRequestRouter;
+pub use producer_ids::{ProducerIdAllocator, ProducerIdError};
+pub use reassignment::moves::MOVING_AT_ONCE;
+pub use reassignment::voters::{Step, partition_step};
+pub use replicas::reconcile::{Action, ReplicaReconciler, SpecOf, diff};
+pub use replicas::stale_disk::StaleDiskCheck;
+pub use start::start_cluster;
+pub use transitional::*;

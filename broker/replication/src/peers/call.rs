@@ -1,4 +1,4 @@
-//! Single calls to a broker of which only the address is known: introductions, joins, proposals.
+//! Unary calls to a broker of which only the address is known: Identify, Join and Propose.
 
 use super::MESSAGE_BYTES_MAX;
 use super::address_book::{ADDRESS_HEADER, REFERRALS_HEADER};
@@ -18,12 +18,12 @@ pub(super) const WITNESS_HEADER: &str = "logd-witness";
 
 /// A connection for single calls.
 #[derive(Debug, Clone)]
-pub struct Client {
+pub struct PeerClient {
     address: String,
     broker: BrokerClient<Channel>,
 }
 
-impl Client {
+impl PeerClient {
     /// # Errors
     /// If nobody accepts at the address.
     pub async fn connect(address: &str, connector: &Connector) -> Result<Self, RpcError> {
@@ -35,14 +35,14 @@ impl Client {
         })
     }
 
-    async fn answer<T>(
+    async fn await_response<T>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, RpcError> {
         let address = self.address.clone();
-        match tokio::time::timeout(patience, call).await {
-            Err(_) => Err(RpcError::TimedOut { address, patience }),
+        match tokio::time::timeout(timeout, call).await {
+            Err(_) => Err(RpcError::TimedOut { address, timeout }),
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(RpcError::Refused {
                 address,
@@ -56,13 +56,13 @@ impl Client {
     pub async fn identify(
         &self,
         request: IdentifyRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<IdentifyResponse, RpcError> {
-        self.answer(patience, self.broker.clone().identify(request))
+        self.await_response(timeout, self.broker.clone().identify(request))
             .await
     }
 
-    /// As [`Client::identify`], and announces `own_address`. Also returns the broker's referrals.
+    /// As [`PeerClient::identify`], and announces `own_address`. Also returns the broker's referrals.
     pub(super) async fn announce(
         &self,
         request: IdentifyRequest,
@@ -82,7 +82,7 @@ impl Client {
             let referrals = list.split_terminator(',').map(str::to_owned).collect();
             Ok(response.map(|identified| (identified, referrals)))
         };
-        self.answer(timeout, call).await
+        self.await_response(timeout, call).await
     }
 
     /// # Errors
@@ -91,14 +91,14 @@ impl Client {
         &self,
         request: JoinRequest,
         witness: bool,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<JoinResponse, RpcError> {
         let mut request = tonic::Request::new(request);
         if witness {
             let value = tonic::metadata::MetadataValue::from_static("true");
             request.metadata_mut().insert(WITNESS_HEADER, value);
         }
-        self.answer(patience, self.broker.clone().join(request))
+        self.await_response(timeout, self.broker.clone().join(request))
             .await
     }
 
@@ -107,9 +107,9 @@ impl Client {
     pub async fn propose(
         &self,
         request: ProposeRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<ProposeResponse, RpcError> {
-        self.answer(patience, self.broker.clone().propose(request))
+        self.await_response(timeout, self.broker.clone().propose(request))
             .await
     }
 }

@@ -75,7 +75,7 @@ impl Connector {
         };
         match encrypted(address, security).await {
             Ok(channel) => Ok((channel, true)),
-            Err(nobody @ RpcError::NobodyThere { .. }) => Err(nobody),
+            Err(nobody @ RpcError::ConnectionRefused { .. }) => Err(nobody),
             Err(_) if self.mode() == TlsMode::Optional => plainly().await,
             Err(why) => Err(why),
         }

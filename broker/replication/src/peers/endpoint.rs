@@ -19,11 +19,11 @@ pub enum RpcError {
     #[error("{address} cannot be reached: {why}")]
     Unreachable { address: String, why: String },
     #[error("{address} refuses connections")]
-    NobodyThere { address: String },
-    #[error("{address} did not answer within {patience:?}")]
-    TimedOut { address: String, patience: Duration },
+    ConnectionRefused { address: String },
+    #[error("{address} did not answer within {timeout:?}")]
+    TimedOut { address: String, timeout: Duration },
     #[error("{address} does not belong to a cluster yet")]
-    OfNoCluster { address: String },
+    NoCluster { address: String },
     #[error("{address} answers {why}")]
     Refused { address: String, why: String },
 }
@@ -60,7 +60,7 @@ pub(super) fn unreachable(address: &str, error: &(dyn std::error::Error + 'stati
     let address = address.to_owned();
     let io = cause.downcast_ref::<std::io::Error>();
     if io.is_some_and(|e| e.kind() == std::io::ErrorKind::ConnectionRefused) {
-        return RpcError::NobodyThere { address };
+        return RpcError::ConnectionRefused { address };
     }
     let why = cause.to_string();
     RpcError::Unreachable { address, why }

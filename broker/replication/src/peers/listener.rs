@@ -4,8 +4,8 @@ use super::body::Receiving;
 use super::connector::Security;
 use super::endpoint::windows;
 use super::incoming::incoming;
-use super::server::Service;
-use super::{MESSAGE_BYTES_MAX, Served};
+use super::server::BrokerService;
+use super::{MESSAGE_BYTES_MAX, PeerServerContext};
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::broker_server::BrokerServer;
 use std::future::Future;
@@ -54,21 +54,21 @@ impl RpcListener {
         self.address
     }
 
-    /// Answers until `stop` resolves. `others`: services of other rooms at the same port.
+    /// Serves until `stop` resolves. `others` are further services on the same port.
     ///
     /// # Errors
     /// If the transport fails as a whole.
     pub fn serve(
         self,
-        served: Served,
+        context: impl Into<PeerServerContext>,
         others: Routes,
         stop: impl Future<Output = ()> + Send,
     ) -> impl Future<Output = Result<(), tonic::transport::Error>> + Send {
-        let serving = self.accept(served, others);
+        let serving = self.accept(context.into(), others);
         // A graceful end would wait for streams that never end by themselves.
         async {
             tokio::select! {
-                served = serving => served,
+                result = serving => result,
                 () = stop => Ok(()),
             }
         }
@@ -77,10 +77,10 @@ impl RpcListener {
     /// Boxed, so that the HTTP/2 server is compiled once, with this crate's optimization level.
     fn accept(
         self,
-        served: Served,
+        context: PeerServerContext,
         others: Routes,
     ) -> BoxFuture<'static, Result<(), tonic::transport::Error>> {
-        let service = BrokerServer::new(Service::new(served))
+        let service = BrokerServer::new(BrokerService::new(context))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let mut server = windows(Server::builder())

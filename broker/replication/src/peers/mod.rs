@@ -1,43 +1,45 @@
-//! The other brokers: a few streams to each carry everything that groups say to each other.
+//! Connections to the other brokers, and the [`FailureDetector`] that their heartbeats feed.
 //!
-//! Promise: a call is answered, or fails within its patience; a peer that is gone fails its calls
-//! at once. Only brokers of our own cluster that speak our protocol are called.
-//! Invariant: one `link` per peer, dialled by us; what a peer asks comes over the one it dialled.
-//! Not here: what messages mean (`raft`, `cluster`), and what a death leads to.
+//! This broker dials one `link` to each peer for its own requests, and the `server` handles those that arrive
+//! on the peers' links. A request gets a response or fails within its timeout, and fails at once if the peer is
+//! down. Only compatible brokers of the same cluster are connected. `raft` and `cluster` interpret the messages
+//! and react to failures.
 
 mod address_book;
 mod body;
 mod call;
+mod compatibility;
 mod connector;
 mod endpoint;
-mod fit;
-mod hearing;
+mod failure_detector;
 mod incoming;
 mod link;
 mod listener;
 mod reachable;
 mod server;
-mod silence;
+mod transitional;
 mod tunnel;
 mod tunnel_service;
 
 pub use address_book::AddressBook;
-pub use call::Client;
+pub use call::PeerClient;
+pub use compatibility::{Incompatibility, check_compatibility};
 pub use connector::{Connector, Security};
 pub use endpoint::RpcError;
-pub use fit::{Misfit, fit};
-pub use hearing::{Hearing, SILENCE};
+pub use failure_detector::{
+    FailureDetector, HEARTBEAT_CHECK, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT, HeartbeatTick,
+    HeartbeatTimer, PeerHealth, PeerState, PeerStates, SilentPeers,
+};
 pub use incoming::{Caller, Certified};
-pub use link::Standing;
 pub use listener::RpcListener;
-pub use silence::{HEARTBEAT_CHECK, SilentPeers};
+pub use transitional::*;
 pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
 pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
 
 use crate::raft::{self, CallError, DiskId, Exchange, Transport};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use link::Link;
+use link::PeerLink;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{
@@ -48,7 +50,6 @@ use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// Bytes of one message between brokers: the largest batch that goes to an older build in one piece, with room.
 const MESSAGE_BYTES_MAX: usize = 96 << 20;
@@ -59,19 +60,24 @@ pub fn disk_id(disk: u128) -> DiskId {
     (disk as u64).max(1)
 }
 
-/// What the rest of this broker answers to others.
-pub trait Household: Send + Sync + 'static {
+/// Handles the handshake, and all requests other than Raft messages and heartbeats.
+pub trait PeerRequestHandler: Send + Sync + 'static {
     /// Who this broker is.
     fn identity(&self) -> Identity;
 
     /// The last start of a disk that this broker knows of; 0 for none.
     fn known_start(&self, disk: DiskId) -> u64;
 
-    /// Whether who shows a certificate with these names may speak for a disk, and, to join, for an address.
+    /// Checks that a certificate with these names may act for `disk` and, in a join request, for `address`.
     ///
     /// # Errors
-    /// Whose it is.
-    fn vouch(&self, names: &[String], disk: DiskId, address: Option<&str>) -> Result<(), String>;
+    /// Names the identity that the disk or address is bound to.
+    fn check_certificate(
+        &self,
+        names: &[String],
+        disk: DiskId,
+        address: Option<&str>,
+    ) -> Result<(), String>;
 
     /// Where peers' announced addresses are recorded. `None` while this broker accepts none.
     fn address_book(&self) -> Option<Arc<AddressBook>> {
@@ -81,11 +87,11 @@ pub trait Household: Send + Sync + 'static {
     /// Receives a gossip message from the authenticated disk `from`. It must not block.
     fn gossip(&self, _from: DiskId, _message: Bytes) {}
 
-    /// A peer says that it knows this start of our own disk.
-    fn known_of_us(&self, start: u64);
+    /// A peer reports the highest start counter that it has seen for our disk.
+    fn on_known_start(&self, start: u64);
 
     /// A peer's metadata is of a later generation than ours.
-    fn surpassed_by(&self, generation: u32);
+    fn on_newer_generation(&self, generation: u32);
 
     fn join(&self, request: JoinRequest, witness: bool) -> BoxFuture<'static, JoinResponse>;
     /// `by`: the names in the caller's certificate, if it has to speak for itself.
@@ -94,37 +100,33 @@ pub trait Household: Send + Sync + 'static {
         request: ProposeRequest,
         by: Option<Arc<[String]>>,
     ) -> BoxFuture<'static, ProposeResponse>;
-    fn leaders(&self, leaders: Leaders);
-    fn outlooks(&self, orphans: Orphans) -> Outlooks;
+    fn on_claims(&self, leaders: Leaders);
+    fn pre_vote(&self, request: Orphans) -> Outlooks;
 
-    /// A peer says what this broker's disk had acknowledged of the partitions that the peer leads.
-    fn acknowledged(&self, from: DiskId, said: Acknowledged) -> BoxFuture<'static, ()>;
-    /// Answers a peer's question that may take a while; `None` if the message is no question.
-    fn asked(&self, question: Body) -> Option<BoxFuture<'static, Body>>;
+    /// A peer reports the log positions that our disk had acknowledged in the groups that the peer leads.
+    fn on_acknowledged(&self, from: DiskId, positions: Acknowledged) -> BoxFuture<'static, ()>;
+    /// Handles any other request; `None` if it is unknown.
+    fn handle(&self, request: Body) -> Option<BoxFuture<'static, Body>>;
 }
 
 /// Where a peer is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Address {
+pub struct PeerAddress {
     pub node_id: i32,
     /// `host:port` of its broker-to-broker port.
     pub rpc: String,
 }
 
-/// The state of every peer.
-pub type Standings = BTreeMap<DiskId, Standing>;
-
 /// The connections to the other brokers. Clones share them.
 #[derive(Clone)]
-pub struct Peers(Arc<Inner>);
+pub struct Peers(Arc<PeersInner>);
 
-struct Inner {
-    household: Arc<dyn Household>,
-    hearing: Hearing,
+struct PeersInner {
+    handler: Arc<dyn PeerRequestHandler>,
+    detector: FailureDetector,
     connector: Connector,
     address_book: Arc<AddressBook>,
-    links: RwLock<BTreeMap<DiskId, Link>>,
-    standings: watch::Sender<Standings>,
+    links: RwLock<BTreeMap<DiskId, PeerLink>>,
 }
 
 impl std::fmt::Debug for Peers {
@@ -136,41 +138,42 @@ impl std::fmt::Debug for Peers {
 }
 
 impl Peers {
-    pub fn new(household: Arc<dyn Household>, hearing: Hearing) -> Self {
-        Self::with(Connector::default(), household, hearing)
+    pub fn new(handler: Arc<dyn PeerRequestHandler>, detector: FailureDetector) -> Self {
+        Self::with(Connector::default(), handler, detector)
     }
 
-    /// Links that are made in this way.
-    pub fn with(connector: Connector, household: Arc<dyn Household>, hearing: Hearing) -> Self {
-        Self(Arc::new(Inner {
-            household,
-            hearing,
+    pub fn with(
+        connector: Connector,
+        handler: Arc<dyn PeerRequestHandler>,
+        detector: FailureDetector,
+    ) -> Self {
+        Self(Arc::new(PeersInner {
+            handler,
+            detector,
             connector,
             address_book: Arc::default(),
             links: RwLock::default(),
-            standings: watch::channel(Standings::new()).0,
         }))
     }
 
     /// Keeps a link to each of these and to nobody else.
-    pub fn set(&self, wanted: &BTreeMap<DiskId, Address>) {
+    pub fn set(&self, wanted: &BTreeMap<DiskId, PeerAddress>) {
         let mut links = self.0.links.write();
         links.retain(|disk, link| wanted.get(disk) == Some(link.address()));
         self.0.address_book.track(wanted.keys().copied());
         for (disk, address) in wanted {
             links.entry(*disk).or_insert_with(|| {
-                let (household, standings) = (self.0.household.clone(), self.0.standings.clone());
-                let hearing = self.0.hearing.clone();
-                let ways = (self.0.connector.clone(), address.clone());
-                let book = self.0.address_book.clone();
-                Link::open(*disk, ways, household, standings, hearing, book)
+                let (handler, detector) = (self.0.handler.clone(), self.0.detector.clone());
+                let (connector, book) = (self.0.connector.clone(), self.0.address_book.clone());
+                PeerLink::open(*disk, connector, address.clone(), handler, detector, book)
             });
         }
-        self.0.standings.send_if_modified(|standings| {
-            let before = standings.len();
-            standings.retain(|disk, _| links.contains_key(disk));
-            standings.len() != before
-        });
+        self.0.detector.retain(|disk| links.contains_key(&disk));
+    }
+
+    /// Stops sending heartbeats, so that peers need not wait for this process to end before they fail over.
+    pub fn disconnect(&self) {
+        self.set(&BTreeMap::new());
     }
 
     pub fn address_book(&self) -> &Arc<AddressBook> {
@@ -179,7 +182,7 @@ impl Peers {
 
     /// The address for a single call to a peer, given the one in the metadata. `None` while the
     /// peer's link does not find it there: the address may belong to another broker by now.
-    pub fn resolve(&self, disk: DiskId, registered: Option<Address>) -> Option<String> {
+    pub fn resolve(&self, disk: DiskId, registered: Option<PeerAddress>) -> Option<String> {
         self.0.address_book.verified(disk).or_else(|| {
             let links = self.0.links.read();
             let dialled = links.get(&disk).map(|link| &link.address().rpc);
@@ -206,11 +209,11 @@ impl Peers {
         address: &str,
         timeout: Duration,
     ) -> Result<Vec<String>, RpcError> {
-        let client = Client::connect(address, self.connector()).await?;
-        let caller = Some(self.0.household.identity());
+        let client = PeerClient::connect(address, self.connector()).await?;
+        let caller = Some(self.0.handler.identity());
         let own = self.0.address_book.own_address();
-        let answer = client.announce(IdentifyRequest { caller }, own, timeout);
-        Ok(answer.await?.1)
+        let response = client.announce(IdentifyRequest { caller }, own, timeout);
+        Ok(response.await?.1)
     }
 
     /// How brokers are reached that there is no link to.
@@ -218,77 +221,31 @@ impl Peers {
         &self.0.connector
     }
 
-    /// The state of each peer, to look at and to wait on.
-    pub fn standings(&self) -> watch::Receiver<Standings> {
-        self.0.standings.subscribe()
+    pub fn detector(&self) -> &FailureDetector {
+        &self.0.detector
     }
 
-    /// Sends a message that belongs to no Raft group, and waits until the peer has taken it.
+    /// Sends a request that belongs to no Raft group.
     ///
     /// # Errors
-    /// If the peer is not there, or does not answer in time.
-    pub async fn tell(&self, to: DiskId, body: Body, patience: Duration) -> Result<(), CallError> {
-        self.call_body(to, body, patience).await.map(drop)
-    }
-
-    /// Asks a peer what it knows of groups that seem to have no leader.
-    ///
-    /// # Errors
-    /// As [`Peers::tell`].
-    pub async fn outlooks(
-        &self,
-        of: DiskId,
-        orphans: Orphans,
-        patience: Duration,
-    ) -> Result<Outlooks, CallError> {
-        match self.call_body(of, Body::Orphans(orphans), patience).await? {
-            Body::Outlooks(outlooks) => Ok(outlooks),
-            _ => Err(CallError::Refused {
-                to: of,
-                why: "it answers something else".into(),
-            }),
-        }
-    }
-
-    /// Tells a peer what it has acknowledged; returns when it has noted that.
-    ///
-    /// # Errors
-    /// As [`Peers::tell`].
-    pub async fn acknowledged(
+    /// If the peer is unreachable, or does not respond in time.
+    pub async fn request(
         &self,
         to: DiskId,
-        said: Acknowledged,
-        patience: Duration,
-    ) -> Result<(), CallError> {
-        self.tell(to, Body::Acknowledged(said), patience).await
-    }
-
-    /// Asks a peer something that its household answers.
-    ///
-    /// # Errors
-    /// As [`Peers::tell`].
-    pub async fn ask(
-        &self,
-        whom: DiskId,
-        question: Body,
-        patience: Duration,
+        body: Body,
+        timeout: Duration,
     ) -> Result<Body, CallError> {
-        self.call_body(whom, question, patience).await
-    }
-
-    /// Which peers were heard lately, and which of them heard us.
-    pub fn hearing(&self) -> &Hearing {
-        &self.0.hearing
+        self.call_body(to, body, timeout).await
     }
 
     fn call_body(
         &self,
         to: DiskId,
         body: Body,
-        patience: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'static, Result<Body, CallError>> {
         match self.0.links.read().get(&to) {
-            Some(link) => link.caller().call(body, patience),
+            Some(link) => link.sender().call(body, timeout),
             None => {
                 let why = "it is no broker of this cluster".into();
                 Box::pin(std::future::ready(Err(CallError::Unreachable { to, why })))
@@ -301,16 +258,16 @@ impl Transport for Peers {
     fn call(
         &self,
         message: GroupMessage,
-        patience: Duration,
+        timeout: Duration,
     ) -> BoxFuture<'static, Result<Kind, CallError>> {
         let to = message.to;
-        let answer = self.call_body(to, Body::Group(message), patience);
+        let response = self.call_body(to, Body::Group(message), timeout);
         Box::pin(async move {
             let refused = |why: &str| CallError::Refused {
                 to,
                 why: why.to_owned(),
             };
-            match answer.await? {
+            match response.await? {
                 Body::Group(GroupMessage {
                     kind: Some(Kind::Refused(why)),
                     ..
@@ -324,19 +281,14 @@ impl Transport for Peers {
     }
 
     fn together_bytes_max(&self, to: DiskId) -> usize {
-        let standings = self.0.standings.borrow();
-        let features = match standings.get(&to) {
-            Some(Standing::Alive { features, .. }) => *features,
-            _ => 0,
-        };
-        raft::together_bytes_max(features)
+        raft::together_bytes_max(self.0.detector.features(to).unwrap_or(0))
     }
 }
 
-/// What the server side hands messages to.
+/// Where the server dispatches requests.
 #[derive(Clone)]
-pub struct Served {
-    pub household: Arc<dyn Household>,
-    pub hearing: Hearing,
+pub struct PeerServerContext {
+    pub handler: Arc<dyn PeerRequestHandler>,
+    pub detector: FailureDetector,
     pub exchange: Exchange,
 }

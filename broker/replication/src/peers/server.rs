@@ -1,14 +1,14 @@
-//! What peers ask of us: the gRPC service.
+//! The gRPC service for requests from peers.
 //!
 //! Invariant: an exchange is opened only to a broker of our own cluster that understands us, and whose disk is
 //! not an older copy of one we know.
 
 use super::address_book::{ADDRESS_HEADER, Announcement, REFERRALS_HEADER};
 use super::body::{Messages, Passed};
-use super::fit::{Misfit, fit, past};
+use super::compatibility::{Incompatibility, check_compatibility, lineage_of};
 use super::incoming::Caller;
 use super::reachable::ReachableDecoder;
-use super::{Household, MESSAGE_BYTES_MAX, Served, disk_id};
+use super::{MESSAGE_BYTES_MAX, PeerRequestHandler, PeerServerContext, disk_id};
 use crate::raft::DiskId;
 use futures_util::future::BoxFuture;
 use futures_util::stream::poll_fn;
@@ -31,7 +31,7 @@ use tonic::{Request, Response, Status, Streaming};
 use tracing::{debug, info};
 
 /// Messages of one exchange that are being worked on; beyond it the peer's stream is not read.
-const AT_ONCE: usize = 4_096;
+const CONCURRENT_REQUESTS_MAX: usize = 4_096;
 
 /// Started requests on their way from the reader to the response stream.
 const QUEUED_RESPONSES_MAX: usize = 1_024;
@@ -50,17 +50,17 @@ const LINEAGE: &str = "logd-lineage";
 
 /// The headers that identify this broker when it opens a stream to `peer`.
 pub(super) fn caller_headers(
-    household: &dyn Household,
+    handler: &dyn PeerRequestHandler,
     peer: DiskId,
 ) -> Result<MetadataMap, String> {
-    let us = household.identity();
-    let (disk, lineage) = (disk_of(&us).unwrap_or(0), said(&past(&us)));
+    let us = handler.identity();
+    let (disk, lineage) = (disk_of(&us).unwrap_or(0), encode_lineage(&lineage_of(&us)));
     let mut headers = MetadataMap::new();
     for (name, value) in [
         (CLUSTER, us.cluster_id),
         (DISK, disk.to_string()),
         (START, us.start.to_string()),
-        (KNOWN_START, household.known_start(peer).to_string()),
+        (KNOWN_START, handler.known_start(peer).to_string()),
         (PROTOCOL, us.protocol_version.to_string()),
         (BUILD, us.feature_version.to_string()),
         (LINEAGE, lineage),
@@ -73,7 +73,7 @@ pub(super) fn caller_headers(
     Ok(headers)
 }
 
-fn said(lineage: &Lineage) -> String {
+fn encode_lineage(lineage: &Lineage) -> String {
     let Lineage {
         generation,
         survivor,
@@ -83,8 +83,8 @@ fn said(lineage: &Lineage) -> String {
 }
 
 /// `None` if it is no lineage.
-fn understood(said: &str) -> Option<Lineage> {
-    let mut numbers = said.split('.');
+fn decode_lineage(value: &str) -> Option<Lineage> {
+    let mut numbers = value.split('.');
     let lineage = Lineage {
         generation: numbers.next()?.parse().ok()?,
         survivor: numbers.next()?.parse().ok()?,
@@ -93,11 +93,11 @@ fn understood(said: &str) -> Option<Lineage> {
     numbers.next().is_none().then_some(lineage)
 }
 
-pub(super) struct Service(Served);
+pub(super) struct BrokerService(PeerServerContext);
 
-impl Service {
-    pub fn new(served: Served) -> Self {
-        Self(served)
+impl BrokerService {
+    pub fn new(context: PeerServerContext) -> Self {
+        Self(context)
     }
 
     /// A client's certificate opens the port, and not what brokers say to each other.
@@ -112,7 +112,7 @@ impl Service {
     }
 
     /// Whether the caller may speak for a disk, and join at an address.
-    fn vouch<T>(
+    fn check_certificate<T>(
         &self,
         request: &Request<T>,
         disk: DiskId,
@@ -122,23 +122,23 @@ impl Service {
         let Some(names) = caller.and_then(Caller::bound_to) else {
             return Ok(());
         };
-        let vouched = self.0.household.vouch(names, disk, address);
-        vouched.map_err(Status::permission_denied)
+        let checked = self.0.handler.check_certificate(names, disk, address);
+        checked.map_err(Status::permission_denied)
     }
 
     /// Records the address that a member of this cluster announces, and returns referrals for it.
     fn accept_announcement(&self, request: &Request<IdentifyRequest>) -> Option<String> {
-        let household = &self.0.household;
+        let handler = &self.0.handler;
         let address = request.metadata().get(ADDRESS_HEADER)?.to_str().ok()?;
         let identity = request.get_ref().caller.as_ref()?;
-        let (disk, book) = (disk_of(identity)?, household.address_book()?);
-        if identity.cluster_id != household.identity().cluster_id
-            || identity.start < household.known_start(disk)
+        let (disk, book) = (disk_of(identity)?, handler.address_book()?);
+        if identity.cluster_id != handler.identity().cluster_id
+            || identity.start < handler.known_start(disk)
         {
             return None;
         }
         // The caller learns the reason for a refusal when it opens an exchange.
-        self.vouch(request, disk, None).ok()?;
+        self.check_certificate(request, disk, None).ok()?;
         let caller = request.extensions().get::<Caller>();
         let announcement = Announcement {
             address: address.to_owned(),
@@ -152,23 +152,24 @@ impl Service {
     pub fn authenticate<T>(&self, request: &Request<T>) -> Result<DiskId, Status> {
         Self::only_brokers(request)?;
         let disk = self.admit(request.metadata())?;
-        self.vouch(request, disk, None)?;
+        self.check_certificate(request, disk, None)?;
         Ok(disk)
     }
 
     fn admit(&self, headers: &MetadataMap) -> Result<DiskId, Status> {
         let text = |name: &str| headers.get(name).and_then(|v| v.to_str().ok());
         let number = |name: &str| text(name).and_then(|v| v.parse::<u64>().ok());
-        let us = self.0.household.identity();
+        let us = self.0.handler.identity();
         let (ours, theirs) = (&us.cluster_id, text(CLUSTER).unwrap_or_default());
         if ours.is_empty() || ours != theirs {
             let why = format!("you belong to cluster `{theirs}`, this broker to `{ours}`");
             return Err(Status::failed_precondition(why));
         }
-        // The caller has checked what it needs of us when it introduced itself.
+        // The caller has checked its own requirements in the handshake.
         let version = |name: &str| text(name).and_then(|v| v.parse().ok()).unwrap_or(0);
-        let lineage = text(LINEAGE).map(|said| {
-            understood(said).ok_or_else(|| Status::invalid_argument("its lineage does not decode"))
+        let lineage = text(LINEAGE).map(|value| {
+            decode_lineage(value)
+                .ok_or_else(|| Status::invalid_argument("its lineage does not decode"))
         });
         let them = Identity {
             cluster_id: theirs.to_owned(),
@@ -177,18 +178,18 @@ impl Service {
             lineage: lineage.transpose()?,
             ..Identity::default()
         };
-        if let Err(misfit) = fit(&us, &them) {
-            if let Misfit::OurMetadata { theirs, .. } = misfit {
-                self.0.household.surpassed_by(theirs);
+        if let Err(error) = check_compatibility(&us, &them) {
+            if let Incompatibility::OurMetadata { theirs, .. } = error {
+                self.0.handler.on_newer_generation(theirs);
             }
-            return Err(Status::failed_precondition(misfit.to_string()));
+            return Err(Status::failed_precondition(error.to_string()));
         }
         let (Some(disk), Some(start)) = (number(DISK), number(START)) else {
             return Err(Status::invalid_argument(
                 "the caller does not name its disk and start",
             ));
         };
-        let known = self.0.household.known_start(disk);
+        let known = self.0.handler.known_start(disk);
         if start < known {
             let why = format!(
                 "start {start} of this disk is over, start {known} has been seen: the disk is an older copy"
@@ -196,8 +197,8 @@ impl Service {
             return Err(Status::failed_precondition(why));
         }
         self.0
-            .household
-            .known_of_us(number(KNOWN_START).unwrap_or(0));
+            .handler
+            .on_known_start(number(KNOWN_START).unwrap_or(0));
         Ok(disk)
     }
 }
@@ -208,10 +209,10 @@ pub(super) fn disk_of(identity: &Identity) -> Option<DiskId> {
     Some(disk_id(u128::from_be_bytes(bytes)))
 }
 
-type Answers = Pin<Box<dyn Stream<Item = Result<Envelope, Status>> + Send>>;
+type ResponseStream = Pin<Box<dyn Stream<Item = Result<Envelope, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Broker for Service {
+impl Broker for BrokerService {
     async fn identify(
         &self,
         request: Request<IdentifyRequest>,
@@ -220,9 +221,9 @@ impl Broker for Service {
         let referrals = self.accept_announcement(&request);
         let caller = request.into_inner().caller;
         let disk = caller.as_ref().and_then(disk_of);
-        let known_start = disk.map_or(0, |disk| self.0.household.known_start(disk));
+        let known_start = disk.map_or(0, |disk| self.0.handler.known_start(disk));
         let mut response = Response::new(IdentifyResponse {
-            broker: Some(self.0.household.identity()),
+            broker: Some(self.0.handler.identity()),
             known_start,
         });
         if let Some(referrals) = referrals.and_then(|list| list.parse().ok()) {
@@ -235,11 +236,11 @@ impl Broker for Service {
         Self::only_brokers(&request)?;
         if let Some(disk) = request.get_ref().caller.as_ref().and_then(disk_of) {
             let address = request.get_ref().rpc_address.clone();
-            self.vouch(&request, disk, Some(&address))?;
+            self.check_certificate(&request, disk, Some(&address))?;
         }
         let witness = request.metadata().contains_key(super::call::WITNESS_HEADER);
-        let answer = self.0.household.join(request.into_inner(), witness).await;
-        Ok(Response::new(answer))
+        let response = self.0.handler.join(request.into_inner(), witness).await;
+        Ok(Response::new(response))
     }
 
     async fn propose(
@@ -249,11 +250,11 @@ impl Broker for Service {
         Self::only_brokers(&request)?;
         let caller = request.extensions().get::<Caller>();
         let by = caller.and_then(Caller::bound_to).cloned();
-        let answer = self.0.household.propose(request.into_inner(), by).await;
-        Ok(Response::new(answer))
+        let response = self.0.handler.propose(request.into_inner(), by).await;
+        Ok(Response::new(response))
     }
 
-    type ExchangeStream = Answers;
+    type ExchangeStream = ResponseStream;
 
     async fn exchange(
         &self,
@@ -269,7 +270,7 @@ impl Broker for Service {
         // tonic writes all responses that are ready as one frame.
         let responses = poll_fn(move |cx| pending.poll_recv(cx))
             .map(|(id, body)| unconstrained(body).map(move |body| Ok(Envelope { id, body })))
-            .buffer_unordered(AT_ONCE);
+            .buffer_unordered(CONCURRENT_REQUESTS_MAX);
         Ok(Response::new(Box::pin(responses)))
     }
 }
@@ -280,7 +281,7 @@ type PendingResponse = BoxFuture<'static, Option<Body>>;
 /// Starts the requests in the order of their arrival, until the peer is gone.
 async fn read(
     disk: DiskId,
-    served: Served,
+    context: PeerServerContext,
     mut requests: Messages,
     responses: mpsc::Sender<(u64, PendingResponse)>,
 ) {
@@ -295,7 +296,7 @@ async fn read(
             }
         };
         if responses
-            .send((id, start(disk, &served, &mut reachable, body)))
+            .send((id, start(disk, &context, &mut reachable, body)))
             .await
             .is_err()
         {
@@ -306,34 +307,36 @@ async fn read(
 
 fn start(
     disk: DiskId,
-    served: &Served,
+    context: &PeerServerContext,
     reachable: &mut ReachableDecoder,
     request: Option<Body>,
 ) -> PendingResponse {
     const DONE: Body = Body::Done(Done {});
     let response = match request {
-        Some(Body::Group(message)) => return deliver(served, message),
+        Some(Body::Group(message)) => return deliver(context, message),
         Some(Body::Leaders(leaders)) => {
-            served.household.leaders(leaders);
+            context.handler.on_claims(leaders);
             DONE
         }
-        Some(Body::Orphans(orphans)) => Body::Outlooks(served.household.outlooks(orphans)),
-        Some(Body::Acknowledged(said)) => {
-            return spawned(served.household.acknowledged(disk, said).map(|()| DONE));
+        Some(Body::Orphans(request)) => Body::Outlooks(context.handler.pre_vote(request)),
+        Some(Body::Acknowledged(value)) => {
+            return spawned(context.handler.on_acknowledged(disk, value).map(|()| DONE));
         }
         Some(Body::Ping(ping)) => {
             let hears = reachable.decode(ping.hears);
-            served.hearing.heard(disk, ping.disk_is_slow, hears);
+            context
+                .detector
+                .record_heartbeat(disk, ping.disk_is_slow, hears);
             if !ping.disk_is_slow {
-                served.exchange.keeps_up(disk);
+                context.exchange.keeps_up(disk);
             }
             DONE
         }
         Some(Body::Gossip(gossip)) => {
-            served.household.gossip(disk, gossip.message);
+            context.handler.gossip(disk, gossip.message);
             DONE
         }
-        Some(other) => match served.household.asked(other) {
+        Some(other) => match context.handler.handle(other) {
             Some(handler) => return spawned(handler),
             None => DONE,
         },
@@ -342,9 +345,9 @@ fn start(
     Box::pin(ready(Some(response)))
 }
 
-fn deliver(served: &Served, message: GroupMessage) -> PendingResponse {
+fn deliver(context: &PeerServerContext, message: GroupMessage) -> PendingResponse {
     let is_append = matches!(message.kind, Some(Kind::Append(_)));
-    let mut response = served.exchange.deliver(message).map(|kind| {
+    let mut response = context.exchange.deliver(message).map(|kind| {
         Body::Group(GroupMessage {
             kind: Some(kind),
             ..GroupMessage::default()
@@ -368,15 +371,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lineage_comes_back_as_it_was_said() {
+    fn a_lineage_header_round_trips() {
         let lineage = Lineage {
             generation: 2,
             survivor: u64::MAX,
             term: 1_003,
         };
-        assert_eq!(understood(&said(&lineage)), Some(lineage));
+        assert_eq!(decode_lineage(&encode_lineage(&lineage)), Some(lineage));
         for other in ["", "2", "2.7", "2.7.x", "2.7.1003.1", "-1.7.9"] {
-            assert_eq!(understood(other), None, "{other}");
+            assert_eq!(decode_lineage(other), None, "{other}");
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Opens and accepts tunnels. All tunnels of one service to a peer share one HTTP/2 connection, which carries nothing else.
 
 use super::endpoint::RpcError;
-use super::server::{Service, caller_headers};
+use super::server::{BrokerService, caller_headers};
 use super::tunnel::{SEGMENT_BYTES_MAX, TunnelReceiver, TunnelSender, tunnel};
-use super::{Peers, Served, Standing};
+use super::{PeerServerContext, PeerState, Peers};
 use crate::raft::DiskId;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -58,9 +58,9 @@ impl TunnelAcceptor {
     }
 
     /// Adds the gRPC service to `routes`.
-    pub fn add_to(&self, routes: Routes, served: Served) -> Routes {
+    pub fn add_to(&self, routes: Routes, context: impl Into<PeerServerContext>) -> Routes {
         let service = TunnelService {
-            peers: Service::new(served),
+            peers: BrokerService::new(context.into()),
             acceptor: self.clone(),
         };
         routes.add_service(TunnelServer::new(service).max_decoding_message_size(SEGMENT_BYTES_MAX))
@@ -68,7 +68,7 @@ impl TunnelAcceptor {
 }
 
 struct TunnelService {
-    peers: Service,
+    peers: BrokerService,
     acceptor: TunnelAcceptor,
 }
 
@@ -128,9 +128,15 @@ impl TunnelDialer {
     /// # Errors
     /// If the peer is down, refuses the tunnel, or does not answer in time.
     pub async fn open(&self, peer: DiskId) -> Result<(TunnelSender, TunnelReceiver), RpcError> {
-        let standing = self.peers.standings().borrow().get(&peer).cloned();
-        let (Some(Standing::Alive { connection, .. }), Some(address)) =
-            (standing, self.peers.address_book().verified(peer))
+        let peer_state = self
+            .peers
+            .detector()
+            .subscribe()
+            .borrow()
+            .get(&peer)
+            .cloned();
+        let (Some(PeerState::Alive { connection, .. }), Some(address)) =
+            (peer_state, self.peers.address_book().verified(peer))
         else {
             return Err(RpcError::Unreachable {
                 address: format!("the broker with disk {peer}"),
@@ -145,7 +151,7 @@ impl TunnelDialer {
             }
             Err(RpcError::TimedOut {
                 address,
-                patience: OPEN_TIMEOUT,
+                timeout: OPEN_TIMEOUT,
             })
         })
     }
@@ -163,8 +169,7 @@ impl TunnelDialer {
         let channel = self.channel(connection, address).await?;
         let (halves, outgoing, sink) = tunnel();
         let mut request = Request::new(outgoing);
-        *request.metadata_mut() =
-            caller_headers(&*self.peers.0.household, peer).map_err(refused)?;
+        *request.metadata_mut() = caller_headers(&*self.peers.0.handler, peer).map_err(refused)?;
         if !self.service.is_empty() {
             let name = MetadataValue::from_static(self.service);
             request.metadata_mut().insert(SERVICE_HEADER, name);

@@ -1,13 +1,20 @@
 //! Measures this broker's replicas, and asks other brokers for their measurements.
 
 use super::reports::{BrokerReport, LoadPlanError};
-use crate::cluster::handle::Cluster;
+use crate::cluster::admin::reassignments::ReassignmentAdmin;
+use crate::cluster::leaders::table::LeaderTable;
+use crate::cluster::liveness::BrokerLiveness;
 use crate::cluster::metadata::command::BrokerInfo;
 use crate::cluster::metadata::state::ClusterState;
+use crate::cluster::metadata_client::MetadataClient;
+use crate::config::live::Live;
+use crate::partition::Registry;
+use crate::peers::Peers;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{PartitionLoadRequest, PartitionLoadResponse, ReplicaLoad};
+use logd_storage::Disk;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,22 +23,35 @@ use tokio::time::Instant;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Keeps the write rates of this broker's replicas current.
-pub async fn sample_write_rates(cluster: Arc<Cluster>) {
-    loop {
-        tokio::time::sleep(cluster.registry.pause(SAMPLE_INTERVAL)).await;
-        let now = Instant::now();
-        for partition in cluster.registry.all() {
-            let claim = cluster
-                .leaders()
-                .get(&partition.topic_id(), partition.index());
-            let in_sync = claim.is_some_and(|claim| claim.in_sync.contains(&cluster.disk()));
-            partition.write_meter().sample(now, in_sync);
-        }
-    }
+/// Plans and starts reassignments by load, for operators and for the controller.
+pub struct LoadBalancer {
+    pub(in crate::cluster) metadata: Arc<MetadataClient>,
+    pub(in crate::cluster) liveness: Arc<BrokerLiveness>,
+    pub(in crate::cluster) reassignments: Arc<ReassignmentAdmin>,
+    pub(in crate::cluster) leaders: Arc<LeaderTable>,
+    pub(in crate::cluster) peers: Peers,
+    pub(in crate::cluster) registry: Arc<Registry>,
+    pub(in crate::cluster) storage: Disk,
+    pub(in crate::cluster) settings: Live,
+    /// Held while any plan is computed, so that requests cannot occupy more than one core.
+    pub(in crate::cluster) planning: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Cluster {
+impl LoadBalancer {
+    /// Keeps the write rates of this broker's replicas current.
+    pub(in crate::cluster) async fn sample_write_rates(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(self.registry.pause(SAMPLE_INTERVAL)).await;
+            let now = Instant::now();
+            for partition in self.registry.all() {
+                let claim = self.leaders.get(&partition.topic_id(), partition.index());
+                let in_sync =
+                    claim.is_some_and(|claim| claim.in_sync.contains(&self.metadata.disk()));
+                partition.write_meter().sample(now, in_sync);
+            }
+        }
+    }
+
     pub(in crate::cluster) fn local_partition_load(&self) -> PartitionLoadResponse {
         let replicas = self.registry.all().into_iter().map(|partition| {
             let rate = partition.write_meter().rate();
@@ -61,7 +81,7 @@ impl Cluster {
             let node = broker.id;
             let load = self.partition_load_of(broker).await;
             let load = load.map_err(|reason| LoadPlanError::Unreported { node, reason })?;
-            let accepts_load = !self.disk_is_slow(node);
+            let accepts_load = !self.liveness.disk_is_slow(node);
             Ok::<_, LoadPlanError>((node, BrokerReport { load, accepts_load }))
         });
         Ok(try_join_all(reports).await?.into_iter().collect())
@@ -71,13 +91,13 @@ impl Cluster {
         &self,
         broker: &BrokerInfo,
     ) -> Result<PartitionLoadResponse, String> {
-        if broker.replica == self.disk() {
+        if broker.replica == self.metadata.disk() {
             return Ok(self.local_partition_load());
         }
         let request = Body::PartitionLoadRequest(PartitionLoadRequest {});
         match self
             .peers
-            .ask(broker.replica, request, REPORT_TIMEOUT)
+            .request(broker.replica, request, REPORT_TIMEOUT)
             .await
         {
             Ok(Body::PartitionLoadResponse(load)) => Ok(load),

@@ -3,10 +3,8 @@
 //! Load is measured before a command is proposed. The commands themselves are ordinary reassignments.
 
 mod assignment;
-pub(super) mod balancer;
 pub(super) mod measure;
 pub(super) mod model;
-mod placement;
 mod planner;
 #[cfg(test)]
 mod planner_tests;
@@ -14,4 +12,3 @@ pub(super) mod policy;
 pub(super) mod rebalance;
 pub(super) mod reports;
 mod search;
-pub(super) mod shared;

@@ -22,7 +22,7 @@ pub struct BalancerStatus {
 
 /// What a round of planning came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum RoundOutcome {
+pub enum RoundOutcome {
     Started(usize),
     Balanced,
     /// Some broker is beyond the tolerance, and no permitted move helps.
@@ -31,13 +31,13 @@ pub(super) enum RoundOutcome {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Decision {
+pub enum Decision {
     NotController,
     Hold(BalancerStatus),
     Plan,
 }
 
-pub(super) struct Observation<'a> {
+pub struct Observation<'a> {
     pub state: &'a Arc<ClusterState>,
     pub settings: &'a Balance,
     pub is_controller: bool,
@@ -46,7 +46,7 @@ pub(super) struct Observation<'a> {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Policy {
+pub struct Policy {
     last_state: Arc<ClusterState>,
     /// When each partition that is cooling down was last reassigned, by whomever.
     reassigned: HashMap<(Uuid, i32), Instant>,

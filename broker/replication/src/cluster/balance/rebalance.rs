@@ -1,14 +1,15 @@
 //! One rebalance by load: measure, plan, and start the reassignments.
 
+use super::measure::LoadBalancer;
 use super::model::{LoadPlan, PlanLimits};
 use super::planner;
 use super::reports::{LoadPlanError, build_model};
-use crate::cluster::changes::operate::MoveError;
-use crate::cluster::handle::Cluster;
+use crate::cluster::admin::reassignments::MoveResults;
 use crate::cluster::metadata::command::Move;
 use crate::cluster::metadata::level::FeatureLevel;
 use crate::cluster::metadata::state::ClusterState;
-use crate::cluster::moving::rebalance::spread_successors;
+use crate::cluster::reassignment::rebalance::spread_successors;
+use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
 use std::sync::Arc;
 
@@ -19,30 +20,31 @@ pub struct LoadRebalance {
     pub plan: LoadPlan,
 }
 
-impl Cluster {
+impl LoadBalancer {
     /// Plans the reassignments that even out disk use and traffic.
     ///
     /// # Errors
     /// If the load cannot be measured now.
-    pub async fn plan_load_rebalance(&self) -> Result<LoadRebalance, LoadPlanError> {
-        self.plan_within(usize::MAX, |_, _| false).await
+    pub fn plan_load_rebalance(&self) -> BoxFuture<'_, Result<LoadRebalance, LoadPlanError>> {
+        Box::pin(async move { self.plan_within(usize::MAX, |_, _| false).await })
     }
 
-    pub(super) async fn plan_within(
+    pub(in crate::cluster) async fn plan_within(
         &self,
         max_moves: usize,
         is_pinned: impl Fn(Uuid, i32) -> bool,
     ) -> Result<LoadRebalance, LoadPlanError> {
-        let planning = self.balance.planning.clone().lock_owned().await;
-        let state = self.view();
+        let planning = self.planning.clone().lock_owned().await;
+        let state = self.metadata.view();
         if state.features < FeatureLevel::GOSSIP {
             return Err(LoadPlanError::FeatureLevel(state.features));
         }
         check_no_reassignments(&state)?;
         let reports = self.collect_reports(&state).await?;
         let model = build_model(&state, &reports, |topic, index, replicas| {
-            let is_down = |node: &i32| !reports.contains_key(node) && !self.is_alive(*node);
-            let is_offline = self.leaders().get(&topic, index).is_none();
+            let is_down =
+                |node: &i32| !reports.contains_key(node) && !self.liveness.is_alive(*node);
+            let is_offline = self.leaders.get(&topic, index).is_none();
             is_offline || replicas.iter().any(is_down) || is_pinned(topic, index)
         })?;
         let percent = self.settings.now().config.balance.tolerance_percent;
@@ -70,8 +72,8 @@ impl Cluster {
     pub async fn start_load_rebalance(
         &self,
         rebalance: &LoadRebalance,
-    ) -> Result<Vec<(Move, Result<(), MoveError>)>, LoadPlanError> {
-        let (then, now) = (&rebalance.state, self.view());
+    ) -> Result<MoveResults, LoadPlanError> {
+        let (then, now) = (&rebalance.state, self.metadata.view());
         check_no_reassignments(&now)?;
         let moves = &rebalance.plan.moves;
         let is_unchanged = |planned: &Move| {
@@ -84,7 +86,7 @@ impl Cluster {
         if then.duties != now.duties || !moves.iter().all(is_unchanged) {
             return Err(LoadPlanError::Outdated);
         }
-        Ok(self.ask_for(moves.clone()).await)
+        Ok(self.reassignments.submit(moves.clone()).await)
     }
 }
 

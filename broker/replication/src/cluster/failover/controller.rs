@@ -6,7 +6,7 @@
 use super::host::FailoverHost;
 use super::status::is_concerned;
 use crate::cluster::metadata::machine::METADATA_TOPIC;
-use crate::peers::{Standing, Standings};
+use crate::peers::{PeerState, PeerStates};
 use crate::raft::DiskId;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -27,16 +27,16 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const ATTEMPTS: usize = 40;
 
 /// Runs until the broker stops. Does nothing in a cluster without topics that can fail over.
-pub async fn replace_dead_controller(host: Arc<dyn FailoverHost>) {
-    let mut standings = host.standings();
-    while standings.changed().await.is_ok() {
+pub async fn monitor_controller(host: Arc<dyn FailoverHost>) {
+    let mut peer_states = host.peer_states();
+    while peer_states.changed().await.is_ok() {
         let state = host.metadata().borrow().clone();
         if !state.topics.values().any(|t| is_concerned(&state, t)) {
             continue;
         }
         for _ in 0..ATTEMPTS {
-            let now = standings.borrow_and_update().clone();
-            let is_dead = |disk| matches!(now.get(&disk), Some(Standing::Dead { .. }));
+            let now = peer_states.borrow_and_update().clone();
+            let is_dead = |disk| matches!(now.get(&disk), Some(PeerState::Dead { .. }));
             if !host.metadata_group().outlook().leader.is_some_and(is_dead) {
                 break;
             }
@@ -47,14 +47,18 @@ pub async fn replace_dead_controller(host: Arc<dyn FailoverHost>) {
 }
 
 /// Starts an election if a majority has lost the controller, and this broker has the longest log among them.
-async fn campaign(host: &dyn FailoverHost, standings: &Standings) {
+async fn campaign(host: &dyn FailoverHost, peer_states: &PeerStates) {
     let group = host.metadata_group();
     let before = group.outlook();
-    if !before.votes || before.leader.is_some_and(|l| host.hearing().hears(l)) {
+    if !before.votes
+        || before
+            .leader
+            .is_some_and(|l| host.detector().has_heartbeat_from(l))
+    {
         return;
     }
     let mut voters = group.members().voters;
-    voters.retain(|disk| standings.get(disk).is_some_and(Standing::is_alive));
+    voters.retain(|disk| peer_states.get(disk).is_some_and(PeerState::is_alive));
     let statuses = join_all(voters.into_iter().map(|disk| pre_vote(host, disk))).await;
     let statuses: Vec<_> = statuses.into_iter().flatten().collect();
     if statuses.iter().any(|(_, status)| status.has_leader) {

@@ -1,12 +1,18 @@
 //! What failover needs from its broker, so that the simulation can supply it too.
 
-use crate::cluster::handle::Cluster;
+use super::flapping::FlapHistory;
+use crate::cluster::leaders::manager::LeadershipManager;
+use crate::cluster::leaders::table::LeaderTable;
 use crate::cluster::metadata::command::{Answer, Command};
 use crate::cluster::metadata::machine::{Metadata, View};
-use crate::peers::{Hearing, Standing, Standings};
+use crate::cluster::metadata_client::MetadataClient;
+use crate::peers::{FailureDetector, PeerState, PeerStates, Peers};
 use crate::raft::{CallError, DiskId, Group, ProposeError};
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::envelope::Body;
+use logd_storage::Disk;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -21,9 +27,9 @@ pub trait FailoverHost: Send + Sync + 'static {
 
     fn metadata_group(&self) -> &Group<Metadata>;
 
-    fn hearing(&self) -> &Hearing;
+    fn detector(&self) -> &FailureDetector;
 
-    fn standings(&self) -> watch::Receiver<Standings>;
+    fn peer_states(&self) -> watch::Receiver<PeerStates>;
 
     /// Notifies when a partition's leader or members change.
     fn leader_changes(&self) -> watch::Receiver<()>;
@@ -44,22 +50,40 @@ pub trait FailoverHost: Send + Sync + 'static {
 
 /// Whether a controller and a majority of the metadata's voters are reachable.
 pub(super) fn has_controller(host: &dyn FailoverHost) -> bool {
-    let standings = host.standings();
+    let peer_states = host.peer_states();
     let is_reachable =
-        |disk| disk == host.disk() || is_connected(disk, &standings.borrow(), host.hearing());
+        |disk| disk == host.disk() || is_connected(disk, &peer_states.borrow(), host.detector());
     let group = host.metadata_group();
     group.outlook().leader.is_some_and(is_reachable) && group.has_majority(is_reachable)
 }
 
 /// Recent heartbeats are not enough: they outlast a peer whose connections are reset instead of refused.
-fn is_connected(peer: DiskId, standings: &Standings, hearing: &Hearing) -> bool {
-    let is_alive = standings.get(&peer).is_some_and(Standing::is_alive);
-    is_alive && hearing.hears(peer) && hearing.is_heard_by(peer)
+fn is_connected(peer: DiskId, peer_states: &PeerStates, detector: &FailureDetector) -> bool {
+    let is_alive = peer_states.get(&peer).is_some_and(PeerState::is_alive);
+    is_alive && detector.has_heartbeat_from(peer) && detector.has_lease_from(peer)
 }
 
-impl FailoverHost for Cluster {
+/// A real broker's [`FailoverHost`].
+pub struct TwoReplicaFailover {
+    pub(in crate::cluster) metadata: Arc<MetadataClient>,
+    pub(in crate::cluster) leadership: Arc<LeadershipManager>,
+    pub(in crate::cluster) leaders: Arc<LeaderTable>,
+    pub(in crate::cluster) peers: Peers,
+    pub(in crate::cluster) detector: FailureDetector,
+    pub(in crate::cluster) storage: Disk,
+    pub(in crate::cluster) flapping: Mutex<FlapHistory>,
+}
+
+impl TwoReplicaFailover {
+    /// Whether a replica that a failover left behind may vote again, or has failed too often lately.
+    pub(in crate::cluster) fn may_promote(&self, disk: DiskId) -> bool {
+        self.flapping.lock().may_promote(disk, Instant::now())
+    }
+}
+
+impl FailoverHost for TwoReplicaFailover {
     fn disk(&self) -> DiskId {
-        Cluster::disk(self)
+        self.metadata.disk()
     }
 
     fn start(&self) -> u64 {
@@ -67,27 +91,27 @@ impl FailoverHost for Cluster {
     }
 
     fn metadata(&self) -> View {
-        self.watch()
+        self.metadata.watch()
     }
 
     fn metadata_group(&self) -> &Group<Metadata> {
-        &self.group
+        &self.metadata.group
     }
 
-    fn hearing(&self) -> &Hearing {
-        Cluster::hearing(self)
+    fn detector(&self) -> &FailureDetector {
+        &self.detector
     }
 
-    fn standings(&self) -> watch::Receiver<Standings> {
-        self.peers.standings()
+    fn peer_states(&self) -> watch::Receiver<PeerStates> {
+        self.detector.subscribe()
     }
 
     fn leader_changes(&self) -> watch::Receiver<()> {
-        self.leaders().watch()
+        self.leaders.watch()
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Answer, ProposeError>> {
-        Box::pin(Cluster::propose(self, command))
+        Box::pin(self.metadata.propose(command))
     }
 
     fn call(
@@ -96,7 +120,7 @@ impl FailoverHost for Cluster {
         request: Body,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Body, CallError>> {
-        Box::pin(self.peers.ask(peer, request, timeout))
+        Box::pin(self.peers.request(peer, request, timeout))
     }
 
     fn on_failover(&self, partner: DiskId) {
@@ -110,17 +134,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_dead_peer_is_no_part_of_a_quorum_although_its_heartbeats_are_recent() {
-        let hearing = Hearing::default();
-        hearing.heard(3, false, &[]);
-        hearing.answered(3, Instant::now());
-        let counts = |standing| is_connected(3, &[(3, standing)].into(), &hearing);
-        assert!(counts(Standing::Alive {
+        let detector = FailureDetector::default();
+        detector.record_heartbeat(3, false, &[]);
+        detector.record_ack(3, Instant::now());
+        let counts = |peer_state| is_connected(3, &[(3, peer_state)].into(), &detector);
+        assert!(counts(PeerState::Alive {
             connection: 1,
             start: 1,
             features: 1,
             encrypted: false,
         }));
         let why = "connection reset".to_owned();
-        assert!(!counts(Standing::Dead { why }));
+        assert!(!counts(PeerState::Dead { why }));
     }
 }

@@ -3,7 +3,8 @@
 //! Both replicas acknowledge every record, so either can continue alone. The controller makes sure that only one does.
 
 mod controller;
-mod host;
+pub(super) mod flapping;
+pub(super) mod host;
 #[cfg(test)]
 mod model;
 #[cfg(test)]
@@ -12,7 +13,7 @@ mod rules;
 mod status;
 mod task;
 
-pub use controller::replace_dead_controller;
+pub use controller::monitor_controller;
 pub use host::FailoverHost;
 pub use status::{FailoverStatus, replica_statuses};
-pub use task::FailoverTask;
+pub use task::TwoReplicaFailoverTask;

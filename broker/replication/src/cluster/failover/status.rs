@@ -1,8 +1,7 @@
 //! Observes replicas for the failover rules, for other brokers and for operators.
 
-use super::host::{FailoverHost, has_controller};
+use super::host::{FailoverHost, TwoReplicaFailover, has_controller};
 use super::rules::{Action, ClusterFacts, Obstacle, ReplicaState, next_action};
-use crate::cluster::handle::Cluster;
 use crate::cluster::metadata::machine::METADATA_TOPIC;
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use crate::partition::{Partition, Registry};
@@ -69,7 +68,9 @@ pub fn replica_statuses(
             let is_unchanged = before.serving && before.term == partition.leadership().term;
             (outlook, is_unchanged && partition.is_heard())
         };
-        let hears_leader = outlook.leader.is_some_and(|l| host.hearing().hears(l));
+        let hears_leader = outlook
+            .leader
+            .is_some_and(|l| host.detector().has_heartbeat_from(l));
         let (term, index) = outlook.last;
         Some(rpc::ReplicaStatus {
             votes: outlook.votes,
@@ -93,7 +94,7 @@ pub enum FailoverStatus {
     Offline(String),
 }
 
-impl Cluster {
+impl TwoReplicaFailover {
     /// Whether this broker leads `partition` alone after a failover.
     pub fn is_single_copy(&self, state: &ClusterState, partition: &Partition) -> bool {
         let (topic, index) = (partition.topic_id(), partition.index());
@@ -116,10 +117,14 @@ impl Cluster {
         if self.is_single_copy(state, partition) {
             return Some(FailoverStatus::SingleCopy);
         }
-        if self.led(&topic.id, partition.index()).is_some() {
+        if self
+            .leadership
+            .live_claim(&topic.id, partition.index())
+            .is_some()
+        {
             return None;
         }
-        let is_suspect = |disk| !self.hearing().hears(disk);
+        let is_suspect = |disk| !self.detector.has_heartbeat_from(disk);
         let controller = has_controller(self);
         let obstacle = match action_of(self, (state, topic), partition, controller, &is_suspect) {
             Action::Wait(obstacle) => obstacle,

@@ -11,7 +11,7 @@ use crate::cluster::metadata::command::{
 };
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use crate::partition::{Pairing, Partition, Registry};
-use crate::peers::{HEARTBEAT_CHECK, SilentPeers, Standing};
+use crate::peers::{HEARTBEAT_CHECK, PeerState, SilentPeers};
 use crate::raft::{DiskId, Fence};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -54,7 +54,7 @@ struct Work {
     catching_up: bool,
 }
 
-pub struct FailoverTask {
+pub struct TwoReplicaFailoverTask {
     host: Arc<dyn FailoverHost>,
     registry: Arc<Registry>,
     /// The metadata's lineage when this process began pairing.
@@ -63,7 +63,7 @@ pub struct FailoverTask {
     silent: SilentPeers,
 }
 
-impl FailoverTask {
+impl TwoReplicaFailoverTask {
     pub fn new(host: Arc<dyn FailoverHost>, registry: Arc<Registry>) -> Self {
         let lineage = host.metadata().borrow().generation;
         Self {
@@ -107,24 +107,24 @@ impl FailoverTask {
     }
 
     fn connectivity(&mut self) -> Connectivity {
-        let standings = self.host.standings().borrow().clone();
-        let dead = standings
+        let peer_states = self.host.peer_states().borrow().clone();
+        let dead = peer_states
             .iter()
-            .filter(|(_, s)| matches!(s, Standing::Dead { .. }));
+            .filter(|(_, s)| matches!(s, PeerState::Dead { .. }));
         Connectivity {
-            suspects: self.silent.update(&standings, self.host.hearing()),
+            suspects: self.silent.update(&peer_states, self.host.detector()),
             unreachable: dead.map(|(disk, _)| *disk).collect(),
             has_controller: has_controller(&*self.host),
         }
     }
 
     async fn connectivity_changed(&mut self, before: &Connectivity) {
-        let mut standings = self.host.standings();
+        let mut peer_states = self.host.peer_states();
         let mut controller = self.host.metadata_group().role_changes();
         while self.connectivity() == *before {
             tokio::select! {
                 biased;
-                Ok(()) = standings.changed() => {}
+                Ok(()) = peer_states.changed() => {}
                 Ok(()) = controller.changed() => {}
                 () = sleep(HEARTBEAT_CHECK) => {}
             }
@@ -170,15 +170,15 @@ impl FailoverTask {
     ) {
         require_last_failover(state, &partition);
         work.ends.extend(end_of(state, topic, &partition));
-        let hearing = self.host.hearing();
+        let detector = self.host.detector();
         let is_suspect = |disk| {
             let is_silent = connectivity.suspects.contains(&disk);
-            let is_replaced = state.node_of(disk).is_none() && !hearing.hears(disk);
+            let is_replaced = state.node_of(disk).is_none() && !detector.has_heartbeat_from(disk);
             let is_unreachable =
                 connectivity.unreachable.contains(&disk) && partition.leadership().serving;
             // A leader that reaches its follower keeps two copies, even if the follower cannot connect to it.
             let is_lost = (is_silent || is_replaced || is_unreachable) && !partition.is_heard();
-            is_lost || is_silent && hearing.disk_is_stalled(disk)
+            is_lost || is_silent && detector.disk_is_stalled(disk)
         };
         let controller = connectivity.has_controller;
         let next = || {
@@ -198,8 +198,8 @@ impl FailoverTask {
         match action {
             Action::AskLeader => {
                 let leader = partition.outlook().leader;
-                if let Some(leader) =
-                    leader.filter(|l| hearing.hears(*l) && hearing.is_heard_by(*l))
+                if let Some(leader) = leader
+                    .filter(|l| detector.has_heartbeat_from(*l) && detector.has_lease_from(*l))
                 {
                     work.pair.entry(leader).or_default().push(partition);
                 }
@@ -216,9 +216,9 @@ impl FailoverTask {
     async fn fail_over(&mut self, partitions: &[Arc<Partition>]) {
         let disk = self.host.disk();
         let mut fenced = fence_all(partitions).await;
-        let hearing = self.host.hearing();
+        let detector = self.host.detector();
         fenced.retain(|(partition, fence)| {
-            let may = may_request(disk, fence, |partner| hearing.hears(partner));
+            let may = may_request(disk, fence, |partner| detector.has_heartbeat_from(partner));
             if !may {
                 partition.unfence();
             }

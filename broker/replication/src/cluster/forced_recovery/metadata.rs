@@ -7,19 +7,22 @@
 //! Invariant: until the recovery is done, the card says that it has begun, and who voted before.
 //! The broker refuses to start in between; running the recovery again finishes it. Each run asks
 //! the other brokers again.
-//! New members start from a snapshot of what was recovered (`keep`), never from earlier entries.
+//! New members start from a snapshot of what was recovered (`controller`), never from earlier entries.
 //! Not here: what happens to the other brokers (`rejoin`), and to partitions, which are groups of
 //! their own (`partition`).
 
-use crate::cluster::membership::card::{Card, CardError, Unfinished};
-use crate::cluster::membership::formation::Heard;
-use crate::cluster::membership::introductions::introduce;
-use crate::cluster::membership::lineage::Lineage;
+use crate::cluster::lineage::Lineage;
+use crate::cluster::membership::bootstrap::SeedIdentity;
+use crate::cluster::membership::discovery::identify;
+use crate::cluster::membership::file::{
+    MembershipFile, MembershipFileError, PendingMetadataChange,
+};
 use crate::cluster::metadata::command::Command;
 use crate::cluster::metadata::machine::{METADATA_TOPIC, encode};
 use crate::cluster::replicas::generations::FORCE_PATIENCE;
 use crate::peers::{Connector, disk_id};
 use crate::raft::{DiskId, electorates, force_alone_saying};
+use futures_util::future::BoxFuture;
 use logd_storage::{Disk, EntryId, Log, LogKey, LogOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -34,7 +37,7 @@ pub enum RescueError {
     #[error("{0} is not the data directory of a cluster member: there is no metadata to recover")]
     NoCard(String),
     #[error(transparent)]
-    Card(#[from] CardError),
+    Card(#[from] MembershipFileError),
     #[error(
         "this broker's metadata log is empty: there is nothing to recover; run this on another \
          broker"
@@ -58,7 +61,7 @@ pub enum RescueRefusal {
          {ours}: the metadata was recovered already. Start this broker: it joins the cluster \
          again"
     )]
-    Surpassed {
+    MetadataSuperseded {
         address: String,
         theirs: u32,
         ours: u32,
@@ -97,7 +100,7 @@ fn decide(
 ) -> Result<u32, RescueRefusal> {
     let later = |v: &&Voice| v.lineage.generation > ours.generation;
     if let Some(later) = heard.iter().find(later) {
-        return Err(RescueRefusal::Surpassed {
+        return Err(RescueRefusal::MetadataSuperseded {
             address: later.address.clone(),
             theirs: later.lineage.generation,
             ours: ours.generation,
@@ -136,12 +139,12 @@ fn decide(
 /// What was found, and what would be done.
 #[derive(Debug)]
 pub struct Plan {
-    card: Card,
+    card: MembershipFile,
     me: DiskId,
     last: EntryId,
     voters: Vec<BTreeSet<DiskId>>,
     /// What each address said.
-    answers: BTreeMap<String, Result<Heard, String>>,
+    answers: BTreeMap<String, Result<SeedIdentity, String>>,
     verdict: Result<u32, RescueRefusal>,
 }
 
@@ -157,49 +160,51 @@ impl Rescue {
     ///
     /// # Errors
     /// If there is no metadata here to recover from.
-    pub async fn plan(
-        data_dir: &Path,
-        disk: &Disk,
-        seeds: &[String],
-        by: &Connector,
-    ) -> Result<Self, RescueError> {
-        let card = Card::read(data_dir)?;
-        let card = card.ok_or_else(|| RescueError::NoCard(data_dir.display().to_string()))?;
-        let key = LogKey {
-            topic: METADATA_TOPIC,
-            partition: 0,
-        };
-        if disk.log(key).is_none() || card.unfinished == Some(Unfinished::Adoption) {
-            return Err(RescueError::Empty);
-        }
-        let damaged = |why: String| RescueError::Damaged(why);
-        let log = disk.open_log(key, LogOptions::default());
-        let log = log.map_err(|e| damaged(e.to_string()))?;
-        if let Some(damage) = log.fenced() {
-            return Err(damaged(damage.to_string()));
-        }
-        let last = log.bounds().last.ok_or(RescueError::Empty)?;
-        let named = electorates(&log).map_err(|e| damaged(e.to_string()))?;
-        let voters = match &card.unfinished {
-            // The log may name only this disk by now.
-            Some(Unfinished::Recovery { voters }) => voters.clone(),
-            _ => named,
-        };
-        if voters.iter().all(BTreeSet::is_empty) {
-            return Err(damaged("it names no voters".into()));
-        }
-        let me = disk_id(disk.identity().id);
-        let answers = ask(&card, seeds, by).await;
-        let verdict = decide(me, card.lineage, &voters, &voices(&card, me, &answers));
-        let plan = Plan {
-            card,
-            me,
-            last,
-            voters,
-            answers,
-            verdict,
-        };
-        Ok(Self { plan, log })
+    pub fn plan<'a>(
+        data_dir: &'a Path,
+        disk: &'a Disk,
+        seeds: &'a [String],
+        by: &'a Connector,
+    ) -> BoxFuture<'a, Result<Self, RescueError>> {
+        Box::pin(async move {
+            let card = MembershipFile::read(data_dir)?;
+            let card = card.ok_or_else(|| RescueError::NoCard(data_dir.display().to_string()))?;
+            let key = LogKey {
+                topic: METADATA_TOPIC,
+                partition: 0,
+            };
+            if disk.log(key).is_none() || card.unfinished == Some(PendingMetadataChange::Adoption) {
+                return Err(RescueError::Empty);
+            }
+            let damaged = |why: String| RescueError::Damaged(why);
+            let log = disk.open_log(key, LogOptions::default());
+            let log = log.map_err(|e| damaged(e.to_string()))?;
+            if let Some(damage) = log.fenced() {
+                return Err(damaged(damage.to_string()));
+            }
+            let last = log.bounds().last.ok_or(RescueError::Empty)?;
+            let named = electorates(&log).map_err(|e| damaged(e.to_string()))?;
+            let voters = match &card.unfinished {
+                // The log may name only this disk by now.
+                Some(PendingMetadataChange::Recovery { voters }) => voters.clone(),
+                _ => named,
+            };
+            if voters.iter().all(BTreeSet::is_empty) {
+                return Err(damaged("it names no voters".into()));
+            }
+            let me = disk_id(disk.identity().id);
+            let answers = ask(&card, seeds, by).await;
+            let verdict = decide(me, card.lineage, &voters, &voices(&card, me, &answers));
+            let plan = Plan {
+                card,
+                me,
+                last,
+                voters,
+                answers,
+                verdict,
+            };
+            Ok(Self { plan, log })
+        })
     }
 
     pub fn show(&self) -> &Plan {
@@ -210,48 +215,50 @@ impl Rescue {
     ///
     /// # Errors
     /// If it is refused, or the disk fails.
-    pub async fn carry_out(self, data_dir: &Path) -> Result<Lineage, RescueError> {
-        let Plan {
-            mut card,
-            me,
-            last,
-            voters,
-            verdict,
-            ..
-        } = self.plan;
-        let generation = verdict?;
-        let first = encode(&Command::MetadataRecovered { generation });
-        let first = first.map_err(|e| RescueError::Damaged(e.to_string()))?;
-        card.unfinished = Some(Unfinished::Recovery { voters });
-        card.write(data_dir)?;
-        let least = last.term.saturating_add(TERMS_APART);
-        let forced = force_alone_saying(&self.log, me, least, Some(first));
-        let forced = tokio::time::timeout(FORCE_PATIENCE, forced).await;
-        let forced = forced.map_err(|_| {
-            RescueError::Interrupted(format!("the disk took more than {FORCE_PATIENCE:?}"))
-        })?;
-        let term = forced.map_err(|e| RescueError::Interrupted(e.to_string()))?;
-        card.lineage = Lineage {
-            generation,
-            survivor: me,
-            term,
-        };
-        card.unfinished = None;
-        let written = card.write(data_dir);
-        written.map_err(|e| RescueError::Interrupted(e.to_string()))?;
-        Ok(card.lineage)
+    pub fn carry_out(self, data_dir: &Path) -> BoxFuture<'_, Result<Lineage, RescueError>> {
+        Box::pin(async move {
+            let Plan {
+                mut card,
+                me,
+                last,
+                voters,
+                verdict,
+                ..
+            } = self.plan;
+            let generation = verdict?;
+            let first = encode(&Command::MetadataRecovered { generation });
+            let first = first.map_err(|e| RescueError::Damaged(e.to_string()))?;
+            card.unfinished = Some(PendingMetadataChange::Recovery { voters });
+            card.write(data_dir)?;
+            let least = last.term.saturating_add(TERMS_APART);
+            let forced = force_alone_saying(&self.log, me, least, Some(first));
+            let forced = tokio::time::timeout(FORCE_PATIENCE, forced).await;
+            let forced = forced.map_err(|_| {
+                RescueError::Interrupted(format!("the disk took more than {FORCE_PATIENCE:?}"))
+            })?;
+            let term = forced.map_err(|e| RescueError::Interrupted(e.to_string()))?;
+            card.lineage = Lineage {
+                generation,
+                survivor: me,
+                term,
+            };
+            card.unfinished = None;
+            let written = card.write(data_dir);
+            written.map_err(|e| RescueError::Interrupted(e.to_string()))?;
+            Ok(card.lineage)
+        })
     }
 }
 
 async fn ask(
-    card: &Card,
+    card: &MembershipFile,
     seeds: &[String],
     by: &Connector,
-) -> BTreeMap<String, Result<Heard, String>> {
+) -> BTreeMap<String, Result<SeedIdentity, String>> {
     let peers = card.peers.values().map(|(_, address)| address);
     let addresses: BTreeSet<&String> = peers.chain(seeds).collect();
     let asked = addresses.into_iter().map(|address| async {
-        let answer = introduce(address, by, None).await;
+        let answer = identify(address, by, None).await;
         (address.clone(), answer)
     });
     let answers = futures_util::future::join_all(asked).await;
@@ -259,9 +266,9 @@ async fn ask(
 }
 
 fn voices(
-    card: &Card,
+    card: &MembershipFile,
     me: DiskId,
-    answers: &BTreeMap<String, Result<Heard, String>>,
+    answers: &BTreeMap<String, Result<SeedIdentity, String>>,
 ) -> Vec<Voice> {
     let heard = answers.iter().filter_map(|(address, answer)| {
         let h = answer.as_ref().ok()?;
@@ -318,7 +325,7 @@ impl Plan {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Card {
+        let MembershipFile {
             cluster_id,
             node_id,
             lineage,
@@ -333,7 +340,7 @@ impl fmt::Display for Plan {
             "cluster {cluster_id}, metadata generation {generation}, as stored on broker {node_id}"
         )?;
         writeln!(f, "last entry: term {term}, index {index}")?;
-        if matches!(unfinished, Some(Unfinished::Recovery { .. })) {
+        if matches!(unfinished, Some(PendingMetadataChange::Recovery { .. })) {
             writeln!(f, "a recovery from this disk has begun and is not finished")?;
         }
         let voters: BTreeSet<DiskId> = self.voters.iter().flatten().copied().collect();
@@ -436,7 +443,7 @@ mod tests {
         // Brokers of the earlier lineage do not count.
         let before = [voice(2, FIRST), voice(3, FIRST)];
         assert_eq!(decide(once, &before), Ok(2));
-        let later = RescueRefusal::Surpassed {
+        let later = RescueRefusal::MetadataSuperseded {
             address: "2:1".into(),
             theirs: 1,
             ours: 0,
@@ -458,12 +465,12 @@ mod tests {
         log.append(records(3, 0..10), done).unwrap();
         told.await.unwrap().unwrap();
         let me = disk_id(disk.identity().id);
-        let card = Card {
+        let card = MembershipFile {
             cluster_id: "c".into(),
             node_id: 2,
             peers: BTreeMap::new(),
             lineage: FIRST,
-            unfinished: Some(Unfinished::Recovery {
+            unfinished: Some(PendingMetadataChange::Recovery {
                 voters: vec![set(&[me, 7, 8])],
             }),
         };
@@ -486,7 +493,7 @@ mod tests {
         let me = disk_id(disk.identity().id);
         assert_eq!((lineage.generation, lineage.survivor), (1, me));
         assert!(lineage.term >= 3 + TERMS_APART);
-        let card = Card::read(dir.path()).unwrap().unwrap();
+        let card = MembershipFile::read(dir.path()).unwrap().unwrap();
         assert_eq!((card.lineage, card.unfinished), (lineage, None));
         let over = Rescue::plan(dir.path(), &disk, &[], &Connector::default())
             .await

@@ -6,13 +6,20 @@
 //! Not here: the decision (`rules`), what disks do (`generations`), asking the others (`operator`).
 
 use super::rules::{Choice, Held};
-use crate::cluster::handle::Cluster;
+use crate::cluster::leaders::table::LeaderTable;
+use crate::cluster::liveness::BrokerLiveness;
 use crate::cluster::metadata::command::{Answer, Command, Forced, Recovery, Refusal, TopicId};
 use crate::cluster::metadata::state::Topic;
-use crate::cluster::moving::rebalance;
+use crate::cluster::metadata_client::MetadataClient;
+use crate::cluster::reassignment::rebalance;
 use crate::cluster::replicas::generations;
+use crate::config::live::Live;
+use crate::partition::Registry;
+use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
-use logd_storage::LogKey;
+use logd_storage::{Disk, LogKey};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
 
@@ -41,16 +48,27 @@ pub struct Decided {
     pub led: bool,
 }
 
-impl Cluster {
+/// Recovers partitions that have lost their majority for good.
+pub struct PartitionRecovery {
+    pub(in crate::cluster) metadata: Arc<MetadataClient>,
+    pub(in crate::cluster) liveness: Arc<BrokerLiveness>,
+    pub(in crate::cluster) leaders: Arc<LeaderTable>,
+    pub(in crate::cluster) registry: Arc<Registry>,
+    pub(in crate::cluster) storage: Disk,
+    pub(in crate::cluster) data_dir: PathBuf,
+    pub(in crate::cluster) settings: Live,
+}
+
+impl PartitionRecovery {
     /// What this broker's disk has of a partition.
-    pub fn replica_here(&self, topic: &Uuid, index: i32) -> Held {
+    pub fn local_replica(&self, topic: &Uuid, index: i32) -> Held {
         let key = LogKey {
             topic: topic.to_bytes(),
             partition: index as u32,
         };
         let mut held = Held {
-            node: self.node_id(),
-            disk: self.disk(),
+            node: self.metadata.node_id(),
+            disk: self.metadata.disk(),
             ..Held::default()
         };
         let Some(log) = self.storage.log(key) else {
@@ -79,22 +97,37 @@ impl Cluster {
 
     /// The brokers that should have a partition after it is recovered from one of them.
     pub fn recovery_target(&self, topic: &Topic, index: i32, survivor: i32) -> Vec<i32> {
-        let (view, alive) = (self.view(), |node| self.is_alive(node));
-        rebalance::refill(&view, topic, index, survivor, &alive, self.defaults().1)
+        let (view, alive) = (self.metadata.view(), |node| self.liveness.is_alive(node));
+        rebalance::refill(
+            &view,
+            topic,
+            index,
+            survivor,
+            &alive,
+            self.settings.now().config.topics.default_replication_factor,
+        )
     }
 
     /// Whether the metadata group can commit a decision.
     ///
     /// # Errors
     /// If nobody leads the metadata group.
-    pub fn may_decide(&self) -> Result<(), RecoverError> {
-        let led = self.controller().is_some_and(|node| self.is_alive(node));
+    pub fn check_metadata_quorum(&self) -> Result<(), RecoverError> {
+        let led = self
+            .metadata
+            .controller_id()
+            .is_some_and(|node| self.liveness.is_alive(node));
         // A leader whose followers have just gone does not know yet that it cannot commit anything.
-        if led && self.group.has_majority(|disk| self.is_disk_alive(disk)) {
+        if led
+            && self
+                .metadata
+                .group
+                .has_majority(|disk| self.liveness.is_disk_alive(disk))
+        {
             return Ok(());
         }
-        let view = self.view();
-        let voters = self.group.members().voters;
+        let view = self.metadata.view();
+        let voters = self.metadata.group.members().voters;
         let voters = voters.iter().filter_map(|disk| view.node_of(*disk));
         Err(RecoverError::NoMetadata {
             voters: voters.collect(),
@@ -106,54 +139,58 @@ impl Cluster {
     ///
     /// # Errors
     /// If it was recovered meanwhile, or the decision is not known to have been made.
-    pub async fn recover(
-        &self,
-        topic: &Topic,
+    pub fn recover<'a>(
+        &'a self,
+        topic: &'a Topic,
         index: i32,
         choice: Choice,
         target: Vec<i32>,
-    ) -> Result<Decided, RecoverError> {
-        let generation = self.view().next_generation(topic, index);
-        let recovery = Recovery {
-            generation,
-            survivor: choice.survivor,
-            term: choice.term,
-        };
-        let forced = Forced {
-            topic: TopicId(topic.id),
-            partition: index,
-            recovery,
-            target,
-        };
-        match self.propose(Command::Recover(forced)).await {
-            Ok(Answer::Done) => {}
-            Ok(Answer::Refused(Refusal::Recovered { .. })) => return Err(RecoverError::Meanwhile),
-            Ok(other) => {
-                let why = match other {
-                    Answer::Refused(refusal) => refusal.to_string(),
-                    other => format!("unexpected answer {other:?}"),
-                };
-                return Err(RecoverError::Unavailable(why));
+    ) -> BoxFuture<'a, Result<Decided, RecoverError>> {
+        Box::pin(async move {
+            let generation = self.metadata.view().next_generation(topic, index);
+            let recovery = Recovery {
+                generation,
+                survivor: choice.survivor,
+                term: choice.term,
+            };
+            let forced = Forced {
+                topic: TopicId(topic.id),
+                partition: index,
+                recovery,
+                target,
+            };
+            match self.metadata.propose(Command::Recover(forced)).await {
+                Ok(Answer::Done) => {}
+                Ok(Answer::Refused(Refusal::Recovered { .. })) => {
+                    return Err(RecoverError::Meanwhile);
+                }
+                Ok(other) => {
+                    let why = match other {
+                        Answer::Refused(refusal) => refusal.to_string(),
+                        other => format!("unexpected answer {other:?}"),
+                    };
+                    return Err(RecoverError::Unavailable(why));
+                }
+                Err(error) => return Err(RecoverError::Unavailable(error.to_string())),
             }
-            Err(error) => return Err(RecoverError::Unavailable(error.to_string())),
-        }
-        warn!(
-            topic = topic.name,
-            partition = index,
-            generation,
-            survivor = choice.node,
-            "an operator recovers a partition by force from one replica"
-        );
-        let led = self.is_led_in(&topic.id, index, generation);
-        let led = tokio::time::timeout(LED_PATIENCE, led).await.is_ok();
-        Ok(Decided { generation, led })
+            warn!(
+                topic = topic.name,
+                partition = index,
+                generation,
+                survivor = choice.node,
+                "an operator recovers a partition by force from one replica"
+            );
+            let led = self.is_led_in(&topic.id, index, generation);
+            let led = tokio::time::timeout(LED_PATIENCE, led).await.is_ok();
+            Ok(Decided { generation, led })
+        })
     }
 
     async fn is_led_in(&self, topic: &Uuid, index: i32, generation: u32) {
-        let mut heard = self.leaders().watch();
+        let mut heard = self.leaders.watch();
         loop {
             heard.mark_unchanged();
-            let claim = self.leaders().get(topic, index);
+            let claim = self.leaders.get(topic, index);
             let led = claim.is_some_and(|c| c.generation >= generation);
             if led || heard.changed().await.is_err() {
                 return;

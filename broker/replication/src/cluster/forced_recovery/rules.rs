@@ -6,92 +6,13 @@
 //! only once.
 //! Not here: what a disk does about it (`generations`), asking the brokers (`partition`, `operator`).
 
-use crate::cluster::metadata::command::{Answer, Forced, Refusal};
-use crate::cluster::metadata::state::{ClusterState, Topic};
 use crate::raft::DiskId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// How far the survivor's term is above every known term. What is left of the earlier generation
 /// may hold some elections before it learns of the recovery, and clients remember the epochs they
 /// saw.
 const TERMS_APART: u64 = 1_000;
-
-/// How many generations of a partition there are for each generation of the metadata. Nobody
-/// recovers a partition that often.
-const GENERATIONS_APART: u32 = 1 << 16;
-
-/// Producer ids that are skipped when metadata is recovered: more than the lost part of it can have
-/// given out.
-const PRODUCER_IDS_APART: i64 = 1 << 40;
-
-impl Topic {
-    /// How often a partition was recovered by force since the last forced recovery of the metadata.
-    pub fn recoveries_lately(&self, index: i32) -> u32 {
-        self.generation(index) % GENERATIONS_APART
-    }
-
-    /// The generation of a partition: each forced recovery raises it. Generations that lost
-    /// metadata may have decided on are never given again.
-    pub fn generation(&self, index: i32) -> u32 {
-        self.recoveries.get(&index).map_or(0, |r| r.generation)
-    }
-}
-
-impl ClusterState {
-    /// The generation of a partition that would begin if it was recovered by force now.
-    pub fn next_generation(&self, topic: &Topic, index: i32) -> u32 {
-        let known = self.generation.saturating_mul(GENERATIONS_APART);
-        topic.generation(index).max(known).saturating_add(1)
-    }
-
-    /// Decisions beyond this entry are lost, and new ones must not contradict them. So ids that may
-    /// have been given are not given again, and no partition is founded again that may have moved
-    /// away from here.
-    pub(in crate::cluster) fn metadata_recovered(&mut self, generation: u32) -> Answer {
-        self.generation = self.generation.max(generation);
-        self.next_producer_id += PRODUCER_IDS_APART;
-        for topic in self.topics.values_mut() {
-            let topic = Arc::make_mut(topic);
-            topic.moved.extend(0..topic.partitions.len() as i32);
-        }
-        Answer::Done
-    }
-
-    pub(in crate::cluster) fn recover(&mut self, forced: Forced) -> Answer {
-        let (index, recovery) = (forced.partition, forced.recovery);
-        let known = self.topics.get(&forced.topic.0);
-        let next = known.map_or(0, |topic| self.next_generation(topic, index));
-        let survivor = self.node_of(recovery.survivor);
-        let Some(topic) = self.topics.get_mut(&forced.topic.0).map(Arc::make_mut) else {
-            return Answer::Refused(Refusal::UnknownTopic);
-        };
-        let now = topic.generation(index);
-        if recovery.generation != next {
-            return Answer::Refused(Refusal::Recovered { now });
-        }
-        if survivor.is_none() || survivor != forced.target.first().copied() {
-            let node = forced.target.first().copied().unwrap_or_default();
-            return Answer::Refused(Refusal::UnknownBroker(node));
-        }
-        let slot = usize::try_from(index).ok();
-        let Some(slot) = slot.and_then(|i| topic.partitions.get_mut(i)) else {
-            return Answer::Refused(Refusal::UnknownTopic);
-        };
-        // If the move is cancelled, only the survivor is left: no other replica has anything.
-        let alone = vec![forced.target[0]];
-        if forced.target == alone {
-            topic.moves.remove(&index);
-        } else {
-            topic.moves.insert(index, alone);
-        }
-        *slot = forced.target;
-        topic.moved.insert(index);
-        topic.recoveries.insert(index, recovery);
-        Arc::make_mut(&mut self.failovers).remove_partition(forced.topic, index);
-        Answer::Done
-    }
-}
 
 /// What a broker has of a partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -235,6 +156,8 @@ mod tests {
     use crate::cluster::metadata::command::Command;
     use crate::cluster::metadata::command::Recovery;
     use crate::cluster::metadata::command::TopicId;
+    use crate::cluster::metadata::command::{Answer, Forced, Refusal};
+    use crate::cluster::metadata::state::ClusterState;
     use crate::cluster::metadata::targets::tests::{ask, cluster};
     use logd_proto::Uuid;
 

@@ -1,12 +1,13 @@
-//! Tells all brokers what this broker's replicas know: who leads, who votes, who keeps up.
+//! Makes this broker's claims: for each partition that it leads, the term, the members and the in-sync
+//! replicas.
 //!
-//! Invariant: a claim is made only for a group that serves here. Changes of roles are told at once.
-//! Members, and who keeps up, are looked at every few seconds, as nothing urgent depends on them.
+//! Only a serving leader makes a claim. A new leader does so at once. Members and in-sync replicas are checked
+//! every few seconds, because nothing urgent depends on them.
 
+use super::manager::LeadershipManager;
 use super::table::Claim;
-use crate::cluster::handle::Cluster;
-use crate::partition::{Partition, Registry};
-use crate::peers::{Standing, Standings};
+use crate::partition::Partition;
+use crate::peers::{PeerState, PeerStates};
 use logd_proto::Uuid;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -14,68 +15,73 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How often followers are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A follower keeps up if it is at most so many entries behind.
-const LAG_MAX: u64 = 1_000;
+/// A follower is in sync if it is at most this many entries behind.
+const IN_SYNC_LAG_MAX: u64 = 1_000;
 
 /// Partitions whose role may have changed.
 #[derive(Debug, Default)]
-pub struct Claims {
+pub struct ClaimQueue {
     due: Mutex<BTreeSet<(Uuid, i32)>>,
-    poke: Notify,
+    wake: Notify,
 }
 
-impl Claims {
-    /// Looks at a partition soon. May be called with any lock held.
-    pub fn due(&self, topic: Uuid, index: i32) {
+impl ClaimQueue {
+    /// Queues a partition for a new claim. May be called with any lock held.
+    pub fn push(&self, topic: Uuid, index: i32) {
         self.due.lock().insert((topic, index));
-        self.poke.notify_one();
+        self.wake.notify_one();
     }
+}
 
+impl LeadershipManager {
     /// Makes claims until it is dropped.
-    pub async fn keep(self: Arc<Self>, cluster: Arc<Cluster>, registry: Arc<Registry>) {
-        let mut standings = cluster.peers.standings();
+    pub(in crate::cluster) async fn claim_leaderships(self: Arc<Self>, queue: Arc<ClaimQueue>) {
+        let mut peer_states = self.detector.subscribe();
         loop {
-            let looked = tokio::select! {
-                () = self.poke.notified() => false,
-                gone = standings.changed() => if gone.is_err() { return } else { true },
-                () = tokio::time::sleep(registry.pause(LOOK_EVERY)) => true,
+            let check_all = tokio::select! {
+                () = queue.wake.notified() => false,
+                changed = peer_states.changed() => if changed.is_err() { return } else { true },
+                () = tokio::time::sleep(self.registry.pause(CHECK_INTERVAL)) => true,
             };
-            let now = standings.borrow_and_update().clone();
-            let due = std::mem::take(&mut *self.due.lock());
-            if looked {
-                registry.all().iter().for_each(|p| claim(&cluster, &now, p));
+            let now = peer_states.borrow_and_update().clone();
+            let due = std::mem::take(&mut *queue.due.lock());
+            if check_all {
+                self.registry.all().iter().for_each(|p| self.claim(&now, p));
             } else {
-                let found = due.iter().filter_map(|(topic, i)| registry.get(topic, *i));
-                found.for_each(|p| claim(&cluster, &now, &p));
+                let found = due
+                    .iter()
+                    .filter_map(|(topic, i)| self.registry.get(topic, *i));
+                found.for_each(|p| self.claim(&now, &p));
             }
         }
     }
-}
 
-fn claim(cluster: &Cluster, standings: &Standings, partition: &Partition) {
-    let leadership = partition.leadership();
-    if !leadership.serving {
-        return;
+    fn claim(&self, peer_states: &PeerStates, partition: &Partition) {
+        let leadership = partition.leadership();
+        if !leadership.serving {
+            return;
+        }
+        let me = self.metadata.disk();
+        let members = partition.members();
+        let is_in_sync = |r: &u64| {
+            let alive = peer_states.get(r).is_some_and(PeerState::is_alive);
+            *r == me
+                || (alive
+                    && members.lag(*r) <= IN_SYNC_LAG_MAX
+                    && !self.detector.disk_is_stalled(*r))
+        };
+        let claim = Claim {
+            generation: partition.generation(),
+            term: leadership.term,
+            node: self.metadata.node_id(),
+            voters: members.voters.iter().copied().collect(),
+            in_sync: members.voters.iter().copied().filter(is_in_sync).collect(),
+            learners: members.learners.iter().copied().collect(),
+            settled_at: members.settled_at(),
+        };
+        self.leaders
+            .claim(partition.topic_id(), partition.index(), claim);
     }
-    let me = cluster.disk();
-    let members = partition.members();
-    let keeps_up = |r: &u64| {
-        let alive = standings.get(r).is_some_and(Standing::is_alive);
-        *r == me || (alive && members.lag(*r) <= LAG_MAX && !cluster.hearing().disk_is_stalled(*r))
-    };
-    let claim = Claim {
-        generation: partition.generation(),
-        term: leadership.term,
-        node: cluster.node_id(),
-        voters: members.voters.iter().copied().collect(),
-        in_sync: members.voters.iter().copied().filter(keeps_up).collect(),
-        learners: members.learners.iter().copied().collect(),
-        settled_at: members.settled_at(),
-    };
-    cluster
-        .leaders()
-        .claim(partition.topic_id(), partition.index(), claim);
 }

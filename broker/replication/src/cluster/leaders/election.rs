@@ -1,116 +1,409 @@
-//! Which replica of a leaderless group campaigns, and when. Pure.
+//! Starts elections in partitions that have no leader.
+//!
+//! Partition groups have no election timers, so an idle one costs nothing. This task watches the failure
+//! detector instead. A replica is leaderless when its leader's broker has stopped sending heartbeats or has
+//! restarted, and after a restart of all brokers. The brokers then exchange the log positions of all such
+//! replicas, in one request per peer (`Orphans` and `Outlooks` on the wire), and `policy::election` decides
+//! which replica campaigns.
+//!
+//! The exchange is Raft's pre-vote: a replica raises its term only if a majority of the voters has responded
+//! and has no leader. An isolated broker therefore keeps its terms, and deposes no leader when it returns. The
+//! task only starts elections; Raft decides who wins, and preserves acknowledged entries.
+//!
+//! A replica that is being rebuilt sends the same request, so that its leader notices. The metadata group has
+//! its own timers.
 
-use crate::raft::DiskId;
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use super::policy::election::{
+    ElectionTimer, Electorate, PreVoteRound, election_intervened, highest_term,
+};
+use crate::partition::{Partition, Registry};
+use crate::peers::{FailureDetector, HEARTBEAT_CHECK, PeerState, PeerStates, SilentPeers};
+use crate::raft::{CallError, DiskId, Outlook};
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use logd_proto::Uuid;
+use logd_proto::rpc::v1 as rpc;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
+use tracing::{debug, info};
 
-/// How long a candidate waits for each better one, which may be unable to reach a majority.
-const TURN: Duration = Duration::from_secs(2);
+/// Each election costs a few messages and a flushed vote; concurrent ones share their flushes.
+const CONCURRENT_ELECTIONS_MAX: usize = 256;
 
-/// The time that an election gets before the next one begins. It doubles, so that slow disks complete one eventually.
-const BACKOFF_MIN: Duration = Duration::from_millis(250);
-const BACKOFF_DOUBLINGS_MAX: u32 = 5;
+/// A peer that does not respond in this time grants no pre-vote.
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The greatest campaigns first: the longest log, then a replica that has written since it was opened, then the
-/// preferred order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Candidate {
-    last: (u64, u64),
-    is_warm: bool,
-    preference: Reverse<usize>,
-    disk: DiskId,
-}
+/// The timeout once a replica has been leaderless for this long: the brokers may be overloaded.
+const SLOW_PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(2);
 
-impl Candidate {
-    pub fn new(disk: DiskId, last: (u64, u64), fresh: bool, preference: usize) -> Self {
-        Self {
+const GROUPS_PER_REQUEST_MAX: usize = 4_096;
+
+/// The pause between scans while replicas are leaderless.
+const RETRY_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The pause between scans otherwise, which find leaders that were lost unnoticed.
+const SCAN_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The longest pause, however many partitions there are: nobody can write to a group without a
+/// leader.
+const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(4);
+
+/// The delay between a peer's report of a leaderless group and the next scan. An election that is
+/// already under way usually ends within it.
+const REPORT_DELAY: Duration = Duration::from_millis(100);
+
+/// Responds to a peer's pre-vote with the state of the local replicas.
+pub fn handle_pre_vote(
+    registry: &Registry,
+    host: &dyn ElectionHost,
+    request: &rpc::Orphans,
+) -> rpc::Outlooks {
+    let (may_vote, detector) = (host.may_vote(), host.detector());
+    let respond = |group: &rpc::GroupId| {
+        let topic = <[u8; 16]>::try_from(&group.topic_id[..]).ok()?;
+        let index = group.partition as i32;
+        let partition = registry.get(&Uuid::from_bytes(topic), index)?;
+        match partition.generation().cmp(&group.generation) {
+            // Their group was recovered by force, which they will learn. Until then they should
+            // elect nobody.
+            Ordering::Greater => {
+                return Some(rpc::Outlook {
+                    led: true,
+                    ..rpc::Outlook::default()
+                });
+            }
+            Ordering::Less => return None,
+            Ordering::Equal => {}
+        }
+        // A broker that asks does not lead, whatever was known before.
+        partition.abandoned_by(request.disk);
+        let outlook = partition.outlook();
+        if outlook.leads {
+            // A leader that reaches no majority must not prevent the election of its successor.
+            if !partition.reaches_majority() {
+                return None;
+            }
+            // The member does not know that we lead, or lacks entries that we think it has. A
+            // message from us mends both.
+            tokio::spawn(async move {
+                if let Err(error) = partition.hail().await {
+                    debug!(%error, "cannot notify a follower of the new leader");
+                }
+            });
+            return Some(rpc::Outlook {
+                led: true,
+                term: outlook.term,
+                ..rpc::Outlook::default()
+            });
+        }
+        let led = outlook
+            .leader
+            .is_some_and(|leader| detector.has_heartbeat_from(leader));
+        if !led {
+            let is_unfit = partition.misses_entries() || partition.failure().is_some();
+            if !may_vote || is_unfit || abstains(&partition, detector) {
+                return None;
+            }
+            host.leaderless_reported().notify_one();
+        }
+        // Set for an empty log too, to distinguish this answer from the default.
+        let last = Some(rpc::LogId {
+            term: outlook.last.0,
+            index: outlook.last.1,
+        });
+        Some(rpc::Outlook {
+            votes: may_vote && (outlook.votes || partition.may_found()),
+            led,
+            term: outlook.term,
             last,
-            is_warm: !fresh,
-            preference: Reverse(preference),
-            disk,
+            fresh: outlook.fresh,
+        })
+    };
+    let outlooks = request
+        .groups
+        .iter()
+        .map(|g| respond(g).unwrap_or_default());
+    rpc::Outlooks {
+        outlooks: outlooks.collect(),
+    }
+}
+
+/// Whether a replica stays out of an election, because it could not save a vote or has just failed as the leader.
+fn abstains(partition: &Partition, detector: &FailureDetector) -> bool {
+    detector.own_disk_is_stalled() || partition.has_just_resigned()
+}
+
+/// What elections and the stall monitors need from their broker, so that the simulation can supply it too.
+pub trait ElectionHost: Send + Sync + 'static {
+    /// This broker's disk.
+    fn disk(&self) -> DiskId;
+
+    /// This broker's disk may vote.
+    fn may_vote(&self) -> bool;
+
+    fn peer_states(&self) -> watch::Receiver<PeerStates>;
+
+    fn detector(&self) -> &FailureDetector;
+
+    /// Notified when a peer asks about a group that has no leader on this broker either.
+    fn leaderless_reported(&self) -> &Notify;
+
+    /// Sends a pre-vote request for groups that seem to have no leader.
+    fn pre_vote(
+        &self,
+        peer: DiskId,
+        request: rpc::Orphans,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<rpc::Outlooks, CallError>>;
+
+    /// The disks of a partition's target replicas, the preferred leader's first.
+    fn preference(&self, partition: &Partition) -> Vec<DiskId>;
+}
+
+/// Starts the elections of this broker's replicas, until it is dropped.
+pub struct ElectionTask {
+    pub host: Arc<dyn ElectionHost>,
+    pub registry: Arc<Registry>,
+}
+
+#[derive(Clone)]
+struct LeaderlessReplica {
+    partition: Arc<Partition>,
+    own: Outlook,
+}
+
+impl ElectionTask {
+    pub async fn run(self) {
+        let mut peer_states = self.host.peer_states();
+        let mut starts: BTreeMap<DiskId, u64> = BTreeMap::new();
+        let mut timers: BTreeMap<(Uuid, i32), ElectionTimer> = BTreeMap::new();
+        let permits = Arc::new(Semaphore::new(CONCURRENT_ELECTIONS_MAX));
+        let (detector, mut silence) = (self.host.detector(), SilentPeers::default());
+        let mut peers_changed = false;
+        loop {
+            let now = peer_states.borrow_and_update().clone();
+            self.note_restarts(&now, &mut starts);
+            let silent = silence.update(&now, detector);
+            let leaderless = self.leaderless_replicas(&now, &silent);
+            let keys: BTreeSet<_> = leaderless.iter().map(LeaderlessReplica::key).collect();
+            timers.retain(|key, _| keys.contains(key));
+            let any = !leaderless.is_empty();
+            if any && self.host.may_vote() {
+                for part in leaderless.chunks(GROUPS_PER_REQUEST_MAX) {
+                    self.run_pre_vote(part, &now, &mut timers, &permits).await;
+                }
+            }
+            let silence_changed = async {
+                while silence.update(&now, detector) == silent {
+                    tokio::time::sleep(HEARTBEAT_CHECK).await;
+                }
+            };
+            // A returning peer of an older build may depose leaders just after it reconnects.
+            let interval = if any || std::mem::take(&mut peers_changed) {
+                RETRY_INTERVAL
+            } else {
+                self.registry.pause(SCAN_INTERVAL).min(SCAN_INTERVAL_MAX)
+            };
+            let reported = async {
+                self.host.leaderless_reported().notified().await;
+                tokio::time::sleep(REPORT_DELAY).await;
+            };
+            tokio::select! {
+                biased;
+                changed = peer_states.changed() => match changed {
+                    Ok(()) => peers_changed = true,
+                    Err(_) => return,
+                },
+                () = silence_changed, if !now.is_empty() => peers_changed = true,
+                // Only while idle: two brokers with leaderless replicas would otherwise keep waking each other.
+                () = reported, if !any => {}
+                () = tokio::time::sleep(interval) => {}
+            }
+        }
+    }
+
+    /// A process that has restarted leads nothing that it led before.
+    fn note_restarts(&self, now: &PeerStates, starts: &mut BTreeMap<DiskId, u64>) {
+        for (disk, peer_state) in now {
+            let PeerState::Alive { start, .. } = peer_state else {
+                continue;
+            };
+            if starts
+                .insert(*disk, *start)
+                .is_some_and(|before| before < *start)
+            {
+                info!(
+                    disk,
+                    start, "a peer has restarted; the partitions that it led need an election"
+                );
+                for partition in self.registry.all() {
+                    partition.abandoned_by(*disk);
+                }
+            }
+        }
+    }
+
+    fn leaderless_replicas(
+        &self,
+        peer_states: &PeerStates,
+        silent: &BTreeSet<DiskId>,
+    ) -> Vec<LeaderlessReplica> {
+        let me = self.host.disk();
+        // A disk that no broker has any more counts as dead.
+        let alive = |disk| disk == me || peer_states.contains_key(&disk) && !silent.contains(&disk);
+        let all = self.registry.all().into_iter();
+        let observed = all.map(|partition| {
+            let own = partition.outlook();
+            LeaderlessReplica { partition, own }
+        });
+        observed
+            .filter(|r| {
+                let lost = !r.own.leads && !r.own.leader.is_some_and(alive);
+                // A leader whose Raft group has stopped informs the others by its pre-vote request.
+                let ended = || r.partition.failure().is_some();
+                let concerned = r.own.votes || r.partition.may_found() || ended();
+                (lost && concerned) || r.partition.misses_entries()
+            })
+            .collect()
+    }
+
+    /// Runs one pre-vote for these replicas, and starts the elections that are due.
+    async fn run_pre_vote(
+        &self,
+        leaderless: &[LeaderlessReplica],
+        peer_states: &PeerStates,
+        timers: &mut BTreeMap<(Uuid, i32), ElectionTimer>,
+        permits: &Arc<Semaphore>,
+    ) {
+        let groups: Vec<_> = leaderless.iter().map(LeaderlessReplica::group).collect();
+        let is_overdue = |replica: &LeaderlessReplica| {
+            let timer = timers.get(&replica.key());
+            timer.is_some_and(|timer| timer.began.elapsed() >= SLOW_PRE_VOTE_TIMEOUT)
+        };
+        let timeout = match leaderless.iter().all(is_overdue) {
+            true => SLOW_PRE_VOTE_TIMEOUT,
+            false => PRE_VOTE_TIMEOUT,
+        };
+        let responses = broadcast_pre_vote(&*self.host, peer_states, &groups, timeout).await;
+        let now = Instant::now();
+        for (n, replica) in leaderless.iter().enumerate() {
+            let responses = responses.iter();
+            let responses = responses.filter_map(|(disk, all)| Some((*disk, all.outlooks.get(n)?)));
+            let responses: Vec<_> = responses.collect();
+            let LeaderlessReplica { partition, own } = replica;
+            let timer = timers.entry(replica.key());
+            let timer = timer.or_insert_with(|| {
+                // A recent vote means an election under way, such as that of a leadership transfer.
+                let has_voted = own.leader.is_none() && partition.leadership().expected.is_some();
+                ElectionTimer::new(
+                    highest_term(own, &responses).saturating_sub(has_voted.into()),
+                    now,
+                )
+            });
+            // This counts only if the disk was elected in that term: then it says itself that it leads.
+            for (disk, response) in responses.iter().filter(|(_, response)| response.led) {
+                partition.leads_after_all(*disk, response.term);
+            }
+            let detector = self.host.detector();
+            let round = PreVoteRound {
+                disk: self.host.disk(),
+                own,
+                electorate: replica.electorate(detector),
+                preference: &self.host.preference(partition),
+                responses: &responses,
+                disk_is_stalled: &|disk| detector.disk_is_stalled(disk),
+            };
+            if timer.should_campaign(&round, now) {
+                tokio::spawn(campaign(replica.clone(), permits.clone()));
+            }
         }
     }
 }
 
-/// Counts the replicas that have no leader, from the view of one candidate.
-pub(super) struct PreVote {
-    own: Candidate,
-    granting: BTreeSet<DiskId>,
-    better: usize,
-}
-
-impl PreVote {
-    pub fn new(own: Candidate) -> Self {
-        Self {
-            own,
-            granting: [own.disk].into(),
-            better: 0,
+impl LeaderlessReplica {
+    fn electorate(&self, detector: &FailureDetector) -> Electorate {
+        match &self.partition {
+            partition if abstains(partition, detector) => Electorate::Ineligible,
+            partition if self.own.votes => Electorate::Voters(partition.electorates()),
+            partition if partition.may_found() => {
+                Electorate::Bootstrap(partition.founders().clone())
+            }
+            _ => Electorate::Ineligible,
         }
     }
 
-    /// A learner does not campaign, but grants votes: it may not have received its promotion yet.
-    pub fn add(&mut self, peer: Candidate, may_campaign: bool) {
-        if peer.last <= self.own.last {
-            self.granting.insert(peer.disk);
-        }
-        self.better += usize::from(may_campaign && peer > self.own);
+    fn key(&self) -> (Uuid, i32) {
+        (self.partition.topic_id(), self.partition.index())
     }
 
-    /// The number of better candidates, if a majority of each voter set would vote for this one. There are two sets
-    /// during joint consensus.
-    pub fn position(&self, voter_sets: &[BTreeSet<DiskId>]) -> Option<usize> {
-        let has_majority =
-            |set: &BTreeSet<DiskId>| 2 * set.intersection(&self.granting).count() > set.len();
-        voter_sets.iter().all(has_majority).then_some(self.better)
+    fn group(&self) -> rpc::GroupId {
+        group_id(self.key(), self.partition.generation())
     }
 }
 
-/// Paces one replica's elections while its group has no leader.
-#[derive(Debug)]
-pub(super) struct ElectionTimer {
-    pub began: Instant,
-    term: u64,
-    elections: u32,
-    /// The last election's timeout.
-    not_before: Instant,
-    /// Since when the better candidates could have campaigned.
-    deferring_since: Instant,
+fn group_id((topic, index): (Uuid, i32), generation: u32) -> rpc::GroupId {
+    rpc::GroupId {
+        topic_id: Bytes::copy_from_slice(topic.as_bytes()),
+        partition: index as u32,
+        generation,
+    }
 }
 
-impl ElectionTimer {
-    pub fn new(term: u64, now: Instant) -> Self {
-        Self {
-            began: now,
-            term,
-            elections: 0,
-            not_before: now,
-            deferring_since: now,
-        }
+/// Tells the others that this broker does not lead these partitions, each with its generation. They cannot see it from a
+/// replica that is not open, and would wait for its broker as long as that is alive.
+pub async fn disclaim_leadership(host: &dyn ElectionHost, led: &[((Uuid, i32), u32)]) {
+    let peer_states = host.peer_states().borrow().clone();
+    let groups = led
+        .iter()
+        .map(|(key, generation)| group_id(*key, *generation));
+    let groups: Vec<_> = groups.collect();
+    for part in groups.chunks(GROUPS_PER_REQUEST_MAX) {
+        broadcast_pre_vote(host, &peer_states, part, PRE_VOTE_TIMEOUT).await;
     }
+}
 
-    /// Notes the highest term of any replica. A new one means that an election has begun.
-    pub fn observe(&mut self, term: u64, now: Instant) {
-        if term > self.term {
-            self.not_before = now + BACKOFF_MIN * (1 << self.elections.min(BACKOFF_DOUBLINGS_MAX));
-            (self.term, self.deferring_since) = (term, self.not_before);
-            self.elections += 1;
-        }
+/// Sends a pre-vote request to all live peers, and returns the responses that arrive in time.
+async fn broadcast_pre_vote(
+    host: &dyn ElectionHost,
+    peer_states: &PeerStates,
+    groups: &[rpc::GroupId],
+    timeout: Duration,
+) -> Vec<(DiskId, rpc::Outlooks)> {
+    let live = peer_states.iter().filter(|(_, s)| s.is_alive());
+    let requests = live.map(|(disk, _)| async move {
+        let request = rpc::Orphans {
+            disk: host.disk(),
+            groups: groups.to_vec(),
+        };
+        let response = host.pre_vote(*disk, request, timeout).await;
+        let response = response.inspect_err(
+            |error| debug!(%error, "a broker did not answer about groups without a leader"),
+        );
+        Some((*disk, response.ok()?))
+    });
+    join_all(requests).await.into_iter().flatten().collect()
+}
+
+/// Starts an election, or bootstraps the group in place of its preferred leader.
+async fn campaign(replica: LeaderlessReplica, permits: Arc<Semaphore>) {
+    let Ok(_permit) = permits.acquire_owned().await else {
+        return;
+    };
+    let LeaderlessReplica { partition, own } = replica;
+    // A leader may have been elected while a slow peer delayed the answers.
+    if election_intervened(&own, &partition.outlook()) {
+        return;
     }
-
-    /// The pre-vote failed, so the better candidates may have had no chance either.
-    pub fn postpone(&mut self, now: Instant) {
-        self.deferring_since = self.not_before.max(now);
-    }
-
-    /// Whether the candidate with `better` others before it campaigns now. If so, that election is noted.
-    pub fn start_if_due(&mut self, better: usize, now: Instant) -> bool {
-        let is_due = now >= self.deferring_since + TURN * better as u32;
-        if is_due {
-            self.observe(self.term + 1, now);
-        }
-        is_due
+    let done = match own.votes {
+        true => partition.take_over().await,
+        false => partition.found_late().await,
+    };
+    if let Err(error) = done {
+        debug!(topic = partition.topic(), partition = partition.index(), %error, "no election yet");
     }
 }
 
@@ -118,75 +411,67 @@ impl ElectionTimer {
 mod tests {
     use super::*;
 
-    /// The position of the first of these voters of a group of three.
-    fn position(candidates: &[Candidate]) -> Option<usize> {
-        let mut pre_vote = PreVote::new(candidates[0]);
-        candidates[1..].iter().for_each(|c| pre_vote.add(*c, true));
-        pre_vote.position(&[[1, 2, 3].into()])
-    }
+    /// Disk 1 among others, of which 3 is dead. Notes what they are asked.
+    #[derive(Default)]
+    struct RecordingHost(
+        parking_lot::Mutex<Vec<(DiskId, rpc::Orphans)>>,
+        Notify,
+        FailureDetector,
+    );
 
-    #[test]
-    fn the_longest_log_goes_first_then_a_warm_replica_then_the_preferred() {
-        let preferred = Candidate::new(1, (3, 9), true, 0);
-        let equal = Candidate::new(3, (3, 9), true, 2);
-        assert_eq!(position(&[preferred, equal]), Some(0));
-        assert_eq!(position(&[equal, preferred]), Some(1));
-        for (last, fresh) in [((3, 10), true), ((4, 1), true), ((3, 9), false)] {
-            let better = Candidate::new(2, last, fresh, 1);
-            assert_eq!(position(&[better, preferred, equal]), Some(0));
-            assert_eq!(position(&[preferred, better, equal]), Some(1));
+    impl ElectionHost for RecordingHost {
+        fn disk(&self) -> DiskId {
+            1
+        }
+
+        fn may_vote(&self) -> bool {
+            true
+        }
+
+        fn peer_states(&self) -> watch::Receiver<PeerStates> {
+            let alive = PeerState::Alive {
+                connection: 1,
+                start: 1,
+                features: 1,
+                encrypted: false,
+            };
+            let why = "it is gone".into();
+            let dead = PeerState::Dead { why };
+            let all = PeerStates::from([(2, alive.clone()), (3, dead), (4, alive)]);
+            watch::channel(all).1
+        }
+
+        fn detector(&self) -> &FailureDetector {
+            &self.2
+        }
+
+        fn leaderless_reported(&self) -> &Notify {
+            &self.1
+        }
+
+        fn pre_vote(
+            &self,
+            peer: DiskId,
+            request: rpc::Orphans,
+            _: Duration,
+        ) -> BoxFuture<'static, Result<rpc::Outlooks, CallError>> {
+            self.0.lock().push((peer, request));
+            Box::pin(std::future::ready(Ok(rpc::Outlooks::default())))
+        }
+
+        fn preference(&self, _: &Partition) -> Vec<DiskId> {
+            Vec::new()
         }
     }
 
-    #[test]
-    fn a_longer_log_grants_no_vote_and_a_learner_does_not_campaign() {
-        let own = Candidate::new(1, (3, 9), false, 1);
-        let longer = Candidate::new(2, (3, 10), false, 0);
-        assert_eq!(position(&[own, longer]), None);
-        let mut pre_vote = PreVote::new(own);
-        pre_vote.add(Candidate::new(2, (3, 9), false, 0), false);
-        assert_eq!(pre_vote.position(&[[1, 2, 3].into()]), Some(0));
-    }
-
-    #[test]
-    fn a_pre_vote_needs_a_majority_of_each_voter_set() {
-        let wins = |voter_sets: &[BTreeSet<DiskId>], peers: &[DiskId]| {
-            let candidate = |disk| Candidate::new(disk, (1, 1), false, 0);
-            let mut pre_vote = PreVote::new(candidate(1));
-            peers.iter().for_each(|p| pre_vote.add(candidate(*p), true));
-            pre_vote.position(voter_sets).is_some()
-        };
-        let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 4, 5]));
-        let (single, joint) = ([old.clone()], [old, new]);
-        assert!(!wins(&single, &[]));
-        assert!(!wins(&single, &[4, 5]), "non-voters");
-        assert!(wins(&single, &[3]));
-        assert!(!wins(&joint, &[2, 3]));
-        assert!(wins(&joint, &[2, 5]));
-        assert!(!wins(&[[1, 2].into()], &[]), "half");
-    }
-
     #[tokio::test]
-    async fn elections_get_longer_and_a_worse_candidate_waits_its_turn() {
-        let began = Instant::now();
-        let starts = |better| {
-            let mut timer = ElectionTimer::new(7, began);
-            let times = (0..25_000).step_by(250);
-            times
-                .filter(|ms| timer.start_if_due(better, began + Duration::from_millis(*ms)))
-                .collect::<Vec<_>>()
+    async fn leadership_is_disclaimed_to_all_live_peers() {
+        let (all, key) = (RecordingHost::default(), (Uuid::from_bytes([7; 16]), 5));
+        disclaim_leadership(&all, &[(key, 2)]).await;
+        let request = rpc::Orphans {
+            disk: 1,
+            groups: vec![group_id(key, 2)],
         };
-        assert_eq!(starts(0), [0, 250, 750, 1750, 3750, 7750, 15750, 23750]);
-        assert_eq!(starts(1)[..2], [2000, 4250]);
-
-        let mut timer = ElectionTimer::new(7, began);
-        timer.observe(8, began + TURN);
-        assert!(
-            !timer.start_if_due(1, began + 2 * TURN),
-            "another's election"
-        );
-        timer.postpone(began + 5 * TURN);
-        assert!(!timer.start_if_due(1, began + 5 * TURN));
-        assert!(timer.start_if_due(0, began + 5 * TURN));
+        assert_eq!(*all.0.lock(), [(2, request.clone()), (4, request)]);
     }
 }

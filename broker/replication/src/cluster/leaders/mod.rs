@@ -1,16 +1,23 @@
-//! Who leads which partition: what this broker knows, what it tells others, and what it does if
-//! nobody leads or the wrong broker does.
+//! Partition leadership. Raft elects the leaders; this module decides when a replica campaigns or gives way.
 //!
-//! Not here: elections themselves (`raft`).
+//! A failover takes four steps:
+//!
+//! 1. The failure detector (`peers`) reports the leader's broker as dead or silent.
+//! 2. [`election`] finds the leaderless replicas, and runs a pre-vote with all live peers.
+//! 3. [`policy`] ranks the candidates, and the best one starts a Raft election.
+//! 4. The winner announces itself ([`claims`]) to every broker's [`table`], which clients are told.
+//!
+//! A live leader gives way on request or by plan ([`transfer`], [`preferred`]), when its disk is slow or hangs
+//! ([`disk_monitor`]), or when it commits nothing ([`stalled_writes`]). Those tasks observe and act; their
+//! decisions are in [`policy`].
 
-pub(super) mod away;
 pub(super) mod claims;
+pub(super) mod disk_monitor;
 pub(super) mod election;
-pub(super) mod flapping;
+pub(super) mod manager;
+pub(super) mod policy;
+pub(super) mod preferred;
 pub(super) mod relay;
-pub(super) mod slow_disk;
-pub(super) mod stalled_disk;
 pub(super) mod stalled_writes;
 pub(super) mod table;
-pub(super) mod takeover;
 pub(super) mod transfer;

@@ -1,160 +1,42 @@
 //! Watches the partitions that have writes waiting: a leader that commits none gives way, whatever the cause.
 //!
-//! Only partitions with recent writes are visited, so idle ones cost nothing. Time is counted in checks, so a pause of
-//! the whole process is no stall.
+//! Only partitions with recent writes are visited, so idle ones cost nothing.
 
-use super::takeover::Neighbours;
-use crate::partition::{Registry, WriteProgress};
-use logd_proto::Uuid;
-use std::collections::BTreeMap;
+use super::election::ElectionHost;
+use super::policy::stall::{STALL_CHECK_INTERVAL, WriteStallDetector};
+use super::policy::transfer::TransferReason;
+use crate::partition::Registry;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
-/// How long writes wait at a replica without a lease. A late heartbeat or a leadership transfer takes less.
-const ABORT_AFTER: Duration = Duration::from_secs(1);
-
-/// A leader that commits nothing for this long is stalled.
-const STALL_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// A large batch extends the timeout by its duration at this rate.
-const BYTES_PER_SECOND_MIN: f64 = 8e6;
-
-/// A replica resigns at most once in this time. If all replicas are equally slow, one therefore stays the leader.
-const RESIGN_INTERVAL: Duration = Duration::from_secs(60);
-
-/// How long a slow commit extends the timeout of this broker's partitions.
-const SLOW_COMMIT_REMEMBERED: Duration = Duration::from_secs(30);
-
-type Key = (Uuid, i32);
-
-/// How long one partition has made no progress.
-#[derive(Debug, Clone, Copy, Default)]
-struct Wait {
-    position: (u64, bool, i64),
-    total: Duration,
-    without_lease: Duration,
-    /// The time for which a majority of other voters could have done the work.
-    replaceable: Duration,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct StallVerdict {
-    is_stalled: bool,
-    abort_writes: bool,
-    resign: bool,
-}
-
-/// The decisions. Pure.
-#[derive(Debug, Default)]
-struct StallDetector {
-    waits: BTreeMap<Key, Wait>,
-    resigned_at: BTreeMap<Key, Instant>,
-    slowest_commit: Option<(Duration, Instant)>,
-}
-
-impl StallDetector {
-    /// Called once per check for each partition that is active or waiting.
-    fn observe(
-        &mut self,
-        key: Key,
-        progress: &WriteProgress,
-        is_replaceable: impl FnOnce() -> bool,
-        now: Instant,
-    ) -> StallVerdict {
-        let position = (progress.term, progress.serving, progress.high_watermark);
-        let before = self.waits.remove(&key);
-        if let Some(ended) = before
-            .filter(|w| progress.leads && w.position != position && w.position.0 == position.0)
-        {
-            self.note_commit(ended.replaceable, now);
-        }
-        if !progress.is_waiting {
-            return StallVerdict::default();
-        }
-        let Some(mut wait) = before.filter(|wait| wait.position == position) else {
-            let wait = Wait {
-                position,
-                ..Wait::default()
-            };
-            self.waits.insert(key, wait);
-            return StallVerdict::default();
-        };
-        let count = |time: Duration, holds: bool| (time + CHECK_INTERVAL) * u32::from(holds);
-        wait.total += CHECK_INTERVAL;
-        wait.without_lease = count(wait.without_lease, !progress.leads_majority);
-        wait.replaceable = count(
-            wait.replaceable,
-            progress.leads_majority && is_replaceable(),
-        );
-        self.waits.insert(key, wait);
-        let transfer =
-            Duration::from_secs_f64(progress.next_batch_bytes as f64 / BYTES_PER_SECOND_MIN);
-        let resign = wait.replaceable >= self.timeout(now) + transfer && self.may_resign(key, now);
-        StallVerdict {
-            is_stalled: progress.leads && wait.total >= STALL_TIMEOUT + transfer,
-            abort_writes: resign || wait.without_lease >= ABORT_AFTER,
-            resign,
-        }
-    }
-
-    fn note_commit(&mut self, took: Duration, now: Instant) {
-        let slowest = self.slowest(now);
-        if took > Duration::ZERO && took >= slowest / 2 {
-            self.slowest_commit = Some((took.max(slowest), now));
-        }
-    }
-
-    fn slowest(&self, now: Instant) -> Duration {
-        let recent = self
-            .slowest_commit
-            .filter(|(_, at)| now - *at < SLOW_COMMIT_REMEMBERED);
-        recent.map_or(Duration::ZERO, |(took, _)| took)
-    }
-
-    /// A broker whose commits are slow, but do end, keeps its leaderships.
-    fn timeout(&self, now: Instant) -> Duration {
-        STALL_TIMEOUT.max(2 * self.slowest(now))
-    }
-
-    fn may_resign(&mut self, key: Key, now: Instant) -> bool {
-        let last = self.resigned_at.get(&key);
-        let may = last.is_none_or(|at| now - *at >= RESIGN_INTERVAL);
-        if may {
-            self.resigned_at.insert(key, now);
-        }
-        may
-    }
-}
-
 /// Runs until it is dropped.
-pub async fn watch_writes(neighbours: Arc<dyn Neighbours>, registry: Arc<Registry>) {
-    let (me, hearing) = (neighbours.disk(), neighbours.hearing());
-    let mut detector = StallDetector::default();
+pub async fn monitor_stalled_writes(host: Arc<dyn ElectionHost>, registry: Arc<Registry>) {
+    let (me, detector) = (host.disk(), host.detector());
+    let mut stalls = WriteStallDetector::default();
     loop {
-        if detector.waits.is_empty() {
+        if stalls.waiting().next().is_none() {
             registry.until_active().await;
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        tokio::time::sleep(STALL_CHECK_INTERVAL).await;
         let now = Instant::now();
-        detector
-            .resigned_at
-            .retain(|_, at| now - *at < RESIGN_INTERVAL);
+        stalls.expire_resignations(now);
         let mut keys = registry.take_active();
-        keys.extend(detector.waits.keys());
+        keys.extend(stalls.waiting());
         for key in keys {
             let Some(partition) = registry.get(&key.0, key.1) else {
-                detector.waits.remove(&key);
+                stalls.forget(key);
                 continue;
             };
-            let successor = || partition.successor(|disk| disk != me && hearing.may_lead(disk));
+            let successor = || {
+                partition.successor(|disk| {
+                    disk != me && TransferReason::Degraded.accepts(detector.health(disk))
+                })
+            };
             let progress = partition.take_write_progress();
-            let verdict = detector.observe(key, &progress, || successor().is_some(), now);
-            partition.set_stalled(verdict.is_stalled);
-            if verdict.resign
+            let decision = stalls.observe(key, &progress, || successor().is_some(), now);
+            partition.set_stalled(decision.is_stalled);
+            if decision.resign
                 && let Some(successor) = successor()
             {
                 warn!(
@@ -163,106 +45,11 @@ pub async fn watch_writes(neighbours: Arc<dyn Neighbours>, registry: Arc<Registr
                     "the leader commits nothing although its followers are healthy; it resigns"
                 );
                 partition.resign(successor);
-                neighbours.leaderless_reported().notify_one();
+                host.leaderless_reported().notify_one();
             }
-            if verdict.abort_writes {
+            if decision.abort_writes {
                 partition.abort_writes();
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const STUCK: WriteProgress = WriteProgress {
-        term: 3,
-        serving: true,
-        high_watermark: 10,
-        is_waiting: true,
-        leads: true,
-        leads_majority: true,
-        next_batch_bytes: 0,
-    };
-
-    struct DetectorWithClock(StallDetector, Instant);
-
-    impl DetectorWithClock {
-        fn new() -> Self {
-            Self(StallDetector::default(), Instant::now())
-        }
-
-        /// The time in ms until a verdict is `wanted`, within `limit_ms`.
-        fn until(
-            &mut self,
-            (progress, is_replaceable): (WriteProgress, bool),
-            limit_ms: u64,
-            wanted: impl Fn(StallVerdict) -> bool,
-        ) -> Option<u64> {
-            (0..=limit_ms).step_by(250).find(|_| {
-                self.1 += CHECK_INTERVAL;
-                wanted(
-                    self.0
-                        .observe((Uuid::ZERO, 0), &progress, || is_replaceable, self.1),
-                )
-            })
-        }
-
-        fn until_resigned(&mut self, progress: WriteProgress, limit_ms: u64) -> Option<u64> {
-            self.until((progress, true), limit_ms, |verdict| verdict.resign)
-        }
-    }
-
-    #[tokio::test]
-    async fn a_stalled_leader_resigns_once_a_minute_and_only_if_others_can_take_over() {
-        let mut detector = DetectorWithClock::new();
-        assert_eq!(
-            detector.until((STUCK, false), 9_000, |v| v.is_stalled),
-            Some(4_000)
-        );
-        assert_eq!(
-            detector.until((STUCK, false), 9_000, |v| v.resign || v.abort_writes),
-            None
-        );
-        assert_eq!(detector.until_resigned(STUCK, 9_000), Some(3_750));
-        let reelected = WriteProgress { term: 5, ..STUCK };
-        assert_eq!(detector.until_resigned(reelected, 99_000), Some(59_750));
-    }
-
-    #[tokio::test]
-    async fn slow_commits_and_large_batches_extend_the_timeout() {
-        let mut detector = DetectorWithClock::new();
-        for (high_watermark, took_ms) in [(1, 3_000), (2, 5_000), (3, 9_000)] {
-            let slow = WriteProgress {
-                high_watermark,
-                ..STUCK
-            };
-            assert_eq!(detector.until_resigned(slow, took_ms), None);
-        }
-        assert_eq!(detector.until_resigned(STUCK, 99_000), Some(18_000));
-        let large = WriteProgress {
-            next_batch_bytes: 80_000_000,
-            ..STUCK
-        };
-        assert_eq!(
-            DetectorWithClock::new().until_resigned(large, 99_000),
-            Some(14_000)
-        );
-    }
-
-    #[tokio::test]
-    async fn a_leader_without_a_majority_aborts_its_writes_and_stays_when_that_returns() {
-        let mut detector = DetectorWithClock::new();
-        let isolated = WriteProgress {
-            leads_majority: false,
-            ..STUCK
-        };
-        assert_eq!(
-            detector.until((isolated, true), 9_000, |v| v.abort_writes),
-            Some(1_000)
-        );
-        assert_eq!(detector.until_resigned(isolated, 30_000), None);
-        assert_eq!(detector.until_resigned(STUCK, 3_000), None);
     }
 }

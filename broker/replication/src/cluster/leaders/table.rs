@@ -1,18 +1,16 @@
-//! Who leads what, as every broker has heard it.
+//! Every partition's leader as this broker knows it, and the publication of its own claims.
 //!
-//! Promise: of two claims for a partition the one of the later generation stands, and within a
-//! generation the one of the higher term. This broker tells every peer what it leads: changes as
-//! they come, and everything when the peer (re)connects.
-//! Not here: elections. A claim is made by a leader that serves.
+//! Of two claims, the later generation wins, and within a generation the higher term. Each peer is sent changes
+//! as they occur, and all claims when it reconnects.
 
 use crate::cluster::metadata::state::ClusterState;
-use crate::peers::{Peers, Standing, Standings};
+use crate::peers::{PeerStates, Peers};
 use crate::raft::DiskId;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
-use logd_proto::rpc::v1::{self as rpc};
+use logd_proto::rpc::v1 as rpc;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::future::Future;
@@ -22,13 +20,13 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// Claims in one message: some hundred kilobytes.
-const AT_ONCE: usize = 4_096;
+const CLAIMS_PER_REQUEST_MAX: usize = 4_096;
 
 /// How long a peer may take to note claims; then it is told everything again.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A message that a peer did not accept is sent again after this.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// How long the claims of a topic wait for its metadata.
 const UNKNOWN_TOPIC_RETENTION: Duration = Duration::from_secs(3_600);
@@ -55,20 +53,20 @@ pub struct Claim {
 impl Claim {
     /// The later of two claims is greater by this. What is left of a group that was recovered by
     /// force does not count, however high its terms are.
-    fn standing(&self) -> (u32, u64) {
+    fn epoch(&self) -> (u32, u64) {
         (self.generation, self.term)
     }
 
-    /// Whether a majority of the group's voters are alive. If not, nobody leads it, whatever was
-    /// heard last. A disk that no broker has any more does not vote.
-    pub fn may_be_led(&self, view: &ClusterState, there: impl Fn(i32) -> bool) -> bool {
-        let voting = |disk: &&DiskId| view.node_of(**disk).is_some_and(&there);
+    /// Whether a majority of the voters are alive. Otherwise the group has no leader, whatever the last claim
+    /// says. An unregistered disk does not count.
+    pub fn may_be_led(&self, view: &ClusterState, live: impl Fn(i32) -> bool) -> bool {
+        let voting = |disk: &&DiskId| view.node_of(**disk).is_some_and(&live);
         self.voters.iter().filter(voting).count() * 2 > self.voters.len()
     }
 
     /// Whether a two-replica failover has ended this leadership.
     pub fn is_superseded(&self, view: &ClusterState, topic: &Uuid, index: i32) -> bool {
-        view.failovers.supersedes(topic, index, self.standing())
+        view.failovers.supersedes(topic, index, self.epoch())
     }
 
     /// True if each of the brokers that should hold the partition keeps up with its leader.
@@ -84,7 +82,7 @@ impl Claim {
 const NO_CHANGE: u64 = 1;
 
 #[derive(Debug)]
-struct Table {
+struct ClaimMap {
     claims: HashMap<Key, Claim>,
     /// The topics of the last metadata, and since when other topics have had claims.
     topics: HashSet<Uuid>,
@@ -94,7 +92,7 @@ struct Table {
     last_change: u64,
 }
 
-impl Default for Table {
+impl Default for ClaimMap {
     fn default() -> Self {
         Self {
             claims: HashMap::new(),
@@ -108,24 +106,24 @@ impl Default for Table {
 
 /// The table. Each claim has one writer: the leader itself, or the messages that it sends.
 #[derive(Debug)]
-pub struct Leaders {
-    table: RwLock<Table>,
+pub struct LeaderTable {
+    table: RwLock<ClaimMap>,
     changed: watch::Sender<u64>,
     /// Wakes those who wait for a leader, whoever it is.
-    heard: watch::Sender<()>,
+    updated: watch::Sender<()>,
 }
 
-impl Default for Leaders {
+impl Default for LeaderTable {
     fn default() -> Self {
         Self {
             table: RwLock::default(),
             changed: watch::channel(0).0,
-            heard: watch::channel(()).0,
+            updated: watch::channel(()).0,
         }
     }
 }
 
-impl Leaders {
+impl LeaderTable {
     pub fn get(&self, topic: &Uuid, index: i32) -> Option<Claim> {
         self.table.read().claims.get(&(*topic, index)).cloned()
     }
@@ -143,7 +141,7 @@ impl Leaders {
 
     /// Wakes whenever a claim was noted.
     pub fn watch(&self) -> watch::Receiver<()> {
-        self.heard.subscribe()
+        self.updated.subscribe()
     }
 
     /// This broker leads.
@@ -151,7 +149,7 @@ impl Leaders {
         let number = {
             let mut table = self.table.write();
             let known = table.claims.get(&(topic, index));
-            if known.is_some_and(|k| k.standing() > claim.standing() || *k == claim) {
+            if known.is_some_and(|k| k.epoch() > claim.epoch() || *k == claim) {
                 return;
             }
             table.claims.insert((topic, index), claim);
@@ -161,22 +159,22 @@ impl Leaders {
             number
         };
         self.changed.send_replace(number);
-        self.heard.send_replace(());
+        self.updated.send_replace(());
     }
 
     /// Notes what another broker says that it leads.
     pub fn note(&self, leaders: rpc::Leaders) {
-        self.merge(leaders, |known, claim| known.standing() <= claim.standing());
+        self.merge(leaders, |known, claim| known.epoch() <= claim.epoch());
     }
 
     /// Notes claims that a third broker passes on. Within one term they may be older than the known ones.
     pub fn note_relayed(&self, leaders: rpc::Leaders) {
-        self.merge(leaders, |known, claim| known.standing() < claim.standing());
+        self.merge(leaders, |known, claim| known.epoch() < claim.epoch());
     }
 
     /// All known claims of a broker.
     pub fn claims_of(&self, node: i32) -> rpc::Leaders {
-        let (leaders, _) = self.news(node, 0);
+        let (leaders, _) = self.claims_since(node, 0);
         rpc::Leaders { leaders }
     }
 
@@ -203,7 +201,7 @@ impl Leaders {
                 }
             }
         }
-        self.heard.send_replace(());
+        self.updated.send_replace(());
     }
 
     /// Forgets the claims of deleted topics. `topics` are those of this broker's metadata.
@@ -227,7 +225,7 @@ impl Leaders {
     }
 
     /// Own claims that changed after `since`, and the number to go on from.
-    fn news(&self, me: i32, since: u64) -> (Vec<rpc::Leader>, u64) {
+    fn claims_since(&self, me: i32, since: u64) -> (Vec<rpc::Leader>, u64) {
         let table = self.table.read();
         let keys: BTreeSet<&Key> = if since == 0 {
             table.claims.keys().collect()
@@ -267,39 +265,43 @@ impl Leaders {
     }
 }
 
-/// What a peer was told.
+/// How far a peer has received this broker's claims.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Told {
+enum Delivery {
     /// It has everything up to this change, or is being sent it.
     Upto(u64),
-    /// It did not accept a message, and is told everything from `again` on.
-    Nothing { again: Instant },
+    /// It did not accept a message, and is told everything from `retry_at` on.
+    Failed { retry_at: Instant },
 }
 
 /// What this broker has told each peer, and over which connection. Each peer is sent one message at
 /// a time, and no peer waits for another.
 #[derive(Debug, Default)]
-struct Audience {
-    told: BTreeMap<DiskId, (u64, Told)>,
+struct ClaimDeliveries {
+    sent: BTreeMap<DiskId, (u64, Delivery)>,
     busy: BTreeSet<DiskId>,
 }
 
-impl Audience {
+impl ClaimDeliveries {
     /// The peers that are to be told something now, with their connections and the last change that
     /// each has. A peer that was away starts from nothing.
-    fn due(&mut self, standings: &Standings, last: u64, now: Instant) -> Vec<(DiskId, u64, u64)> {
-        let alive = standings.iter().filter_map(|(disk, s)| match s {
-            Standing::Alive { connection, .. } => Some((*disk, *connection)),
-            Standing::Unknown | Standing::Dead { .. } => None,
-        });
+    fn due(
+        &mut self,
+        peer_states: &PeerStates,
+        last: u64,
+        now: Instant,
+    ) -> Vec<(DiskId, u64, u64)> {
+        let alive = peer_states
+            .iter()
+            .filter_map(|(disk, s)| Some((*disk, s.connection()?)));
         let alive: BTreeMap<DiskId, u64> = alive.collect();
-        self.told
+        self.sent
             .retain(|disk, (connection, _)| alive.get(disk) == Some(connection));
         let free = alive.into_iter().filter(|(d, _)| !self.busy.contains(d));
         let due = free.filter_map(|(disk, connection)| {
-            let since = match self.told.get(&disk).map(|(_, told)| *told) {
-                Some(Told::Upto(change)) => Some(change).filter(|c| *c < last),
-                Some(Told::Nothing { again }) => (again <= now).then_some(0),
+            let since = match self.sent.get(&disk).map(|(_, sent)| *sent) {
+                Some(Delivery::Upto(change)) => Some(change).filter(|c| *c < last),
+                Some(Delivery::Failed { retry_at }) => (retry_at <= now).then_some(0),
                 None => Some(0),
             };
             Some((disk, connection, since?))
@@ -309,67 +311,67 @@ impl Audience {
 
     fn begin(&mut self, disk: DiskId, connection: u64, change: u64) {
         self.busy.insert(disk);
-        self.told.insert(disk, (connection, Told::Upto(change)));
+        self.sent.insert(disk, (connection, Delivery::Upto(change)));
     }
 
-    fn end(&mut self, disk: DiskId, taken: bool, now: Instant) {
+    fn end(&mut self, disk: DiskId, accepted: bool, now: Instant) {
         self.busy.remove(&disk);
-        if let Some((_, told)) = self.told.get_mut(&disk).filter(|_| !taken) {
-            *told = Told::Nothing {
-                again: now + TRY_AGAIN,
+        if let Some((_, sent)) = self.sent.get_mut(&disk).filter(|_| !accepted) {
+            *sent = Delivery::Failed {
+                retry_at: now + RETRY_BACKOFF,
             };
         }
     }
 
     /// The last change that all peers have that are told single changes.
-    fn least(&self) -> Option<u64> {
-        let changes = self.told.values().filter_map(|(_, told)| match told {
-            Told::Upto(change) => Some(*change),
-            Told::Nothing { .. } => None,
+    fn oldest_sent(&self) -> Option<u64> {
+        let changes = self.sent.values().filter_map(|(_, sent)| match sent {
+            Delivery::Upto(change) => Some(*change),
+            Delivery::Failed { .. } => None,
         });
         changes.min()
     }
 
     /// When the next peer that did not accept a message is told again.
-    fn again(&self) -> Option<Instant> {
-        let rests = self.told.values().filter_map(|(_, told)| match told {
-            Told::Nothing { again } => Some(*again),
-            Told::Upto(_) => None,
+    fn retry_at(&self) -> Option<Instant> {
+        let retries = self.sent.values().filter_map(|(_, sent)| match sent {
+            Delivery::Failed { retry_at } => Some(*retry_at),
+            Delivery::Upto(_) => None,
         });
-        rests.min()
+        retries.min()
     }
 }
 
 /// Tells every peer what this broker leads, until the peers are gone.
-pub async fn publish(leaders: Arc<Leaders>, me: i32, peers: Peers) {
-    let tell = |disk, body| {
+pub async fn publish_claims(leaders: Arc<LeaderTable>, me: i32, peers: Peers) {
+    let send = |disk, body| {
         let peers = peers.clone();
-        async move { peers.tell(disk, body, PATIENCE).await.is_ok() }
+        async move { peers.request(disk, body, PUBLISH_TIMEOUT).await.is_ok() }
     };
-    spread(&leaders, me, peers.standings(), tell).await;
+    publish_with(&leaders, me, peers.detector().subscribe(), send).await;
 }
 
-/// `tell` sends a peer a message; true if it was accepted.
-async fn spread<F: Future<Output = bool>>(
-    leaders: &Leaders,
+/// `send` sends a peer a message; true if it was accepted.
+async fn publish_with<F: Future<Output = bool>>(
+    leaders: &LeaderTable,
     me: i32,
-    mut standings: watch::Receiver<Standings>,
-    tell: impl Fn(DiskId, Body) -> F,
+    mut peer_states: watch::Receiver<PeerStates>,
+    send: impl Fn(DiskId, Body) -> F,
 ) {
     let mut changed = leaders.changed.subscribe();
-    let (mut audience, mut telling) = (Audience::default(), FuturesUnordered::new());
+    let (mut deliveries, mut sending) = (ClaimDeliveries::default(), FuturesUnordered::new());
     loop {
-        let there = standings.borrow_and_update().clone();
+        let live = peer_states.borrow_and_update().clone();
         changed.borrow_and_update();
         let last = leaders.last_change();
-        for (disk, connection, since) in audience.due(&there, last, Instant::now()) {
-            let (news, change) = leaders.news(me, since);
-            audience.begin(disk, connection, change);
-            let tell = &tell;
-            telling.push(async move {
-                for part in news.chunks(AT_ONCE) {
+        for (disk, connection, since) in deliveries.due(&live, last, Instant::now()) {
+            let (claims, change) = leaders.claims_since(me, since);
+            deliveries.begin(disk, connection, change);
+            let send = &send;
+            sending.push(async move {
+                for part in claims.chunks(CLAIMS_PER_REQUEST_MAX) {
                     let leaders = part.to_vec();
-                    if !tell(disk, Body::Leaders(rpc::Leaders { leaders })).await {
+                    if !send(disk, Body::Leaders(rpc::Leaders { leaders })).await {
                         return (disk, false);
                     }
                 }
@@ -377,13 +379,13 @@ async fn spread<F: Future<Output = bool>>(
             });
         }
         // A peer that is away is told everything when it is back.
-        leaders.forget_changes(audience.least().unwrap_or(u64::MAX - 1));
-        let again = audience.again();
+        leaders.forget_changes(deliveries.oldest_sent().unwrap_or(u64::MAX - 1));
+        let retry_at = deliveries.retry_at();
         tokio::select! {
-            gone = standings.changed() => if gone.is_err() { return },
+            gone = peer_states.changed() => if gone.is_err() { return },
             gone = changed.changed() => if gone.is_err() { return },
-            Some((disk, taken)) = telling.next() => audience.end(disk, taken, Instant::now()),
-            () = sleep_until(again.unwrap_or_else(Instant::now)), if again.is_some() => {}
+            Some((disk, accepted)) = sending.next() => deliveries.end(disk, accepted, Instant::now()),
+            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
         }
     }
 }
@@ -391,6 +393,7 @@ async fn spread<F: Future<Output = bool>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peers::PeerState;
 
     fn claim(term: u64, node: i32) -> Claim {
         Claim {
@@ -421,8 +424,8 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_term_stands_whoever_is_heard_last() {
-        let leaders = Leaders::default();
+    fn the_higher_term_wins_in_any_order() {
+        let leaders = LeaderTable::default();
         leaders.note(said(5, 2));
         leaders.note(said(4, 3));
         leaders.claim(topic(), 0, claim(3, 1));
@@ -436,7 +439,7 @@ mod tests {
 
     #[test]
     fn what_is_left_of_a_group_that_was_recovered_by_force_leads_nothing() {
-        let leaders = Leaders::default();
+        let leaders = LeaderTable::default();
         let recovered = Claim {
             generation: 1,
             ..claim(7, 1)
@@ -448,16 +451,17 @@ mod tests {
 
     #[test]
     fn a_peer_is_told_everything_once_and_then_what_changed() {
-        let leaders = Leaders::default();
+        let leaders = LeaderTable::default();
         leaders.claim(topic(), 0, claim(1, 1));
         leaders.claim(topic(), 1, claim(1, 1));
         leaders.note(rpc::Leaders::default());
-        let (news, at) = leaders.news(1, 0);
-        assert_eq!(news.len(), 2);
+        let (claims, at) = leaders.claims_since(1, 0);
+        assert_eq!(claims.len(), 2);
         leaders.claim(topic(), 1, claim(2, 1));
-        let (news, _) = leaders.news(1, at);
+        let (claims, _) = leaders.claims_since(1, at);
         assert_eq!(
-            news.iter()
+            claims
+                .iter()
                 .map(|l| (l.partition, l.term))
                 .collect::<Vec<_>>(),
             [(1, 2)]
@@ -466,22 +470,22 @@ mod tests {
 
     /// One peer hangs, one refuses at first.
     #[tokio::test(start_paused = true)]
-    async fn nobody_waits_for_who_is_slow_to_hear() {
+    async fn a_slow_peer_delays_no_other() {
         const SLOW: DiskId = 2;
         const DEAF: DiskId = 3;
         const QUICK: DiskId = 4;
-        let alive = Standing::Alive {
+        let alive = PeerState::Alive {
             connection: 1,
             start: 1,
             features: 1,
             encrypted: false,
         };
         let all = [SLOW, DEAF, QUICK].map(|disk| (disk, alive.clone()));
-        let (_standings, standings) = watch::channel(Standings::from(all));
-        let (heard, mut hears) = tokio::sync::mpsc::unbounded_channel();
+        let (_standings, peer_states) = watch::channel(PeerStates::from(all));
+        let (updated, mut hears) = tokio::sync::mpsc::unbounded_channel();
         let refused = std::sync::atomic::AtomicBool::new(false);
-        let (heard, refused) = (&heard, &refused);
-        let tell = |disk: DiskId, body: Body| async move {
+        let (updated, refused) = (&updated, &refused);
+        let send = |disk: DiskId, body: Body| async move {
             let Body::Leaders(said) = body else {
                 return false;
             };
@@ -491,11 +495,11 @@ mod tests {
             if disk == DEAF && !refused.swap(true, std::sync::atomic::Ordering::Relaxed) {
                 return false;
             }
-            heard.send((disk, said.leaders.len())).is_ok()
+            updated.send((disk, said.leaders.len())).is_ok()
         };
-        let leaders = Leaders::default();
+        let leaders = LeaderTable::default();
         leaders.claim(topic(), 0, claim(1, 1));
-        let told = async {
+        let sent = async {
             assert_eq!(hears.recv().await, Some((QUICK, 1)));
             leaders.claim(topic(), 1, claim(1, 1));
             assert_eq!(hears.recv().await, Some((QUICK, 1)), "only what is new");
@@ -505,14 +509,14 @@ mod tests {
             assert_eq!(last, BTreeSet::from([Some((DEAF, 1)), Some((QUICK, 1))]));
         };
         tokio::select! {
-            () = spread(&leaders, 1, standings, tell) => panic!("it ends with the peers"),
-            () = told => {}
+            () = publish_with(&leaders, 1, peer_states, send) => panic!("it ends with the peers"),
+            () = sent => {}
         }
     }
 
     #[test]
     fn a_claim_waits_for_its_topics_metadata_and_goes_with_the_topic() {
-        let (leaders, start) = (Leaders::default(), Instant::now());
+        let (leaders, start) = (LeaderTable::default(), Instant::now());
         let (without, with) = (BTreeMap::new(), BTreeMap::from([(topic(), ())]));
         let is_kept = |topics, now| {
             leaders.retain_topics(topics, now);
@@ -531,9 +535,9 @@ mod tests {
     }
 
     #[test]
-    fn what_others_lead_is_theirs_to_tell() {
-        let leaders = Leaders::default();
+    fn only_own_claims_are_published() {
+        let leaders = LeaderTable::default();
         leaders.note(said(5, 2));
-        assert!(leaders.news(1, 0).0.is_empty());
+        assert!(leaders.claims_since(1, 0).0.is_empty());
     }
 }

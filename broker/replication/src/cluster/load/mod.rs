@@ -4,6 +4,7 @@
 //! decides no election and no lease.
 
 mod gossip;
+pub(super) mod monitor;
 pub(super) mod report;
 pub(super) mod spread;
 pub(super) mod table;

@@ -4,7 +4,7 @@
 //! last known addresses, and to the brokers that those refer to, so one common seed is enough.
 //! Not here: what the receiver does with an announcement (`peers`).
 
-use super::introductions::{ASK_EVERY, SEED_PATIENCE};
+use super::discovery::{SEED_POLL_INTERVAL, SEED_TIMEOUT};
 use crate::peers::Peers;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use tracing::debug;
 const REFERRALS_MAX: usize = 256;
 
 /// Repeats the announcement until the future is dropped.
-pub(super) async fn announce_address(peers: &Peers, seeds: &[String]) -> Infallible {
+pub(in crate::cluster) async fn announce_address(peers: &Peers, seeds: &[String]) -> Infallible {
     let mut referrals = BTreeSet::new();
     loop {
         let known = seeds.iter().cloned().chain(peers.addresses());
@@ -23,13 +23,13 @@ pub(super) async fn announce_address(peers: &Peers, seeds: &[String]) -> Infalli
             .chain(referrals.into_iter().take(REFERRALS_MAX))
             .collect();
         let announced = targets.into_iter().map(|address| async move {
-            let answer = peers.announce(&address, SEED_PATIENCE).await;
-            answer.unwrap_or_else(|error| {
+            let response = peers.announce(&address, SEED_TIMEOUT).await;
+            response.unwrap_or_else(|error| {
                 debug!(%error, "announcing this broker's address failed");
                 Vec::new()
             })
         });
         referrals = join_all(announced).await.into_iter().flatten().collect();
-        tokio::time::sleep(ASK_EVERY).await;
+        tokio::time::sleep(SEED_POLL_INTERVAL).await;
     }
 }

@@ -1,18 +1,16 @@
-//! How a broker comes to its cluster and stays in it: found one, join one, or come back.
+//! How a broker becomes and stays a member of its cluster. `cluster::start` runs the steps:
 //!
-//! Not here: what a broker does for its cluster (`leaders`, `replicas`, `moving`).
+//! 1. Without a membership [`mod@file`], [`discovery`] polls the seeds until [`bootstrap`] says to create or join.
+//! 2. With one, [`rejoin`] checks that the cluster and its metadata are still the same.
+//! 3. [`registration`] opens the metadata group and registers, while [`announce`] spreads our address.
+//! 4. [`lifecycle`] then keeps the connections and the file current, until the broker is decommissioned.
 
 pub(super) mod announce;
-pub(super) mod card;
-pub(super) mod certificates;
+pub(super) mod bootstrap;
 pub(super) mod cluster_id;
-pub(super) mod formation;
-pub(super) mod identity;
-pub(super) mod introductions;
-pub(super) mod keep;
-pub(super) mod lineage;
-pub(super) mod peer_requests;
+pub(super) mod context;
+pub(super) mod discovery;
+pub(super) mod file;
+pub(super) mod lifecycle;
+pub(super) mod registration;
 pub(super) mod rejoin;
-pub(super) mod seen;
-pub(super) mod start;
-pub(super) mod surroundings;

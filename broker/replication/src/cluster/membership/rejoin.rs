@@ -1,19 +1,19 @@
-//! How a member comes back to its cluster: with the metadata it has, or, where the metadata group was recovered by
-//! force without it, with none.
+//! Brings a former member back, with its metadata or, if that was recovered by force without it, with none.
 //!
-//! Promise: older metadata is never opened beside metadata that came out of a forced recovery. It
-//! is given up only when the recovered metadata has a leader: until then it may be the next best.
-//! Everything else on the disk stays.
-//! Invariant: first the card names the new lineage, and says that the log is not yet of it. Then
-//! the log goes to the trash, and after it that mark. After a crash at any point the next start
-//! goes on from there.
-//! Not here: how a broker without a cluster comes to one (`formation`).
+//! Old metadata is never opened beside recovered metadata. It is discarded only once the recovered group has a
+//! leader, because until then it may be the next best copy. Everything else on the disk stays.
+//!
+//! First the membership file records the new lineage and a pending adoption. Then the log goes to the trash,
+//! and last the pending mark is cleared. After a crash at any point, the next start continues from there.
 
-use super::card::{Card, Unfinished};
-use super::formation::{Answers, Heard};
-use super::introductions::{ASK_EVERY, StartError, Unjoined, Way, ask_all, join, open_log, say};
-use super::lineage::Lineage;
-use super::surroundings::{BrokerSpec, Surroundings};
+use super::bootstrap::{SeedIdentity, SeedResponses, responding};
+use super::context::{BrokerContext, BrokerSpec};
+use super::discovery::{
+    ClusterStartError, JoinFailure, SEED_POLL_INTERVAL, StartMode, identify_all, join, log_waiting,
+    open_log,
+};
+use super::file::{MembershipFile, PendingMetadataChange};
+use crate::cluster::lineage::Lineage;
 use crate::cluster::metadata::machine::{METADATA_TOPIC, Outgrown};
 use logd_storage::LogKey;
 use std::collections::BTreeSet;
@@ -22,125 +22,124 @@ use tracing::{info, warn};
 
 /// What is to become of a member's metadata.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum RejoinDecision {
     Keep,
     /// It is out of date, and newer metadata cannot be had yet; why.
     Wait(String),
-    GiveUp(Lineage),
+    Discard(Lineage),
 }
 
-fn judge(ours: &Card, answers: &Answers) -> Verdict {
-    let members = || heard(answers).filter(|(_, h)| h.cluster_id == ours.cluster_id);
-    let newest = members().map(|(_, h)| h.lineage.generation).max();
+fn decide_rejoin(ours: &MembershipFile, responses: &SeedResponses) -> RejoinDecision {
+    let members = || responding(responses).filter(|(_, seed)| seed.cluster_id == ours.cluster_id);
+    let newest = members().map(|(_, seed)| seed.lineage.generation).max();
     let Some(newest) = newest.filter(|n| *n > ours.lineage.generation) else {
-        return Verdict::Keep;
+        return RejoinDecision::Keep;
     };
-    let of_it = members().filter(|(_, h)| h.lineage.generation == newest);
-    let led: BTreeSet<Lineage> = of_it
-        .filter(|(_, h)| h.metadata_led)
-        .map(|(_, h)| h.lineage)
+    let recovered = members().filter(|(_, seed)| seed.lineage.generation == newest);
+    let led: BTreeSet<Lineage> = recovered
+        .filter(|(_, seed)| seed.metadata_led)
+        .map(|(_, seed)| seed.lineage)
         .collect();
     match (led.first(), led.len()) {
-        (Some(lineage), 1) => Verdict::GiveUp(*lineage),
-        (None, _) => Verdict::Wait(format!(
+        (Some(lineage), 1) => RejoinDecision::Discard(*lineage),
+        (None, _) => RejoinDecision::Wait(format!(
             "the controller of metadata generation {newest}, which was recovered by force without this broker"
         )),
-        (Some(_), _) => Verdict::Wait(format!(
+        (Some(_), _) => RejoinDecision::Wait(format!(
             "an operator to choose one of two metadata quorums of generation {newest}, which were recovered by \
              force independently"
         )),
     }
 }
 
-fn heard(answers: &Answers) -> impl Iterator<Item = (&String, &Heard)> {
-    let heard = answers.iter();
-    heard.filter_map(|(address, answer)| Some((address, answer.as_ref().ok()?)))
-}
-
 /// Brings a member back to its cluster. Seeds that belong to another cluster are a mistake worth
 /// stopping for, and so is an older binary.
-pub(super) async fn back(
+pub(in crate::cluster) async fn rejoin(
     spec: &BrokerSpec,
-    around: &Surroundings,
-    mut card: Card,
-) -> Result<Way, StartError> {
-    match card.unfinished {
-        Some(Unfinished::Recovery { .. }) => return Err(StartError::Unfinished),
-        Some(Unfinished::Adoption) => throw_away(around, &mut card).await?,
+    context: &BrokerContext,
+    mut membership: MembershipFile,
+) -> Result<StartMode, ClusterStartError> {
+    match membership.unfinished {
+        Some(PendingMetadataChange::Recovery { .. }) => return Err(ClusterStartError::Unfinished),
+        Some(PendingMetadataChange::Adoption) => discard_metadata(context, &mut membership).await?,
         None => {}
     }
-    let mut said = None;
+    let mut logged_at = None;
     loop {
-        let answers = ask_all(addresses(spec, &card), around).await;
-        fits(spec, around, &card, &answers)?;
-        let why = match judge(&card, &answers) {
-            Verdict::GiveUp(lineage) => {
+        let responses = identify_all(addresses(spec, &membership), context).await;
+        check_same_cluster(spec, context, &membership, &responses)?;
+        let why = match decide_rejoin(&membership, &responses) {
+            RejoinDecision::Discard(lineage) => {
                 warn!(
-                    from = card.lineage.generation,
+                    from = membership.lineage.generation,
                     to = lineage.generation,
                     "the metadata was recovered by force without this broker; discarding the local metadata"
                 );
-                card.lineage = lineage;
-                card.unfinished = Some(Unfinished::Adoption);
-                card.write(&around.data_dir)?;
-                throw_away(around, &mut card).await?;
+                membership.lineage = lineage;
+                membership.unfinished = Some(PendingMetadataChange::Adoption);
+                membership.write(&context.data_dir)?;
+                discard_metadata(context, &mut membership).await?;
                 continue;
             }
-            Verdict::Keep => match again(spec, around, &card, &answers).await? {
-                Again::In(way) => return Ok(way),
-                Again::Wait(why) => why,
+            RejoinDecision::Keep => match try_rejoin(spec, context, &membership, &responses).await?
+            {
+                RejoinAttempt::Done(mode) => return Ok(mode),
+                RejoinAttempt::Wait(why) => why,
             },
-            Verdict::Wait(why) => why,
+            RejoinDecision::Wait(why) => why,
         };
-        say(&mut said, &why);
-        sleep(ASK_EVERY).await;
+        log_waiting(&mut logged_at, &why);
+        sleep(SEED_POLL_INTERVAL).await;
     }
 }
 
 /// Where others may be: the seeds first.
-fn addresses(spec: &BrokerSpec, card: &Card) -> Vec<String> {
-    let peers = card.peers.values().map(|(_, rpc)| rpc);
+fn addresses(spec: &BrokerSpec, membership: &MembershipFile) -> Vec<String> {
+    let peers = membership.peers.values().map(|(_, rpc)| rpc);
     let peers = peers.filter(|rpc| !spec.seeds.contains(rpc) && **rpc != spec.rpc_addr);
     spec.seeds.iter().chain(peers).cloned().collect()
 }
 
-fn fits(
+fn check_same_cluster(
     spec: &BrokerSpec,
-    around: &Surroundings,
-    card: &Card,
-    answers: &Answers,
-) -> Result<(), StartError> {
-    for (address, h) in heard(answers).filter(|(_, h)| !h.cluster_id.is_empty()) {
-        let is_ours = h.cluster_id == card.cluster_id;
+    context: &BrokerContext,
+    membership: &MembershipFile,
+    responses: &SeedResponses,
+) -> Result<(), ClusterStartError> {
+    for (address, seed) in responding(responses).filter(|(_, seed)| !seed.cluster_id.is_empty()) {
+        let is_ours = seed.cluster_id == membership.cluster_id;
         if !is_ours && spec.seeds.contains(address) {
-            return Err(StartError::OtherCluster {
-                ours: card.cluster_id.clone(),
+            return Err(ClusterStartError::OtherCluster {
+                ours: membership.cluster_id.clone(),
                 seed: address.clone(),
-                theirs: h.cluster_id.clone(),
+                theirs: seed.cluster_id.clone(),
             });
         }
-        if is_ours && h.features > around.identity.build() {
-            return Err(StartError::Outgrown(Outgrown {
-                build: around.identity.build(),
-                level: h.features,
+        if is_ours && seed.features > context.identity.build() {
+            return Err(ClusterStartError::Outgrown(Outgrown {
+                build: context.identity.build(),
+                level: seed.features,
             }));
         }
     }
     Ok(())
 }
 
-async fn throw_away(around: &Surroundings, card: &mut Card) -> Result<(), StartError> {
-    let disk = around.disk.clone();
+async fn discard_metadata(
+    context: &BrokerContext,
+    membership: &mut MembershipFile,
+) -> Result<(), ClusterStartError> {
+    let disk = context.disk.clone();
     let key = LogKey {
         topic: METADATA_TOPIC,
         partition: 0,
     };
-    let gone = tokio::task::spawn_blocking(move || disk.delete_log(key)).await;
-    let gone = gone.map_err(|e| StartError::Log(e.to_string()))?;
-    gone.map_err(|e| StartError::Log(e.to_string()))?;
-    card.unfinished = None;
-    card.write(&around.data_dir)?;
-    let generation = card.lineage.generation;
+    let deleted = tokio::task::spawn_blocking(move || disk.delete_log(key)).await;
+    let deleted = deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
+    deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
+    membership.unfinished = None;
+    membership.write(&context.data_dir)?;
+    let generation = membership.lineage.generation;
     info!(
         generation,
         "the metadata log from before a forced recovery moved to the trash"
@@ -148,48 +147,56 @@ async fn throw_away(around: &Surroundings, card: &mut Card) -> Result<(), StartE
     Ok(())
 }
 
-enum Again {
-    In(Way),
+enum RejoinAttempt {
+    Done(StartMode),
     Wait(String),
 }
 
-/// A broker that gave its metadata up asks to be taken in: those who have the newer metadata may
-/// not know that this broker exists.
-async fn again(
+/// A broker that has discarded its metadata joins anew, because the recovered metadata may not know it.
+async fn try_rejoin(
     spec: &BrokerSpec,
-    around: &Surroundings,
-    card: &Card,
-    answers: &Answers,
-) -> Result<Again, StartError> {
-    let log = open_log(around)?;
+    context: &BrokerContext,
+    membership: &MembershipFile,
+    responses: &SeedResponses,
+) -> Result<RejoinAttempt, ClusterStartError> {
+    let log = open_log(context)?;
     let empty = log.bounds().last.is_none() && log.vote().is_none();
-    if empty && card.peers.is_empty() {
+    if empty && membership.peers.is_empty() {
         warn!(
             "this broker belongs to a cluster but has no metadata; it will not bootstrap a new cluster"
         );
     }
-    if !empty || card.lineage.is_first() {
-        return Ok(Again::In(Way::Back(card.clone())));
+    if !empty || membership.lineage.is_first() {
+        return Ok(RejoinAttempt::Done(StartMode::Rejoin(membership.clone())));
     }
     let mut why = "a broker that has the metadata".to_owned();
-    let me = around.identity.disk();
-    let like_us =
-        |h: &Heard| h.disk != me && h.cluster_id == card.cluster_id && h.lineage == card.lineage;
-    for (address, _) in heard(answers).filter(|(_, h)| like_us(h)) {
-        match join(spec, around, address).await {
-            Ok((mut taken, index)) => {
-                let known = card.peers.iter().map(|(disk, at)| (*disk, at.clone()));
+    let me = context.identity.disk();
+    let has_same_lineage = |seed: &SeedIdentity| {
+        seed.disk != me
+            && seed.cluster_id == membership.cluster_id
+            && seed.lineage == membership.lineage
+    };
+    for (address, _) in responding(responses).filter(|(_, seed)| has_same_lineage(seed)) {
+        match join(spec, context, address).await {
+            Ok((mut joined, index)) => {
+                let known = membership
+                    .peers
+                    .iter()
+                    .map(|(disk, at)| (*disk, at.clone()));
                 let known = known.filter(|(disk, _)| *disk != me);
-                let by = std::mem::take(&mut taken.peers);
-                taken.peers = known.chain(by).collect();
-                taken.write(&around.data_dir)?;
-                return Ok(Again::In(Way::Joined { card: taken, index }));
+                let by = std::mem::take(&mut joined.peers);
+                joined.peers = known.chain(by).collect();
+                joined.write(&context.data_dir)?;
+                return Ok(RejoinAttempt::Done(StartMode::Joined {
+                    membership: joined,
+                    index,
+                }));
             }
-            Err(Unjoined::Refused(why)) => return Err(StartError::NotTakenIn(why)),
-            Err(Unjoined::NotNow(not_now)) => why = not_now,
+            Err(JoinFailure::Refused(why)) => return Err(ClusterStartError::NotTakenIn(why)),
+            Err(JoinFailure::Retriable(reason)) => why = reason,
         }
     }
-    Ok(Again::Wait(why))
+    Ok(RejoinAttempt::Wait(why))
 }
 
 #[cfg(test)]
@@ -206,8 +213,8 @@ mod tests {
         }
     }
 
-    fn card(generation: u32) -> Card {
-        Card {
+    fn membership(generation: u32) -> MembershipFile {
+        MembershipFile {
             cluster_id: "c".into(),
             node_id: 2,
             peers: BTreeMap::from([(7, (1, "a:1".into())), (8, (3, "b:1".into()))]),
@@ -216,8 +223,12 @@ mod tests {
         }
     }
 
-    fn says(disk: u64, lineage: Lineage, metadata_led: bool) -> (String, Result<Heard, String>) {
-        let heard = Heard {
+    fn seed(
+        disk: u64,
+        lineage: Lineage,
+        metadata_led: bool,
+    ) -> (String, Result<SeedIdentity, String>) {
+        let seed = SeedIdentity {
             disk,
             cluster_id: "c".into(),
             seeds: Vec::new(),
@@ -226,33 +237,45 @@ mod tests {
             lineage,
             metadata_led,
         };
-        (format!("{disk}:1"), Ok(heard))
+        (format!("{disk}:1"), Ok(seed))
     }
 
     #[test]
     fn metadata_is_given_up_for_what_came_of_a_recovery_and_is_led() {
         let silent = ("9:1".to_owned(), Err("refused".to_owned()));
         let (old, new) = (lineage(0, 0), lineage(1, 7));
-        let led = vec![says(8, old, true), says(7, new, true), silent.clone()];
-        assert_eq!(judge(&card(0), &led), Verdict::GiveUp(new));
-        let not_led = vec![says(8, old, true), says(7, new, false), silent];
-        let verdict = judge(&card(0), &not_led);
-        assert!(matches!(verdict, Verdict::Wait(_)), "it is the next best");
+        let led = vec![seed(8, old, true), seed(7, new, true), silent.clone()];
+        assert_eq!(
+            decide_rejoin(&membership(0), &led),
+            RejoinDecision::Discard(new)
+        );
+        let not_led = vec![seed(8, old, true), seed(7, new, false), silent];
+        let decision = decide_rejoin(&membership(0), &not_led);
+        assert!(
+            matches!(decision, RejoinDecision::Wait(_)),
+            "it is the next best"
+        );
     }
 
     #[test]
     fn it_is_kept_among_those_of_the_same_generation_or_of_one_before() {
-        assert_eq!(judge(&card(0), &vec![]), Verdict::Keep);
-        let older = vec![says(8, lineage(0, 0), true), says(7, lineage(1, 7), true)];
-        assert_eq!(judge(&card(1), &older), Verdict::Keep);
-        let mut stranger = says(7, lineage(1, 7), true);
+        assert_eq!(decide_rejoin(&membership(0), &vec![]), RejoinDecision::Keep);
+        let older = vec![seed(8, lineage(0, 0), true), seed(7, lineage(1, 7), true)];
+        assert_eq!(decide_rejoin(&membership(1), &older), RejoinDecision::Keep);
+        let mut stranger = seed(7, lineage(1, 7), true);
         stranger.1.as_mut().unwrap().cluster_id = "other".into();
-        assert_eq!(judge(&card(0), &vec![stranger]), Verdict::Keep);
+        assert_eq!(
+            decide_rejoin(&membership(0), &vec![stranger]),
+            RejoinDecision::Keep
+        );
     }
 
     #[test]
     fn nobody_chooses_between_two_that_were_recovered_apart() {
-        let two = vec![says(8, lineage(1, 8), true), says(7, lineage(1, 7), true)];
-        assert!(matches!(judge(&card(0), &two), Verdict::Wait(_)));
+        let two = vec![seed(8, lineage(1, 8), true), seed(7, lineage(1, 7), true)];
+        assert!(matches!(
+            decide_rejoin(&membership(0), &two),
+            RejoinDecision::Wait(_)
+        ));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Promise: a broker is forgotten only when it was told to leave and no partition should be on it.
 //! Its number is never given again, and its disk is never accepted again with its old data.
-//! Not here: moving what it holds (`retire`, `rebalance`).
+//! Not here: moving what it holds (`controller`, `rebalance`).
 
 use super::command::{Answer, Duty, Refusal};
 use super::state::ClusterState;

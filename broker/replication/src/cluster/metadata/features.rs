@@ -5,7 +5,7 @@
 //! Invariant: the command that raises the level names the starts of all brokers for which it was
 //! decided, and is void if one has started since. A leader or a snapshot from before there were
 //! levels passes on the starts, but not what builds understand.
-//! Not here: the levels (`level`), when the next one is asked for (`keep`), who is refused a connection (`peers`).
+//! Not here: the levels (`level`), when the next one is asked for (`controller`), who is refused a connection (`peers`).
 
 use super::command::{Alteration, Answer, Command, ConfigChange, Refusal};
 use super::level::{AboveLevel, FeatureLevel};
@@ -56,7 +56,7 @@ impl Command {
             | Command::MovesOver { .. }
             | Command::Recover(_)
             // A build that does not know it takes no part in a cluster whose metadata was recovered: it does not speak
-            // the protocol that is needed there (`Identity::descends_from`), nor read the card (`card`).
+            // the protocol that is needed there (`BrokerIdentity::set_lineage`), nor read the membership file.
             | Command::MetadataRecovered { .. }
             | Command::SetDuty { .. }
             | Command::RemoveBroker { .. } => FeatureLevel::FIRST,

@@ -122,7 +122,7 @@ impl Apply for Metadata {
         };
         match ends_here {
             // Older entries name voters that have forgotten what they had. From this snapshot on
-            // nobody is sent them (`keep`).
+            // nobody is sent them (`controller`).
             true => self.snapshot = Some((id, self.capture())),
             false => self.maybe_snapshot(id),
         }

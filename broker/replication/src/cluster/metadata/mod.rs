@@ -1,10 +1,14 @@
 //! The metadata: what is written into its log, and what that comes to. Every broker has the same.
 //!
 //! All of it but [`machine`] is pure: the state is a function of the commands.
-//! Not here: who asks for a change (`changes`), and what brokers do about it.
+//! Not here: who asks for a change (`admin`), and what brokers do about it.
 
+pub(super) mod access;
+pub(super) mod add_partitions;
+mod apply;
 pub(super) mod certificates;
 pub(super) mod command;
+pub(super) mod configs;
 pub(super) mod duty;
 pub(super) mod failovers;
 pub(super) mod features;
@@ -12,6 +16,7 @@ pub(super) mod headroom;
 pub(super) mod level;
 pub(super) mod machine;
 pub(super) mod placement;
+pub(super) mod recoveries;
 pub(super) mod register;
 mod single_copy;
 pub(super) mod state;

@@ -3,11 +3,10 @@
 //! Promise: the state is a function of the committed commands alone. So it is the same on every
 //! broker, and each answers Metadata from its own. A command that cannot be carried out changes
 //! nothing and says why.
-//! Not here: who proposes (`handle`), where replicas go (`placement`), what runs on this broker (`reconcile`).
+//! Not here: who proposes (`metadata_client`), where replicas go (`placement`), what runs on this broker (`reconcile`).
 
 use super::command::{
-    Answer, BrokerInfo, Command, Duty, PRODUCER_ID_BLOCK, Recovery, Refusal, TopicId, TopicRecord,
-    UNASSIGNED, is_zero,
+    Answer, BrokerInfo, Duty, Recovery, Refusal, TopicId, TopicRecord, UNASSIGNED, is_zero,
 };
 use super::failovers::Failovers;
 use super::level::FeatureLevel;
@@ -180,57 +179,7 @@ impl ClusterState {
         self.topics.values().map(|t| t.partitions.len()).sum()
     }
 
-    /// Carries out one committed command.
-    pub fn apply(&mut self, command: Command) -> Answer {
-        match command {
-            Command::Found { cluster } => self.found(cluster),
-            Command::RegisterBroker(info) => self.register(info, false),
-            Command::RegisterWitness(info) => self.register(info, true),
-            Command::CreateTopic(record) => self.create(record),
-            Command::DeleteTopic { id, epoch } => self.delete(id.0, epoch),
-            Command::AlterConfig { topic, alteration } => self.alter_config(topic.0, &alteration),
-            Command::AlterBrokers(wanted) => self.alter_brokers(&wanted),
-            Command::AlterGroup(wanted) => self.alter_group(wanted),
-            Command::AlterAcls { add, remove } => self.alter_acls(add, &remove),
-            Command::AlterUsers { changes, secret } => self.alter_users(changes, &secret),
-            Command::CreateFirstUsers { changes, secret } => {
-                self.create_first_users(changes, &secret)
-            }
-            Command::AlterQuotas { changes } => self.alter_quotas(changes),
-            Command::AlterAccessKeys(change) => self.alter_access_keys(change),
-            Command::ResourcesApplied {} => {
-                self.resources_applied = true;
-                Answer::Done
-            }
-            Command::TrustBroker {
-                node,
-                identity,
-                first,
-            } => self.trust(node, identity, first),
-            Command::AddPartitions(added) => self.add_partitions(added),
-            Command::Reaped { ids, node } => self.reaped(&ids, node),
-            Command::AllocateProducerIds { .. } => {
-                let first = self.next_producer_id;
-                self.next_producer_id += PRODUCER_ID_BLOCK;
-                Answer::ProducerIds { first }
-            }
-            Command::SetTargets { moves } => self.set_targets(moves),
-            Command::SetReplicationFactor {
-                topic,
-                replication_factor,
-            } => self.set_replication_factor(topic, replication_factor),
-            Command::MovesOver { over } => self.moves_over(over),
-            Command::Recover(forced) => self.recover(forced),
-            Command::FailOver(request) => self.fail_over(&request),
-            Command::EndFailovers { ends } => self.end_failovers(&ends),
-            Command::MetadataRecovered { generation } => self.metadata_recovered(generation),
-            Command::SetDuty { node, duty } => self.set_duty(node, duty),
-            Command::RemoveBroker { node } => self.remove_broker(node),
-            Command::RaiseFeatureLevel { level, starts } => self.raise(level, &starts),
-        }
-    }
-
-    fn found(&mut self, cluster: String) -> Answer {
+    pub(super) fn found(&mut self, cluster: String) -> Answer {
         match &self.cluster {
             Some(born) => Answer::Refused(Refusal::Founded(born.clone())),
             None => {
@@ -240,7 +189,7 @@ impl ClusterState {
         }
     }
 
-    fn reaped(&mut self, ids: &[TopicId], node: Option<i32>) -> Answer {
+    pub(super) fn reaped(&mut self, ids: &[TopicId], node: Option<i32>) -> Answer {
         for id in ids {
             let left = self.tombstones.get_mut(&id.0);
             let gone = left.is_some_and(|left| match node {
@@ -257,7 +206,7 @@ impl ClusterState {
         Answer::Done
     }
 
-    fn create(&mut self, record: TopicRecord) -> Answer {
+    pub(super) fn create(&mut self, record: TopicRecord) -> Answer {
         // It was proposed again because the first answer was lost.
         if self.topics.contains_key(&record.id.0) {
             return Answer::Done;
@@ -283,7 +232,7 @@ impl ClusterState {
         }
     }
 
-    fn delete(&mut self, id: Uuid, epoch: i32) -> Answer {
+    pub(super) fn delete(&mut self, id: Uuid, epoch: i32) -> Answer {
         let Some(topic) = self.topics.remove(&id) else {
             return Answer::Refused(Refusal::UnknownTopic);
         };
@@ -410,6 +359,7 @@ fn to_record(topic: &Topic) -> TopicRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cluster::metadata::command::Command;
     use crate::cluster::metadata::register::tests::broker;
 
     fn record(name: &str, id: u8) -> TopicRecord {

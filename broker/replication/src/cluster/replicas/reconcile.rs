@@ -12,22 +12,27 @@
 use super::configure::Configurer;
 use super::generations::{self, Led, Ready};
 use super::heal;
-use crate::cluster::handle::Cluster;
-use crate::cluster::leaders::claims::Claims;
-use crate::cluster::leaders::table::Claim;
-use crate::cluster::leaders::takeover;
+use crate::cluster::leaders::claims::ClaimQueue;
+use crate::cluster::leaders::election::disclaim_leadership;
+use crate::cluster::leaders::manager::LeadershipManager;
+use crate::cluster::leaders::policy::transfer::TransferReason;
+use crate::cluster::leaders::table::{Claim, LeaderTable};
 use crate::cluster::metadata::command::{Command, TopicId};
 use crate::cluster::metadata::failovers::Failover;
 use crate::cluster::metadata::state::{ClusterState, Topic};
+use crate::cluster::metadata_client::MetadataClient;
 use crate::config::live::Live;
 use crate::partition::{Partition, Registry, Spec};
+use crate::peers::FailureDetector;
 use crate::raft::{DiskId, Outlook};
+use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
 use logd_storage::{Disk, LogKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
 
@@ -120,23 +125,26 @@ pub fn diff(
 pub type SpecOf = Arc<dyn Fn(&Topic, i32) -> Spec + Send + Sync>;
 
 /// Opens and deletes replicas as the metadata says. The registry's only writer.
-pub struct Reconciler {
-    pub cluster: Arc<Cluster>,
-    pub registry: Arc<Registry>,
-    pub disk: Disk,
-    pub data_dir: PathBuf,
-    pub spec: SpecOf,
-    /// Is told of every replica that is opened.
-    pub claims: Arc<Claims>,
-    pub done: tokio::sync::watch::Sender<u64>,
-    pub settings: Live,
+pub struct ReplicaReconciler {
+    pub(in crate::cluster) metadata: Arc<MetadataClient>,
+    pub(in crate::cluster) leadership: Arc<LeadershipManager>,
+    pub(in crate::cluster) leaders: Arc<LeaderTable>,
+    pub(in crate::cluster) detector: FailureDetector,
+    pub(in crate::cluster) registry: Arc<Registry>,
+    pub(in crate::cluster) storage: Disk,
+    pub(in crate::cluster) data_dir: PathBuf,
+    pub(in crate::cluster) settings: Live,
+    pub(in crate::cluster) spec: SpecOf,
+    pub(in crate::cluster) claims: Arc<ClaimQueue>,
+    /// Counts the completed rounds.
+    pub(in crate::cluster) done: watch::Sender<u64>,
 }
 
-impl Reconciler {
+impl ReplicaReconciler {
     /// Follows the metadata until its group is gone. Every few seconds it tries again what has
     /// failed.
     pub async fn run(self) {
-        let (mut view, mut settings) = (self.cluster.watch(), self.settings.watch());
+        let (mut view, mut settings) = (self.metadata.watch(), self.settings.watch());
         loop {
             let state = view.borrow_and_update().clone();
             settings.mark_unchanged();
@@ -177,7 +185,7 @@ impl Reconciler {
             let known = state.topics.get(&id).map(|t| t.generation(index));
             // Metadata that was recovered may not know of a partition's forced recovery, but the
             // partition's leader does.
-            let led = self.cluster.leaders().get(&id, index);
+            let led = self.leaders.get(&id, index);
             let latest = known.max(led.map(|claim| claim.generation));
             if latest.is_some_and(|latest| latest > partition.generation()) {
                 let (topic, generation) = (partition.topic(), partition.generation());
@@ -195,17 +203,17 @@ impl Reconciler {
 
     /// What is known of a replica before it is opened.
     fn replica(&self, state: &ClusterState, topic: &Topic, index: i32) -> generations::Replica {
-        let claim = self.cluster.leaders().get(&topic.id, index);
+        let claim = self.leaders.get(&topic.id, index);
         let target = topic.target(index);
         generations::Replica {
             key: LogKey {
                 topic: topic.id.to_bytes(),
                 partition: index as u32,
             },
-            disk: self.cluster.disk(),
+            disk: self.metadata.disk(),
             recovery: topic.recoveries.get(&index).copied(),
             led: claim.as_ref().map(Led::by),
-            wanted: target.is_some_and(|t| t.contains(&self.cluster.node_id())),
+            wanted: target.is_some_and(|t| t.contains(&self.metadata.node_id())),
             may_have_left: state.generation > 0 && topic.moved.contains(&index),
         }
     }
@@ -220,14 +228,18 @@ impl Reconciler {
             if !partition.is_damaged() || partition.is_alone() {
                 continue;
             }
-            let hearing = self.cluster.hearing();
+            let detector = &self.detector;
             let handed = if partition.outlook().leads {
-                partition.hand_over(|disk| hearing.is_heard_by(disk)).await
+                partition
+                    .hand_over(|disk| TransferReason::CorruptReplica.accepts(detector.health(disk)))
+                    .await
             } else {
                 Ok(())
             };
             let (topic, index) = (partition.topic_id(), partition.index());
-            let led_elsewhere = is_led_elsewhere(&partition.outlook(), |disk| hearing.hears(disk));
+            let led_elsewhere = is_led_elsewhere(&partition.outlook(), |disk| {
+                detector.has_heartbeat_from(disk)
+            });
             if let (Ok(()), true) = (handed, led_elsewhere) {
                 self.registry.remove(&topic, index);
                 partition.close().await;
@@ -237,7 +249,7 @@ impl Reconciler {
     }
 
     fn begin_healing(&self, key: LogKey) {
-        let Some(log) = self.disk.log(key) else {
+        let Some(log) = self.storage.log(key) else {
             return;
         };
         if let Err(error) = heal::begin(&self.data_dir, &log) {
@@ -251,9 +263,12 @@ impl Reconciler {
             topic: topic.to_bytes(),
             partition: index as u32,
         };
-        let damaged = self.disk.log(key).is_some_and(|log| log.fenced().is_some());
-        let led = self.cluster.led(topic, index);
-        let elsewhere = led.is_some_and(|claim| claim.node != self.cluster.node_id());
+        let damaged = self
+            .storage
+            .log(key)
+            .is_some_and(|log| log.fenced().is_some());
+        let led = self.leadership.live_claim(topic, index);
+        let elsewhere = led.is_some_and(|claim| claim.node != self.metadata.node_id());
         if damaged && elsewhere {
             self.begin_healing(key);
         }
@@ -261,72 +276,74 @@ impl Reconciler {
 
     /// Gives up the lead of partitions that could not be opened again: the other replicas can do without this one.
     async fn give_up_unopened(&self) {
-        let me = self.cluster.node_id();
+        let me = self.metadata.node_id();
         let unopened = self.registry.unopened().into_iter();
         let led = unopened.filter_map(|(topic, index)| {
-            let claim = self.cluster.leaders().get(&topic, index)?;
+            let claim = self.leaders.get(&topic, index)?;
             (claim.node == me).then_some(((topic, index), claim.generation))
         });
         let led: Vec<_> = led.collect();
         if !led.is_empty() {
-            takeover::give_up(&*self.cluster, &led).await;
+            disclaim_leadership(&*self.leadership, &led).await;
         }
     }
 
     /// Compares once, and acts on the difference; false if something is left to try again.
-    pub async fn round(&self, state: &ClusterState) -> bool {
-        self.drop_failed().await;
-        self.close_outdated(state).await;
-        self.heal().await;
-        let all = self.registry.all();
-        let settings = self.settings.now();
-        let mut configurer = Configurer::new(state, &settings.topics);
-        all.iter().for_each(|partition| configurer.apply(partition));
-        let held = all.iter().map(|p| (p.topic_id(), p.index())).collect();
-        let (node, released) = (self.cluster.node_id(), self.released(state, &all));
-        let actions = diff(state, node, &held, &released, &self.disk.logs());
-        let mut clean = true;
-        let mut deleted: BTreeMap<Uuid, usize> = BTreeMap::new();
-        let mut opening = JoinSet::new();
-        for action in actions {
-            match action {
-                Action::Delete { topic, index } => {
-                    let done = self.delete(topic, index, Why::TopicDeleted).await;
-                    *deleted.entry(topic).or_default() += usize::from(done);
-                    clean &= done;
-                }
-                Action::Release { topic, index } => {
-                    let done = self.delete(topic, index, Why::Elsewhere).await;
-                    if done {
-                        info!(topic_id = %TopicId(topic), partition = index, "a reassigned replica moved to the trash");
+    pub fn round<'a>(&'a self, state: &'a ClusterState) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            self.drop_failed().await;
+            self.close_outdated(state).await;
+            self.heal().await;
+            let all = self.registry.all();
+            let settings = self.settings.now();
+            let mut configurer = Configurer::new(state, &settings.topics);
+            all.iter().for_each(|partition| configurer.apply(partition));
+            let held = all.iter().map(|p| (p.topic_id(), p.index())).collect();
+            let (node, released) = (self.metadata.node_id(), self.released(state, &all));
+            let actions = diff(state, node, &held, &released, &self.storage.logs());
+            let mut clean = true;
+            let mut deleted: BTreeMap<Uuid, usize> = BTreeMap::new();
+            let mut opening = JoinSet::new();
+            for action in actions {
+                match action {
+                    Action::Delete { topic, index } => {
+                        let done = self.delete(topic, index, Why::TopicDeleted).await;
+                        *deleted.entry(topic).or_default() += usize::from(done);
+                        clean &= done;
                     }
-                    clean &= done;
-                }
-                Action::Open { topic, index } => {
-                    if opening.len() >= OPENING_AT_ONCE {
-                        clean &= self.opened(opening.join_next().await, &mut configurer);
+                    Action::Release { topic, index } => {
+                        let done = self.delete(topic, index, Why::Elsewhere).await;
+                        if done {
+                            info!(topic_id = %TopicId(topic), partition = index, "a reassigned replica moved to the trash");
+                        }
+                        clean &= done;
                     }
-                    let replica = self.replica(state, &topic, index);
-                    let (spec, disk) = ((self.spec)(&topic, index), self.disk.clone());
-                    let failover = state.failovers.get(&topic.id, index);
-                    opening.spawn(open(spec, disk, self.data_dir.clone(), replica, failover));
+                    Action::Open { topic, index } => {
+                        if opening.len() >= OPENING_AT_ONCE {
+                            clean &= self.opened(opening.join_next().await, &mut configurer);
+                        }
+                        let replica = self.replica(state, &topic, index);
+                        let (spec, disk) = ((self.spec)(&topic, index), self.storage.clone());
+                        let failover = state.failovers.get(&topic.id, index);
+                        opening.spawn(open(spec, disk, self.data_dir.clone(), replica, failover));
+                    }
                 }
             }
-        }
-        while let Some(result) = opening.join_next().await {
-            clean &= self.opened(Some(result), &mut configurer);
-        }
-        self.give_up_unopened().await;
-        for (topic, replicas) in deleted {
-            info!(topic_id = %TopicId(topic), replicas, "a deleted topic's replicas moved to the trash");
-        }
-        self.reap(state).await;
-        clean
+            while let Some(result) = opening.join_next().await {
+                clean &= self.opened(Some(result), &mut configurer);
+            }
+            self.give_up_unopened().await;
+            for (topic, replicas) in deleted {
+                info!(topic_id = %TopicId(topic), replicas, "a deleted topic's replicas moved to the trash");
+            }
+            self.reap(state).await;
+            clean
+        })
     }
 
     /// Replicas that are no targets and whose leaders have let them go.
     fn released(&self, state: &ClusterState, all: &[Arc<Partition>]) -> BTreeSet<(Uuid, i32)> {
-        let node = self.cluster.node_id();
+        let node = self.metadata.node_id();
         let leaving = all.iter().filter(|p| {
             let topic = state.topics.get(&p.topic_id());
             let target = topic.and_then(|t| t.target(p.index()));
@@ -334,12 +351,12 @@ impl Reconciler {
         });
         let gone = leaving.filter(|p| {
             let own = Own {
-                disk: self.cluster.disk(),
+                disk: self.metadata.disk(),
                 generation: p.generation(),
                 term: p.leadership().term,
                 named_at: p.members().named_at,
             };
-            let claim = self.cluster.leaders().get(&p.topic_id(), p.index());
+            let claim = self.leaders.get(&p.topic_id(), p.index());
             let_go(own, claim.as_ref())
         });
         gone.map(|p| (p.topic_id(), p.index())).collect()
@@ -356,7 +373,7 @@ impl Reconciler {
                 let (topic, index) = (partition.topic_id(), partition.index());
                 configurer.apply(&partition);
                 self.registry.insert(partition);
-                self.claims.due(topic, index);
+                self.claims.push(topic, index);
                 true
             }
             Some(Ok(Err(Unopened { topic, index, why }))) => {
@@ -389,8 +406,8 @@ impl Reconciler {
             topic: topic.to_bytes(),
             partition: index as u32,
         };
-        let (disk, data_dir) = (self.disk.clone(), self.data_dir.clone());
-        let claim = self.cluster.leaders().get(&topic, index);
+        let (disk, data_dir) = (self.storage.clone(), self.data_dir.clone());
+        let claim = self.leaders.get(&topic, index);
         let deleting = move || {
             // A replica that is elsewhere now may come back.
             if let (Why::Elsewhere, Some(log)) = (why, disk.log(key)) {
@@ -415,10 +432,10 @@ impl Reconciler {
 
     /// Tells the cluster that nothing of a deleted topic is left here.
     async fn reap(&self, state: &ClusterState) {
-        let node = self.cluster.node_id();
-        let mut on_disk = self.disk.logs();
+        let node = self.metadata.node_id();
+        let mut on_disk = self.storage.logs();
         // A restart would bring these back, and nobody would know any more that they are deleted.
-        on_disk.extend(self.disk.leaving());
+        on_disk.extend(self.storage.leaving());
         let on_disk: BTreeSet<[u8; 16]> = on_disk.iter().map(|k| k.topic).collect();
         let ids: Vec<TopicId> = state
             .tombstones
@@ -442,7 +459,7 @@ impl Reconciler {
             return;
         }
         let node = Some(node);
-        if let Err(error) = self.cluster.propose(Command::Reaped { ids, node }).await {
+        if let Err(error) = self.metadata.propose(Command::Reaped { ids, node }).await {
             warn!(%error, "tombstones kept for another round");
         }
     }

@@ -1,0 +1,60 @@
+//! Dispatches each committed command to its state transition.
+
+use super::access::{alter_access_keys, alter_acls, alter_quotas, alter_users, create_first_users};
+use super::add_partitions::add_partitions;
+use super::command::{Answer, Command, PRODUCER_ID_BLOCK};
+use super::configs::{alter_brokers, alter_config, alter_group};
+use super::recoveries::{metadata_recovered, recover};
+use super::state::ClusterState;
+
+impl ClusterState {
+    /// Carries out one committed command.
+    pub fn apply(&mut self, command: Command) -> Answer {
+        match command {
+            Command::Found { cluster } => self.found(cluster),
+            Command::RegisterBroker(info) => self.register(info, false),
+            Command::RegisterWitness(info) => self.register(info, true),
+            Command::CreateTopic(record) => self.create(record),
+            Command::DeleteTopic { id, epoch } => self.delete(id.0, epoch),
+            Command::AlterConfig { topic, alteration } => alter_config(self, topic.0, &alteration),
+            Command::AlterBrokers(wanted) => alter_brokers(self, &wanted),
+            Command::AlterGroup(wanted) => alter_group(self, wanted),
+            Command::AlterAcls { add, remove } => alter_acls(self, add, &remove),
+            Command::AlterUsers { changes, secret } => alter_users(self, changes, &secret),
+            Command::CreateFirstUsers { changes, secret } => {
+                create_first_users(self, changes, &secret)
+            }
+            Command::AlterQuotas { changes } => alter_quotas(self, changes),
+            Command::AlterAccessKeys(change) => alter_access_keys(self, change),
+            Command::ResourcesApplied {} => {
+                self.resources_applied = true;
+                Answer::Done
+            }
+            Command::TrustBroker {
+                node,
+                identity,
+                first,
+            } => self.trust(node, identity, first),
+            Command::AddPartitions(added) => add_partitions(self, added),
+            Command::Reaped { ids, node } => self.reaped(&ids, node),
+            Command::AllocateProducerIds { .. } => {
+                let first = self.next_producer_id;
+                self.next_producer_id += PRODUCER_ID_BLOCK;
+                Answer::ProducerIds { first }
+            }
+            Command::SetTargets { moves } => self.set_targets(moves),
+            Command::SetReplicationFactor {
+                topic,
+                replication_factor,
+            } => self.set_replication_factor(topic, replication_factor),
+            Command::MovesOver { over } => self.moves_over(over),
+            Command::Recover(forced) => recover(self, forced),
+            Command::FailOver(request) => self.fail_over(&request),
+            Command::EndFailovers { ends } => self.end_failovers(&ends),
+            Command::MetadataRecovered { generation } => metadata_recovered(self, generation),
+            Command::SetDuty { node, duty } => self.set_duty(node, duty),
+            Command::RemoveBroker { node } => self.remove_broker(node),
+            Command::RaiseFeatureLevel { level, starts } => self.raise(level, &starts),
+        }
+    }
+}

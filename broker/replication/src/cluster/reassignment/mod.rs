@@ -1,0 +1,5 @@
+//! Replicas move from broker to broker: what is to move, and one safe step after the other until it is there.
+
+pub(super) mod moves;
+pub(super) mod rebalance;
+pub(super) mod voters;
