@@ -7,7 +7,7 @@ use logd::cli::{Cli, Command, ConfigAction, check, print, print_with_docs};
 use logd::config::start::{Config, LoadError, Mistakes};
 use logd::node::logging;
 use logd::node::open_files;
-use logd::node::service;
+use logd::node::systemd;
 use logd::node::{Node, StartError, recover_metadata};
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -192,7 +192,7 @@ async fn serve(config: Config) -> anyhow::Result<ExitCode> {
     };
     // A broker whose output nobody reads is still a broker.
     let _ = say(&banner::text_with(&facts, web));
-    service::ready();
+    systemd::ready();
     tokio::select! {
         _ = term.recv() => info!("SIGTERM: stopping; a second one exits at once"),
         _ = int.recv() => info!("SIGINT: stopping; a second one exits at once"),
@@ -205,7 +205,7 @@ async fn serve(config: Config) -> anyhow::Result<ExitCode> {
     }
     // Beyond this it exits by itself.
     let at_most = deadline + Duration::from_secs(5);
-    service::stopping(at_most + Duration::from_secs(5));
+    systemd::stopping(at_most + Duration::from_secs(5));
     tokio::select! {
         () = node.stop(deadline) => Ok(ExitCode::SUCCESS),
         _ = term.recv() => cut_short("second signal"),

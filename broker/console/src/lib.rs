@@ -6,6 +6,7 @@
 mod access;
 mod assets;
 mod backend;
+mod broker;
 mod browser;
 mod cache;
 mod format;
@@ -15,6 +16,7 @@ mod login;
 mod login_form;
 mod pages;
 mod render;
+mod service;
 mod session;
 mod state;
 mod viewer;
@@ -26,6 +28,7 @@ pub use backend::{
 };
 pub use browser::{Peer, Settings};
 pub use history::Totals;
+pub use service::ConsoleService;
 
 pub(crate) use cache::Fetched;
 pub(crate) use login_form::LoginForm;

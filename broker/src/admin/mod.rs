@@ -6,14 +6,11 @@
 
 mod guard;
 mod health;
-mod mount;
 mod port;
 
 pub use guard::{Guard, read_token};
 pub use health::{Health, Phase};
-pub use mount::{MountPoint, MountedSite};
 
-use crate::http::{Client, HttpListener};
 use crate::tls::Certificates;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
@@ -22,6 +19,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use guard::Audience;
+use logd_network::http::{Client, HttpListener, MountPoint};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;

@@ -2,14 +2,15 @@
 //!
 //! Promise: a probe always gets in, however many connections there are that say or read nothing.
 
-use super::mount::MountPoint;
 use crate::config::start::ClientCertificates;
-use crate::http::{Client, RequestHandler, Site, SiteLimits, StallLimit, TlsPolicy};
 use crate::tls::Certificates;
 use axum::Router;
 use futures_util::FutureExt;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use logd_network::http::{
+    Client, MountPoint, RequestHandler, Site, SiteLimits, StallLimit, TlsPolicy,
+};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,8 +79,8 @@ fn is_here(peer: IpAddr, own: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::HttpListener;
     use axum::routing::get;
+    use logd_network::http::HttpListener;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
 

@@ -9,17 +9,14 @@ mod relay;
 
 pub use caller::InternalCaller;
 
-use crate::api::{
-    Answer, Answering, Api, Context, Handler, Services, internal_address, internal_listener,
-    node_at_internal_address,
-};
-use crate::cluster::FeatureLevel;
+use crate::cluster::{Cluster, FeatureLevel};
 use crate::peers::{Peers, TunnelAcceptor, TunnelDialer};
 use crate::raft::DiskId;
-use crate::server::InternalListener;
 use futures_util::FutureExt;
 use logd_client::{Client, ClientBuilder, Dialer};
-use logd_proto::api::served::Request;
+use logd_kafka::api::{internal_address, internal_listener, node_at_internal_address};
+use logd_kafka::server::InternalListener;
+use logd_service::ClientFactory;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io;
@@ -36,7 +33,7 @@ pub struct InternalClients(Arc<Connector>);
 
 #[derive(Debug)]
 struct Connector {
-    handler: Arc<InternalApi>,
+    cluster: Arc<Cluster>,
     listener: Option<InternalListener>,
     peers: Peers,
     tunnels: Mutex<HashMap<DiskId, Arc<TunnelDialer>>>,
@@ -45,9 +42,9 @@ struct Connector {
 }
 
 impl InternalClients {
-    pub fn new(services: Arc<Services>, listener: Option<InternalListener>, peers: Peers) -> Self {
+    pub fn new(cluster: Arc<Cluster>, listener: Option<InternalListener>, peers: Peers) -> Self {
         Self(Arc::new(Connector {
-            handler: Arc::new(InternalApi(Api(services))),
+            cluster,
             listener,
             peers,
             tunnels: Mutex::default(),
@@ -58,13 +55,20 @@ impl InternalClients {
     /// Below feature level 10, the client reaches only this broker.
     pub fn client(&self, caller: InternalCaller) -> ClientBuilder {
         let connector = self.0.clone();
-        let bootstrap = internal_address(connector.services().cluster.node_id());
+        let bootstrap = internal_address(connector.cluster.node_id());
         Client::builder([bootstrap]).dialer(Dialer(Arc::new(move |address: &str| {
             let node = node_at_internal_address(address);
             let connecting = connector.clone().connect(node, caller.clone());
             let task = connector.runtime.spawn(connecting);
             async move { task.await.map_err(io::Error::other)? }.boxed()
         })))
+    }
+
+    pub fn factory(&self) -> ClientFactory {
+        let clients = self.clone();
+        Arc::new(move |service, principal, address| {
+            clients.client(InternalCaller::on_behalf_of(service, principal, address))
+        })
     }
 
     /// Serves the internal clients of other brokers.
@@ -79,16 +83,12 @@ impl InternalClients {
 }
 
 impl Connector {
-    fn services(&self) -> &Services {
-        &self.handler.0.0
-    }
-
     async fn connect(
         self: Arc<Self>,
         node: Option<i32>,
         caller: InternalCaller,
     ) -> io::Result<DuplexStream> {
-        let cluster = &self.services().cluster;
+        let cluster = &self.cluster;
         if node == Some(cluster.node_id()) {
             return self.connect_here(caller);
         }
@@ -124,30 +124,8 @@ impl Connector {
         let listener = self.listener.as_ref();
         let listener = listener.ok_or_else(|| io::Error::other("the broker serves no clients"))?;
         let (client_end, server_end) = tokio::io::duplex(BUFFER_BYTES);
-        tokio::spawn(listener.serve(
-            server_end,
-            internal_listener(&caller.service).into(),
-            caller.principal,
-            caller.address,
-            self.handler.clone(),
-        ));
+        let name = internal_listener(&caller.service).into();
+        listener.spawn(server_end, name, caller.principal, caller.address);
         Ok(client_end)
-    }
-}
-
-/// Refuses anonymous requests while this broker is secured. The broker that relays them may have other settings.
-#[derive(Debug)]
-struct InternalApi(Api);
-
-impl Handler for InternalApi {
-    async fn take(&self, context: Context, request: Request) -> Answering {
-        if context.principal.is_anonymous() && self.0.0.settings.now().config.is_secured() {
-            return Box::pin(std::future::ready(Answer::Close));
-        }
-        self.0.take(context, request).await
-    }
-
-    fn has_produce_quota(&self, context: &Context) -> bool {
-        self.0.has_produce_quota(context)
     }
 }

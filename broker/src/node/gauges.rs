@@ -1,10 +1,10 @@
 //! Values that are looked up when Prometheus scrapes.
 
-use crate::api::Services;
 use crate::cluster::{Cluster, ClusterState};
 use crate::metrics;
 use crate::partition::{Pairing, Partition, Registry};
-use crate::server::Limits;
+use logd_kafka::api::Services;
+use logd_network::SharedLimits;
 use logd_storage::Disk;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,7 +55,11 @@ fn without_live_replica(cluster: &Cluster, view: &ClusterState, registry: &Regis
     count
 }
 
-pub(super) fn sample(services: &Arc<Services>, limits: &Limits, disk: &Disk) -> metrics::Sampling {
+pub(super) fn sample(
+    services: &Arc<Services>,
+    limits: &SharedLimits,
+    disk: &Disk,
+) -> metrics::Sampling {
     let (services, limits, disk) = (services.clone(), limits.clone(), disk.clone());
     metrics::on_scrape(move || {
         let (cluster, registry) = (&services.cluster, &services.partitions);

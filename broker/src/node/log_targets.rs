@@ -53,10 +53,38 @@ const RENAMED: &[(&str, &[&str])] = &[
     ("transactions::reach", &["transactions::markers"]),
 ];
 
-/// The modules that `logd` re-exports, by the crate whose name begins their log targets.
-const CRATES: [(&str, &[&str]); 2] = [
-    ("base", &["access", "config", "login", "metrics", "tls"]),
-    ("replication", &["cluster", "partition", "peers", "raft"]),
+/// A module's name below `logd::` in filters, and a target that its lines have.
+const TARGETS: &[(&str, &str)] = &[
+    ("access", "logd_base::access"),
+    ("api", "logd_kafka::api"),
+    ("authorizer", "logd_network::authorizer"),
+    ("cluster", "logd_replication::cluster"),
+    ("config", "logd_base::config"),
+    ("console", "logd_console::broker"),
+    ("consumer_groups", "logd_groups"),
+    ("coordinators", "logd_coordinator"),
+    ("http", "logd_network::http"),
+    ("login", "logd_base::login"),
+    ("metrics", "logd_base::metrics"),
+    ("node::again", "logd::node::restart"),
+    ("node::console", "logd_console::service"),
+    ("node::duties", "logd::node::background"),
+    ("node::service", "logd::node::systemd"),
+    ("node::start", "logd::node::join"),
+    ("node::start", "logd::node::kafka"),
+    ("node::start", "logd::node::ports"),
+    ("objects", "logd_s3::objects"),
+    ("partition", "logd_replication::partition"),
+    ("peers", "logd_replication::peers"),
+    ("raft", "logd_replication::raft"),
+    ("s3", "logd_s3::server"),
+    ("server", "logd_kafka::server"),
+    ("server::close_log", "logd_network::close_log"),
+    ("server::listener", "logd_network::listener"),
+    ("tls", "logd_base::tls"),
+    ("transactions", "logd_transactions"),
+    ("tree", "logd_zookeeper::tree"),
+    ("zookeeper", "logd_zookeeper::server"),
 ];
 
 /// A filter with today's names.
@@ -67,26 +95,31 @@ pub(super) fn of_today(filter: &str) -> String {
         depth += i32::from(matches!(c, '[' | '{')) - i32::from(matches!(c, ']' | '}'));
         c == ',' && depth == 0
     });
-    let parts: Vec<String> = parts
-        .flat_map(renamed)
-        .map(in_storage)
-        .flat_map(in_all_crates)
-        .collect();
-    parts.join(",")
+    let directives: Vec<String> = parts.flat_map(renamed).map(in_storage).collect();
+    // Of two directives for one target the later counts, so the more specific one must come later.
+    let mut general_first: Vec<_> = directives.iter().map(|d| split_target(d)).collect();
+    general_first.sort_by_key(|(target, _)| target.len());
+    let mut all: Vec<String> = general_first.into_iter().flat_map(in_all_crates).collect();
+    all.extend(directives);
+    all.join(",")
 }
 
-/// Repeats a directive for each crate that has a matching module. Targets match by prefix.
-fn in_all_crates(directive: String) -> Vec<String> {
-    let mut all = vec![directive.clone()];
-    if let Some(rest) = directive.trim().strip_prefix("logd::") {
-        let prefix = rest.split([':', '=', '[']).next().unwrap_or_default();
-        for (name, modules) in CRATES {
-            if modules.iter().any(|module| module.starts_with(prefix)) {
-                all.push(format!("logd_{name}::{rest}"));
-            }
-        }
-    }
-    all
+fn split_target(directive: &str) -> (&str, &str) {
+    let directive = directive.trim();
+    directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()))
+}
+
+/// Repeats a directive for the targets of the modules that it matches. Targets match by prefix.
+fn in_all_crates((prefix, rest): (&str, &str)) -> Vec<String> {
+    let repeated = TARGETS.iter().filter_map(|(module, target)| {
+        let name = prefix.strip_prefix("logd::")?;
+        let inner = match module.starts_with(name) {
+            true => "",
+            false => name.strip_prefix(module).filter(|i| i.starts_with(':'))?,
+        };
+        Some(format!("{target}{inner}{rest}"))
+    });
+    repeated.collect()
 }
 
 fn in_storage(directive: String) -> String {
@@ -112,16 +145,28 @@ fn renamed(directive: &str) -> Vec<String> {
 mod tests {
     use super::*;
     use std::path::Path;
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    fn enables(filter: &str, target: &str) -> bool {
+        let targets: Targets = of_today(filter).parse().unwrap();
+        targets.would_enable(target, &Level::DEBUG)
+    }
 
     #[test]
     fn old_names_mean_the_parts_of_today() {
-        let said = "info,logd::group=debug,logd::cluster::back=trace,logd::groupies=warn";
-        let now = "info,logd::consumer_groups=debug,logd::coordinators=debug,\
-                   logd::cluster::membership::rejoin=trace,\
-                   logd_replication::cluster::membership::rejoin=trace,logd::groupies=warn";
-        assert_eq!(of_today(said), now);
+        let filter = "info,logd::group=debug,logd::cluster::back=trace";
+        for target in [
+            "logd_groups::lag",
+            "logd_coordinator::worker",
+            "logd_replication::cluster::membership::rejoin",
+        ] {
+            assert!(enables(filter, target), "{target}");
+        }
         let inner = of_today("logd::group::lag[joins{a=1,b=2}]=debug,warn");
-        let now = "logd::consumer_groups::lag[joins{a=1,b=2}]=debug,\
+        let now = "logd_coordinator::lag[joins{a=1,b=2}]=debug,\
+                   logd_groups::lag[joins{a=1,b=2}]=debug,\
+                   logd::consumer_groups::lag[joins{a=1,b=2}]=debug,\
                    logd::coordinators::lag[joins{a=1,b=2}]=debug,warn";
         assert_eq!(inner, now);
         assert_eq!(
@@ -132,20 +177,52 @@ mod tests {
 
     #[test]
     fn filters_reach_the_modules_of_all_broker_crates() {
-        assert_eq!(of_today("logd::raft"), "logd::raft,logd_replication::raft");
-        assert_eq!(
-            of_today("logd::tls::live=off"),
-            "logd::tls::live=off,logd_base::tls::live=off"
-        );
-        assert_eq!(
-            of_today("logd::=warn"),
-            "logd::=warn,logd_base::=warn,logd_replication::=warn"
-        );
+        for (module, target) in [
+            ("raft", "logd_replication::raft::group"),
+            ("tls::live", "logd_base::tls::live"),
+            ("api::produce", "logd_kafka::api::produce"),
+            ("server", "logd_kafka::server::connection"),
+            ("server", "logd_network::close_log"),
+            ("http", "logd_network::http::listener"),
+            ("trans", "logd_transactions::shard"),
+            ("zookeeper::relay", "logd_zookeeper::server::relay"),
+            ("tree", "logd_zookeeper::tree::shard"),
+            ("s3::site", "logd_s3::server::site"),
+            ("objects", "logd_s3::objects::collector"),
+            ("node", "logd_console::service"),
+            ("node::duties", "logd::node::background"),
+        ] {
+            assert!(enables(&format!("logd::{module}"), target), "{target}");
+            assert!(enables("logd::=debug", target), "{target}");
+            assert!(!enables("logd::peers=debug", target), "{target}");
+        }
+    }
+
+    #[test]
+    fn the_more_specific_directive_wins_in_either_order() {
+        let target = "logd_network::listener";
+        for specific in ["logd::server::listener", target] {
+            assert!(enables(
+                &format!("{specific}=debug,logd::server=off"),
+                target
+            ));
+            assert!(enables(
+                &format!("logd::server=off,{specific}=debug"),
+                target
+            ));
+        }
     }
 
     #[test]
     fn whatever_was_a_filter_stays_as_it_is() {
-        for filter in ["", "info", "info,openraft=off", "logd::api", "=/=", "[{,"] {
+        for filter in [
+            "",
+            "info",
+            "info,openraft=off",
+            "logd::groupies",
+            "=/=",
+            "[{,",
+        ] {
             assert_eq!(of_today(filter), filter);
         }
     }
@@ -153,14 +230,19 @@ mod tests {
     #[test]
     fn the_parts_of_today_are_there() {
         let broker = Path::new(env!("CARGO_MANIFEST_DIR"));
-        for part in RENAMED.iter().flat_map(|(_, now)| *now) {
-            let home = CRATES
-                .iter()
-                .find(|(_, modules)| modules.iter().any(|m| part.starts_with(m)));
-            let sources = broker.join(home.map_or("", |(name, _)| name)).join("src");
-            let path = sources.join(part.replace("::", "/"));
-            let there = path.with_extension("rs").exists() || path.join("mod.rs").exists();
-            assert!(there, "no file has the lines of {part}");
+        let exists = |target: &str| {
+            let (name, module) = target.split_once("::").unwrap_or((target, "lib"));
+            let folder = broker.join(name.strip_prefix("logd_").unwrap_or_default());
+            let path = folder.join("src").join(module.replace("::", "/"));
+            path.with_extension("rs").exists() || path.join("mod.rs").exists()
+        };
+        let renamed = RENAMED.iter().flat_map(|(_, now)| *now);
+        for module in renamed.map(|module| format!("logd::{module}")) {
+            let moved = in_all_crates((&module, ""));
+            assert!(moved.iter().chain([&module]).any(|t| exists(t)), "{module}");
+        }
+        for (_, target) in TARGETS {
+            assert!(exists(target), "{target}");
         }
     }
 }

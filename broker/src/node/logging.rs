@@ -138,8 +138,8 @@ mod tests {
             .with_env_filter(filter("error,logd::group=debug").unwrap())
             .with_writer(move || to.clone());
         tracing::subscriber::with_default(log.finish(), || {
-            debug!(target: "logd::consumer_groups::worker", "heard");
-            debug!(target: "logd::partition", "silent");
+            debug!(target: "logd_groups::groups", "heard");
+            debug!(target: "logd_replication::partition", "silent");
         });
         let lines = String::from_utf8(lines.0.lock().unwrap().clone()).unwrap();
         assert!(

@@ -1,12 +1,12 @@
-//! What the rooms of a broker share once it belongs to its cluster.
+//! What the components of a broker share once it belongs to its cluster.
 
-use crate::authorizer::Authorizer;
 use crate::cluster::{Cluster, Leaders, PeerRequests, Syncs};
 use crate::config::live::Live;
 use crate::config::start::Config;
 use crate::partition::Registry;
-use crate::peers::{Hearing, Peers};
+use crate::peers::{Hearing, Peers, TunnelAcceptor};
 use crate::raft::Links;
+use logd_network::authorizer::Authorizer;
 use logd_storage::Disk;
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ pub(super) struct Member {
     pub syncs: Arc<Syncs>,
     pub leaders: Arc<Leaders>,
     pub peers: Peers,
+    pub tunnels: TunnelAcceptor,
     pub requests: Arc<PeerRequests>,
     pub hearing: Hearing,
     pub links: Links,

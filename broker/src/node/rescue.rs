@@ -2,7 +2,7 @@
 //!
 //! Not here: whether it may be done, and what is done (`cluster`).
 
-use super::disk_options;
+use super::disk::disk_options;
 use super::stored_config::initial_rpc_tls;
 use crate::cluster::{Card, Lineage, Rescue, RescueError};
 use crate::config::start::{Config, TlsMode};

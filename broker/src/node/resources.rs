@@ -4,8 +4,6 @@
 //! so it continues after a crash, and after another broker made the same change first.
 
 use crate::access::Principal;
-use crate::api::internal_listener;
-use crate::authorizer::Requester;
 use crate::cluster::{AlterAccessError, Answer, Cluster, Command, FeatureLevel};
 use crate::config::start::{Acls, Config};
 use crate::config::topic::TopicConfig;
@@ -15,6 +13,8 @@ use anyhow::{Context as _, bail};
 use logd_client::Admin;
 use logd_client::error::AdminError;
 use logd_client::resources::{self, Change, LoadError, Mode, Problem, Resources};
+use logd_kafka::api::internal_listener;
+use logd_network::authorizer::Requester;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;

@@ -11,7 +11,7 @@ pub(super) fn vitals(disk: &Disk) -> Vitals {
     let disk = disk.clone();
     Vitals(Arc::new(move || {
         let space = disk.space();
-        let tls_client = crate::server::tls_client().map(|client| client.to_string());
+        let tls_client = logd_network::tls_client().map(|client| client.to_string());
         api::Vitals {
             clock_ms: super::now_ms(),
             disk_free_bytes: space.free_bytes,

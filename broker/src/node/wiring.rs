@@ -2,13 +2,9 @@
 
 use super::member::Member;
 use super::{Bound, now_ms};
-use crate::access::{Asker, Operation, Resource};
-use crate::authorizer::Authorizer;
 use crate::cluster::{BrokerSpec, Claims, SpecOf, Topic};
 use crate::config::address::join_host_port;
-use crate::config::live::Live;
 use crate::config::start::Config;
-use crate::operator::{Needed, Permit};
 use crate::partition::Spec;
 use crate::raft::Timers;
 use logd_storage::Disk;
@@ -40,28 +36,6 @@ pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
         Some((host, port)) => join_host_port(host, *port),
         None => bound.rpc.to_string(),
     }
-}
-
-/// Whether an operator may do something, by the same rules that count for clients.
-pub(super) fn permit(authorizer: Arc<Authorizer>, settings: Live) -> Permit {
-    Permit(Arc::new(move |caller, host, needed| {
-        let now = settings.now();
-        let (rules, subject) = (&now.config.auth.certificate_rules, &caller.subject);
-        let Some(principal) = rules.principal(&subject.name, &subject.legacy_name) else {
-            return false;
-        };
-        let operation = match needed {
-            Needed::Describe => Operation::Describe,
-            Needed::Alter => Operation::Alter,
-            Needed::SuperUser => return authorizer.is_unrestricted(&principal),
-        };
-        let asker = Asker {
-            principal: &principal,
-            host,
-        };
-        // The operator service writes its own audit line, which includes the order.
-        authorizer.permits(asker, operation, Resource::CLUSTER)
-    }))
 }
 
 /// How a replica of a topic's partition is opened here.

@@ -9,25 +9,19 @@ mod describe;
 mod failover;
 mod load;
 mod partitions;
-mod permit;
 mod recover;
-#[cfg(feature = "s3")]
-mod s3;
 mod security;
 mod status;
 
-pub use permit::{Needed, Permit};
-#[cfg(feature = "s3")]
-pub use s3::S3Parts;
-pub use security::Doorkeeper;
+pub use security::SecurityReporter;
 
 use crate::cluster::{Cluster, ClusterState, Duty, Move, Topic, TopicId};
 use crate::partition::Registry;
-use logd_proto::rpc::admin::admin_server::{Admin, AdminServer};
+use logd_proto::rpc::admin::admin_server::Admin;
 use logd_proto::rpc::admin::{self as api};
+use logd_service::{OperatorApi, OperatorAuthorizer, OperatorPermission};
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
-use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 type Answer<T> = Result<Response<T>, Status>;
@@ -35,12 +29,11 @@ type Answer<T> = Result<Response<T>, Status>;
 /// The service. Until the broker belongs to a cluster, it says only how the search for one goes.
 /// Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Control {
+pub struct OperatorService {
+    authorizer: OperatorAuthorizer,
     ready: Arc<OnceLock<Ready>>,
     search: Arc<watch::Sender<api::Search>>,
-    doorkeeper: Arc<OnceLock<Doorkeeper>>,
-    #[cfg(feature = "s3")]
-    s3: Arc<OnceLock<S3Parts>>,
+    security_reporter: Arc<OnceLock<SecurityReporter>>,
 }
 
 /// How the broker looks up what it knows of its machine.
@@ -58,55 +51,32 @@ struct Ready {
     cluster: Arc<Cluster>,
     registry: Arc<Registry>,
     vitals: Vitals,
-    permit: Permit,
 }
 
-impl Control {
-    pub fn routes(&self) -> Routes {
-        let routes = Routes::new(AdminServer::new(self.clone()));
-        #[cfg(feature = "s3")]
-        let routes = routes.add_service(s3::S3AdminServer::new(self.clone()));
-        routes
+impl OperatorService {
+    pub fn authorizer(&self) -> &OperatorAuthorizer {
+        &self.authorizer
     }
 
     /// From here on it answers.
-    pub fn open(
-        &self,
-        cluster: Arc<Cluster>,
-        registry: Arc<Registry>,
-        vitals: Vitals,
-        permit: Permit,
-    ) {
+    pub fn open(&self, cluster: Arc<Cluster>, registry: Arc<Registry>, vitals: Vitals) {
         // A second call could only bring the same ones.
         let _ = self.ready.set(Ready {
             cluster,
             registry,
             vitals,
-            permit,
         });
     }
 
     /// From here on it says who uses this broker.
-    pub fn watch_doors(&self, doorkeeper: Doorkeeper) {
+    pub fn set_security_reporter(&self, security_reporter: SecurityReporter) {
         // As above.
-        let _ = self.doorkeeper.set(doorkeeper);
+        let _ = self.security_reporter.set(security_reporter);
     }
 
     /// Where the search for a cluster says how it goes.
     pub fn search(&self) -> &watch::Sender<api::Search> {
         &self.search
-    }
-
-    /// `ListRecordTimestamps` for partitions with any leader. Checks no permission.
-    ///
-    /// # Errors
-    /// Before the broker belongs to a cluster.
-    pub async fn collect_record_timestamps(
-        &self,
-        positions: Vec<api::LogPosition>,
-    ) -> Answer<api::ListRecordTimestampsResponse> {
-        let collected = self.ready()?.collect_record_timestamps(positions).await;
-        Ok(Response::new(collected))
     }
 
     fn ready(&self) -> Result<&Ready, Status> {
@@ -118,22 +88,33 @@ impl Control {
     fn ready_for<T: std::fmt::Debug>(
         &self,
         request: &Request<T>,
-        needed: Needed,
+        needed: OperatorPermission,
     ) -> Result<&Ready, Status> {
         let ready = self.ready()?;
-        let order = request.get_ref();
-        ready.permit.check(request, needed, order)?;
+        self.authorizer.authorize(request, needed)?;
         Ok(ready)
     }
 
     async fn set_duty(&self, request: Request<api::NodeRequest>, duty: Duty) -> Answer<api::Done> {
         let ready = self.ready()?;
-        let order = (duty, request.get_ref());
-        ready.permit.check(&request, Needed::Alter, &order)?;
+        let (caller, audited) = (request.extensions().get(), (duty, request.get_ref()));
+        self.authorizer
+            .authorize_caller(caller, OperatorPermission::Alter, &audited)?;
         let node = request.into_inner().node_id;
         let set = ready.cluster.set_duty(node, duty).await;
         set.map_err(|e| status::duty(&e))?;
         Ok(Response::new(api::Done {}))
+    }
+}
+
+#[tonic::async_trait]
+impl OperatorApi for OperatorService {
+    async fn collect_record_timestamps(
+        &self,
+        positions: Vec<api::LogPosition>,
+    ) -> Answer<api::ListRecordTimestampsResponse> {
+        let collected = self.ready()?.collect_record_timestamps(positions).await;
+        Ok(Response::new(collected))
     }
 }
 
@@ -184,13 +165,13 @@ fn planned<'a>(
 
 #[warn(clippy::missing_trait_methods)]
 #[tonic::async_trait]
-impl Admin for Control {
+impl Admin for OperatorService {
     async fn describe_cluster(
         &self,
         request: Request<api::DescribeClusterRequest>,
     ) -> Answer<api::DescribeClusterResponse> {
         let described = self
-            .ready_for(&request, Needed::Describe)?
+            .ready_for(&request, OperatorPermission::Describe)?
             .describe_cluster()
             .await;
         Ok(Response::new(described))
@@ -201,7 +182,7 @@ impl Admin for Control {
         request: Request<api::DescribeBrokerRequest>,
     ) -> Answer<api::DescribeBrokerResponse> {
         Ok(Response::new(
-            self.ready_for(&request, Needed::Describe)?
+            self.ready_for(&request, OperatorPermission::Describe)?
                 .describe_broker(),
         ))
     }
@@ -210,7 +191,7 @@ impl Admin for Control {
         &self,
         request: Request<api::ListPartitionsRequest>,
     ) -> Answer<api::ListPartitionsResponse> {
-        let ready = self.ready_for(&request, Needed::Describe)?;
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         let listed = ready.list_partitions(request.into_inner()).await?;
         Ok(Response::new(listed))
     }
@@ -219,7 +200,7 @@ impl Admin for Control {
         &self,
         request: Request<api::ListRecordTimestampsRequest>,
     ) -> Answer<api::ListRecordTimestampsResponse> {
-        let ready = self.ready_for(&request, Needed::Describe)?;
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         let listed = ready.list_record_timestamps(request.into_inner()).await?;
         Ok(Response::new(listed))
     }
@@ -228,7 +209,7 @@ impl Admin for Control {
         &self,
         request: Request<api::ListFailoversRequest>,
     ) -> Answer<api::ListFailoversResponse> {
-        let ready = self.ready_for(&request, Needed::Describe)?;
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         Ok(Response::new(
             ready.list_failovers(request.into_inner()).await,
         ))
@@ -236,7 +217,9 @@ impl Admin for Control {
 
     async fn health(&self, request: Request<api::HealthRequest>) -> Answer<api::HealthResponse> {
         Ok(Response::new(
-            self.ready_for(&request, Needed::Describe)?.health().await,
+            self.ready_for(&request, OperatorPermission::Describe)?
+                .health()
+                .await,
         ))
     }
 
@@ -244,7 +227,7 @@ impl Admin for Control {
         &self,
         request: Request<api::DescribeLoadRequest>,
     ) -> Answer<api::DescribeLoadResponse> {
-        let ready = self.ready_for(&request, Needed::Describe)?;
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         Ok(Response::new(ready.describe_load()))
     }
 
@@ -264,7 +247,7 @@ impl Admin for Control {
         &self,
         request: Request<api::TransferLeaderRequest>,
     ) -> Answer<api::Done> {
-        let ready = self.ready_for(&request, Needed::Alter)?;
+        let ready = self.ready_for(&request, OperatorPermission::Alter)?;
         let wanted = request.into_inner();
         let (topic, index) = (
             ready.partition(&wanted.topic, wanted.partition)?,
@@ -282,7 +265,7 @@ impl Admin for Control {
         &self,
         request: Request<api::AlterReplicationFactorRequest>,
     ) -> Answer<api::AlterReplicationFactorResponse> {
-        let cluster = &self.ready_for(&request, Needed::Alter)?.cluster;
+        let cluster = &self.ready_for(&request, OperatorPermission::Alter)?.cluster;
         let (wanted, view) = (request.into_inner(), cluster.view());
         let unknown = || Status::not_found(format!("there is no topic {:?}", wanted.topic));
         let topic = view.topic(&wanted.topic).ok_or_else(unknown)?;
@@ -299,7 +282,7 @@ impl Admin for Control {
         &self,
         request: Request<api::MovePartitionRequest>,
     ) -> Answer<api::Done> {
-        let ready = self.ready_for(&request, Needed::Alter)?;
+        let ready = self.ready_for(&request, OperatorPermission::Alter)?;
         let wanted = request.into_inner();
         let topic = ready.partition(&wanted.topic, wanted.partition)?;
         let moves = vec![Move {
@@ -317,7 +300,7 @@ impl Admin for Control {
         &self,
         request: Request<api::RebalanceRequest>,
     ) -> Answer<api::RebalanceResponse> {
-        let ready = self.ready_for(&request, Needed::Describe)?;
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         let (view, moves) = (ready.cluster.view(), ready.cluster.plan_rebalance().await);
         let moves = moves.map_err(|e| Status::unavailable(format!("planning stopped: {e}")))?;
         let moves = moves.iter().map(|m| (m, String::new()));
@@ -328,7 +311,7 @@ impl Admin for Control {
         &self,
         request: Request<api::RebalanceRequest>,
     ) -> Answer<api::RebalanceResponse> {
-        let ready = self.ready_for(&request, Needed::Alter)?;
+        let ready = self.ready_for(&request, OperatorPermission::Alter)?;
         let view = ready.cluster.view();
         let results = ready.cluster.run_rebalance().await;
         let results = results.map_err(|e| Status::unavailable(format!("planning stopped: {e}")))?;
@@ -340,7 +323,7 @@ impl Admin for Control {
         &self,
         request: Request<api::RebalanceRequest>,
     ) -> Answer<api::RebalanceResponse> {
-        let ready = self.ready_for(&request, Needed::Alter)?;
+        let ready = self.ready_for(&request, OperatorPermission::Alter)?;
         let view = ready.cluster.view();
         let results = ready.cluster.cancel_moves().await;
         let moves = results.iter().map(|(m, r)| (m, status::refusal(r)));
@@ -351,7 +334,7 @@ impl Admin for Control {
         &self,
         request: Request<api::LoadRebalanceRequest>,
     ) -> Answer<api::LoadRebalanceResponse> {
-        let ready = self.ready_for(&request, Needed::Describe)?;
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         Ok(Response::new(ready.plan_load_rebalance().await?))
     }
 
@@ -359,7 +342,7 @@ impl Admin for Control {
         &self,
         request: Request<api::LoadRebalanceRequest>,
     ) -> Answer<api::LoadRebalanceResponse> {
-        let ready = self.ready_for(&request, Needed::Alter)?;
+        let ready = self.ready_for(&request, OperatorPermission::Alter)?;
         Ok(Response::new(ready.run_load_rebalance().await?))
     }
 
@@ -367,7 +350,7 @@ impl Admin for Control {
         &self,
         request: Request<api::DescribeBalancerRequest>,
     ) -> Answer<api::DescribeBalancerResponse> {
-        let ready = self.ready_for(&request, Needed::Describe)?;
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         let status = ready.describe_balancer(request.into_inner()).await?;
         Ok(Response::new(status))
     }
@@ -376,7 +359,7 @@ impl Admin for Control {
         &self,
         request: Request<api::RecoverPartitionRequest>,
     ) -> Answer<api::RecoverPartitionResponse> {
-        let ready = self.ready_for(&request, Needed::SuperUser)?;
+        let ready = self.ready_for(&request, OperatorPermission::SuperUser)?;
         let wanted = request.into_inner();
         let topic = ready.partition(&wanted.topic, wanted.partition)?;
         Ok(Response::new(ready.recover(&topic, &wanted).await?))
@@ -386,7 +369,7 @@ impl Admin for Control {
         &self,
         request: Request<api::DescribeReplicaRequest>,
     ) -> Answer<api::Replica> {
-        let ready = self.ready_for(&request, Needed::Describe)?;
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         let wanted = request.into_inner();
         let topic = ready.partition(&wanted.topic, wanted.partition)?;
         let held = ready.cluster.replica_here(&topic.id, wanted.partition);
@@ -397,13 +380,13 @@ impl Admin for Control {
         &self,
         request: Request<api::DescribeSecurityRequest>,
     ) -> Answer<api::DescribeSecurityResponse> {
-        let ready = self.ready_for(&request, Needed::Describe)?;
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         let told = self.security(ready, request.into_inner()).await?;
         Ok(Response::new(told))
     }
 
     async fn trust_broker(&self, request: Request<api::TrustBrokerRequest>) -> Answer<api::Done> {
-        let ready = self.ready_for(&request, Needed::SuperUser)?;
+        let ready = self.ready_for(&request, OperatorPermission::SuperUser)?;
         let api::TrustBrokerRequest { node_id, identity } = request.into_inner();
         let identity = Some(identity).filter(|name| !name.is_empty());
         let trusted = ready.cluster.trust(node_id, identity).await;

@@ -1,30 +1,31 @@
-//! How brokers are closed, who uses them, and whom they refused.
+//! How brokers are secured, who uses them, and whom they refused.
 
-use super::{Control, Ready};
+use super::{OperatorService, Ready};
 use futures_util::future::join_all;
 use logd_proto::rpc::admin::{self as api};
 use std::sync::Arc;
 use tonic::Status;
 
-/// How the broker looks up what it knows of its ports and their visitors.
+/// How the broker looks up what it knows of its ports and their clients.
 #[derive(Clone)]
-pub struct Doorkeeper(pub Arc<dyn Fn() -> api::BrokerSecurity + Send + Sync>);
+pub struct SecurityReporter(pub Arc<dyn Fn() -> api::BrokerSecurity + Send + Sync>);
 
-impl std::fmt::Debug for Doorkeeper {
+impl std::fmt::Debug for SecurityReporter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Doorkeeper")
+        f.write_str("SecurityReporter")
     }
 }
 
-impl Control {
+impl OperatorService {
     pub(super) async fn security(
         &self,
         ready: &Ready,
         wanted: api::DescribeSecurityRequest,
     ) -> Result<api::DescribeSecurityResponse, Status> {
-        let doors = self.doorkeeper.get();
-        let doors = doors.ok_or_else(|| Status::unavailable("this broker is still starting"))?;
-        let own = || (doors.0)();
+        let reporter = self.security_reporter.get();
+        let reporter =
+            reporter.ok_or_else(|| Status::unavailable("this broker is still starting"))?;
+        let own = || (reporter.0)();
         if wanted.here {
             return Ok(api::DescribeSecurityResponse {
                 brokers: vec![own()],

@@ -1,0 +1,266 @@
+//! A viewer of the console, and the cluster as that viewer may use it.
+
+use crate::{Account, BackendError, Gateway, ObjectPage, ObjectQuery, Reply};
+use logd_base::access::{Asker, Kind, Operation, Principal, Resource};
+use logd_base::config::live::Live;
+use logd_base::config::start::{ClientCertificates, Config};
+use logd_base::login::PasswordVerifier;
+use logd_base::tls::Subject;
+use logd_client::{ClientBuilder, coordination};
+use logd_network::authorizer::{Authorizer, Requester};
+use logd_proto::scram::{Keys, Mechanism};
+use logd_replication::cluster::Cluster;
+use logd_service::{ClientFactory, OperatorApi};
+use logd_zookeeper::server::{Credentials, Port};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+const SERVICE: &str = "console";
+
+/// Names the console in the audit log, as its internal Kafka connections do.
+pub(super) const LISTENER: &str = "logd:console";
+
+/// The parts of the broker that the console uses.
+pub struct ConsoleParts {
+    pub cluster: Arc<Cluster>,
+    pub settings: Live,
+    pub authorizer: Arc<Authorizer>,
+    pub passwords: Arc<PasswordVerifier>,
+    pub operator: Arc<dyn OperatorApi>,
+    pub clients: ClientFactory,
+    /// `None` unless `zookeeper.listen` is set.
+    pub tree: Option<Arc<Port>>,
+    /// The broker's runtime, which serves the connections to the tree.
+    pub runtime: tokio::runtime::Handle,
+    #[cfg(feature = "s3")]
+    pub s3_admin: Arc<dyn logd_proto::rpc::s3::s3_admin_server::S3Admin>,
+    #[cfg(feature = "s3")]
+    pub objects: Arc<dyn logd_s3::store::ObjectStore>,
+}
+
+/// How a viewer has proved its principal.
+pub enum Credential {
+    Anonymous,
+    Certificate(Subject),
+    /// The keys that the password matched.
+    Password(Mechanism, Keys),
+}
+
+/// A listener that requires a certificate accepts no password on its own, so neither does the console.
+pub(super) fn password_mechanisms(config: &Config) -> Vec<Mechanism> {
+    let is_offered = |mechanism: &Mechanism| {
+        config.listeners().any(|listener| {
+            listener.terms.client_certificates != ClientCertificates::Required
+                && listener.terms.password_mechanisms().contains(mechanism)
+        })
+    };
+    Mechanism::ALL.into_iter().filter(is_offered).collect()
+}
+
+/// The admin port verifies certificates with `tls.ca_file`, so a listener that trusts another CA does not count.
+pub(super) fn accepts_certificates(config: &Config) -> bool {
+    let brokers_ca = config.tls.as_ref().and_then(|files| files.ca.as_ref());
+    config.listeners().any(|listener| {
+        listener.terms.client_certificates != ClientCertificates::None
+            && (listener.tls.as_ref()).is_none_or(|files| files.ca.as_ref() == brokers_ca)
+    })
+}
+
+pub(super) fn certificate_owner(config: &Config, subject: &Subject) -> Option<Principal> {
+    let rules = &config.auth.certificate_rules;
+    let owner = rules.principal(&subject.name, &subject.legacy_name);
+    owner.filter(|_| accepts_certificates(config))
+}
+
+pub(super) struct ConsoleAccount {
+    pub parts: Arc<ConsoleParts>,
+    pub principal: Principal,
+    pub credential: Credential,
+}
+
+impl Account for ConsoleAccount {
+    fn principal(&self) -> &str {
+        self.principal.as_str()
+    }
+
+    fn is_valid(&self) -> bool {
+        let settings = self.parts.settings.now();
+        let config = &settings.config;
+        match &self.credential {
+            // Beyond loopback, anonymous access needs `node.insecure` here as on every other port.
+            Credential::Anonymous => !config.is_secured() && !config.admin.probes_only,
+            Credential::Certificate(subject) => {
+                certificate_owner(config, subject).as_ref() == Some(&self.principal)
+            }
+            Credential::Password(mechanism, keys) => {
+                let users = &self.parts.cluster.view().users;
+                password_mechanisms(config).contains(mechanism)
+                    && users.keys(self.principal.name(), *mechanism).as_ref() == Some(keys)
+            }
+        }
+    }
+
+    fn at(self: Arc<Self>, address: SocketAddr) -> Arc<dyn Gateway> {
+        Arc::new(ConsoleGateway {
+            account: self,
+            address,
+        })
+    }
+}
+
+struct ConsoleGateway {
+    account: Arc<ConsoleAccount>,
+    address: SocketAddr,
+}
+
+impl ConsoleGateway {
+    fn requester(&self, api: &'static str) -> Requester<'_> {
+        Requester {
+            principal: &self.account.principal,
+            peer: self.address,
+            listener: LISTENER,
+            client_id: "logd-console",
+            api,
+        }
+    }
+
+    fn denied(&self, permission: &str) -> BackendError {
+        let principal = &self.account.principal;
+        BackendError::Denied(format!("{principal} needs the permission {permission}"))
+    }
+}
+
+impl Gateway for ConsoleGateway {
+    fn client(&self) -> ClientBuilder {
+        let principal = self.account.principal.clone();
+        (self.account.parts.clients)(SERVICE, principal, self.address)
+    }
+
+    fn tree(&self) -> Result<coordination::SessionBuilder, BackendError> {
+        let account = &self.account;
+        let disabled = || BackendError::NotFound("this broker has no zookeeper.listen".into());
+        let port = account.parts.tree.as_ref().ok_or_else(disabled)?;
+        let viewer = Credentials::of_console(account.principal.clone(), self.address);
+        let credentials = match &account.credential {
+            Credential::Anonymous => viewer,
+            Credential::Certificate(subject) => viewer.with_certificate(subject.name.clone()),
+            Credential::Password(mechanism, _) => {
+                viewer.with_password(*mechanism, account.parts.cluster.view().applied)
+            }
+        };
+        let dialer = port.dialer(credentials, account.parts.runtime.clone());
+        Ok(coordination::Session::builder(["the tree"]).dialer(dialer))
+    }
+
+    fn permits(
+        &self,
+        operation: logd_client::Operation,
+        kind: logd_client::ResourceKind,
+        name: &str,
+    ) -> bool {
+        let (Some(operation), Some(kind)) = (
+            Operation::from_code(operation as i8),
+            Kind::from_code(kind as i8),
+        ) else {
+            return false;
+        };
+        let resource = match kind {
+            Kind::Cluster => Resource::CLUSTER,
+            _ => Resource { kind, name },
+        };
+        let asker = Asker {
+            principal: &self.account.principal,
+            host: self.address.ip(),
+        };
+        let authorizer = &self.account.parts.authorizer;
+        authorizer.permits(asker, operation, resource)
+    }
+
+    fn authorize_describe(&self, api: &'static str) -> Result<(), BackendError> {
+        let needed = [(Operation::Describe, Resource::CLUSTER)];
+        let authorizer = &self.account.parts.authorizer;
+        match authorizer.authorize_any(self.requester(api), &needed) {
+            true => Ok(()),
+            false => Err(self.denied("Describe on the cluster")),
+        }
+    }
+
+    #[cfg(feature = "s3")]
+    fn objects(&self, query: ObjectQuery) -> Reply<'_, ObjectPage> {
+        use logd_base::access::Namespace;
+        use logd_s3::store::{ListQuery, StoreError};
+        Box::pin(async move {
+            let (parts, bucket) = (&self.account.parts, query.bucket.as_str());
+            if !logd_s3::is_bucket_name(bucket) {
+                return Err(BackendError::NotFound(StoreError::NoSuchBucket.to_string()));
+            }
+            let (requester, needed) = (self.requester("ListObjects"), Operation::Read);
+            if !parts
+                .authorizer
+                .authorize_path(requester, needed, Namespace::BUCKET, bucket)
+            {
+                return Err(self.denied(&format!("{needed:?} on the bucket {bucket}")));
+            }
+            let listing = ListQuery {
+                prefix: query.prefix,
+                delimiter: query.delimiter,
+                after: query.after,
+                limit: query.limit,
+            };
+            let page = parts.objects.list(bucket, listing).await;
+            let page = page.map_err(|error| match error {
+                StoreError::NoSuchBucket => BackendError::NotFound(error.to_string()),
+                _ => BackendError::Unavailable(error.to_string()),
+            })?;
+            let objects = page.entries.into_iter();
+            let objects = objects.map(|object| crate::ObjectEntry {
+                key: object.key,
+                size: object.size,
+                modified_ms: object.modified_ms,
+                etag: object.etag,
+            });
+            Ok(ObjectPage {
+                objects: objects.collect(),
+                common_prefixes: page.common_prefixes,
+                next: page.next,
+            })
+        })
+    }
+
+    #[cfg(not(feature = "s3"))]
+    fn objects(&self, _: ObjectQuery) -> Reply<'_, ObjectPage> {
+        without_s3()
+    }
+}
+
+#[cfg(not(feature = "s3"))]
+pub(super) fn without_s3<T>() -> Reply<'static, T> {
+    let why = "this logd was built without the cargo feature `s3`";
+    Box::pin(async move { Err(BackendError::NotFound(why.into())) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_base::config::start::Raw;
+
+    #[test]
+    fn certificates_log_in_only_if_a_listener_trusts_the_admin_ports_ca() {
+        for (of_listener, expected) in [
+            ("", true),
+            ("cert_file = 'own.pem'", true),
+            ("ca_file = 'partner.crt'", false),
+            ("client_certificates = 'none'", false),
+        ] {
+            let text = format!(
+                "tls = {{ cert_file = 'tls.crt', key_file = 'tls.key', ca_file = 'ca.crt' }}
+                [[kafka.listeners]]
+                name = 'only'
+                addr = '127.0.0.1:9092'
+                {of_listener}"
+            );
+            let config = Config::try_from(toml::from_str::<Raw>(&text).unwrap()).unwrap();
+            assert_eq!(accepts_certificates(&config), expected, "{of_listener}");
+        }
+    }
+}

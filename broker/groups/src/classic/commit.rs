@@ -1,0 +1,58 @@
+//! What offsets need to know of a classic group: who may commit, and which topics are in use.
+
+use super::member::subscribed_topics;
+use super::state::{ClassicGroup, Phase};
+use crate::event::{Commit, Refusal};
+use crate::offsets::InUse;
+use std::collections::BTreeSet;
+
+impl ClassicGroup {
+    /// Old producers do not say for which member they commit; those that do are refused when it was replaced (KIP-447).
+    pub fn check_stage(&self, commit: &Commit) -> Result<(), Refusal> {
+        let is_anonymous = commit.member_id.is_empty() && commit.instance_id.is_none();
+        if commit.generation < 0 && (is_anonymous || matches!(self.phase, Phase::Empty)) {
+            return Ok(());
+        }
+        let instance = commit.instance_id.as_ref();
+        self.check_member(&commit.member_id, instance, commit.generation)
+    }
+
+    pub fn check_commit(&self, commit: &Commit) -> Result<(), Refusal> {
+        let empty = matches!(self.phase, Phase::Empty);
+        let anonymous = commit.member_id.is_empty() && commit.instance_id.is_none();
+        if commit.generation < 0 && empty {
+            // A client that assigns its partitions itself, or an administrator.
+            Ok(())
+        } else if commit.generation < 0 && anonymous {
+            Err(Refusal::UnknownMember)
+        } else {
+            let instance = commit.instance_id.as_ref();
+            self.check_member(&commit.member_id, instance, commit.generation)?;
+            match self.phase {
+                Phase::Completing => Err(Refusal::RebalanceInProgress),
+                Phase::Empty | Phase::Preparing { .. } | Phase::Stable => Ok(()),
+            }
+        }
+    }
+
+    pub fn topics_in_use(&self) -> InUse {
+        let consumers = self.protocol_type.as_deref() == Some("consumer");
+        match self.phase {
+            Phase::Empty => InUse::Nothing,
+            Phase::Stable if consumers => self.subscriptions(),
+            Phase::Preparing { .. } | Phase::Completing | Phase::Stable => InUse::Unknown,
+        }
+    }
+
+    fn subscriptions(&self) -> InUse {
+        let protocol = self.protocol.clone().unwrap_or_default();
+        let mut topics = BTreeSet::new();
+        for member in self.members.values() {
+            match subscribed_topics(&member.metadata(&protocol)) {
+                Some(more) => topics.extend(more),
+                None => return InUse::Unknown,
+            }
+        }
+        InUse::These(topics)
+    }
+}

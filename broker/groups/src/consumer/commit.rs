@@ -1,0 +1,93 @@
+//! What offsets need to know of a consumer group: who may commit and fetch, and which topics are in use.
+
+use super::state::ConsumerGroup;
+use crate::catalog::Catalog;
+use crate::event::{Commit, Name, OffsetToCommit, Refusal, Verdict};
+use crate::offsets::InUse;
+use logd_proto::Uuid;
+use logd_proto::consumer_group_records::CurrentAssignment;
+use std::collections::BTreeSet;
+
+impl ConsumerGroup {
+    pub fn check_commit(&self, commit: &Commit, transactional: bool, catalog: &Catalog) -> Verdict {
+        let epoch = commit.generation;
+        // Producers before KIP-447 do not name a member.
+        let is_anonymous = commit.member_id.is_empty() && commit.instance_id.is_none();
+        if epoch < 0 && (self.members.is_empty() || (transactional && is_anonymous)) {
+            return Ok(());
+        }
+        let member = self.member(&commit.member_id, None)?;
+        if !transactional && !member.is_classic() && !commit.supports_member_epoch {
+            return Err(Refusal::CommitVersionTooOld);
+        }
+        let current = &member.state.current;
+        if belongs_to_deleted_topic(commit, current, catalog) {
+            return Err(Refusal::TopicDeleted);
+        }
+        // A commit can cross the heartbeat that raises the epoch. It is valid for the partitions
+        // that the member has held ever since (KIP-1251).
+        let is_held_since = |offset: &OffsetToCommit| {
+            let partition = (Uuid::from_bytes(offset.topic_id), offset.partition);
+            let since = current
+                .assigned
+                .get(&partition)
+                .or(current.revoking.get(&partition));
+            since.is_some_and(|since| (*since..current.epoch).contains(&epoch))
+        };
+        if epoch >= 0 && (epoch == current.epoch || commit.offsets.iter().all(is_held_since)) {
+            Ok(())
+        } else if member.is_classic() {
+            Err(Refusal::IllegalGeneration)
+        } else {
+            Err(Refusal::StaleMemberEpoch)
+        }
+    }
+
+    pub fn check_fetch(&self, id: &Name, epoch: i32) -> Verdict {
+        match self.member(id, None)? {
+            member if member.state.current.epoch == epoch => Ok(()),
+            member if member.is_classic() => Err(Refusal::IllegalGeneration),
+            _ => Err(Refusal::StaleMemberEpoch),
+        }
+    }
+
+    pub fn topics_in_use(&self, catalog: &Catalog) -> InUse {
+        let (mut names, mut matched) = (BTreeSet::new(), BTreeSet::new());
+        for member in self.members.values().map(|member| &member.state) {
+            if member.metadata.regex.is_some() && self.epoch > self.assignment_epoch {
+                return InUse::Unknown;
+            }
+            names.extend(member.metadata.topics.iter().cloned());
+            if member.metadata.regex.is_some() {
+                matched.extend(member.target.iter().map(|(topic, _)| topic));
+            }
+        }
+        names.extend(
+            matched
+                .into_iter()
+                .filter_map(|id| catalog.name_of(id))
+                .map(Name::from),
+        );
+        InUse::These(names)
+    }
+}
+
+/// A commit by name resolves to a recreated topic's new id. While the member still holds the old topic's partition,
+/// its offset is from that one, and storing it would skip records of the new one.
+fn belongs_to_deleted_topic(
+    commit: &Commit,
+    current: &CurrentAssignment,
+    catalog: &Catalog,
+) -> bool {
+    let holds = |partition| {
+        current.assigned.contains_key(&partition) || current.revoking.contains_key(&partition)
+    };
+    let not_held = commit
+        .offsets
+        .iter()
+        .filter(|at| !holds((Uuid::from_bytes(at.topic_id), at.partition)));
+    let indexes: BTreeSet<i32> = not_held.map(|at| at.partition).collect();
+    let mut held = current.assigned.keys().chain(current.revoking.keys());
+    !indexes.is_empty()
+        && held.any(|(topic, index)| indexes.contains(index) && catalog.name_of(topic).is_none())
+}

@@ -1,0 +1,223 @@
+//! The way in: which task owns a group, and how a request gets there.
+//!
+//! Promise: requests submitted one after the other reach their group in that order.
+//!
+//! Not here: the tasks themselves (`coordinators`), which broker a group belongs to (the metadata says).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use logd_base::metrics;
+use logd_coordinator::{
+    ClientAccess, CoordinatorError, CorruptionPolicy, PendingResponse, RefusalPolicy,
+    RegistrationError, Runtime, Service, ServiceSpec, StandbyPolicy, TopicInfo,
+};
+use logd_replication::cluster::FeatureLevel;
+use logd_replication::partition::Ending;
+
+use crate::background::BackgroundPool;
+use crate::consumer::compile_regex;
+use crate::event::{CommitReply, Event, Name, Refusal, Ticket};
+use crate::groups::{GroupShardFactory, Listed, Message, Staged};
+use crate::lag::Looked;
+use crate::membership::Membership;
+use crate::record::TopicId;
+use crate::settings::Settings;
+
+const SPEC: ServiceSpec = ServiceSpec {
+    topic: super::OFFSETS_TOPIC,
+    partitions: |config| config.topics.offsets_partitions,
+    feature_level: FeatureLevel::FIRST,
+    client_access: ClientAccess::Readable,
+    on_corrupt_record: CorruptionPolicy::Skip,
+    on_refused_write: RefusalPolicy::FailBatch,
+    backlog_max: 65_536,
+    standby: StandbyPolicy::Cold,
+    topic_config: &[],
+};
+
+/// How often groups are counted for metrics: their owners are tasks, which a scrape must not wait for.
+const COUNT_EVERY: Duration = Duration::from_secs(10);
+
+/// The groups that this broker coordinates.
+#[derive(Debug)]
+pub struct Coordinator {
+    settings: Settings,
+    service: Arc<Service<Message>>,
+    /// Heartbeats wait for these, so they must not queue behind assignors.
+    regex_checks: BackgroundPool,
+}
+
+impl Coordinator {
+    /// # Errors
+    /// If the service is already registered.
+    pub fn register(runtime: &Runtime, settings: Settings) -> Result<Self, RegistrationError> {
+        let shared = settings.clone();
+        let assignors = BackgroundPool::default();
+        let factory =
+            move |partition| GroupShardFactory::new(partition, shared.clone(), assignors.clone());
+        let service = runtime.register(SPEC, factory)?;
+        Ok(Self {
+            settings,
+            service,
+            regex_checks: BackgroundPool::default(),
+        })
+    }
+
+    /// Compiles a subscription's regular expression in the background.
+    ///
+    /// # Errors
+    /// Why a subscription's regular expression is not accepted.
+    pub async fn check_regex(&self, regex: Name) -> Result<regex::bytes::Regex, String> {
+        self.regex_checks.run(move || compile_regex(&regex)).await
+    }
+
+    /// `__consumer_offsets`, created if necessary.
+    ///
+    /// # Errors
+    /// A message for the client, if the topic cannot be created now.
+    pub async fn ensure_topic(&self) -> Result<TopicInfo, String> {
+        self.service.ensure_topic().await
+    }
+
+    /// The partition of `__consumer_offsets` that a group belongs to; `None` before the topic
+    /// exists.
+    pub fn partition_of(&self, group: &str) -> Option<i32> {
+        self.service.partition_of(group)
+    }
+
+    /// A member id for somebody who has none.
+    pub fn fresh_member_id(&self, prefix: &str) -> Name {
+        format!("{prefix}-{}", (self.settings.random_id)()).into()
+    }
+
+    /// Queues an event for a group. Events that are submitted after this returns arrive after it.
+    ///
+    /// # Errors
+    /// [`Refusal::NotCoordinator`] and [`Refusal::NotAvailable`], when nobody here could take it.
+    pub async fn submit<T: Send + 'static>(
+        &self,
+        group: &str,
+        event: impl FnOnce(Ticket<T>) -> Event,
+    ) -> Result<Answer<T>, Refusal> {
+        let message = |responder| Message::Group(group.into(), event(Ticket(responder)));
+        Ok(Answer(self.service.submit(group, message).await?))
+    }
+
+    /// Queues offsets for a group that count when a producer's transaction is committed.
+    ///
+    /// # Errors
+    /// As [`Coordinator::submit`].
+    pub async fn stage(&self, group: &str, staged: Staged) -> Result<Answer<CommitReply>, Refusal> {
+        let message = |responder| Message::Stage(group.into(), staged, Ticket(responder));
+        Ok(Answer(self.service.submit(group, message).await?))
+    }
+
+    /// Ends a producer's transaction in the groups of a partition. Returns when that is committed. `epoch`: of the leader that is
+    /// meant.
+    ///
+    /// # Errors
+    /// If this broker does not coordinate them, or the log did not take it.
+    pub async fn end_transaction(
+        &self,
+        partition: i32,
+        ending: Ending,
+        epoch: Option<i32>,
+    ) -> Result<(), Refusal> {
+        let message = |responder| Message::End(ending, epoch, Ticket(responder));
+        self.service
+            .submit_to(partition, message)
+            .await?
+            .wait()
+            .await?
+    }
+
+    /// The groups of all partitions that this broker leads.
+    ///
+    /// # Errors
+    /// [`Refusal::Loading`] while one of them is still being read.
+    pub async fn list(&self) -> Result<Vec<Listed>, Refusal> {
+        let listed = self.service.query_all(Message::List).await?;
+        Ok(listed.into_values().flatten().collect())
+    }
+
+    /// What the groups of all partitions that this broker leads have committed, up to so many offsets.
+    ///
+    /// # Errors
+    /// As [`Coordinator::list`].
+    pub(super) async fn committed(&self, at_most: usize) -> Result<Looked, Refusal> {
+        let mut all = Looked::default();
+        for partition in self.service.led_partitions() {
+            let limit = at_most.saturating_sub(all.committed.len());
+            let message = |responder| Message::Committed(limit, responder);
+            if let Some(page) = self.service.query(partition, message).await? {
+                all.committed.extend(page.committed);
+                all.more += page.more;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Forgets the offsets of deleted topics.
+    pub async fn topics_deleted(&self, topics: BTreeSet<TopicId>) {
+        for partition in self.service.led_partitions() {
+            let deleted = |_| Message::TopicsDeleted(topics.clone());
+            if self
+                .service
+                .submit_to::<()>(partition, deleted)
+                .await
+                .is_err()
+            {
+                // Their ids no longer match, so they are not served; retention removes them.
+                tracing::warn!("offsets of deleted topics stay until they expire");
+            }
+        }
+    }
+
+    /// Keeps the gauges of groups and members true to within ten seconds, until it is dropped.
+    pub async fn keep_counted(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(COUNT_EVERY).await;
+            // While groups are loaded, the last count stands.
+            if let Ok(counted) = self.service.query_all(Message::Count).await {
+                let of_state = |state| counted.values().filter_map(|c| c.by_state.get(state)).sum();
+                let by_state = Membership::STATE_NAMES.map(|state| (state, of_state(state)));
+                let of_type = |name| counted.values().filter_map(|c| c.by_type.get(name)).sum();
+                let by_type = Membership::TYPE_NAMES.map(|name| (name, of_type(name)));
+                metrics::set_groups(
+                    &by_state,
+                    &by_type,
+                    counted.values().map(|c| c.members).sum(),
+                );
+            }
+        }
+    }
+}
+
+impl From<CoordinatorError> for Refusal {
+    fn from(error: CoordinatorError) -> Self {
+        use CoordinatorError as Error;
+        match error {
+            Error::NotCoordinator | Error::OutcomeUnknown => Self::NotCoordinator,
+            Error::Loading | Error::CorruptLog => Self::Loading,
+            Error::NoTopic | Error::Overloaded | Error::Unsupported | Error::TooLarge => {
+                Self::NotAvailable
+            }
+        }
+    }
+}
+
+/// An answer to come.
+#[derive(Debug)]
+pub struct Answer<T>(PendingResponse<T>);
+
+impl<T> Answer<T> {
+    /// Waits for it.
+    ///
+    /// # Errors
+    /// If the group is loading, or this broker is not, or no longer, its coordinator.
+    pub async fn wait(self) -> Result<T, Refusal> {
+        Ok(self.0.wait().await?)
+    }
+}

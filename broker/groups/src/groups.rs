@@ -1,0 +1,438 @@
+//! The groups of one partition of `__consumer_offsets`, as a coordinator's state: who is asked, who is woken when, and
+//! what is written.
+//!
+//! Not here: what a group decides (`group`), and the task that all this happens in (`coordinators`).
+
+use crate::background::BackgroundPool;
+use crate::codec;
+use crate::consumer::AssignmentJob;
+use crate::event::{Commit, CommitReply, Effect, Event, Name, Refusal, Ticket, Token};
+use crate::group::Group;
+use crate::lag::{Committed, Looked};
+use crate::limits::Limits;
+use crate::record::TopicId;
+use crate::settings::Settings;
+use crate::staging::Staging;
+use futures_util::future::BoxFuture;
+use logd_base::metrics;
+use logd_coordinator::{
+    Content, Lease, LogPosition, LogRecord, Millis, Producer, Responder, Shard, ShardFactory,
+    Timers, Write, WriteClass, WriteError,
+};
+use logd_proto::record_batch::Marker;
+use logd_replication::partition::{Ending, Rounds};
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+/// One row of a list of groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The group.
+    pub id: Name,
+    /// Empty for a group that only stores offsets.
+    pub protocol_type: Name,
+    /// One of Kafka's state names.
+    pub state: &'static str,
+    /// `classic` or `consumer`.
+    pub group_type: &'static str,
+}
+
+/// How many groups there are in each state, and members in all of them.
+#[derive(Debug, Default)]
+pub struct Counted {
+    pub by_state: HashMap<&'static str, usize>,
+    pub by_type: HashMap<&'static str, usize>,
+    pub members: usize,
+}
+
+/// Offsets that a group is to have when a producer's transaction is committed.
+#[derive(Debug)]
+pub struct Staged {
+    pub commit: Commit,
+    pub producer: Producer,
+    /// The transaction's, as its coordinator has said.
+    pub round: u64,
+    /// In which epoch of this partition's leader it was asked.
+    pub epoch: i32,
+}
+
+/// What the groups of a partition are told.
+#[derive(Debug)]
+pub enum Message {
+    /// For one group.
+    Group(Name, Event),
+    /// For one group.
+    Stage(Name, Staged, Ticket<CommitReply>),
+    /// A producer's transaction ends, for all groups. Meant for one epoch of this partition's leader, if it names one.
+    End(Ending, Option<i32>, Ticket<Result<(), Refusal>>),
+    /// Which groups are there?
+    List(Responder<Vec<Listed>>),
+    /// How many are there?
+    Count(Responder<Counted>),
+    /// What have they committed, up to so many offsets?
+    Committed(usize, Responder<Looked>),
+    /// These topics are gone.
+    TopicsDeleted(BTreeSet<TopicId>),
+}
+
+/// Keeps the groups of a partition from one leadership of this broker to the next.
+pub struct GroupShardFactory {
+    index: i32,
+    settings: Settings,
+    background: BackgroundPool,
+    /// Topics deleted while the groups were not here to hear it.
+    gone: BTreeSet<TopicId>,
+    /// Of the transactions in this term: their log may be read again in the middle of it.
+    rounds: Arc<Mutex<Rounds>>,
+}
+
+impl GroupShardFactory {
+    pub(super) fn new(index: i32, settings: Settings, background: BackgroundPool) -> Self {
+        Self {
+            index,
+            settings,
+            background,
+            gone: BTreeSet::new(),
+            rounds: Arc::default(),
+        }
+    }
+}
+
+impl ShardFactory for GroupShardFactory {
+    type Shard = GroupShard;
+
+    fn create(&self) -> GroupShard {
+        GroupShard {
+            index: self.index,
+            settings: self.settings.clone(),
+            groups: HashMap::new(),
+            timers: Timers::default(),
+            staging: Staging::new(self.rounds.clone()),
+            epoch: 0,
+            writes: Vec::new(),
+            jobs: Vec::new(),
+            next_expiry: Millis::MAX,
+        }
+    }
+
+    fn activate(&mut self, groups: &mut GroupShard, epoch: i32) {
+        groups.wake();
+        groups.epoch = epoch;
+        self.rounds.lock().enter(u64::from(epoch.unsigned_abs()));
+        let (partition, count) = (self.index, groups.groups.len());
+        // Most partitions of the offsets topic hold no group: fifty lines at each start say nothing.
+        if count == 0 {
+            tracing::debug!(partition, epoch, "no groups to load");
+        } else {
+            tracing::info!(partition, groups = count, epoch, "groups loaded");
+        }
+        let gone = std::mem::take(&mut self.gone);
+        groups.for_all(|| Event::TopicsDeleted(gone.clone()));
+    }
+
+    fn take_tasks(&self, shard: &mut GroupShard, _: &Lease) -> Vec<BoxFuture<'static, Message>> {
+        let task = |(id, job): (Name, AssignmentJob)| -> BoxFuture<'static, Message> {
+            let pool = self.background.clone();
+            Box::pin(
+                async move { Message::Group(id, Event::Assigned(pool.run(|| job.run()).await)) },
+            )
+        };
+        shard.jobs.drain(..).map(task).collect()
+    }
+
+    fn on_rejected(&mut self, message: Message) {
+        if let Message::TopicsDeleted(topics) = message {
+            self.gone.extend(topics);
+        }
+    }
+}
+
+pub struct GroupShard {
+    index: i32,
+    settings: Settings,
+    groups: HashMap<Name, Group>,
+    timers: Timers<Name>,
+    staging: Staging,
+    epoch: i32,
+    writes: Vec<Write<Written>>,
+    jobs: Vec<(Name, AssignmentJob)>,
+    next_expiry: Millis,
+}
+
+/// What was written.
+pub enum Written {
+    Of(Name, Token),
+    /// The end of a producer's transaction.
+    End {
+        producer_id: i64,
+        commits: bool,
+        ticket: Ticket<Result<(), Refusal>>,
+    },
+}
+
+impl Shard for GroupShard {
+    type Message = Message;
+    type Token = Written;
+
+    fn replay(&mut self, record: LogRecord) -> Result<(), String> {
+        let (key, value, staged_by) = (record.key, record.value, record.transaction);
+        // Other kinds of records are ignored.
+        if let Some((id, record)) = codec::decode(key, value).map_err(|why| why.to_string())? {
+            let now = self.now();
+            let group = self
+                .groups
+                .entry(id.clone())
+                .or_insert_with(|| Group::new(id, Limits::default()));
+            group.replay(now, record, staged_by);
+            if let Some(producer) = staged_by {
+                self.staging.enter(producer, group.id.clone());
+            }
+        }
+        Ok(())
+    }
+
+    fn replay_marker(&mut self, producer_id: i64, commits: bool) {
+        self.transaction_ended(producer_id, commits);
+    }
+
+    fn handle(&mut self, message: Message) {
+        match message {
+            Message::Group(id, event) => self.step(&id, event),
+            Message::Stage(id, staged, ticket) => self.stage(&id, staged, ticket),
+            Message::End(ending, epoch, ticket) => self.end(&ending, epoch, ticket),
+            Message::List(responder) => drop(responder.send(self.list())),
+            Message::Count(responder) => drop(responder.send(self.count())),
+            Message::Committed(at_most, responder) => {
+                drop(responder.send(self.committed(at_most)));
+            }
+            Message::TopicsDeleted(topics) => {
+                self.for_all(|| Event::TopicsDeleted(topics.clone()));
+            }
+        }
+    }
+
+    fn on_written(&mut self, written: Written, outcome: Result<LogPosition, WriteError>) {
+        match (written, outcome.map(drop)) {
+            (Written::Of(group, token), Ok(())) => self.step(&group, Event::Persisted(token)),
+            (Written::Of(group, token), Err(why)) => {
+                self.step(&group, Event::PersistFailed(token, why));
+            }
+            (
+                Written::End {
+                    producer_id,
+                    ticket,
+                    ..
+                },
+                Err(_),
+            ) => {
+                self.staging.stays_open(producer_id);
+                ticket.accept(Err(Refusal::NotAvailable)).send();
+            }
+            (
+                Written::End {
+                    producer_id,
+                    commits,
+                    ticket,
+                },
+                Ok(()),
+            ) => {
+                self.transaction_ended(producer_id, commits);
+                ticket.accept(Ok(())).send();
+            }
+        }
+    }
+
+    fn until_deadline(&self) -> Millis {
+        self.timers
+            .next()
+            .min(self.next_expiry)
+            .saturating_sub(self.now())
+    }
+
+    fn on_deadline(&mut self) {
+        let now = self.now();
+        while let Some(id) = self.timers.due(now) {
+            if self.groups.contains_key(&id) {
+                self.step(&id, Event::Tick);
+            }
+        }
+        if self.next_expiry <= now {
+            self.next_expiry = now.saturating_add(self.settings.expiry_interval_ms);
+            self.for_all(|| Event::Expire);
+        }
+    }
+
+    fn take_writes(&mut self) -> Vec<Write<Written>> {
+        std::mem::take(&mut self.writes)
+    }
+}
+
+impl GroupShard {
+    fn now(&self) -> Millis {
+        (self.settings.clock)()
+    }
+
+    fn stage(&mut self, id: &Name, staged: Staged, ticket: Ticket<CommitReply>) {
+        let begun = match staged.epoch == self.epoch {
+            true => self
+                .staging
+                .begin(staged.producer, staged.round, id.clone()),
+            // What has ended since it was asked is not known here.
+            false => Err(Refusal::NotCoordinator),
+        };
+        match begun {
+            Ok(()) => self.step(id, Event::Stage(ticket, staged.commit, staged.producer)),
+            Err(refusal) => ticket.accept(Err(refusal)).send(),
+        }
+    }
+
+    fn end(&mut self, ending: &Ending, epoch: Option<i32>, ticket: Ticket<Result<(), Refusal>>) {
+        let is_needed = match epoch.is_some_and(|epoch| epoch != self.epoch) {
+            true => Err(Refusal::NotCoordinator),
+            false => self.staging.closes(ending, Instant::now()),
+        };
+        if is_needed != Ok(true) {
+            ticket.accept(is_needed.map(drop)).send();
+            return;
+        }
+        let (producer_id, commits) = (ending.producer_id, ending.commits);
+        let marker = Marker {
+            commits,
+            coordinator_epoch: ending.coordinator_epoch,
+        };
+        self.writes.push(Write {
+            class: WriteClass::Essential,
+            token: Written::End {
+                producer_id,
+                commits,
+                ticket,
+            },
+            content: Content::Marker((producer_id, ending.epoch), marker),
+        });
+    }
+
+    fn transaction_ended(&mut self, producer_id: i64, commits: bool) {
+        for id in self.staging.ended(producer_id) {
+            self.step(&id, Event::Ended(producer_id, commits));
+        }
+    }
+
+    /// The log is read: the groups that are left are live from now on.
+    fn wake(&mut self) {
+        let now = self.now();
+        self.groups.retain(|id, group| {
+            group.set_limits((self.settings.limits)(id));
+            group.activate(now);
+            !group.is_vacant()
+        });
+        self.next_expiry = now.saturating_add(self.settings.expiry_interval_ms);
+        let ids: Vec<Name> = self.groups.keys().cloned().collect();
+        ids.iter().for_each(|id| self.schedule(id));
+    }
+
+    fn for_all(&mut self, event: impl Fn() -> Event) {
+        let ids: Vec<Name> = self.groups.keys().cloned().collect();
+        for id in ids {
+            self.step(&id, event());
+        }
+    }
+
+    fn committed(&self, at_most: usize) -> Looked {
+        let groups = self.groups.values();
+        let mut all = groups.flat_map(|group| {
+            let offsets = group.offsets.store.committed();
+            offsets.map(|((topic, partition), offset)| Committed {
+                group: group.id.clone(),
+                topic: topic.clone(),
+                partition: *partition,
+                offset: offset.offset,
+            })
+        });
+        let committed = all.by_ref().take(at_most).collect();
+        let more = all.count();
+        Looked { committed, more }
+    }
+
+    fn list(&self) -> Vec<Listed> {
+        self.groups
+            .values()
+            .map(|group| Listed {
+                id: group.id.clone(),
+                protocol_type: group.membership.protocol_type(),
+                group_type: group.membership.type_name(),
+                state: group.membership.state_name(),
+            })
+            .collect()
+    }
+
+    fn count(&self) -> Counted {
+        let mut counted = Counted::default();
+        for group in self.groups.values() {
+            *counted
+                .by_state
+                .entry(group.membership.state_name())
+                .or_default() += 1;
+            *counted
+                .by_type
+                .entry(group.membership.type_name())
+                .or_default() += 1;
+            counted.members += group.membership.members_count();
+        }
+        counted
+    }
+
+    /// Asks the group, and does what it says.
+    fn step(&mut self, id: &Name, event: Event) {
+        let now = self.now();
+        let limits = (self.settings.limits)(id);
+        let group = self
+            .groups
+            .entry(id.clone())
+            .or_insert_with(|| Group::new(id.clone(), limits));
+        group.set_limits(limits);
+        let generation = group.membership.generation();
+        let effects = group.step(now, &(self.settings.catalog)(), event);
+        self.jobs
+            .extend(group.take_job().map(|job| (id.clone(), job)));
+        if group.membership.generation() > generation {
+            metrics::group_rebalanced();
+        }
+        for effect in effects {
+            match effect {
+                Effect::Reply(reply) => reply.send(),
+                Effect::Persist {
+                    token,
+                    records,
+                    staged_by,
+                } => {
+                    let records = records.iter().map(|record| codec::encode(id, record));
+                    self.writes.push(Write {
+                        class: WriteClass::Essential,
+                        token: Written::Of(id.clone(), token),
+                        content: match staged_by {
+                            Some(producer) => Content::Transactional(producer, records.collect()),
+                            None => Content::Plain(records.collect()),
+                        },
+                    });
+                }
+                Effect::Log(line) => {
+                    tracing::info!(group = %id, partition = self.index, "{line}")
+                }
+            }
+        }
+        if group.is_vacant() {
+            self.groups.remove(id);
+        } else {
+            self.schedule(id);
+        }
+    }
+
+    /// Sees to it that the group is woken in time. Every heartbeat moves its deadline.
+    fn schedule(&mut self, id: &Name) {
+        if let Some(due) = self.groups.get(id).and_then(Group::next_deadline) {
+            self.timers.wake(id, due);
+        }
+    }
+}

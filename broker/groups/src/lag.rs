@@ -1,0 +1,235 @@
+//! Consumer lag of the groups that this broker coordinates, for the metrics.
+//!
+//! Lag is the partition's high watermark minus the committed offset, as in Kafka's tools. A
+//! background task computes it from a bounded number of offsets; `metrics` limits the series.
+//! Lag in seconds is the age of the first record at or after the committed offset. It costs a read,
+//! so it is computed only for the series that are exported.
+
+use crate::coordinator::Coordinator;
+use crate::event::Name;
+use logd_base::metrics::{self, GroupLag, HiddenLags};
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The last values stay while groups are loading, but for no more than this many rounds.
+const STALE_ROUNDS_MAX: u32 = 3;
+
+/// Committed offsets that are read at a time: some megabytes.
+pub(super) const LOOKED_AT_MAX: usize = 50_000;
+
+/// High watermarks by topic and partition; `None` if unknown. Deleted partitions have no entry.
+pub type HighWatermarks = HashMap<(Name, i32), Option<i64>>;
+
+/// Finds high watermarks anywhere in the cluster.
+pub trait HighWatermarkSource: Send {
+    /// Returns within a deadline, also if brokers are down.
+    fn fetch(
+        &mut self,
+        partitions: BTreeSet<(Name, i32)>,
+    ) -> impl Future<Output = HighWatermarks> + Send;
+}
+
+/// By topic, partition and offset, the timestamp of the first record at or after that offset;
+/// `None` if no record follows. Failed lookups have no entry.
+pub type RecordTimestamps = HashMap<(Name, i32, i64), Option<i64>>;
+
+/// Finds record timestamps anywhere in the cluster.
+pub trait TimestampSource: Send {
+    /// Returns within a deadline, also if brokers are down. Earlier positions have priority.
+    fn fetch(
+        &mut self,
+        positions: Vec<(Name, i32, i64)>,
+    ) -> impl Future<Output = RecordTimestamps> + Send;
+}
+
+/// What a group has committed for a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Committed {
+    pub group: Name,
+    pub topic: Name,
+    pub partition: i32,
+    pub offset: i64,
+}
+
+/// Committed offsets, and how many more there are.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Looked {
+    pub committed: Vec<Committed>,
+    pub more: usize,
+}
+
+impl Committed {
+    fn position(&self) -> (Name, i32, i64) {
+        (self.topic.clone(), self.partition, self.offset)
+    }
+}
+
+/// The `shown_max` largest lags in records, in descending order.
+fn lags(
+    looked: Looked,
+    watermarks: &HighWatermarks,
+    shown_max: usize,
+) -> (Vec<(Committed, u64)>, HiddenLags) {
+    let mut hidden = HiddenLags {
+        over_limit: looked.more,
+        elsewhere: 0,
+    };
+    let mut lags = Vec::with_capacity(looked.committed.len());
+    for c in looked.committed {
+        // A negative offset means that nothing is committed.
+        let watermark = watermarks.get(&(c.topic.clone(), c.partition));
+        let Some(watermark) = watermark.filter(|_| c.offset >= 0) else {
+            continue;
+        };
+        let Some(end) = watermark else {
+            hidden.elsewhere += 1;
+            continue;
+        };
+        // A group may commit an offset beyond the high watermark.
+        let records = u64::try_from(end.saturating_sub(c.offset)).unwrap_or(0);
+        lags.push((c, records));
+    }
+    lags.sort_by_cached_key(|(c, records)| (Reverse(*records), c.group.clone(), c.position()));
+    hidden.over_limit += lags.len().saturating_sub(shown_max);
+    lags.truncate(shown_max);
+    (lags, hidden)
+}
+
+/// The distinct positions that have lag.
+fn lagging_positions(lags: &[(Committed, u64)]) -> Vec<(Name, i32, i64)> {
+    let mut seen = HashSet::new();
+    lags.iter()
+        .filter(|(_, records)| *records > 0)
+        .map(|(committed, _)| committed.position())
+        .filter(|position| seen.insert(position.clone()))
+        .collect()
+}
+
+/// `now` is the time since the Unix epoch.
+fn with_ages(
+    lags: Vec<(Committed, u64)>,
+    timestamps: &RecordTimestamps,
+    now: Duration,
+) -> Vec<GroupLag> {
+    let lags = lags.into_iter().map(|(c, records)| {
+        let age = match (records, timestamps.get(&c.position())) {
+            (0, _) | (_, Some(None)) => Some(Duration::ZERO),
+            // A negative timestamp means that the record has none.
+            (_, Some(Some(ms))) => u64::try_from(*ms)
+                .ok()
+                .map(|ms| now.saturating_sub(Duration::from_millis(ms))),
+            (_, None) => None,
+        };
+        GroupLag {
+            group: c.group.to_string(),
+            topic: c.topic.to_string(),
+            partition: c.partition,
+            records,
+            age,
+        }
+    });
+    lags.collect()
+}
+
+/// Refreshes the lag metrics until the future is dropped.
+pub async fn keep(
+    coordinator: Arc<Coordinator>,
+    mut source: impl HighWatermarkSource,
+    mut timestamp_source: impl TimestampSource,
+    shown_max: impl Fn() -> usize + Send,
+) {
+    let mut stale_rounds = 0;
+    loop {
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+        let read = coordinator.committed(LOOKED_AT_MAX);
+        let offsets = match tokio::time::timeout(REFRESH_INTERVAL, read).await {
+            Ok(Ok(offsets)) => offsets,
+            error => {
+                tracing::debug!(?error, "cannot read committed offsets for consumer lag");
+                if stale_rounds < STALE_ROUNDS_MAX {
+                    stale_rounds += 1;
+                    continue;
+                }
+                Default::default()
+            }
+        };
+        stale_rounds = 0;
+        let committed = offsets.committed.iter();
+        let partitions = committed.map(|c| (c.topic.clone(), c.partition)).collect();
+        let watermarks = source.fetch(partitions).await;
+        let limit = shown_max();
+        let (lags, hidden) = lags(offsets, &watermarks, limit);
+        let timestamps = timestamp_source.fetch(lagging_positions(&lags)).await;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let lags = with_ages(lags, &timestamps, now.unwrap_or_default());
+        metrics::set_group_lags(lags, hidden, limit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_is_the_high_watermark_minus_the_committed_offset() {
+        let committed = |partition, offset| Committed {
+            group: "g".into(),
+            topic: "t".into(),
+            partition,
+            offset,
+        };
+        let looked = Looked {
+            committed: vec![
+                committed(0, 40),
+                committed(1, 100),
+                committed(2, 120),
+                committed(3, -1),
+                committed(4, 7),
+            ],
+            more: 3,
+        };
+        // Partition 1 is offline, and partition 4 does not exist.
+        let watermarks = (0..4).map(|p| (("t".into(), p), (p != 1).then_some(100)));
+        let (lags, hidden) = lags(looked, &watermarks.collect(), 10);
+        let records: Vec<_> = lags.iter().map(|(c, lag)| (c.partition, *lag)).collect();
+        assert_eq!(records, [(0, 60), (2, 0)]);
+        let expected = HiddenLags {
+            over_limit: 3,
+            elsewhere: 1,
+        };
+        assert_eq!(hidden, expected);
+    }
+
+    #[test]
+    fn an_unknown_age_is_not_zero() {
+        let lag = |offset, records| {
+            let committed = Committed {
+                group: "g".into(),
+                topic: "t".into(),
+                partition: 0,
+                offset,
+            };
+            (committed, records)
+        };
+        let lags: Vec<_> = [1, 1, 2, 3, 4, 5].map(|offset| lag(offset, 9)).into();
+        let lags = [lags, vec![lag(6, 0)]].concat();
+        let wanted: Vec<i64> = lagging_positions(&lags).iter().map(|at| at.2).collect();
+        assert_eq!(wanted, [1, 2, 3, 4, 5]);
+        // In the past, in the future, only a marker, and no timestamp. The lookup of offset 5 failed.
+        let found = [
+            (1, Some(4_000)),
+            (2, Some(99_000)),
+            (3, None),
+            (4, Some(-1)),
+        ];
+        let found = found.map(|(offset, ms)| (("t".into(), 0, offset), ms));
+        let lags = with_ages(lags, &found.into(), Duration::from_secs(10));
+        let seconds: Vec<_> = lags.iter().map(|l| l.age.map(|a| a.as_secs())).collect();
+        let expected = [Some(6), Some(6), Some(0), Some(0), None, None, Some(0)];
+        assert_eq!(seconds, expected);
+    }
+}

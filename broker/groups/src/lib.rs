@@ -1,0 +1,48 @@
+//! The group coordinator: membership by the classic or the consumer protocol, and committed offsets.
+//!
+//! What a client is told is in the log first, and so survives the loss of this broker. Each group
+//! is owned by the task of its partition of `__consumer_offsets` (see `logd-coordinator`). `api`
+//! translates Kafka's messages and error codes.
+
+mod background;
+mod coordinator;
+mod groups;
+mod lag;
+mod settings;
+
+// Pure state machines.
+mod catalog;
+mod classic;
+mod codec;
+mod commit;
+pub mod consumer;
+mod event;
+mod group;
+mod limits;
+mod membership;
+mod offsets;
+mod outbox;
+pub mod re2;
+mod record;
+mod staging;
+
+/// The topic in which groups live.
+pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+pub use catalog::{Catalog, Requester, StaticCatalog, TopicCatalog};
+pub use coordinator::{Answer, Coordinator};
+pub use event::*;
+pub use groups::{Listed, Staged};
+pub use lag::{
+    HighWatermarkSource, HighWatermarks, RecordTimestamps, TimestampSource, keep as keep_lags,
+};
+pub use limits::Limits;
+pub use record::{CommittedOffset, GroupRecord, MemberRecord, Record, TopicId};
+pub use settings::Settings;
+
+#[cfg(test)]
+mod random_tests;
+#[cfg(test)]
+mod shell_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,55 @@
+//! What the group coordinator gets from the broker.
+
+use crate::catalog::{Catalog, StaticCatalog};
+use crate::limits::Limits;
+use logd_coordinator::Millis;
+use std::sync::Arc;
+
+/// What the coordinator is told once, at the start.
+#[derive(Clone)]
+pub struct Settings {
+    /// The limits of the group with this id, asked for at each event.
+    pub limits: Arc<dyn Fn(&str) -> Limits + Send + Sync>,
+    /// The current metadata.
+    pub catalog: Arc<dyn Fn() -> Catalog + Send + Sync>,
+    /// `offsets.retention.check.interval.ms`
+    pub expiry_interval_ms: Millis,
+    /// The time, in milliseconds since the Unix epoch; must not go back.
+    pub clock: Arc<dyn Fn() -> Millis + Send + Sync>,
+    /// The random part of a member id.
+    pub random_id: Arc<dyn Fn() -> String + Send + Sync>,
+}
+
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Settings")
+            .field("expiry_interval_ms", &self.expiry_interval_ms)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Default for Settings {
+    /// Kafka's defaults, this machine's clock and randomness.
+    fn default() -> Settings {
+        Settings {
+            limits: Arc::new(|_| Limits::default()),
+            catalog: Arc::new(|| Arc::new(StaticCatalog::default())),
+            expiry_interval_ms: 10 * 60 * 1000,
+            clock: steady_clock(),
+            random_id: Arc::new(|| uuid::Uuid::new_v4().to_string()),
+        }
+    }
+}
+
+/// The wall clock at the start and a monotonic one from there: sessions must not end because
+/// the system clock was changed.
+fn steady_clock() -> Arc<dyn Fn() -> Millis + Send + Sync> {
+    let since_epoch = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap_or_default();
+    let started = tokio::time::Instant::now();
+    Arc::new(move || {
+        let now = since_epoch.saturating_add(started.elapsed());
+        Millis::try_from(now.as_millis()).unwrap_or(Millis::MAX)
+    })
+}

@@ -1,0 +1,375 @@
+//! Tests of the coordinator over a log that is a list. Leadership comes and goes; appends fail, are
+//! slow, or have an unknown outcome.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::tests::{TOPIC_ID, commit, old_client};
+use crate::*;
+use logd_coordinator::test_log::{LogFault, MemoryLog, real_log, runtime_over};
+
+fn coordinator() -> (Coordinator, Arc<MemoryLog>) {
+    let log = MemoryLog::leading();
+    (over(&log), log)
+}
+
+fn over(log: &Arc<MemoryLog>) -> Coordinator {
+    with_retention(log, Limits::default().offsets_retention_ms)
+}
+
+fn with_retention(log: &Arc<MemoryLog>, offsets_retention_ms: Millis) -> Coordinator {
+    let limits = Limits {
+        initial_rebalance_delay_ms: 0,
+        session_timeout_ms_min: 1,
+        offsets_retention_ms,
+        ..Limits::default()
+    };
+    let settings = Settings {
+        limits: Arc::new(move |_| limits),
+        expiry_interval_ms: 50,
+        ..Settings::default()
+    };
+    Coordinator::register(&runtime_over(log.clone()), settings).unwrap()
+}
+
+async fn pause(milliseconds: u64) {
+    tokio::time::sleep(Duration::from_millis(milliseconds)).await;
+}
+
+async fn commit_offset(groups: &Coordinator, group: &str, offset: i64) -> CommitReply {
+    let event = |ticket| Event::Commit(ticket, commit("", -1, "t", offset));
+    groups.submit(group, event).await?.wait().await?
+}
+
+async fn committed(groups: &Coordinator, group: &str) -> Result<Option<i64>, Refusal> {
+    let wanted = Wanted::These(vec![("t".into(), 0)]);
+    let event = |ticket| Event::FetchOffsets(ticket, wanted, None);
+    let rows = groups.submit(group, event).await?.wait().await??;
+    Ok(rows.offsets[0].2.as_ref().map(|offset| offset.offset))
+}
+
+async fn joins(groups: &Coordinator, join: Join) -> Joined {
+    let fresh_member_id = groups.fresh_member_id(&join.client_id);
+    let event = |ticket| {
+        Event::Join(
+            ticket,
+            Join {
+                fresh_member_id,
+                ..join
+            },
+        )
+    };
+    match groups
+        .submit("g", event)
+        .await
+        .unwrap()
+        .wait()
+        .await
+        .unwrap()
+    {
+        JoinReply::Joined(seat) => seat,
+        other => panic!("not joined: {other:?}"),
+    }
+}
+
+async fn syncs(groups: &Coordinator, seat: &Joined) -> SyncReply {
+    let sync = Sync {
+        member_id: seat.member_id.clone(),
+        generation: seat.generation,
+        instance_id: None,
+        protocol_type: None,
+        protocol: None,
+        assignments: vec![(seat.member_id.clone(), Bytes::from_static(b"p0"))],
+    };
+    groups
+        .submit("g", |ticket| Event::Sync(ticket, sync))
+        .await?
+        .wait()
+        .await?
+}
+
+async fn beats(groups: &Coordinator, seat: &Joined) -> Result<(), Refusal> {
+    let heartbeat = Heartbeat {
+        member_id: seat.member_id.clone(),
+        generation: seat.generation,
+        instance_id: None,
+    };
+    let event = |ticket| Event::Heartbeat(ticket, heartbeat);
+    groups.submit("g", event).await?.wait().await?
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_lives_on_after_its_broker() {
+    let (groups, log) = coordinator();
+    let seat = joins(&groups, old_client("a")).await;
+    assert_eq!(&syncs(&groups, &seat).await.unwrap().assignment[..], b"p0");
+    commit_offset(&groups, "other", 7).await.unwrap();
+    drop(groups);
+
+    let groups = over(&log);
+    assert_eq!(beats(&groups, &seat).await, Ok(()));
+    assert_eq!(committed(&groups, "other").await, Ok(Some(7)));
+    let listed = groups.list().await.unwrap();
+    let states: Vec<_> = listed
+        .iter()
+        .map(|group| (&*group.id, group.state))
+        .collect();
+    assert!(states.contains(&("g", "Stable")) && states.contains(&("other", "Empty")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_member_is_noticed_by_the_clock_alone() {
+    let (groups, _log) = coordinator();
+    let brief = Join {
+        session_timeout: 1_000,
+        ..old_client("a")
+    };
+    let seat = joins(&groups, brief).await;
+    syncs(&groups, &seat).await.unwrap();
+    for _ in 0..5 {
+        pause(250).await;
+        assert_eq!(beats(&groups, &seat).await, Ok(()));
+    }
+    pause(1_300).await;
+    assert_eq!(
+        groups.list().await,
+        Ok(Vec::new()),
+        "the member expired, and so did the group, as it had no offsets"
+    );
+    assert_eq!(beats(&groups, &seat).await, Err(Refusal::UnknownMember));
+}
+
+#[tokio::test(start_paused = true)]
+async fn commits_that_wait_together_share_an_append() {
+    let (groups, log) = coordinator();
+    commit_offset(&groups, "warm", 0).await.unwrap();
+    let before = log.appends.load(Ordering::SeqCst);
+    let ids: Vec<String> = (0..100).map(|n| format!("g{n}")).collect();
+    let commits = ids.iter().map(|id| commit_offset(&groups, id, 1));
+    for outcome in futures_util::future::join_all(commits).await {
+        outcome.unwrap();
+    }
+    assert!(log.appends.load(Ordering::SeqCst) - before <= 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_does_not_lead_says_so_and_one_that_loses_the_lead_lets_go() {
+    let (groups, log) = coordinator();
+    let seat = joins(&groups, old_client("a")).await;
+    syncs(&groups, &seat).await.unwrap();
+    let waiting = groups
+        .submit("g", |ticket| Event::Join(ticket, old_client("b")))
+        .await
+        .unwrap();
+    pause(20).await;
+    log.lead(0);
+    assert_eq!(waiting.wait().await, Err(Refusal::NotCoordinator));
+    assert_eq!(beats(&groups, &seat).await, Err(Refusal::NotCoordinator));
+    assert_eq!(groups.list().await, Ok(Vec::new()));
+
+    log.lead(3);
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    assert_eq!(
+        beats(&groups, &seat).await,
+        Ok(()),
+        "read back from the log"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_load_is_announced_and_a_short_one_is_waited_for() {
+    let (groups, log) = coordinator();
+    commit_offset(&groups, "g", 5).await.unwrap();
+    *log.load_delay.lock() = Duration::from_millis(20);
+    log.lead(2);
+    assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
+
+    *log.load_delay.lock() = Duration::from_millis(800);
+    log.lead(3);
+    assert_eq!(committed(&groups, "g").await, Err(Refusal::Loading));
+    assert_eq!(groups.list().await, Err(Refusal::Loading));
+    pause(3_000).await;
+    assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_is_cut_off_sends_its_clients_elsewhere_until_it_is_heard_again() {
+    let (groups, log) = coordinator();
+    commit_offset(&groups, "g", 5).await.unwrap();
+    *log.fault.lock() = LogFault::Isolated;
+    for _ in 0..50 {
+        let refused = commit_offset(&groups, "g", 6).await;
+        assert_eq!(refused, Err(Refusal::NotCoordinator));
+        pause(100).await;
+    }
+    *log.fault.lock() = LogFault::None;
+    pause(2_000).await;
+    assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_load_ends_with_the_leadership() {
+    let (groups, log) = coordinator();
+    commit_offset(&groups, "g", 5).await.unwrap();
+    *log.load_delay.lock() = Duration::from_secs(3_600);
+    log.lead(2);
+    assert_eq!(committed(&groups, "g").await, Err(Refusal::Loading));
+    log.lead(0);
+    assert_eq!(committed(&groups, "g").await, Err(Refusal::NotCoordinator));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_that_was_closed_without_a_word_answers_nothing_more() {
+    let (groups, log) = coordinator();
+    let seat = joins(&groups, old_client("a")).await;
+    syncs(&groups, &seat).await.unwrap();
+    log.epoch.store(0, Ordering::SeqCst);
+    assert_eq!(beats(&groups, &seat).await, Err(Refusal::NotCoordinator));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_append_fails_its_request_and_nothing_else() {
+    let (groups, log) = coordinator();
+    commit_offset(&groups, "g", 5).await.unwrap();
+    *log.fault.lock() = LogFault::RefuseAppends;
+    assert_eq!(
+        commit_offset(&groups, "g", 6).await,
+        Err(Refusal::NotAvailable)
+    );
+    assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
+    *log.fault.lock() = LogFault::None;
+    commit_offset(&groups, "g", 7).await.unwrap();
+    assert_eq!(committed(&groups, "g").await, Ok(Some(7)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_an_append_of_unknown_outcome_the_log_is_asked_what_happened() {
+    let (groups, log) = coordinator();
+    commit_offset(&groups, "g", 5).await.unwrap();
+    *log.fault.lock() = LogFault::LoseAcks;
+    assert_eq!(
+        commit_offset(&groups, "g", 6).await,
+        Err(Refusal::NotCoordinator)
+    );
+    *log.fault.lock() = LogFault::None;
+    assert_eq!(committed(&groups, "g").await, Ok(Some(6)), "it did happen");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_too_large_for_any_batch_is_refused_and_the_next_one_served() {
+    let (groups, _log) = coordinator();
+    let mut huge = commit("", -1, "t", 1);
+    let one = huge.offsets[0].clone();
+    huge.offsets = (0..20_000)
+        .map(|partition| OffsetToCommit {
+            partition,
+            metadata: "x".repeat(60).into(),
+            ..one.clone()
+        })
+        .collect();
+    let event = |ticket| Event::Commit(ticket, huge);
+    let answer = groups
+        .submit("g", event)
+        .await
+        .unwrap()
+        .wait()
+        .await
+        .unwrap();
+    assert_eq!(answer, Err(Refusal::CommitTooLarge));
+    commit_offset(&groups, "g", 2).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn offsets_expire_by_the_clock_alone_and_stay_expired() {
+    let (_, log) = coordinator();
+    let groups = with_retention(&log, 300);
+    commit_offset(&groups, "g", 5).await.unwrap();
+    assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
+    pause(1_000).await;
+    assert_eq!(committed(&groups, "g").await, Ok(None));
+    drop(groups);
+    let groups = over(&log);
+    assert_eq!(committed(&groups, "g").await, Ok(None));
+    assert_eq!(groups.list().await, Ok(Vec::new()));
+}
+
+/// Commits more offsets than may be forgotten by one batch.
+async fn commit_very_many(groups: &Coordinator) {
+    for hundred in 0..60 {
+        let mut many = commit("", -1, &"t".repeat(249), 1);
+        let one = many.offsets[0].clone();
+        let partitions = (0..100).map(|n| 100 * hundred + n);
+        let offsets = partitions.map(|partition| OffsetToCommit {
+            partition,
+            ..one.clone()
+        });
+        many.offsets = offsets.collect();
+        let submitted = groups.submit("g", |ticket| Event::Commit(ticket, many));
+        let answer = submitted.await.unwrap().wait().await.unwrap();
+        assert!(answer.unwrap().iter().all(Result::is_ok));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_is_deleted_however_many_offsets_it_has() {
+    let (groups, log) = coordinator();
+    commit_very_many(&groups).await;
+    let deleted = groups.submit("g", Event::Delete).await.unwrap().wait();
+    assert_eq!(deleted.await, Ok(Ok(())));
+    assert_eq!(groups.list().await, Ok(Vec::new()));
+    drop(groups);
+    assert_eq!(over(&log).list().await, Ok(Vec::new()), "for good");
+}
+
+#[tokio::test(start_paused = true)]
+async fn offsets_are_deleted_however_many_are_named() {
+    let (groups, log) = coordinator();
+    commit_very_many(&groups).await;
+    let topic: Name = "t".repeat(249).into();
+    let named = (0..6_000).map(|partition| (topic.clone(), partition));
+    let named = named.collect();
+    let delete = |ticket| Event::DeleteOffsets(ticket, named);
+    let deleted = groups.submit("g", delete).await.unwrap().wait().await;
+    let verdicts = deleted
+        .unwrap()
+        .expect("it does not have to fit into one batch");
+    assert_eq!(verdicts.iter().filter(|v| v.is_ok()).count(), 6_000);
+    drop(groups);
+    assert_eq!(over(&log).list().await, Ok(Vec::new()), "for good");
+}
+
+#[tokio::test(start_paused = true)]
+async fn offsets_expire_however_many_there_are() {
+    let (groups, log) = coordinator();
+    commit_very_many(&groups).await;
+    drop(groups);
+    let groups = with_retention(&log, 1);
+    assert_eq!(groups.list().await.unwrap().len(), 1);
+    pause(1_000).await;
+    assert_eq!(groups.list().await, Ok(Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_topic_takes_its_offsets_along() {
+    let (groups, _log) = coordinator();
+    commit_offset(&groups, "g", 5).await.unwrap();
+    groups.topics_deleted([TOPIC_ID].into()).await;
+    pause(50).await;
+    assert_eq!(committed(&groups, "g").await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_coordinator_loads_batches_that_are_still_in_memory() {
+    let partition = logd_replication::test_support::open_without_copier().await;
+    let (log, _) = real_log(&partition);
+    let new_coordinator =
+        || Coordinator::register(&runtime_over(log.clone()), Settings::default()).unwrap();
+    for length in 1..40 {
+        let group = "g".repeat(length);
+        commit_offset(&new_coordinator(), &group, 7).await.unwrap();
+        assert_eq!(committed(&new_coordinator(), &group).await, Ok(Some(7)));
+    }
+}

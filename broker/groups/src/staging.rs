@@ -1,0 +1,150 @@
+//! Transactions that have offsets in one partition of `__consumer_offsets`: which are open, and in which groups. Pure; the
+//! clock is an argument.
+//!
+//! Not here: what a group makes of them (`offsets`).
+
+use crate::event::{Name, Refusal};
+use logd_coordinator::Producer;
+use logd_replication::partition::{Decision, Ending, Rounds, Writer, decide_ending};
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+#[derive(Debug)]
+struct Open {
+    epoch: i16,
+    groups: BTreeSet<Name>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Staging {
+    open: HashMap<i64, Open>,
+    /// Producers whose end is on its way into the log.
+    closing: HashSet<i64>,
+    /// Shared with whoever reads the log again in the same term.
+    rounds: Arc<Mutex<Rounds>>,
+}
+
+impl Staging {
+    pub fn new(rounds: Arc<Mutex<Rounds>>) -> Self {
+        Self {
+            rounds,
+            ..Self::default()
+        }
+    }
+
+    /// A producer has offsets in a group's log.
+    pub fn enter(&mut self, (id, epoch): Producer, group: Name) {
+        let groups = BTreeSet::new();
+        let open = self.open.entry(id).or_insert(Open { epoch, groups });
+        open.epoch = epoch;
+        open.groups.insert(group);
+    }
+
+    /// The coordinator has said that the producer's transaction of this round is open.
+    ///
+    /// # Errors
+    /// If its end has come first, or that of another one is on its way: what is written behind it would count for nothing.
+    pub fn begin(&mut self, producer: Producer, round: u64, group: Name) -> Result<(), Refusal> {
+        let mut rounds = self.rounds.lock();
+        if rounds.is_over(producer.0, round) {
+            return Err(Refusal::TransactionOver);
+        }
+        if self.closing.contains(&producer.0) {
+            return Err(Refusal::NotAvailable);
+        }
+        rounds.began(producer.0, round);
+        drop(rounds);
+        self.enter(producer, group);
+        Ok(())
+    }
+
+    /// Whether an end has to be written. If so, its outcome must be told.
+    ///
+    /// # Errors
+    /// While another one of the producer is on its way: a second one behind it could end the next transaction.
+    pub fn closes(&mut self, ending: &Ending, now: Instant) -> Result<bool, Refusal> {
+        let id = ending.producer_id;
+        if self.closing.contains(&id) {
+            return Err(Refusal::NotAvailable);
+        }
+        let open = self.open.get(&id).map(|open| open.epoch);
+        // Where a transaction began is known to the partition alone.
+        let first_offset = ending.first_offset;
+        let writer = Writer {
+            first_offset,
+            ..Writer::NEW
+        };
+        let mut rounds = self.rounds.lock();
+        let decided = decide_ending(ending, open, writer, &rounds);
+        if open.is_none() || decided == Decision::Write {
+            rounds.ended(id, ending.round, now);
+        }
+        let is_needed = decided == Decision::Write;
+        if is_needed {
+            self.closing.insert(id);
+        }
+        Ok(is_needed)
+    }
+
+    /// The log did not take the end.
+    pub fn stays_open(&mut self, producer_id: i64) {
+        self.closing.remove(&producer_id);
+    }
+
+    /// The end is in the log. Returns the groups that have offsets of the transaction.
+    pub fn ended(&mut self, producer_id: i64) -> BTreeSet<Name> {
+        self.closing.remove(&producer_id);
+        let open = self.open.remove(&producer_id);
+        open.map(|open| open.groups).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn end_of(round: u64) -> Ending {
+        Ending {
+            producer_id: 7,
+            epoch: 0,
+            raises_epoch: false,
+            commits: true,
+            coordinator_epoch: 3,
+            round,
+            first_offset: None,
+            timestamp: 0,
+        }
+    }
+
+    #[tokio::test]
+    async fn an_end_that_is_asked_for_again_does_not_end_the_next_transaction() {
+        let (mut staging, now) = (Staging::default(), Instant::now());
+        let on_its_way = Err(Refusal::NotAvailable);
+        let begin = |staging: &mut Staging, round| staging.begin((7, 0), round, "g".into());
+        assert_eq!(begin(&mut staging, 1), Ok(()));
+        assert_eq!(staging.closes(&end_of(1), now), Ok(true));
+        assert_eq!(staging.closes(&end_of(1), now), on_its_way);
+        assert_eq!(begin(&mut staging, 1), Err(Refusal::TransactionOver));
+        assert_eq!(begin(&mut staging, 2), Err(Refusal::NotAvailable));
+
+        staging.stays_open(7);
+        assert_eq!(staging.closes(&end_of(1), now), Ok(true));
+        assert_eq!(staging.ended(7).len(), 1);
+        assert_eq!(staging.closes(&end_of(1), now), Ok(false), "it has ended");
+        assert_eq!(begin(&mut staging, 2), Ok(()));
+        assert_eq!(staging.closes(&end_of(2), now), Ok(true));
+    }
+
+    #[tokio::test]
+    async fn what_comes_too_late_is_known_also_when_the_log_was_read_again() {
+        let rounds = Arc::<Mutex<Rounds>>::default();
+        let read = || Staging::new(rounds.clone());
+        let (mut staging, producer) = (read(), (7, 0));
+        assert_eq!(staging.begin(producer, 1, "g".into()), Ok(()));
+        assert_eq!(staging.closes(&end_of(1), Instant::now()), Ok(true));
+        let late = read().begin(producer, 1, "g".into());
+        assert_eq!(late, Err(Refusal::TransactionOver));
+    }
+}

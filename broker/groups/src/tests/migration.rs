@@ -1,0 +1,154 @@
+//! Conversions between the classic and the consumer protocol.
+
+use super::consumer::request;
+use super::*;
+use logd_base::config::group::MigrationPolicy;
+use logd_proto::consumer_protocol::{decode_assignment, encode_assignment, encode_subscription};
+use logd_proto::message;
+use logd_proto::messages::{self, ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+
+pub fn cooperative(id: &str, partitions: Vec<i32>) -> Join {
+    let owned = message!(messages::consumer_protocol_subscription::TopicPartition {
+        topic: "t".into(),
+        partitions
+    });
+    let subscription = message!(ConsumerProtocolSubscription {
+        topics: vec!["t".into()],
+        owned_partitions: vec![owned]
+    });
+    let protocol = Protocol {
+        name: "cooperative-sticky".into(),
+        metadata: encode_subscription(&subscription, 1).unwrap(),
+    };
+    Join {
+        member_id: id.into(),
+        protocols: vec![protocol],
+        ..old_client("c")
+    }
+}
+
+pub fn assignment(partitions: Vec<i32>, user_data: Option<Bytes>) -> Bytes {
+    let topic = message!(messages::consumer_protocol_assignment::TopicPartition {
+        topic: "t".into(),
+        partitions
+    });
+    encode_assignment(
+        &message!(ConsumerProtocolAssignment {
+            assigned_partitions: vec![topic],
+            user_data
+        }),
+        1,
+    )
+    .unwrap()
+}
+
+pub fn assigned(synced: Synced) -> Vec<i32> {
+    let topics = decode_assignment(synced.assignment)
+        .unwrap()
+        .1
+        .assigned_partitions;
+    topics
+        .into_iter()
+        .flat_map(|topic| topic.partitions)
+        .collect()
+}
+
+pub fn sync_request(id: &str, generation: i32, assignments: Vec<(Name, Bytes)>) -> Sync {
+    Sync {
+        member_id: id.into(),
+        generation,
+        instance_id: None,
+        protocol_type: None,
+        protocol: None,
+        assignments,
+    }
+}
+
+/// `c-1` owns both partitions at generation 1.
+fn classic_group(user_data: Option<Bytes>) -> World {
+    classic_group_with("cooperative-sticky", user_data)
+}
+
+fn classic_group_with(assignor: &str, user_data: Option<Bytes>) -> World {
+    let mut world = World::with_partitions(2);
+    let mut join = cooperative("", vec![]);
+    join.protocols[0].name = assignor.into();
+    joined(&mut world.join(join));
+    let sync = sync_request(
+        "c-1",
+        1,
+        vec![("c-1".into(), assignment(vec![0, 1], user_data))],
+    );
+    now(world.ask(|ticket| Event::Sync(ticket, sync))).unwrap();
+    now(world.commit("c-1", 1, 7)).unwrap();
+    world
+}
+
+fn rejoin(world: &mut World, owned: Vec<i32>) -> (i32, Vec<i32>) {
+    let generation = joined(&mut world.join(cooperative("c-1", owned))).generation;
+    (
+        generation,
+        assigned(now(world.sync("c-1", generation, &[])).unwrap()),
+    )
+}
+
+#[test]
+fn a_group_upgrades_and_downgrades_without_fencing_its_classic_member() {
+    let mut world = classic_group(None);
+    assert_eq!(world.beat(request("n", 0, [])), Ok((2, vec![])));
+    world.crash();
+    assert_eq!(world.heartbeat("c-1", 1), Err(Refusal::RebalanceInProgress));
+    assert_eq!(rejoin(&mut world, vec![0, 1]), (1, vec![0]));
+    assert_eq!(world.beat(request("n", 2, [])), Ok((2, vec![])));
+    assert_eq!(rejoin(&mut world, vec![0]), (2, vec![0]));
+    assert_eq!(world.beat(request("n", 2, [])), Ok((2, vec![1])));
+    assert_eq!(world.heartbeat("c-1", 2), Ok(()));
+
+    world.beat(request("n", -1, [])).unwrap();
+    world.crash();
+    assert_eq!(
+        world.beat(request("n", 2, [1])),
+        Err(Refusal::UnknownMember)
+    );
+    assert_eq!(world.heartbeat("c-1", 2), Err(Refusal::RebalanceInProgress));
+    assert_eq!(
+        &*joined(&mut world.join(cooperative("c-1", vec![0]))).leader,
+        "c-1"
+    );
+    assert_eq!(world.committed("t"), Some(7));
+}
+
+#[test]
+fn an_upgrade_during_a_rebalance_respects_owned_partitions() {
+    let mut world = classic_group(None);
+    joined(&mut world.join(cooperative("c-1", vec![0, 1])));
+    assert_eq!(world.group.membership.state_name(), "CompletingRebalance");
+    assert_eq!(world.beat(request("n", 0, [])), Ok((3, vec![])));
+}
+
+#[test]
+fn the_sticky_assignors_user_data_does_not_prevent_an_upgrade() {
+    let mut world = classic_group(Some("previous assignment".into()));
+    assert_eq!(world.beat(request("n", 0, [])), Ok((2, vec![])));
+}
+
+#[test]
+fn a_refused_upgrade_leaves_the_group_alone_until_it_is_empty() {
+    let mut disabled = classic_group(None);
+    disabled.group.limits.consumer.migration_policy = MigrationPolicy::Disabled;
+    for mut world in [disabled, classic_group_with("stream", Some("state".into()))] {
+        assert!(matches!(
+            world.beat(request("n", 0, [])),
+            Err(Refusal::UpgradeRefused(_))
+        ));
+        assert_eq!(world.heartbeat("c-1", 1), Ok(()));
+        now(world.leave("c-1")).unwrap();
+        assert_eq!(world.beat(request("n", 0, [])).unwrap().1, [0, 1]);
+        world.beat(request("n", -1, [])).unwrap();
+        joined(&mut world.join(cooperative("", vec![])));
+        assert_eq!(
+            (world.group.membership.type_name(), world.committed("t")),
+            ("classic", Some(7))
+        );
+    }
+}

@@ -1,0 +1,310 @@
+//! DescribeAcls, CreateAcls and DeleteAcls.
+//!
+//! Promise: filters find what they find in Kafka. To create what exists is a success, and so is to delete nothing.
+//! While ACLs do not count (`auth.acls = "off"`) they can be neither seen nor changed, as in a Kafka without an
+//! authorizer.
+//! Not here: what ACLs mean (`access`), and where they are kept (`cluster`).
+
+use super::{Context, Services, errors};
+use logd_base::access::{
+    Acl, AclFilter, Kind, NameFilter, Operation, Pattern, Permission, Resource,
+};
+use logd_proto::messages::create_acls_request::AclCreation;
+use logd_proto::messages::create_acls_response::AclCreationResult;
+use logd_proto::messages::delete_acls_request::DeleteAclsFilter;
+use logd_proto::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
+use logd_proto::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use logd_proto::messages::{
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsRequest, DescribeAclsResponse,
+};
+use logd_proto::{ErrorCode, StrBytes, message};
+use std::sync::Arc;
+
+/// In a filter: everything. The other numbers are in `access`.
+const ANY: i8 = 1;
+
+/// Among the patterns of a filter: all ACLs that count for the name.
+const MATCH: i8 = 2;
+
+/// The code, and a sentence for the user.
+type Refused = (ErrorCode, String);
+
+fn invalid(why: impl Into<String>) -> Refused {
+    (ErrorCode::InvalidRequest, why.into())
+}
+
+fn told((code, why): Refused) -> (i16, Option<StrBytes>) {
+    (errors::told(code), Some(why.into()))
+}
+
+fn check_permission(
+    services: &Services,
+    context: &Context,
+    operation: Operation,
+) -> Result<(), Refused> {
+    if !services.has_acls() {
+        let why = "this cluster has no authorizer: `auth.acls` is off";
+        return Err((ErrorCode::SecurityDisabled, why.into()));
+    }
+    match services.may(context, operation, Resource::CLUSTER) {
+        true => Ok(()),
+        false => {
+            let code = errors::denied(Kind::Cluster);
+            Err((code, errors::needed_on_cluster(operation)))
+        }
+    }
+}
+
+pub fn describe(
+    services: &Services,
+    context: &Context,
+    request: DescribeAclsRequest,
+) -> DescribeAclsResponse {
+    let wanted = message!(DeleteAclsFilter {
+        resource_type_filter: request.resource_type_filter,
+        resource_name_filter: request.resource_name_filter,
+        pattern_type_filter: request.pattern_type_filter,
+        principal_filter: request.principal_filter,
+        host_filter: request.host_filter,
+        operation: request.operation,
+        permission_type: request.permission_type,
+    });
+    let allowed = check_permission(services, context, Operation::Describe);
+    match allowed.and_then(|()| filter(&wanted)) {
+        Ok(filter) => message!(DescribeAclsResponse {
+            error_message: None,
+            resources: by_resource(services.cluster.view().acls.find(&filter)),
+        }),
+        Err(refused) => {
+            let (error_code, error_message) = told(refused);
+            message!(DescribeAclsResponse {
+                error_code,
+                error_message,
+            })
+        }
+    }
+}
+
+/// ACLs come in the order of their resources.
+fn by_resource<'a>(acls: impl Iterator<Item = &'a Acl>) -> Vec<DescribeAclsResource> {
+    let mut last = None;
+    let mut resources: Vec<DescribeAclsResource> = Vec::new();
+    for acl in acls {
+        let described = message!(AclDescription {
+            principal: acl.principal.as_str().into(),
+            host: acl.host.as_str().into(),
+            operation: acl.operation.code(),
+            permission_type: acl.permission.code(),
+        });
+        let resource = (acl.kind, &acl.name, acl.pattern);
+        match resources.last_mut().filter(|_| last == Some(resource)) {
+            Some(same) => same.acls.push(described),
+            None => resources.push(message!(DescribeAclsResource {
+                resource_type: acl.kind.code(),
+                resource_name: acl.name.as_str().into(),
+                pattern_type: acl.pattern.code(),
+                acls: vec![described],
+            })),
+        }
+        last = Some(resource);
+    }
+    resources
+}
+
+/// The good ones are created together, whatever the others are. If one needs a higher feature level, none is created: it
+/// may be the deny that limits the others.
+pub async fn create(
+    services: Arc<Services>,
+    context: Context,
+    request: CreateAclsRequest,
+) -> CreateAclsResponse {
+    let allowed = check_permission(&services, &context, Operation::Alter);
+    let asked = request.creations.iter().map(|wanted| {
+        allowed.clone()?;
+        acl(wanted)
+    });
+    let asked: Vec<Result<Acl, Refused>> = asked.collect();
+    let add: Vec<Acl> = asked.iter().flatten().cloned().collect();
+    let done = alter(&services, add.clone(), Vec::new()).await;
+    if done.is_ok() {
+        for acl in &add {
+            context.audit_change(&format!("added an ACL: {acl}"));
+        }
+    }
+    let results = asked.into_iter().map(|asked| {
+        let done = asked.and_then(|_| done.clone());
+        let (error_code, error_message) = done.err().map_or((0, None), told);
+        message!(AclCreationResult {
+            error_code,
+            error_message,
+        })
+    });
+    message!(CreateAclsResponse {
+        results: results.collect()
+    })
+}
+
+pub async fn delete(
+    services: Arc<Services>,
+    context: Context,
+    request: DeleteAclsRequest,
+) -> DeleteAclsResponse {
+    let allowed = check_permission(&services, &context, Operation::Alter);
+    let state = services.cluster.view();
+    let found = request.filters.iter().map(|wanted| {
+        allowed.clone()?;
+        let filter = filter(wanted)?;
+        Ok(state.acls.find(&filter).cloned().collect())
+    });
+    let found: Vec<Result<Vec<Acl>, Refused>> = found.collect();
+    let remove: Vec<Acl> = found.iter().flatten().flatten().cloned().collect();
+    let done = alter(&services, Vec::new(), remove.clone()).await;
+    if done.is_ok() {
+        for acl in &remove {
+            context.audit_change(&format!("deleted an ACL: {acl}"));
+        }
+    }
+    let results = found.into_iter().map(|found| {
+        let deleted = found.and_then(|found| done.clone().map(|()| found));
+        match deleted {
+            Ok(deleted) => message!(DeleteAclsFilterResult {
+                error_message: None,
+                matching_acls: deleted.iter().map(deleted_acl).collect(),
+            }),
+            Err(refused) => {
+                let (error_code, error_message) = told(refused);
+                message!(DeleteAclsFilterResult {
+                    error_code,
+                    error_message,
+                })
+            }
+        }
+    });
+    message!(DeleteAclsResponse {
+        filter_results: results.collect()
+    })
+}
+
+fn deleted_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
+    message!(DeleteAclsMatchingAcl {
+        error_message: None,
+        resource_type: acl.kind.code(),
+        resource_name: acl.name.as_str().into(),
+        pattern_type: acl.pattern.code(),
+        principal: acl.principal.as_str().into(),
+        host: acl.host.as_str().into(),
+        operation: acl.operation.code(),
+        permission_type: acl.permission.code(),
+    })
+}
+
+async fn alter(services: &Services, add: Vec<Acl>, remove: Vec<Acl>) -> Result<(), Refused> {
+    if add.is_empty() && remove.is_empty() {
+        return Ok(());
+    }
+    let done = services.cluster.alter_acls(add, remove).await;
+    done.map_err(|error| (errors::alter_access(&error), error.to_string()))
+}
+
+/// What a number stands for.
+fn known<T>(what: &str, code: i8, of: impl Fn(i8) -> Option<T>) -> Result<T, Refused> {
+    of(code).ok_or_else(|| invalid(format!("there is no {what} of number {code}")))
+}
+
+fn acl(wanted: &AclCreation) -> Result<Acl, Refused> {
+    let acl = Acl {
+        kind: known("type of resource", wanted.resource_type, Kind::from_code)?,
+        name: wanted.resource_name.to_string(),
+        pattern: known("pattern", wanted.resource_pattern_type, Pattern::from_code)?,
+        principal: wanted.principal.to_string(),
+        host: wanted.host.to_string(),
+        operation: known("operation", wanted.operation, Operation::from_code)?,
+        permission: known("permission", wanted.permission_type, Permission::from_code)?,
+    };
+    acl.check()
+        .map_err(|mistake| invalid(mistake.to_string()))?;
+    Ok(acl)
+}
+
+/// `None`: any.
+fn filtered<T>(what: &str, code: i8, of: impl Fn(i8) -> Option<T>) -> Result<Option<T>, Refused> {
+    match code {
+        ANY => Ok(None),
+        code => known(what, code, of).map(Some),
+    }
+}
+
+fn filter(wanted: &DeleteAclsFilter) -> Result<AclFilter, Refused> {
+    let name = wanted
+        .resource_name_filter
+        .as_ref()
+        .map(ToString::to_string);
+    let name = match (wanted.pattern_type_filter, name) {
+        (MATCH, Some(name)) => NameFilter::Affecting(name),
+        (MATCH, None) => NameFilter::AnyName(None),
+        (code, name) => {
+            let pattern = filtered("pattern", code, Pattern::from_code)?;
+            match name {
+                Some(name) => NameFilter::Exactly(pattern, name),
+                None => NameFilter::AnyName(pattern),
+            }
+        }
+    };
+    let kind = wanted.resource_type_filter;
+    Ok(AclFilter {
+        kind: filtered("type of resource", kind, Kind::from_code)?,
+        name,
+        principal: wanted.principal_filter.as_ref().map(ToString::to_string),
+        host: wanted.host_filter.as_ref().map(ToString::to_string),
+        operation: filtered("operation", wanted.operation, Operation::from_code)?,
+        permission: filtered("permission", wanted.permission_type, Permission::from_code)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wanted(pattern_type_filter: i8, name: Option<&str>) -> DeleteAclsFilter {
+        message!(DeleteAclsFilter {
+            resource_type_filter: ANY,
+            resource_name_filter: name.map(StrBytes::from),
+            pattern_type_filter,
+            operation: ANY,
+            permission_type: ANY,
+        })
+    }
+
+    #[test]
+    fn a_filters_pattern_says_how_its_name_is_meant() {
+        let name = |pattern, name| filter(&wanted(pattern, name)).unwrap().name;
+        let exactly = |pattern| NameFilter::Exactly(pattern, "a".into());
+        assert_eq!(name(ANY, Some("a")), exactly(None));
+        assert_eq!(name(MATCH, Some("a")), NameFilter::Affecting("a".into()));
+        assert_eq!(name(3, Some("a")), exactly(Some(Pattern::Literal)));
+        assert_eq!(name(4, Some("a")), exactly(Some(Pattern::Prefixed)));
+        assert_eq!(name(MATCH, None), NameFilter::AnyName(None));
+        assert_eq!(name(4, None), NameFilter::AnyName(Some(Pattern::Prefixed)));
+    }
+
+    #[test]
+    fn numbers_that_stand_for_nothing_are_refused() {
+        for pattern in [0, 5, -1] {
+            let (code, why) = filter(&wanted(pattern, None)).unwrap_err();
+            assert_eq!(code, ErrorCode::InvalidRequest, "{why}");
+        }
+        let mut wanted = message!(AclCreation {
+            resource_type: 2,
+            resource_name: "a".into(),
+            resource_pattern_type: 3,
+            principal: "User:ann".into(),
+            host: "*".into(),
+            operation: ANY,
+            permission_type: 3,
+        });
+        assert!(acl(&wanted).unwrap_err().1.contains("operation"));
+        wanted.operation = 3;
+        assert!(acl(&wanted).is_ok());
+    }
+}

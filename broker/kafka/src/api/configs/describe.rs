@@ -1,0 +1,193 @@
+//! DescribeConfigs: every configuration of a topic, of this broker or of a group, with the values
+//! that would apply without it.
+
+use super::super::metadata::is_legal;
+use super::super::{Context, Services, errors};
+use super::{BROKER, GROUP, TOPIC, broker_named, guarded, kind_code, source_code};
+use logd_base::access::{Kind, Operation};
+use logd_base::config::group as group_config;
+use logd_base::config::topic::{Described, Layer};
+use logd_proto::messages::describe_configs_request::DescribeConfigsResource;
+use logd_proto::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use logd_proto::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
+use logd_proto::{StrBytes, message};
+use std::collections::BTreeMap;
+
+/// From here on answers have fields for the type and the documentation.
+const SAYS_KIND: i16 = 3;
+
+/// The config from which logctl discovers the admin API.
+const ADMIN_ADDRESS: &str = "logd.operators.address";
+
+/// Like the addresses in Metadata, it needs no permission: its users may have none outside the tree.
+const ZOOKEEPER_ADDRESS: &str = "logd.zookeeper.address";
+
+/// Needs no permission either: its users may have none outside buckets.
+const S3_ENDPOINT: &str = "logd.s3.endpoint";
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DescribeConfigsError {
+    #[error("this needs DescribeConfigs on it, which you do not have")]
+    Denied(Kind),
+    #[error("there is no such topic")]
+    UnknownTopic,
+    #[error("a topic cannot have this name")]
+    InvalidTopic,
+    #[error("this is broker {me}, which shows its own settings only, not those of {asked:?}")]
+    OtherBroker { asked: String, me: i32 },
+    #[error(
+        "topics (2), brokers (4) and groups (32) have configurations, resources of type {0} do not"
+    )]
+    UnknownType(i8),
+    #[error("the group has no name")]
+    NoGroup,
+}
+
+/// How much of each configuration is wanted.
+#[derive(Clone, Copy)]
+struct Detail {
+    synonyms: bool,
+    documentation: bool,
+}
+
+pub fn describe(
+    services: &Services,
+    context: &Context,
+    request: &DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let detail = Detail {
+        synonyms: request.include_synonyms,
+        documentation: request.include_documentation && context.version >= SAYS_KIND,
+    };
+    let results = request.resources.iter().map(|resource| {
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let needed = guarded(kind, name);
+        // Describe on the cluster authorizes the admin API, which lists this address for every broker.
+        let allowed = match only_broker_key(resource) {
+            Some(ZOOKEEPER_ADDRESS | S3_ENDPOINT) => true,
+            Some(ADMIN_ADDRESS) => services.may_by_any(
+                context,
+                &[
+                    (Operation::DescribeConfigs, needed),
+                    (Operation::Describe, needed),
+                ],
+            ),
+            _ => services.may(context, Operation::DescribeConfigs, needed),
+        };
+        let found = match allowed {
+            true => find(services, kind, name),
+            false => Err(DescribeConfigsError::Denied(needed.kind)),
+        };
+        result(resource, found, detail)
+    });
+    message!(DescribeConfigsResponse {
+        results: results.collect()
+    })
+}
+
+/// The key, if the request asks for one config of a broker and nothing else.
+fn only_broker_key(resource: &DescribeConfigsResource) -> Option<&str> {
+    match resource.configuration_keys.as_deref() {
+        Some([key]) if resource.resource_type == BROKER => Some(key.as_str()),
+        _ => None,
+    }
+}
+
+fn find(services: &Services, kind: i8, name: &str) -> Result<Vec<Described>, DescribeConfigsError> {
+    let me = services.cluster.node_id();
+    match kind {
+        TOPIC if !is_legal(name) => Err(DescribeConfigsError::InvalidTopic),
+        TOPIC => {
+            let view = services.cluster.view();
+            let topic = view.topic(name);
+            let topic = topic.ok_or(DescribeConfigsError::UnknownTopic)?;
+            let here = topic.config.over(&services.settings.now().topics);
+            Ok(here.described())
+        }
+        BROKER => match broker_named(name) {
+            Ok(None) => Ok(services
+                .settings
+                .now()
+                .described_for_all(services.cluster.size())),
+            Ok(Some(id)) if id == me => {
+                let now = services.settings.now();
+                Ok(now.described(&services.identity.described, services.cluster.size()))
+            }
+            Ok(Some(_)) | Err(_) => Err(DescribeConfigsError::OtherBroker {
+                asked: name.to_owned(),
+                me,
+            }),
+        },
+        GROUP if name.is_empty() => Err(DescribeConfigsError::NoGroup),
+        // Groups that do not exist are described too: a group can have settings before it has
+        // members.
+        GROUP => {
+            let view = services.cluster.view();
+            let nothing = BTreeMap::new();
+            let set = view.groups.get(name).unwrap_or(&nothing);
+            Ok(group_config::described(
+                set,
+                &services.settings.now().config.group.consumer,
+            ))
+        }
+        other => Err(DescribeConfigsError::UnknownType(other)),
+    }
+}
+
+fn result(
+    resource: &DescribeConfigsResource,
+    found: Result<Vec<Described>, DescribeConfigsError>,
+    detail: Detail,
+) -> DescribeConfigsResult {
+    let (code, why, configs) = match found {
+        Ok(all) => {
+            let wanted = all.iter().filter(|d| is_wanted(resource, &d.name));
+            let shown = wanted.map(|d| shown(d, detail)).collect();
+            (0, None, shown)
+        }
+        Err(error) => {
+            let code = errors::told(errors::describe_configs(&error));
+            (code, Some(error.to_string().into()), Vec::new())
+        }
+    };
+    message!(DescribeConfigsResult {
+        error_code: code,
+        error_message: why,
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        configs,
+    })
+}
+
+/// A request that names no keys asks for all.
+fn is_wanted(resource: &DescribeConfigsResource, name: &str) -> bool {
+    match &resource.configuration_keys {
+        None => true,
+        Some(keys) => keys.is_empty() || keys.iter().any(|key| key.as_str() == name),
+    }
+}
+
+fn shown(described: &Described, detail: Detail) -> DescribeConfigsResourceResult {
+    let layers = described.layers.iter().filter(|_| detail.synonyms);
+    message!(DescribeConfigsResourceResult {
+        name: described.name.as_str().into(),
+        value: Some(described.value().into()),
+        read_only: described.read_only,
+        config_source: source_code(described.source()),
+        synonyms: layers.map(synonym).collect(),
+        config_type: kind_code(described.kind),
+        documentation: detail
+            .documentation
+            .then(|| StrBytes::from(described.documentation.as_str())),
+    })
+}
+
+fn synonym(layer: &Layer) -> DescribeConfigsSynonym {
+    message!(DescribeConfigsSynonym {
+        name: layer.name.as_str().into(),
+        value: Some(layer.value.as_str().into()),
+        source: source_code(layer.source),
+    })
+}

@@ -1,0 +1,333 @@
+//! The one table from our errors to Kafka's codes. Every match is exhaustive: a new error has to say here
+//! what a client is told.
+
+use super::configs::{AlterConfigsError, DescribeConfigsError};
+use logd_base::access::{Kind, Operation};
+use logd_base::metrics;
+use logd_proto::api::served::ApiKey;
+use logd_proto::{ErrorCode, StrBytes};
+use logd_replication::cluster::{
+    AlterAccessError, AlterBrokerError, AlterGroupError, AlterTopicError, CreatePartitionsError,
+    CreateTopicError, DeleteTopicError, DutyError, ElectError, MoveError, MoveRefusal,
+    UnregisterError,
+};
+use logd_replication::partition::{AppendError, DeleteRecordsError, NotPart, ReadError};
+
+/// Versions from which clients of an API know a code.
+const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
+const FETCH_STORAGE_ERROR_SINCE: i16 = 6;
+const TRANSACTION_ABORTABLE_SINCE: i16 = 11;
+const CONCURRENT_TRANSACTIONS_SINCE: i16 = 12;
+
+/// Replaces a code that clients of this version do not know, or do not expect in this answer: they
+/// would give up. The replacement makes them ask again. Kafka chooses the same ones.
+pub fn understood(api: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
+    match (api, code) {
+        (ApiKey::ListOffsets, ErrorCode::OffsetNotAvailable)
+            if version < OFFSET_NOT_AVAILABLE_SINCE =>
+        {
+            ErrorCode::LeaderNotAvailable
+        }
+        (ApiKey::Fetch, ErrorCode::KafkaStorageError) if version < FETCH_STORAGE_ERROR_SINCE => {
+            ErrorCode::NotLeaderOrFollower
+        }
+        (ApiKey::Produce, ErrorCode::TransactionAbortable)
+            if version < TRANSACTION_ABORTABLE_SINCE =>
+        {
+            ErrorCode::InvalidTxnState
+        }
+        (ApiKey::Produce, ErrorCode::ConcurrentTransactions)
+            if version < CONCURRENT_TRANSACTIONS_SINCE =>
+        {
+            ErrorCode::NotEnoughReplicas
+        }
+        // Java consumers before 3.9 know CoordinatorNotAvailable in all of a coordinator's answers
+        // but this one.
+        (ApiKey::OffsetFetch, ErrorCode::CoordinatorNotAvailable) => ErrorCode::NotCoordinator,
+        (_, code) => code,
+    }
+}
+
+/// A code as it goes into an answer: counted, if it is an error.
+pub fn told(code: ErrorCode) -> i16 {
+    if !code.is_none() {
+        metrics::error_answered(code);
+    }
+    code.code()
+}
+
+/// For whoever may not use a resource.
+pub fn denied(kind: Kind) -> ErrorCode {
+    match kind {
+        Kind::Topic => ErrorCode::TopicAuthorizationFailed,
+        Kind::Group => ErrorCode::GroupAuthorizationFailed,
+        Kind::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        Kind::Cluster | Kind::DelegationToken | Kind::User => ErrorCode::ClusterAuthorizationFailed,
+    }
+}
+
+/// For whoever may not do this with the cluster: the code, and a sentence for the answers that have room for one.
+pub fn denied_on_cluster(operation: Operation) -> (i16, Option<StrBytes>) {
+    (
+        told(denied(Kind::Cluster)),
+        Some(needed_on_cluster(operation).into()),
+    )
+}
+
+pub fn needed_on_cluster(operation: Operation) -> String {
+    format!("this needs {operation:?} on the cluster, which you do not have")
+}
+
+pub fn alter_access(error: &AlterAccessError) -> ErrorCode {
+    match error {
+        AlterAccessError::TooManyAcls
+        | AlterAccessError::TooManyUsers
+        | AlterAccessError::AccessKey(_)
+        | AlterAccessError::TooManyQuotas => ErrorCode::PolicyViolation,
+        AlterAccessError::AboveLevel(_) => ErrorCode::UnsupportedVersion,
+        AlterAccessError::Unavailable(_) => ErrorCode::NotController,
+    }
+}
+
+pub fn append(error: &AppendError) -> ErrorCode {
+    match error {
+        AppendError::NotLeader { .. } => ErrorCode::NotLeaderOrFollower,
+        AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
+        AppendError::InvalidProducerEpoch { .. } | AppendError::NotPart(NotPart::Fenced) => {
+            ErrorCode::InvalidProducerEpoch
+        }
+        AppendError::NotPart(NotPart::OtherProducer) => ErrorCode::InvalidProducerIdMapping,
+        AppendError::NotPart(NotPart::NotAdded) => ErrorCode::TransactionAbortable,
+        AppendError::NotPart(NotPart::StillEnds) => ErrorCode::ConcurrentTransactions,
+        AppendError::OutsideTransaction { .. } => ErrorCode::InvalidTxnState,
+        AppendError::OutdatedCoordinator { .. } => ErrorCode::TransactionCoordinatorFenced,
+        // On this code clients send a batch again, and it says that the batch is not in the log.
+        AppendError::Behind { .. }
+        | AppendError::Overloaded
+        | AppendError::TooFewReplicas { .. }
+        | AppendError::SingleCopyForbidden
+        | AppendError::NotPart(NotPart::Away) => ErrorCode::NotEnoughReplicas,
+        AppendError::WrittenByTooFew { .. } => ErrorCode::NotEnoughReplicasAfterAppend,
+        // Retriable, and what Kafka's own log layer answers when a disk refuses a write.
+        AppendError::DiskFull | AppendError::Stopped(_) => ErrorCode::KafkaStorageError,
+        AppendError::Unknown => ErrorCode::RequestTimedOut,
+    }
+}
+
+pub fn read(error: &ReadError) -> ErrorCode {
+    match error {
+        ReadError::NotLeader { .. } => ErrorCode::NotLeaderOrFollower,
+        ReadError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        ReadError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
+        ReadError::UnknownLeaderEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
+        ReadError::TimedOut => ErrorCode::RequestTimedOut,
+        ReadError::Storage(_) => ErrorCode::KafkaStorageError,
+    }
+}
+
+pub fn create_topic(error: &CreateTopicError) -> ErrorCode {
+    match error {
+        CreateTopicError::Exists(_) => ErrorCode::TopicAlreadyExists,
+        CreateTopicError::InvalidName(_) => ErrorCode::InvalidTopic,
+        CreateTopicError::InvalidPartitions(_) => ErrorCode::InvalidPartitions,
+        CreateTopicError::InvalidReplication(_) => ErrorCode::InvalidReplicationFactor,
+        CreateTopicError::InvalidAssignment(_) => ErrorCode::InvalidReplicaAssignment,
+        CreateTopicError::InvalidConfig(_) => ErrorCode::InvalidConfig,
+        CreateTopicError::InvalidRequest(_) => ErrorCode::InvalidRequest,
+        CreateTopicError::TooMuchAtOnce(_) => ErrorCode::PolicyViolation,
+        CreateTopicError::Quota(_) => ErrorCode::ThrottlingQuotaExceeded,
+        CreateTopicError::AboveLevel(_) => ErrorCode::UnsupportedVersion,
+        CreateTopicError::TimedOut => ErrorCode::RequestTimedOut,
+        CreateTopicError::Unavailable(_) => ErrorCode::NotController,
+    }
+}
+
+pub fn delete_topic(error: &DeleteTopicError) -> ErrorCode {
+    match error {
+        DeleteTopicError::Unknown => ErrorCode::UnknownTopicOrPartition,
+        DeleteTopicError::Unavailable(_) => ErrorCode::NotController,
+    }
+}
+
+pub fn reassign(error: &MoveError) -> ErrorCode {
+    match error {
+        MoveError::Refused(MoveRefusal::UnknownPartition) => ErrorCode::UnknownTopicOrPartition,
+        MoveError::Refused(MoveRefusal::NotMoving) => ErrorCode::NoReassignmentInProgress,
+        MoveError::Refused(MoveRefusal::Invalid(_)) => ErrorCode::InvalidReplicaAssignment,
+        MoveError::OtherWidth { .. } => ErrorCode::InvalidReplicationFactor,
+        MoveError::Leaderless => ErrorCode::LeaderNotAvailable,
+        MoveError::Unavailable(_) => ErrorCode::NotController,
+    }
+}
+
+pub fn elect(error: &ElectError) -> ErrorCode {
+    match error {
+        ElectError::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+        ElectError::NotNeeded => ErrorCode::ElectionNotNeeded,
+        ElectError::NoLeader | ElectError::Away { .. } | ElectError::NotTaken(_) => {
+            ErrorCode::PreferredLeaderNotAvailable
+        }
+        ElectError::Unclean => ErrorCode::EligibleLeadersNotAvailable,
+        ElectError::UnknownType(_) => ErrorCode::InvalidRequest,
+    }
+}
+
+pub fn describe_configs(error: &DescribeConfigsError) -> ErrorCode {
+    match error {
+        DescribeConfigsError::Denied(kind) => denied(*kind),
+        DescribeConfigsError::UnknownTopic => ErrorCode::UnknownTopicOrPartition,
+        DescribeConfigsError::InvalidTopic => ErrorCode::InvalidTopic,
+        DescribeConfigsError::OtherBroker { .. }
+        | DescribeConfigsError::UnknownType(_)
+        | DescribeConfigsError::NoGroup => ErrorCode::InvalidRequest,
+    }
+}
+
+/// In Kafka an invalid setting of a topic is InvalidConfig, and one of a broker is InvalidRequest.
+fn alter_brokers(error: &AlterBrokerError) -> ErrorCode {
+    match error {
+        AlterBrokerError::UnknownBroker(_)
+        | AlterBrokerError::Setting(_)
+        | AlterBrokerError::OfAllOnly
+        | AlterBrokerError::LockedOut(_) => ErrorCode::InvalidRequest,
+        AlterBrokerError::AboveLevel(_) => ErrorCode::UnsupportedVersion,
+        AlterBrokerError::Unavailable(_) => ErrorCode::NotController,
+    }
+}
+
+fn alter_group(error: &AlterGroupError) -> ErrorCode {
+    match error {
+        AlterGroupError::NoName => ErrorCode::InvalidRequest,
+        AlterGroupError::Config(_) => ErrorCode::InvalidConfig,
+        AlterGroupError::NameTooLong(_) | AlterGroupError::TooManyGroups => {
+            ErrorCode::PolicyViolation
+        }
+        AlterGroupError::AboveLevel(_) => ErrorCode::UnsupportedVersion,
+        AlterGroupError::Unavailable(_) => ErrorCode::NotController,
+    }
+}
+
+pub fn alter_configs(error: &AlterConfigsError) -> ErrorCode {
+    match error {
+        AlterConfigsError::Topic(AlterTopicError::UnknownTopic) => {
+            ErrorCode::UnknownTopicOrPartition
+        }
+        AlterConfigsError::Topic(
+            AlterTopicError::InvalidConfig(_) | AlterTopicError::NotAList(_),
+        ) => ErrorCode::InvalidConfig,
+        AlterConfigsError::Topic(AlterTopicError::AboveLevel(_)) => ErrorCode::UnsupportedVersion,
+        AlterConfigsError::Topic(AlterTopicError::Unavailable(_)) => ErrorCode::NotController,
+        AlterConfigsError::Twice
+        | AlterConfigsError::KeyTwice(_)
+        | AlterConfigsError::NoValue(_)
+        | AlterConfigsError::UnknownOperation(_)
+        | AlterConfigsError::UnknownType(_)
+        | AlterConfigsError::NoBroker(_) => ErrorCode::InvalidRequest,
+        AlterConfigsError::Denied(kind) => denied(*kind),
+        AlterConfigsError::SuperUsersOnly(_) => denied(Kind::Cluster),
+        AlterConfigsError::Broker(error) => alter_brokers(error),
+        AlterConfigsError::Group(error) => alter_group(error),
+    }
+}
+
+pub fn create_partitions(error: &CreatePartitionsError) -> ErrorCode {
+    match error {
+        CreatePartitionsError::UnknownTopic => ErrorCode::UnknownTopicOrPartition,
+        CreatePartitionsError::InvalidPartitions(_) => ErrorCode::InvalidPartitions,
+        CreatePartitionsError::InvalidAssignment(_) => ErrorCode::InvalidReplicaAssignment,
+        CreatePartitionsError::InvalidReplication(_) => ErrorCode::InvalidReplicationFactor,
+        CreatePartitionsError::Twice(_) => ErrorCode::InvalidRequest,
+        CreatePartitionsError::TooMuchAtOnce(_) => ErrorCode::PolicyViolation,
+        CreatePartitionsError::Quota(_) => ErrorCode::ThrottlingQuotaExceeded,
+        CreatePartitionsError::TimedOut => ErrorCode::RequestTimedOut,
+        CreatePartitionsError::Unavailable(_) => ErrorCode::NotController,
+    }
+}
+
+pub fn delete_records(error: &DeleteRecordsError) -> ErrorCode {
+    match error {
+        DeleteRecordsError::NotLeader { .. } => ErrorCode::NotLeaderOrFollower,
+        DeleteRecordsError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        DeleteRecordsError::KeptByPolicy => ErrorCode::PolicyViolation,
+        DeleteRecordsError::Unknown => ErrorCode::RequestTimedOut,
+        DeleteRecordsError::Stopped(_) => ErrorCode::KafkaStorageError,
+    }
+}
+
+pub fn unregister(error: &UnregisterError) -> ErrorCode {
+    match error {
+        UnregisterError::Unknown(_) | UnregisterError::Duty(DutyError::Unknown(_)) => {
+            ErrorCode::BrokerIdNotRegistered
+        }
+        UnregisterError::StillNeeded { .. }
+        | UnregisterError::Duty(DutyError::NoRoom { .. } | DutyError::Last(_)) => {
+            ErrorCode::PolicyViolation
+        }
+        UnregisterError::Duty(DutyError::Unavailable(_)) => ErrorCode::NotController,
+        UnregisterError::NotYet(_) => ErrorCode::RequestTimedOut,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_replication::cluster::{AboveLevel, BUILD, FeatureLevel};
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn a_client_is_told_what_its_version_understands() {
+        use ErrorCode::*;
+        let told = [
+            (
+                ApiKey::ListOffsets,
+                4,
+                OffsetNotAvailable,
+                LeaderNotAvailable,
+            ),
+            (
+                ApiKey::ListOffsets,
+                5,
+                OffsetNotAvailable,
+                OffsetNotAvailable,
+            ),
+            (ApiKey::Fetch, 5, KafkaStorageError, NotLeaderOrFollower),
+            (ApiKey::Fetch, 6, KafkaStorageError, KafkaStorageError),
+            (
+                ApiKey::OffsetFetch,
+                10,
+                CoordinatorNotAvailable,
+                NotCoordinator,
+            ),
+            (
+                ApiKey::OffsetCommit,
+                2,
+                CoordinatorNotAvailable,
+                CoordinatorNotAvailable,
+            ),
+            (ApiKey::ListOffsets, 1, KafkaStorageError, KafkaStorageError),
+        ];
+        for (api, version, code, expected) in told {
+            assert_eq!(
+                understood(api, version, code),
+                expected,
+                "{api:?} {version}"
+            );
+        }
+    }
+
+    #[test]
+    fn what_some_broker_would_not_understand_is_a_version_that_is_not_supported() {
+        let why = || AboveLevel {
+            needed: BUILD,
+            level: FeatureLevel::FIRST,
+            older: BTreeMap::from([(2, FeatureLevel::FIRST)]),
+        };
+        let told = [
+            create_topic(&why().into()),
+            alter_configs(&AlterConfigsError::Topic(why().into())),
+            alter_configs(&AlterConfigsError::Broker(why().into())),
+            alter_configs(&AlterConfigsError::Group(why().into())),
+        ];
+        assert_eq!(told, [ErrorCode::UnsupportedVersion; 4]);
+    }
+}

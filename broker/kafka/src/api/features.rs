@@ -1,0 +1,248 @@
+//! The cluster's feature level, as Kafka's clients and `kafka-features.sh` see it: the feature `logd.level`, and with it
+//! those of Kafka's that clients may rely on.
+//!
+//! Promise: a feature of Kafka's is announced by all brokers or by none, as its level is the cluster's. A client that saw it at one
+//! broker and not at the next would fail.
+//! Not here: when the level rises by itself (`cluster`).
+
+use super::{Context, Services, errors};
+use logd_base::access::{Operation, Resource};
+use logd_proto::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
+use logd_proto::messages::update_features_request::FeatureUpdateKey;
+use logd_proto::messages::update_features_response::UpdatableFeatureResult;
+use logd_proto::messages::{ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse};
+use logd_proto::{ErrorCode, StrBytes, message};
+use logd_replication::cluster::{
+    AboveLevel, Alteration, BUILD, Cluster, ClusterState, ConfigChange, FeatureLevel,
+};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const NAME: &str = "logd.level";
+
+/// Producers get a new epoch with each transaction, and add partitions by writing to them (KIP-890).
+const TRANSACTION_VERSION: &str = "transaction.version";
+
+/// Kafka's features: each has one version, from a feature level on.
+const KAFKA_FEATURES: [(&str, i16, FeatureLevel); 2] = [
+    (TRANSACTION_VERSION, 2, FeatureLevel::TRANSACTIONS),
+    ("group.version", 1, FeatureLevel::CONSUMER_PROTOCOL),
+];
+
+/// Clients of older versions cannot read a feature whose lowest level is 0.
+const LEVEL_0_SINCE: i16 = 4;
+
+/// How far operators let the level rise.
+const HELD_AT: &str = "logd.node.feature_level_max";
+
+/// From this version on there are no results for single features.
+const WITHOUT_RESULTS: i16 = 2;
+
+/// How long an answer waits at most until the level has risen.
+const PATIENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Levels in the protocol's numbers.
+fn number(level: FeatureLevel) -> i16 {
+    i16::try_from(level.number()).unwrap_or(i16::MAX)
+}
+
+/// Adds what this build understands, and the level that the cluster is at.
+pub(super) fn announce(view: &ClusterState, version: i16, response: &mut ApiVersionsResponse) {
+    response.supported_features = vec![message!(SupportedFeatureKey {
+        name: NAME.into(),
+        min_version: number(FeatureLevel::FIRST),
+        max_version: number(BUILD)
+    })];
+    let level = number(view.features);
+    response.finalized_features = vec![message!(FinalizedFeatureKey {
+        name: NAME.into(),
+        min_version_level: level,
+        max_version_level: level
+    })];
+    for (name, finalized, _) in KAFKA_FEATURES
+        .into_iter()
+        .filter(|(.., since)| *since <= view.features)
+    {
+        if version >= LEVEL_0_SINCE {
+            response
+                .supported_features
+                .push(message!(SupportedFeatureKey {
+                    name: name.into(),
+                    min_version: 0,
+                    max_version: finalized
+                }));
+        }
+        response
+            .finalized_features
+            .push(message!(FinalizedFeatureKey {
+                name: name.into(),
+                min_version_level: finalized,
+                max_version_level: finalized
+            }));
+    }
+    response.finalized_features_epoch = i64::try_from(view.applied).unwrap_or(i64::MAX);
+}
+
+pub(super) async fn update(
+    services: Arc<Services>,
+    context: Context,
+    request: UpdateFeaturesRequest,
+) -> UpdateFeaturesResponse {
+    if !services.may(&context, Operation::Alter, Resource::CLUSTER) {
+        let (error_code, error_message) = errors::denied_on_cluster(Operation::Alter);
+        return message!(UpdateFeaturesResponse {
+            error_code,
+            error_message
+        });
+    }
+    let patience = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let mut results = Vec::with_capacity(request.feature_updates.len());
+    for wanted in &request.feature_updates {
+        let done = match decide(&services.cluster.view(), wanted) {
+            Ok(Some(level)) if !request.validate_only => {
+                let risen = rise(&services.cluster, level, patience).await;
+                if risen.is_ok() {
+                    context.audit_change(&format!("let the feature level rise to {level}"));
+                }
+                risen
+            }
+            decided => decided.map(drop),
+        };
+        results.push((wanted.feature.clone(), done.err()));
+    }
+    answer(context.version, results)
+}
+
+type Refused = (ErrorCode, String);
+
+/// The level that the cluster is to rise to, if it is not there yet.
+fn decide(view: &ClusterState, wanted: &FeatureUpdateKey) -> Result<Option<FeatureLevel>, Refused> {
+    let refused = |why: String| Err((ErrorCode::InvalidUpdateVersion, why));
+    if let Some((name, finalized, since)) = KAFKA_FEATURES
+        .into_iter()
+        .find(|(name, ..)| **name == *wanted.feature)
+    {
+        return match since <= view.features && wanted.max_version_level == finalized {
+            true => Ok(None),
+            false => refused(format!(
+                "{name} is {finalized} from {NAME} {since} on, and never anything else"
+            )),
+        };
+    }
+    if *wanted.feature != *NAME {
+        let feature = &wanted.feature;
+        return refused(format!(
+            "there is no feature {feature:?} here, only {NAME}, which rises by itself"
+        ));
+    }
+    let level = u32::try_from(wanted.max_version_level).unwrap_or(0);
+    let (level, now) = (FeatureLevel::new(level), view.features);
+    if level < now || wanted.max_version_level < 1 {
+        return refused(format!(
+            "the cluster is at level {now}, which cannot be lowered: older releases could not read the data \
+             written since"
+        ));
+    }
+    let older = view.brokers.values().filter(|b| b.features < level);
+    let older: BTreeMap<_, _> = older.map(|b| (b.id, b.features)).collect();
+    if !older.is_empty() {
+        let above = AboveLevel {
+            needed: level,
+            level: now,
+            older,
+        };
+        return refused(above.to_string());
+    }
+    Ok((level > now).then_some(level))
+}
+
+/// All brokers understand the level, so operators hold it back: from now on at this one.
+async fn rise(cluster: &Cluster, level: FeatureLevel, patience: Duration) -> Result<(), Refused> {
+    let held_at = (HELD_AT.to_owned(), ConfigChange::Set(level.to_string()));
+    let alteration = Alteration {
+        replace: false,
+        changes: BTreeMap::from([held_at]),
+    };
+    let failed = |why: String| (ErrorCode::FeatureUpdateFailed, why);
+    let set = cluster.alter_brokers(None, alteration, false).await;
+    set.map_err(|error| failed(error.to_string()))?;
+    let mut view = cluster.watch();
+    let risen = view.wait_for(|state| state.features >= level);
+    match tokio::time::timeout(patience.min(PATIENCE_MAX), risen).await {
+        Ok(Ok(_)) => Ok(()),
+        _ => Err(failed(format!(
+            "the level may rise to {level}, and has not yet"
+        ))),
+    }
+}
+
+fn answer(version: i16, results: Vec<(StrBytes, Option<Refused>)>) -> UpdateFeaturesResponse {
+    let coded = |refused: Option<Refused>| match refused {
+        Some((code, why)) => (errors::told(code), Some(StrBytes::from(why))),
+        None => (0, None),
+    };
+    // Clients of all versions look here first.
+    let refused = results.iter().find_map(|(_, refused)| refused.clone());
+    let (error_code, error_message) = coded(refused);
+    let single = results.into_iter().filter(|_| version < WITHOUT_RESULTS);
+    let single = single.map(|(feature, refused)| {
+        let (error_code, error_message) = coded(refused);
+        message!(UpdatableFeatureResult {
+            feature,
+            error_code,
+            error_message
+        })
+    });
+    message!(UpdateFeaturesResponse {
+        error_code,
+        error_message,
+        results: single.collect()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wanted(feature: &str, level: i16) -> FeatureUpdateKey {
+        message!(FeatureUpdateKey {
+            feature: feature.to_owned().into(),
+            max_version_level: level
+        })
+    }
+
+    #[test]
+    fn the_level_rises_and_never_falls_and_is_the_only_feature() {
+        let mut view = ClusterState::default();
+        view.features = FeatureLevel::new(3);
+        let decided = |level| decide(&view, &wanted(NAME, level));
+        assert_eq!(decided(4), Ok(Some(FeatureLevel::new(4))));
+        assert_eq!(decided(3), Ok(None));
+        for level in [2, 0, -1] {
+            assert_eq!(
+                decided(level).unwrap_err().0,
+                ErrorCode::InvalidUpdateVersion
+            );
+        }
+        assert!(decide(&view, &wanted(TRANSACTION_VERSION, 2)).is_err());
+        view.features = FeatureLevel::TRANSACTIONS;
+        assert_eq!(decide(&view, &wanted(TRANSACTION_VERSION, 2)), Ok(None));
+        assert!(decide(&view, &wanted(TRANSACTION_VERSION, 1)).is_err());
+        let (_, why) = decide(&view, &wanted("metadata.version", 4)).unwrap_err();
+        assert!(why.contains("logd.level"), "{why}");
+    }
+
+    #[test]
+    fn a_refusal_is_told_at_the_top_in_every_version() {
+        let refused = (ErrorCode::InvalidUpdateVersion, "not so".to_owned());
+        for version in 0..=2 {
+            let results = vec![("a".into(), None), ("b".into(), Some(refused.clone()))];
+            let told = answer(version, results);
+            assert_eq!(told.error_code, ErrorCode::InvalidUpdateVersion.code());
+            let single: Vec<i16> = told.results.iter().map(|r| r.error_code).collect();
+            let expected: &[i16] = if version < 2 { &[0, 95] } else { &[] };
+            assert_eq!(single, expected, "version {version}");
+        }
+    }
+}

@@ -1,0 +1,420 @@
+//! Fetch: read what is committed; if that is too little, wait for the commit that makes it enough.
+//!
+//! Not here: what a session's client knows already (`sessions`), and which replica reads (`partition`).
+
+mod cache;
+mod nearby;
+mod session;
+#[cfg(test)]
+mod session_tests;
+mod sessions;
+
+pub use cache::CacheLimits;
+pub use sessions::{SessionCounts, Sessions};
+
+use super::permission::Question;
+use super::{Context, Services, errors, throttle};
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use logd_base::access::{Kind, Operation};
+use logd_base::config::live::ReplicaSelector;
+use logd_base::metrics::{self, TopicTraffic};
+use logd_proto::api::served::ApiKey;
+use logd_proto::fetch::{FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse};
+use logd_proto::{ErrorCode, Uuid};
+use logd_replication::partition::{Partition, ReadError, ReadFrom, ReadRequest, ServedBy};
+use session::{Found, Naming, Topic, Wanted, by_topic};
+use sessions::NO_SESSION;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
+use tokio::time::Instant;
+
+/// From here on topics are named by id (KIP-516).
+const BY_TOPIC_ID: i16 = 13;
+
+/// From here on a consumer names its rack, and can be sent to another replica (KIP-392).
+const RACK_SINCE: i16 = 11;
+
+/// The isolation level that wants only what is decided. For the other one transactions make no difference.
+pub(super) const READ_COMMITTED: i8 = 1;
+
+/// A client may not keep a request parked for longer than this, whatever it asks for.
+const WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// Who reads.
+struct Reader<'a> {
+    services: &'a Services,
+    context: &'a Context,
+    /// It says that it is a broker. Ours do not come here.
+    is_follower: bool,
+    /// The consumer's rack, if other replicas than the leader may serve it.
+    rack: Option<&'a str>,
+    /// The most bytes in the answer. Only its first batch may be larger.
+    max_bytes: usize,
+    committed_only: bool,
+}
+
+impl<'a> Reader<'a> {
+    fn of(services: &'a Services, context: &'a Context, request: &'a FetchRequest) -> Self {
+        // A client that names no rack was never sent to a follower: if it asks one, its metadata is
+        // old.
+        let settings = services.settings.now();
+        let kafka = &settings.config.kafka;
+        let near = kafka.replica_selector == ReplicaSelector::Rack
+            && context.version >= RACK_SINCE
+            && request.replica_id < 0;
+        let rack = Some(request.rack_id.as_str()).filter(|rack| near && !rack.is_empty());
+        Self {
+            services,
+            context,
+            is_follower: request.replica_id >= 0,
+            rack,
+            max_bytes: count(request.max_bytes)
+                .min(kafka.fetch_max_bytes)
+                .min(services.fetch_bytes_max(context)),
+            committed_only: request.isolation_level == READ_COMMITTED,
+        }
+    }
+}
+
+/// A number of bytes from a client; a negative one counts as 0.
+fn count(bytes: i32) -> usize {
+    usize::try_from(bytes).unwrap_or(0)
+}
+
+/// One pass over the request's partitions.
+#[derive(Default)]
+struct Pass {
+    found: Vec<Found>,
+    /// One for each of `found`, subscribed before its read so that no commit is missed.
+    high_watermarks: Vec<Option<watch::Receiver<i64>>>,
+    bytes: usize,
+    /// What counts towards the client's minimum: `bytes`, and room that was too small for the next
+    /// batch. Kafka fills that room with the beginning of the batch.
+    filled: usize,
+    /// A partition has what its client should know at once: an error, or a better replica.
+    urgent: bool,
+    /// Counted in the metrics if this pass becomes the answer.
+    served: Vec<Served>,
+}
+
+/// Records for one partition.
+struct Served {
+    traffic: Arc<TopicTraffic>,
+    bytes: u64,
+    by: ServedBy,
+}
+
+pub async fn answer(
+    services: Arc<Services>,
+    context: Context,
+    request: FetchRequest,
+) -> FetchResponse {
+    let begun = Instant::now();
+    let mut parked = Duration::ZERO;
+    let response = in_session(&services, &context, &request, &mut parked).await;
+    let response = response.unwrap_or_else(|error| {
+        metrics::error_answered(error);
+        whole(error, NO_SESSION)
+    });
+    metrics::request_answered(ApiKey::Fetch, begun.elapsed().saturating_sub(parked));
+    response
+}
+
+/// An answer without partitions.
+fn whole(error: ErrorCode, session_id: i32) -> FetchResponse {
+    FetchResponse {
+        throttle_time_ms: 0,
+        error,
+        session_id,
+        topics: Vec::new(),
+        node_endpoints: Vec::new(),
+    }
+}
+
+async fn in_session(
+    services: &Services,
+    context: &Context,
+    request: &FetchRequest,
+    parked: &mut Duration,
+) -> Result<FetchResponse, ErrorCode> {
+    let naming = if context.version >= BY_TOPIC_ID {
+        Naming::Ids
+    } else {
+        Naming::Names
+    };
+    let sessions = &services.fetch_sessions;
+    let asked = sessions.begin(std::time::Instant::now(), naming, request)?;
+    let pass = read_or_wait(services, context, request, &asked.wanted, parked).await;
+    let wait = services.fetched(context, pass.bytes);
+    if !wait.is_zero() {
+        // The session stays as it was, so what was read comes again with the next answer.
+        return Ok(FetchResponse {
+            throttle_time_ms: throttle::told(wait),
+            ..whole(ErrorCode::None, asked.session_id())
+        });
+    }
+    for served in &pass.served {
+        served.traffic.fetched(served.bytes);
+        if served.by == ServedBy::Follower {
+            metrics::follower_served(served.bytes);
+        }
+    }
+    let (session_id, found) = sessions.finish(std::time::Instant::now(), asked, pass.found)?;
+    Ok(respond(services, context, session_id, found))
+}
+
+async fn read_or_wait(
+    services: &Services,
+    context: &Context,
+    request: &FetchRequest,
+    wanted: &[Wanted],
+    parked: &mut Duration,
+) -> Pass {
+    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
+    let deadline = Instant::now() + wait;
+    let reader = Reader::of(services, context, request);
+    // An answer never holds more than `max_bytes`, so nobody waits for more.
+    let enough = count(request.min_bytes).min(reader.max_bytes);
+    let mut pass = read_all(&reader, wanted, Pass::default()).await;
+    while pass.filled < enough && !pass.urgent && !wanted.is_empty() && Instant::now() < deadline {
+        let since = Instant::now();
+        let changed = tokio::select! {
+            changed = pass.any_change(deadline) => changed,
+            () = services.stop() => false,
+        };
+        metrics::fetch_waited(since.elapsed());
+        *parked += since.elapsed();
+        if !changed {
+            break;
+        }
+        pass = read_all(&reader, wanted, pass).await;
+    }
+    pass
+}
+
+fn respond(
+    services: &Services,
+    context: &Context,
+    session_id: i32,
+    mut found: Vec<Found>,
+) -> FetchResponse {
+    let mut node_endpoints = Vec::new();
+    let elsewhere = |found: &&mut Found| {
+        matches!(
+            found.partition.error,
+            ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch
+        )
+    };
+    for Found { topic, partition } in found.iter_mut().filter(elsewhere) {
+        let named = match &*topic {
+            Topic::Name(name) => (name.as_str(), &Uuid::ZERO),
+            Topic::Id(id) => ("", id),
+        };
+        let (index, ends) = (partition.partition, &mut node_endpoints);
+        // A hint without a leader crashes librdkafka if another partition of the response has one.
+        partition.current_leader = services.redirect(context, named, index, ends);
+    }
+    FetchResponse {
+        topics: by_topic(found),
+        node_endpoints,
+        ..whole(ErrorCode::None, session_id)
+    }
+}
+
+fn find(
+    services: &Services,
+    context: &Context,
+    wanted: &Wanted,
+) -> Result<Arc<Partition>, ErrorCode> {
+    let view = services.cluster.view();
+    let topic = match &wanted.topic {
+        Topic::Name(name) => view.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?,
+        Topic::Id(id) => view.topic_by_id(id).ok_or(ErrorCode::UnknownTopicId)?,
+    };
+    if !services.may_fetch(context, topic) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
+    services.partition_of(
+        &topic.id,
+        topic.partitions.len(),
+        wanted.partition.partition,
+    )
+}
+
+fn check(readable: &mut Question<'_>, topic: &Topic) -> Result<(), ErrorCode> {
+    match topic {
+        Topic::Name(name) => readable.check(name),
+        Topic::Id(id) => readable.check_id(id),
+    }
+}
+
+impl Pass {
+    /// Waits until a high watermark has moved or a partition has closed. False at the deadline.
+    async fn any_change(&mut self, deadline: Instant) -> bool {
+        let watches = self.high_watermarks.iter_mut().flatten();
+        let mut changes: FuturesUnordered<_> = watches.map(watch::Receiver::changed).collect();
+        let first = unconstrained(changes.next());
+        matches!(tokio::time::timeout_at(deadline, first).await, Ok(Some(_)))
+    }
+}
+
+/// Whether the consumer is at the end of a partition that is still open and has not grown since it was read.
+fn is_unchanged(
+    wanted: &Wanted,
+    found: &Found,
+    high_watermark: Option<&watch::Receiver<i64>>,
+) -> bool {
+    let end = found.partition.high_watermark;
+    wanted.partition.fetch_offset == end
+        && high_watermark.is_some_and(|now| now.has_changed().is_ok() && *now.borrow() == end)
+}
+
+/// Reads the partitions, except those that have not changed since the `previous` pass.
+async fn read_all(reader: &Reader<'_>, wanted: &[Wanted], previous: Pass) -> Pass {
+    let mut left = reader.max_bytes;
+    let mut previous = previous.found.into_iter().zip(previous.high_watermarks);
+    let mut pass = Pass {
+        found: Vec::with_capacity(wanted.len()),
+        high_watermarks: Vec::with_capacity(wanted.len()),
+        ..Pass::default()
+    };
+    // Asked anew each time: a session, or a wait, may last longer than a permission.
+    let Reader {
+        services, context, ..
+    } = *reader;
+    let mut readable = services.question(context, Operation::Read, Kind::Topic);
+    let refused = reader.is_follower && !services.are_open();
+    for want in wanted {
+        let allowed = match refused {
+            true => Err(ErrorCode::TopicAuthorizationFailed),
+            false => check(&mut readable, &want.topic),
+        };
+        if let Some((found, high_watermark)) = previous.next()
+            && allowed.is_ok()
+            && is_unchanged(want, &found, high_watermark.as_ref())
+        {
+            pass.found.push(found);
+            pass.high_watermarks.push(high_watermark);
+            continue;
+        }
+        let found = allowed.and_then(|()| find(services, context, want));
+        pass.high_watermarks
+            .push(found.as_ref().ok().map(|partition| partition.progress()));
+        let mut response = match found {
+            Ok(partition) => read_one(reader, &partition, &want.partition, left, &mut pass).await,
+            Err(code) => FetchPartitionResponse::failed(want.partition.partition, code),
+        };
+        let Context { api, version, .. } = *context;
+        response.error = errors::understood(api, version, response.error);
+        let bytes = response.record_bytes();
+        left = left.saturating_sub(bytes);
+        pass.bytes += bytes;
+        if !response.error.is_none() {
+            metrics::error_answered(response.error);
+        }
+        pass.urgent |= !response.error.is_none() || response.preferred_read_replica >= 0;
+        pass.found.push(Found {
+            topic: want.topic.clone(),
+            partition: response,
+        });
+    }
+    pass
+}
+
+async fn read_one(
+    reader: &Reader<'_>,
+    partition: &Partition,
+    wanted: &FetchPartition,
+    left: usize,
+    pass: &mut Pass,
+) -> FetchPartitionResponse {
+    let nearer = reader.rack.and_then(|rack| {
+        let listener = &*reader.context.listener;
+        let services = reader.services;
+        services.nearer_replica(partition, rack, listener, wanted.fetch_offset)
+    });
+    let max_bytes = count(wanted.partition_max_bytes);
+    let request = ReadRequest {
+        offset: wanted.fetch_offset,
+        // A client that is sent to another replica reads there.
+        max_bytes: nearer.map_or(max_bytes.min(left), |_| 0),
+        // Only the first bytes of a response may exceed its limits, or nobody would ever get a large batch.
+        at_least_one: pass.bytes == 0 && nearer.is_none(),
+        current_leader_epoch: wanted.current_leader_epoch,
+        from: reader
+            .rack
+            .map_or(ReadFrom::Leader, |_| ReadFrom::AnyReplica),
+        committed_only: reader.committed_only,
+    };
+    let outcome = match partition.read(request).await {
+        Ok(outcome) => outcome,
+        Err(error) => return read_failed(wanted.partition, &error),
+    };
+    // An answer without records ends no wait: the client would ask for the same again.
+    pass.filled += match outcome.more && pass.bytes + outcome.bytes > 0 {
+        true => outcome.bytes.max(request.max_bytes),
+        false => outcome.bytes,
+    };
+    if outcome.bytes > 0 {
+        pass.served.push(Served {
+            traffic: partition.traffic().clone(),
+            bytes: outcome.bytes as u64,
+            by: outcome.by,
+        });
+    }
+    if nearer.is_some() {
+        partition.expect_follower_reads();
+        metrics::fetch_sent_nearer();
+    }
+    FetchPartitionResponse {
+        high_watermark: outcome.offsets.high_watermark,
+        last_stable_offset: outcome.offsets.last_stable,
+        log_start_offset: outcome.offsets.log_start,
+        preferred_read_replica: nearer.unwrap_or(-1),
+        aborted_transactions: reader.committed_only.then_some(outcome.aborted),
+        records: outcome.batches.into_wire_slices(),
+        ..FetchPartitionResponse::failed(wanted.partition, ErrorCode::None)
+    }
+}
+
+impl Services {
+    /// A follower that serves a consumer in `rack` better than this leader does.
+    fn nearer_replica(
+        &self,
+        partition: &Partition,
+        rack: &str,
+        listener: &str,
+        offset: i64,
+    ) -> Option<i32> {
+        if !partition.leadership().serving || offset < partition.offsets().log_start {
+            return None;
+        }
+        let view = self.cluster.view();
+        let own = view.brokers.get(&self.cluster.node_id());
+        let (topic, index) = (partition.topic_id(), partition.index());
+        let claim = self.cluster.leaders().get(&topic, index)?;
+        let members = partition.members();
+        let followers = members.matched.iter().filter_map(|(disk, matched)| {
+            let node = view.node_of(*disk)?;
+            let broker = view.brokers.get(&node)?;
+            // The follower must have the listener that the client uses.
+            broker.listeners.get(listener)?;
+            let heard = self.cluster.hearing().is_heard_by(*disk);
+            Some(nearby::Follower {
+                node,
+                rack: broker.rack.as_deref(),
+                in_sync: heard && claim.in_sync.contains(disk),
+                end_offset: partition.end_of_entry(*matched)?,
+                lag: members.lag(*disk),
+            })
+        });
+        let own_rack = own.and_then(|broker| broker.rack.as_deref());
+        nearby::choose(rack, own_rack, offset, followers)
+    }
+}
+
+fn read_failed(index: i32, error: &ReadError) -> FetchPartitionResponse {
+    FetchPartitionResponse::failed(index, errors::read(error))
+}

@@ -1,0 +1,130 @@
+//! FindCoordinator: which broker owns a group, or a transactional id.
+
+use super::level::admitted;
+use super::{Context, Services, errors};
+use logd_base::access::{Operation, Resource};
+use logd_coordinator::TopicInfo;
+use logd_proto::messages::find_coordinator_response::Coordinator;
+use logd_proto::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
+use logd_proto::{ErrorCode, StrBytes, message};
+use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+/// From here on one request asks for several (KIP-699).
+const SEVERAL: i16 = 4;
+
+/// What has a coordinator. Share groups have none yet.
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+const SHARE_GROUP: i8 = 2;
+
+pub async fn answer(
+    services: Arc<Services>,
+    context: Context,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    let keys = if context.version >= SEVERAL {
+        request.coordinator_keys
+    } else {
+        vec![request.key]
+    };
+    let (mut found, topic) = (Vec::with_capacity(keys.len()), OnceCell::new());
+    for key in keys {
+        found.push(one(&services, &context, request.key_type, key, &topic).await);
+    }
+    if context.version >= SEVERAL {
+        return message!(FindCoordinatorResponse {
+            coordinators: found
+        });
+    }
+    let only = found.into_iter().next().unwrap_or_default();
+    message!(FindCoordinatorResponse {
+        error_code: only.error_code,
+        error_message: only.error_message,
+        node_id: only.node_id,
+        host: only.host,
+        port: only.port,
+    })
+}
+
+async fn one(
+    services: &Services,
+    context: &Context,
+    key_type: i8,
+    key: StrBytes,
+    topic: &OnceCell<StateTopic>,
+) -> Coordinator {
+    match locate(services, context, key_type, &key, topic).await {
+        Ok((node_id, host, port)) => message!(Coordinator {
+            key,
+            node_id,
+            host: host.into(),
+            port: i32::from(port)
+        }),
+        Err((code, why)) => message!(Coordinator {
+            key,
+            node_id: -1,
+            port: -1,
+            error_code: errors::told(code),
+            error_message: Some(why.into())
+        }),
+    }
+}
+
+async fn locate(
+    services: &Services,
+    context: &Context,
+    key_type: i8,
+    key: &str,
+    topic: &OnceCell<StateTopic>,
+) -> Result<(i32, String, u16), (ErrorCode, String)> {
+    let needed = match key_type {
+        GROUP => Some((Operation::Describe, Resource::group(key))),
+        TRANSACTION => Some((Operation::Describe, Resource::transactional_id(key))),
+        SHARE_GROUP => Some((Operation::ClusterAction, Resource::CLUSTER)),
+        _ => None,
+    };
+    if let Some((operation, resource)) = needed
+        && !services.may(context, operation, resource)
+    {
+        let why = format!("this needs {operation:?} on it, which you do not have");
+        return Err((errors::denied(resource.kind), why));
+    }
+    let looked_for = topic.get_or_init(|| state_topic(services, key_type));
+    let topic = looked_for.await.clone()?;
+    let index = logd_proto::offsets_topic::partition_of(key, topic.partitions);
+    let unavailable = || {
+        (
+            ErrorCode::CoordinatorNotAvailable,
+            "the coordinator is not known yet".to_owned(),
+        )
+    };
+    let leadership = services.leadership_for_clients(&topic.id, index);
+    let leader = leadership
+        .and_then(|l| l.leader)
+        .filter(|_| services.may_be_led(&topic.id, index, &services.cluster.away()))
+        .ok_or_else(unavailable)?;
+    let state = services.cluster.view();
+    let broker = state.brokers.get(&leader).ok_or_else(unavailable)?;
+    let (host, port) =
+        super::addresses::advertised(broker, &context.listener).ok_or_else(unavailable)?;
+    Ok((leader, host, port))
+}
+
+type StateTopic = Result<TopicInfo, (ErrorCode, String)>;
+
+/// The internal topic of a coordinator type, created when the first client asks for it.
+async fn state_topic(services: &Services, key_type: i8) -> StateTopic {
+    let topic = match key_type {
+        GROUP => services.groups.ensure_topic().await,
+        TRANSACTION => {
+            admitted(services)?;
+            services.transactions.ensure_topic().await
+        }
+        _ => {
+            let why = format!("there is no coordinator of type {key_type} yet");
+            return Err((ErrorCode::InvalidRequest, why));
+        }
+    };
+    topic.map_err(|why| (ErrorCode::CoordinatorNotAvailable, why))
+}

@@ -1,0 +1,76 @@
+//! Requests that are about one group, from clients that may not use it.
+//!
+//! Not here: requests that name several groups, which are answered group by group.
+
+use super::super::{Context, Services, errors};
+use super::membership::not_joined;
+use super::{name, told};
+use logd_base::access::{Kind, Operation, Resource};
+use logd_proto::api::served::{Request, Response};
+use logd_proto::message;
+use logd_proto::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use logd_proto::messages::{
+    ConsumerGroupHeartbeatResponse, HeartbeatResponse, LeaveGroupResponse, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetDeleteResponse, SyncGroupResponse,
+};
+
+/// The answer to a client that may not use the group; nothing if it may.
+pub(super) fn refusal(
+    services: &Services,
+    context: &Context,
+    request: &Request,
+) -> Option<Response> {
+    let (operation, group) = match request {
+        Request::JoinGroup(r) => (Operation::Read, &r.group_id),
+        Request::SyncGroup(r) => (Operation::Read, &r.group_id),
+        Request::Heartbeat(r) => (Operation::Read, &r.group_id),
+        Request::ConsumerGroupHeartbeat(r) => (Operation::Read, &r.group_id),
+        Request::LeaveGroup(r) => (Operation::Read, &r.group_id),
+        Request::OffsetCommit(r) => (Operation::Read, &r.group_id),
+        Request::OffsetDelete(r) => (Operation::Delete, &r.group_id),
+        _ => return None,
+    };
+    if services.may(context, operation, Resource::group(group)) {
+        return None;
+    }
+    let code = errors::denied(Kind::Group);
+    let error_code = told(code);
+    Some(match request {
+        Request::JoinGroup(r) => not_joined(context.version, &name(&r.member_id), code).into(),
+        Request::SyncGroup(_) => message!(SyncGroupResponse {
+            error_code,
+            protocol_type: None,
+            protocol_name: None,
+        })
+        .into(),
+        Request::Heartbeat(_) => message!(HeartbeatResponse { error_code }).into(),
+        Request::ConsumerGroupHeartbeat(_) => {
+            message!(ConsumerGroupHeartbeatResponse { error_code }).into()
+        }
+        Request::LeaveGroup(_) => message!(LeaveGroupResponse { error_code }).into(),
+        Request::OffsetCommit(r) => not_committed(r, error_code).into(),
+        Request::OffsetDelete(_) => message!(OffsetDeleteResponse { error_code }).into(),
+        _ => return None,
+    })
+}
+
+fn not_committed(request: &OffsetCommitRequest, error_code: i16) -> OffsetCommitResponse {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|at| {
+            message!(OffsetCommitResponsePartition {
+                partition_index: at.partition_index,
+                error_code,
+            })
+        });
+        message!(OffsetCommitResponseTopic {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+        })
+    });
+    message!(OffsetCommitResponse {
+        topics: topics.collect()
+    })
+}

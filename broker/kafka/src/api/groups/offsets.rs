@@ -1,0 +1,522 @@
+//! OffsetCommit and OffsetFetch.
+//!
+//! Offsets are kept by topic name, as Kafka keeps them, with the id the topic had. An offset of a
+//! topic that was deleted and created again is not the new topic's offset, so it is not served.
+
+use super::super::errors::{told, understood};
+use super::super::permission::Question;
+use super::super::{Context, Services};
+use super::{code, instance, name, outcome, settled, verdict, wire};
+use futures_util::future::join_all;
+use logd_base::access::{Kind, Operation, Resource};
+use logd_groups::{
+    Answer, Commit, CommittedOffset, Coordinator, Event, Fetched, FetchedOffset, Name,
+    OffsetToCommit, Refusal, Verdicts, Wanted,
+};
+use logd_proto::api::served::ApiKey;
+use logd_proto::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use logd_proto::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use logd_proto::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use logd_proto::messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use logd_proto::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+};
+use logd_proto::{ErrorCode, StrBytes, Uuid, message};
+use logd_replication::cluster::ClusterState;
+use std::future::Future;
+use std::sync::Arc;
+
+/// From here on topics are named by their ids (KIP-848).
+const TOPIC_IDS_SINCE: i16 = 10;
+/// From this version on a commit can carry a member epoch (KIP-848).
+const MEMBER_EPOCH_SINCE: i16 = 9;
+/// From here on one fetch asks for several groups (KIP-709).
+const SEVERAL_GROUPS_SINCE: i16 = 8;
+/// From here on a fetch that fails as a whole has a place to say so.
+const FETCH_ERROR_SINCE: i16 = 2;
+
+/// Topics by name and by id: what offsets need of the metadata.
+pub(super) trait Topics {
+    fn id_of(&self, name: &str) -> Option<Uuid>;
+    fn name_of(&self, id: &Uuid) -> Option<Name>;
+    fn has_partition(&self, id: &Uuid, index: i32) -> bool;
+}
+
+impl Topics for ClusterState {
+    fn id_of(&self, name: &str) -> Option<Uuid> {
+        self.topic(name).map(|topic| topic.id)
+    }
+
+    fn name_of(&self, id: &Uuid) -> Option<Name> {
+        self.topic_by_id(id).map(|topic| topic.name.as_str().into())
+    }
+
+    fn has_partition(&self, id: &Uuid, index: i32) -> bool {
+        let topic = self.topic_by_id(id);
+        topic.is_some_and(|topic| topic.target(index).is_some())
+    }
+}
+
+/// What a request commits, and what it is told of the rest.
+pub(super) struct Weighed {
+    pub commit: Commit,
+    asked: Vec<Asked>,
+}
+
+impl Weighed {
+    /// `by_id`: the request names topics by their ids.
+    pub fn new(
+        topics: &impl Topics,
+        mut readable: Question<'_>,
+        request: OffsetCommitRequest,
+        by_id: bool,
+    ) -> Self {
+        let known: Vec<Known> = request
+            .topics
+            .iter()
+            .map(|topic| {
+                let known = resolve(topics, &topic.name, &topic.topic_id, by_id);
+                match by_id {
+                    true => known.and_then(|known| readable.check(&known.0).map(|()| known)),
+                    false => readable.check(&topic.name).and(known),
+                }
+            })
+            .collect();
+        let refusal = |known: &Known, index| match known {
+            Err(code) => Some(*code),
+            Ok((_, id)) => {
+                (!topics.has_partition(id, index)).then_some(ErrorCode::UnknownTopicOrPartition)
+            }
+        };
+        Self {
+            commit: commit_event(&request, &known, refusal),
+            asked: places(request.topics, known, refusal),
+        }
+    }
+
+    /// The answer, given what the group says of those that it was asked about.
+    pub fn answer(self, verdicts: Verdicts) -> OffsetCommitResponse {
+        committed(self.asked, verdicts)
+    }
+}
+
+pub(super) async fn commit<T: Topics + 'static>(
+    groups: &Coordinator,
+    topics: &T,
+    context: &Context,
+    readable: Question<'_>,
+    request: OffsetCommitRequest,
+) -> impl Future<Output = OffsetCommitResponse> + use<T> {
+    let (group, by_id) = (request.group_id.clone(), context.version >= TOPIC_IDS_SINCE);
+    let weighed = Weighed::new(topics, readable, request, by_id);
+    let submitted = if weighed.commit.offsets.is_empty() {
+        None
+    } else {
+        let commit = Commit {
+            supports_member_epoch: context.version >= MEMBER_EPOCH_SINCE,
+            ..weighed.commit.clone()
+        };
+        let event = |ticket| Event::Commit(ticket, commit);
+        Some(groups.submit(&group, event).await)
+    };
+    async move {
+        let verdicts = match submitted {
+            Some(submitted) => outcome(submitted).await,
+            None => Ok(Vec::new()),
+        };
+        weighed.answer(verdicts)
+    }
+}
+
+/// A topic that offsets are committed for, or why they cannot be.
+type Known = Result<(Name, Uuid), ErrorCode>;
+
+fn resolve(topics: &impl Topics, by_name: &StrBytes, id: &Uuid, by_id: bool) -> Known {
+    if by_id {
+        let name = topics.name_of(id).ok_or(ErrorCode::UnknownTopicId)?;
+        Ok((name, *id))
+    } else {
+        let id = topics.id_of(by_name);
+        let id = id.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        Ok((name(by_name), id))
+    }
+}
+
+fn commit_event(
+    request: &OffsetCommitRequest,
+    known: &[Known],
+    refusal: impl Fn(&Known, i32) -> Option<ErrorCode>,
+) -> Commit {
+    let mut offsets = Vec::new();
+    for (topic, known) in request.topics.iter().zip(known) {
+        let Ok((name, id)) = known else { continue };
+        let there = topic.partitions.iter();
+        let there = there.filter(|at| refusal(known, at.partition_index).is_none());
+        offsets.extend(there.map(|at| offset(name, id, at)));
+    }
+    Commit {
+        member_id: name(&request.member_id),
+        generation: request.generation_id_or_member_epoch,
+        instance_id: instance(request.group_instance_id.as_ref()),
+        supports_member_epoch: true,
+        retention: (request.retention_time_ms >= 0).then_some(request.retention_time_ms),
+        offsets,
+    }
+}
+
+fn offset(topic: &Name, id: &Uuid, at: &OffsetCommitRequestPartition) -> OffsetToCommit {
+    OffsetToCommit {
+        topic: topic.clone(),
+        topic_id: id.to_bytes(),
+        partition: at.partition_index,
+        offset: at.committed_offset,
+        leader_epoch: at.committed_leader_epoch,
+        metadata: at.committed_metadata.as_ref().map(name).unwrap_or_default(),
+    }
+}
+
+/// A topic for the answer: its name, its id and its partitions. Partitions that the group was not
+/// asked about come with their error.
+type Asked = (StrBytes, Uuid, Vec<(i32, Option<ErrorCode>)>);
+
+fn places(
+    topics: Vec<OffsetCommitRequestTopic>,
+    known: Vec<Known>,
+    refusal: impl Fn(&Known, i32) -> Option<ErrorCode>,
+) -> Vec<Asked> {
+    let asked = topics.into_iter().zip(known);
+    let asked = asked.map(|(topic, known)| {
+        let indexes = topic.partitions.iter().map(|at| at.partition_index);
+        let partitions = indexes.map(|index| (index, refusal(&known, index)));
+        (topic.name, topic.topic_id, partitions.collect())
+    });
+    asked.collect()
+}
+
+fn committed(asked: Vec<Asked>, verdicts: Verdicts) -> OffsetCommitResponse {
+    let (mut verdicts, otherwise) = match verdicts {
+        Ok(verdicts) => (verdicts.into_iter(), Ok(())),
+        Err(refusal) => (Vec::new().into_iter(), Err(refusal)),
+    };
+    let mut partition = |(partition_index, refused): (i32, Option<ErrorCode>)| {
+        let error_code = match refused {
+            Some(code) => told(code),
+            None => verdict(verdicts.next().unwrap_or(otherwise)),
+        };
+        message!(OffsetCommitResponsePartition {
+            partition_index,
+            error_code,
+        })
+    };
+    let topics = asked
+        .into_iter()
+        .map(|(name, topic_id, partitions)| {
+            let partitions = partitions.into_iter().map(&mut partition).collect();
+            message!(OffsetCommitResponseTopic {
+                name,
+                topic_id,
+                partitions,
+            })
+        })
+        .collect();
+    message!(OffsetCommitResponse { topics })
+}
+
+/// One group's part of a fetch, underway.
+struct Underway {
+    group: StrBytes,
+    /// Topics that the request names and gets no offsets of, and why.
+    refused: Vec<(OffsetFetchRequestTopics, ErrorCode)>,
+    /// The request names no topics: it gets those that its client may see.
+    all: bool,
+    /// The partitions that were asked for. Old versions need them for an answer even if the group
+    /// gives none.
+    asked: Vec<(Name, i32)>,
+    /// Offsets that an open transaction may still change are not wanted.
+    stable: bool,
+    submitted: Result<Answer<Result<Fetched, Refusal>>, ErrorCode>,
+}
+
+pub(super) async fn fetch<T: Topics + Send + Sync + 'static>(
+    services: &Arc<Services>,
+    topics: Arc<T>,
+    context: &Context,
+    request: OffsetFetchRequest,
+) -> impl Future<Output = OffsetFetchResponse> + use<T> {
+    let version = context.version;
+    let mut shown = services.question(context, Operation::Describe, Kind::Group);
+    let (mut underway, stable) = (Vec::new(), request.require_stable);
+    for group in requested(version, request) {
+        let allowed = shown.check(&group.group_id);
+        let begun = begin(services, &*topics, context, allowed, group).await;
+        underway.push(Underway { stable, ..begun });
+    }
+    let (services, context) = (services.clone(), context.clone());
+    async move {
+        let finish = |group| finish(&services, &*topics, &context, group);
+        let groups = join_all(underway.into_iter().map(finish)).await;
+        if version >= SEVERAL_GROUPS_SINCE {
+            message!(OffsetFetchResponse { groups })
+        } else {
+            one_group(version, groups.into_iter().next().unwrap_or_default())
+        }
+    }
+}
+
+/// Older versions ask for one group in fields of its own.
+fn requested(version: i16, request: OffsetFetchRequest) -> Vec<OffsetFetchRequestGroup> {
+    if version >= SEVERAL_GROUPS_SINCE {
+        return request.groups;
+    }
+    let topics = request.topics.map(|topics| {
+        let newer = |topic: logd_proto::messages::offset_fetch_request::OffsetFetchRequestTopic| {
+            message!(OffsetFetchRequestTopics {
+                name: topic.name,
+                partition_indexes: topic.partition_indexes,
+            })
+        };
+        topics.into_iter().map(newer).collect()
+    });
+    vec![message!(OffsetFetchRequestGroup {
+        group_id: request.group_id,
+        topics,
+    })]
+}
+
+async fn begin(
+    services: &Services,
+    topics: &impl Topics,
+    context: &Context,
+    allowed: Result<(), ErrorCode>,
+    request: OffsetFetchRequestGroup,
+) -> Underway {
+    let mut refused = Vec::new();
+    let mut asked = Vec::new();
+    let all = request.topics.is_none();
+    let mut shown = services.question(context, Operation::Describe, Kind::Topic);
+    for topic in request.topics.unwrap_or_default() {
+        let known = if context.version >= TOPIC_IDS_SINCE {
+            let known = topics.name_of(&topic.topic_id);
+            known.ok_or(ErrorCode::UnknownTopicId)
+        } else {
+            Ok(name(&topic.name))
+        };
+        // Who may not use the group learns nothing, so there is no reason to ask about its topics.
+        let known = match allowed {
+            Ok(()) => known.and_then(|name| shown.check(&name).map(|()| name)),
+            Err(_) => known,
+        };
+        match known {
+            Ok(name) => {
+                asked.extend(
+                    topic
+                        .partition_indexes
+                        .iter()
+                        .map(|index| (name.clone(), *index)),
+                );
+            }
+            Err(code) => refused.push((topic, code)),
+        }
+    }
+    let wanted = if all {
+        Wanted::All
+    } else {
+        Wanted::These(asked.clone())
+    };
+    let member_id = request.member_id.as_ref().map(name).unwrap_or_default();
+    let member = (!member_id.is_empty() || request.member_epoch >= 0)
+        .then_some((member_id, request.member_epoch));
+    let event = |ticket| Event::FetchOffsets(ticket, wanted, member);
+    let submitted = match allowed {
+        Ok(()) => {
+            let submitted = services.groups.submit(&request.group_id, event);
+            submitted.await.map_err(code)
+        }
+        Err(code) => Err(code),
+    };
+    Underway {
+        submitted,
+        group: request.group_id,
+        refused,
+        all,
+        asked,
+        stable: false,
+    }
+}
+
+async fn finish(
+    services: &Services,
+    topics: &impl Topics,
+    context: &Context,
+    fetch: Underway,
+) -> OffsetFetchResponseGroup {
+    let version = context.version;
+    let mut read = settled(fetch.submitted).await;
+    if let Ok(rows) = &mut read
+        && fetch.all
+    {
+        let may_see =
+            |name: &str| services.may_see(context, Operation::Describe, Resource::topic(name));
+        rows.offsets.retain(|(topic, _, _)| may_see(topic));
+        rows.unstable.retain(|(topic, _)| may_see(topic));
+    }
+    let (rows, failed) = match read {
+        Ok(rows) => (told_stable(rows, fetch.stable), None),
+        // Version 1 has no place for the error but the partitions that were asked for.
+        Err(code) if version < FETCH_ERROR_SINCE => {
+            let nothing = |(topic, index)| (topic, index, Ok(None));
+            (fetch.asked.into_iter().map(nothing).collect(), Some(code))
+        }
+        Err(code) => (Vec::new(), Some(code)),
+    };
+    let mut answer = gather(topics, version, rows);
+    if failed.is_none() || version < FETCH_ERROR_SINCE {
+        answer.extend(fetch.refused.into_iter().map(refused_topic));
+    }
+    let error = failed.unwrap_or_default();
+    message!(OffsetFetchResponseGroup {
+        group_id: fetch.group,
+        topics: answer,
+        error_code: told(understood(ApiKey::OffsetFetch, version, error)),
+    })
+}
+
+/// A row of the answer.
+type Row = (Name, i32, Result<Option<CommittedOffset>, ErrorCode>);
+
+/// Whoever wants only what is stable is told to come again for the rest (KIP-447).
+fn told_stable(fetched: Fetched, stable: bool) -> Vec<Row> {
+    let Fetched {
+        mut offsets,
+        mut unstable,
+    } = fetched;
+    if !stable {
+        unstable.clear();
+    }
+    let is_unstable = |row: &FetchedOffset| unstable.contains(&(row.0.clone(), row.1));
+    offsets.retain(|row| !is_unstable(row));
+    let stable = offsets
+        .into_iter()
+        .map(|(t, index, offset)| (t, index, Ok(offset)));
+    let again = Err(ErrorCode::UnstableOffsetCommit);
+    let unstable = unstable
+        .iter()
+        .map(|(t, index)| (t.clone(), *index, again.clone()));
+    let mut rows: Vec<Row> = stable.chain(unstable).collect();
+    rows.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
+    rows
+}
+
+fn refused_topic(
+    (topic, code): (OffsetFetchRequestTopics, ErrorCode),
+) -> OffsetFetchResponseTopics {
+    let indexes = topic.partition_indexes.into_iter();
+    let partitions = indexes.map(|index| partition(index, None, code));
+    message!(OffsetFetchResponseTopics {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: partitions.collect(),
+    })
+}
+
+/// Puts the rows of each topic together. They come in the request's order, or sorted by topic.
+fn gather(topics: &impl Topics, version: i16, rows: Vec<Row>) -> Vec<OffsetFetchResponseTopics> {
+    let mut answer: Vec<OffsetFetchResponseTopics> = Vec::new();
+    for (topic, index, offset) in rows {
+        let id = topics.id_of(&topic);
+        if version >= TOPIC_IDS_SINCE && id.is_none() {
+            // The topic was deleted since, so there is no id to name it by.
+            continue;
+        }
+        let (offset, code) = match offset {
+            Ok(offset) => (offset, ErrorCode::None),
+            Err(code) => (None, code),
+        };
+        let offset = offset.filter(|offset| is_of(offset, id));
+        let row = partition(index, offset, code);
+        match answer
+            .last_mut()
+            .filter(|last| last.name.as_str() == &*topic)
+        {
+            Some(last) => last.partitions.push(row),
+            None => answer.push(message!(OffsetFetchResponseTopics {
+                name: wire(&topic),
+                topic_id: id.unwrap_or_default(),
+                partitions: vec![row],
+            })),
+        }
+    }
+    answer
+}
+
+/// Whether the offset was committed for the topic that has the name now. Where either id is not
+/// known there is nothing to compare.
+fn is_of(offset: &CommittedOffset, id: Option<Uuid>) -> bool {
+    let committed = Uuid::from_bytes(offset.topic_id);
+    committed.is_zero() || id.is_none_or(|id| id == committed)
+}
+
+fn partition(
+    partition_index: i32,
+    offset: Option<CommittedOffset>,
+    error: ErrorCode,
+) -> OffsetFetchResponsePartitions {
+    let error_code = told(error);
+    match offset {
+        Some(offset) => message!(OffsetFetchResponsePartitions {
+            partition_index,
+            committed_offset: offset.offset,
+            committed_leader_epoch: offset.leader_epoch,
+            metadata: Some(wire(&offset.metadata)),
+            error_code,
+        }),
+        None => message!(OffsetFetchResponsePartitions {
+            partition_index,
+            committed_offset: -1,
+            committed_leader_epoch: -1,
+            metadata: Some(StrBytes::default()),
+            error_code,
+        }),
+    }
+}
+
+/// The same answer in the format of older versions.
+fn one_group(version: i16, group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
+    let whole = group.error_code;
+    let older = |topic: OffsetFetchResponseTopics| {
+        let partitions = topic
+            .partitions
+            .into_iter()
+            .map(|at| {
+                message!(OffsetFetchResponsePartition {
+                    partition_index: at.partition_index,
+                    committed_offset: at.committed_offset,
+                    committed_leader_epoch: at.committed_leader_epoch,
+                    metadata: at.metadata,
+                    error_code: if version < FETCH_ERROR_SINCE && whole != 0 {
+                        whole
+                    } else {
+                        at.error_code
+                    },
+                })
+            })
+            .collect();
+        message!(OffsetFetchResponseTopic {
+            name: topic.name,
+            partitions,
+        })
+    };
+    message!(OffsetFetchResponse {
+        topics: group.topics.into_iter().map(older).collect(),
+        error_code: whole,
+    })
+}

@@ -1,0 +1,113 @@
+//! DeleteGroups and OffsetDelete.
+
+use super::super::errors::told;
+use super::super::permission::Question;
+use super::{code, name, outcome, settled, verdict};
+use futures_util::future::join_all;
+use logd_groups::{Coordinator, Event, Name, Refusal, Verdicts};
+use logd_proto::messages::delete_groups_response::DeletableGroupResult;
+use logd_proto::messages::offset_delete_response::{
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+use logd_proto::messages::{
+    DeleteGroupsRequest, DeleteGroupsResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+};
+use logd_proto::{ErrorCode, StrBytes, message};
+use logd_replication::cluster::ClusterState;
+use std::future::Future;
+
+pub(super) async fn delete_groups(
+    groups: &Coordinator,
+    mut deletable: Question<'_>,
+    request: DeleteGroupsRequest,
+) -> impl Future<Output = DeleteGroupsResponse> + use<> {
+    let mut underway = Vec::with_capacity(request.groups_names.len());
+    for group in request.groups_names {
+        let submitted = match deletable.check(&group) {
+            Ok(()) => groups.submit(&group, Event::Delete).await.map_err(code),
+            Err(code) => Err(code),
+        };
+        underway.push(async move { (group, settled(submitted).await) });
+    }
+    async move {
+        let deleted = join_all(underway).await.into_iter();
+        let results = deleted.map(|(group_id, deleted)| {
+            message!(DeletableGroupResult {
+                group_id,
+                error_code: told(deleted.err().unwrap_or_default())
+            })
+        });
+        message!(DeleteGroupsResponse {
+            results: results.collect()
+        })
+    }
+}
+
+pub(super) async fn delete_offsets(
+    groups: &Coordinator,
+    topics: &ClusterState,
+    mut readable: Question<'_>,
+    request: OffsetDeleteRequest,
+) -> impl Future<Output = OffsetDeleteResponse> + use<> {
+    let asked = request.topics.into_iter().map(|topic| {
+        let allowed = readable.check(&topic.name);
+        let known = topics.topic(&topic.name);
+        let indexes = topic.partitions.iter().map(|at| at.partition_index);
+        let there = |index| match known.is_some_and(|known| known.target(index).is_some()) {
+            true => Ok(()),
+            false => Err(ErrorCode::UnknownTopicOrPartition),
+        };
+        let partitions = indexes.map(|index| (index, allowed.and_then(|()| there(index))));
+        let partitions = partitions.collect();
+        (topic.name, partitions)
+    });
+    let asked: Asked = asked.collect();
+    let places: Vec<(Name, i32)> = asked.iter().flat_map(places).collect();
+    let event = |ticket| Event::DeleteOffsets(ticket, places);
+    let submitted = groups.submit(&request.group_id, event).await;
+    async move { deleted(asked, outcome(submitted).await) }
+}
+
+/// A topic of the request, with its partitions, and why the group is not asked about one.
+type AskedTopic = (StrBytes, Vec<(i32, Result<(), ErrorCode>)>);
+
+type Asked = Vec<AskedTopic>;
+
+/// The partitions that the group is asked about.
+fn places((topic, partitions): &AskedTopic) -> impl Iterator<Item = (Name, i32)> {
+    let of = name(topic);
+    let there = partitions.iter().filter(|(_, there)| there.is_ok());
+    there.map(move |(index, _)| (of.clone(), *index))
+}
+
+fn deleted(asked: Asked, verdicts: Verdicts) -> OffsetDeleteResponse {
+    let verdicts = match verdicts {
+        Ok(verdicts) => verdicts,
+        Err(refusal) => {
+            return message!(OffsetDeleteResponse {
+                error_code: told(code(refusal))
+            });
+        }
+    };
+    let mut verdicts = verdicts.into_iter();
+    let topics = asked.into_iter().map(|(name, partitions)| {
+        let partitions = partitions.into_iter().map(|(partition_index, there)| {
+            let error_code = match there {
+                // As many verdicts as places were named.
+                Ok(()) => verdict(verdicts.next().unwrap_or(Err(Refusal::NotAvailable))),
+                Err(code) => told(code),
+            };
+            message!(OffsetDeleteResponsePartition {
+                partition_index,
+                error_code,
+            })
+        });
+        message!(OffsetDeleteResponseTopic {
+            partitions: partitions.collect(),
+            name,
+        })
+    });
+    message!(OffsetDeleteResponse {
+        topics: topics.collect()
+    })
+}

@@ -1,0 +1,154 @@
+//! TxnOffsetCommit: offsets that count when a producer's transaction is committed.
+//!
+//! Not here: whether the transaction is open, which its coordinator says.
+
+use super::super::Services;
+use super::super::permission::Question;
+use super::offsets::Weighed;
+use super::outcome;
+use logd_coordinator::Producer;
+use logd_groups::{OFFSETS_TOPIC, Refusal, Staged};
+use logd_proto::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use logd_proto::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use logd_proto::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use logd_proto::{ErrorCode, message};
+use logd_replication::partition::NotPart;
+use logd_transactions::VerifyPartition;
+
+/// From this version on topics are named by their ids, and a missing group and a stale member epoch have their own error
+/// codes (KIP-1319).
+const TOPIC_IDS_SINCE: i16 = 6;
+
+/// The same request without its transaction.
+fn plain(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|at| {
+            message!(OffsetCommitRequestPartition {
+                partition_index: at.partition_index,
+                committed_offset: at.committed_offset,
+                committed_leader_epoch: at.committed_leader_epoch,
+                committed_metadata: at.committed_metadata.clone(),
+            })
+        });
+        message!(OffsetCommitRequestTopic {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+        })
+    });
+    message!(OffsetCommitRequest {
+        group_id: request.group_id.clone(),
+        generation_id_or_member_epoch: request.generation_id_or_member_epoch,
+        member_id: request.member_id.clone(),
+        group_instance_id: request.group_instance_id.clone(),
+        retention_time_ms: -1,
+        topics: topics.collect(),
+    })
+}
+
+fn in_transaction(response: OffsetCommitResponse) -> TxnOffsetCommitResponse {
+    let topics = response.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter().map(|at| {
+            message!(TxnOffsetCommitResponsePartition {
+                partition_index: at.partition_index,
+                error_code: at.error_code,
+            })
+        });
+        message!(TxnOffsetCommitResponseTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+        })
+    });
+    message!(TxnOffsetCommitResponse {
+        topics: topics.collect()
+    })
+}
+
+/// Every partition of the request gets this answer.
+pub(in crate::api) fn refused(
+    request: &TxnOffsetCommitRequest,
+    code: ErrorCode,
+) -> TxnOffsetCommitResponse {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|at| {
+            message!(TxnOffsetCommitResponsePartition {
+                partition_index: at.partition_index,
+                error_code: super::told(code),
+            })
+        });
+        message!(TxnOffsetCommitResponseTopic {
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+        })
+    });
+    message!(TxnOffsetCommitResponse {
+        topics: topics.collect()
+    })
+}
+
+/// `adds`: the group's partition belongs to the transaction from now on.
+///
+/// # Errors
+/// For the whole request.
+pub(in crate::api) async fn commit(
+    services: &Services,
+    readable: Question<'_>,
+    request: &TxnOffsetCommitRequest,
+    version: i16,
+    adds: bool,
+) -> Result<TxnOffsetCommitResponse, Refused> {
+    let group = &*request.group_id;
+    let topics = services.cluster.view();
+    let weighed = Weighed::new(
+        &*topics,
+        readable,
+        plain(request),
+        version >= TOPIC_IDS_SINCE,
+    );
+    if weighed.commit.offsets.is_empty() {
+        return Ok(in_transaction(weighed.answer(Ok(Vec::new()))));
+    }
+    let producer: Producer = (request.producer_id, request.producer_epoch);
+    let away = Refused::Group(ErrorCode::NotCoordinator);
+    let partition = services.partition_of_group(group).ok_or(away)?;
+    // Before the question: what ends from here on is heard of.
+    let epoch = partition.leadership().epoch;
+    let verify = VerifyPartition {
+        id: (&*request.transactional_id).into(),
+        producer,
+        topic: OFFSETS_TOPIC.into(),
+        partition: partition.index(),
+        adds,
+    };
+    let round = services.transactions.verify_partition(&verify).await;
+    let staged = Staged {
+        commit: weighed.commit.clone(),
+        producer,
+        round: round.map_err(Refused::Transaction)?,
+        epoch,
+    };
+    let verdicts = outcome(services.groups.stage(group, staged).await).await;
+    let verdicts = match verdicts {
+        Err(Refusal::TransactionOver) => return Err(Refused::Transaction(NotPart::NotAdded)),
+        Err(Refusal::NotFound | Refusal::StaleMemberEpoch) if version < TOPIC_IDS_SINCE => {
+            Err(Refusal::IllegalGeneration)
+        }
+        verdicts => verdicts,
+    };
+    Ok(in_transaction(weighed.answer(verdicts)))
+}
+
+/// Who refuses a request as a whole.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::api) enum Refused {
+    Group(ErrorCode),
+    Transaction(NotPart),
+}

@@ -1,0 +1,63 @@
+//! OffsetForLeaderEpoch: where an epoch ends, so that a client can tell whether its position was cut off.
+
+use super::{Context, Services, errors};
+use logd_base::access::{Kind, Operation};
+use logd_proto::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
+use logd_proto::messages::offset_for_leader_epoch_response::{
+    EpochEndOffset, OffsetForLeaderTopicResult,
+};
+use logd_proto::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use logd_proto::{ErrorCode, message};
+use std::sync::Arc;
+
+pub async fn answer(
+    services: Arc<Services>,
+    context: Context,
+    request: OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
+    let shown = services.question(&context, Operation::Describe, Kind::Topic);
+    let mut shown = shown.or_with_cluster(Operation::ClusterAction);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in &request.topics {
+        let allowed = shown.check(&topic.topic);
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for wanted in &topic.partitions {
+            let found = match allowed {
+                Ok(()) => find(&services, &topic.topic, wanted).await,
+                Err(code) => Err(code),
+            };
+            partitions.push(answered(wanted.partition, found));
+        }
+        topics.push(message!(OffsetForLeaderTopicResult {
+            topic: topic.topic.clone(),
+            partitions
+        }));
+    }
+    message!(OffsetForLeaderEpochResponse { topics })
+}
+
+/// The epoch, and the offset at which it ends.
+async fn find(
+    services: &Services,
+    topic: &str,
+    wanted: &OffsetForLeaderPartition,
+) -> Result<(i32, i64), ErrorCode> {
+    let partition = services.partition_by_name(topic, wanted.partition)?;
+    let current = partition.check_epoch(wanted.current_leader_epoch).await;
+    current.map_err(|error| errors::read(&error))?;
+    let end = partition.epoch_end(wanted.leader_epoch);
+    Ok((end.epoch, end.end_offset))
+}
+
+fn answered(partition: i32, found: Result<(i32, i64), ErrorCode>) -> EpochEndOffset {
+    let (code, epoch, end_offset) = match found {
+        Ok((epoch, end_offset)) => (ErrorCode::None, epoch, end_offset),
+        Err(code) => (code, -1, -1),
+    };
+    message!(EpochEndOffset {
+        error_code: errors::told(code),
+        partition,
+        leader_epoch: epoch,
+        end_offset
+    })
+}

@@ -1,0 +1,30 @@
+//! What waits for the cluster's feature level.
+//!
+//! Not here: the level itself (`features`), and commands of the metadata, which wait for it by themselves.
+
+use super::Services;
+use logd_proto::ErrorCode;
+use logd_replication::cluster::FeatureLevel;
+
+/// Whether there may be transactions yet.
+///
+/// # Errors
+/// What a client is told while there may not.
+pub(super) fn admitted(services: &Services) -> Result<(), (ErrorCode, String)> {
+    require(services, FeatureLevel::TRANSACTIONS)
+}
+
+/// # Errors
+/// If the cluster is below `level`: retriable if the level is about to rise.
+pub(super) fn require(services: &Services, level: FeatureLevel) -> Result<(), (ErrorCode, String)> {
+    let Err(why) = services.cluster.view().require_level(level) else {
+        return Ok(());
+    };
+    let held_at = services.cluster.feature_level_max();
+    let is_held = held_at != 0 && FeatureLevel::new(held_at) < level;
+    let code = match why.older.is_empty() && !is_held {
+        true => ErrorCode::CoordinatorNotAvailable,
+        false => ErrorCode::UnsupportedVersion,
+    };
+    Err((code, why.to_string()))
+}

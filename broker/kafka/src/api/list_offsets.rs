@@ -1,0 +1,167 @@
+//! ListOffsets: from a time, or one of Kafka's special times, to an offset.
+
+use super::fetch::READ_COMMITTED;
+use super::{Context, Services, errors};
+use futures_util::future::join_all;
+use logd_base::access::{Kind, Operation};
+use logd_proto::messages::list_offsets_request::ListOffsetsPartition;
+use logd_proto::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use logd_proto::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use logd_proto::{ErrorCode, message};
+use logd_replication::partition::{Partition, ReadError, TimeOffset, TimeQuery};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// KIP-734.
+const MAX_TIMESTAMP: i64 = -3;
+/// KIP-405: without tiering the earliest local offset is the earliest.
+const EARLIEST_LOCAL: i64 = -4;
+/// KIP-1005: without tiering there is none.
+const LATEST_TIERED: i64 = -5;
+/// KIP-1023: without tiering there is none.
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// Versions from which the special times exist.
+const MAX_TIMESTAMP_SINCE: i16 = 7;
+const EARLIEST_LOCAL_SINCE: i16 = 8;
+const LATEST_TIERED_SINCE: i16 = 9;
+const EARLIEST_PENDING_UPLOAD_SINCE: i16 = 11;
+
+/// Versions from which an answer has a leader epoch.
+const LEADER_EPOCH_SINCE: i16 = 4;
+
+const NOTHING: TimeOffset = TimeOffset {
+    offset: -1,
+    timestamp: -1,
+    leader_epoch: -1,
+};
+
+pub async fn answer(
+    services: Arc<Services>,
+    context: Context,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
+    let mut seen = HashSet::new();
+    let wanted = request.topics.iter().flat_map(|t| {
+        t.partitions
+            .iter()
+            .map(|p| (t.name.clone(), p.partition_index))
+    });
+    let twice: HashSet<_> = wanted.filter(|key| !seen.insert(key.clone())).collect();
+    let committed_only = request.isolation_level == READ_COMMITTED;
+    let mut shown = services.question(&context, Operation::Describe, Kind::Topic);
+    let mut led = Vec::new();
+    for topic in &request.topics {
+        let allowed = shown.check(&topic.name);
+        for wanted in &topic.partitions {
+            let partition = match allowed {
+                Err(code) => Err(code),
+                Ok(()) if twice.contains(&(topic.name.clone(), wanted.partition_index)) => {
+                    Err(ErrorCode::InvalidRequest)
+                }
+                Ok(()) => services.partition_by_name(&topic.name, wanted.partition_index),
+            };
+            led.push(async move { check_led(partition?, wanted.current_leader_epoch).await });
+        }
+    }
+    // All at once: each may wait for a majority.
+    let mut led = join_all(led).await.into_iter();
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in &request.topics {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for (wanted, partition) in topic.partitions.iter().zip(&mut led) {
+            let found = match partition {
+                Ok(partition) => look_up(&partition, &context, wanted, committed_only).await,
+                Err(code) => Err(code),
+            };
+            let found = found.map_err(|e| errors::understood(context.api, context.version, e));
+            partitions.push(respond(wanted.partition_index, found, context.version));
+        }
+        topics.push(message!(ListOffsetsTopicResponse {
+            name: topic.name.clone(),
+            partitions
+        }));
+    }
+    message!(ListOffsetsResponse { topics })
+}
+
+fn respond(
+    partition_index: i32,
+    found: Result<TimeOffset, ErrorCode>,
+    version: i16,
+) -> ListOffsetsPartitionResponse {
+    let (code, at) = match found {
+        Ok(at) => (ErrorCode::None, at),
+        Err(code) => (code, NOTHING),
+    };
+    message!(ListOffsetsPartitionResponse {
+        partition_index,
+        error_code: errors::told(code),
+        timestamp: at.timestamp,
+        offset: at.offset,
+        leader_epoch: if version >= LEADER_EPOCH_SINCE {
+            at.leader_epoch
+        } else {
+            -1
+        },
+    })
+}
+
+/// The partition, if this broker leads it in the epoch that the client knows.
+async fn check_led(partition: Arc<Partition>, epoch: i32) -> Result<Arc<Partition>, ErrorCode> {
+    match partition.check_epoch(epoch).await {
+        Ok(()) => Ok(partition),
+        // A new leader that does not know yet what is committed: the client asks it again.
+        Err(ReadError::NotLeader { .. }) if partition.outlook().leads => {
+            Err(ErrorCode::OffsetNotAvailable)
+        }
+        Err(other) => Err(errors::read(&other)),
+    }
+}
+
+async fn look_up(
+    partition: &Partition,
+    context: &Context,
+    wanted: &ListOffsetsPartition,
+    committed_only: bool,
+) -> Result<TimeOffset, ErrorCode> {
+    let code = |e: ReadError| errors::read(&e);
+    let leader_epoch = partition.leadership().epoch;
+    let offsets = partition.offsets();
+    let at = |offset| {
+        Ok(TimeOffset {
+            offset,
+            timestamp: -1,
+            leader_epoch,
+        })
+    };
+    let since = |version| {
+        if context.version >= version {
+            Ok(())
+        } else {
+            Err(ErrorCode::UnsupportedVersion)
+        }
+    };
+    let query = match wanted.timestamp {
+        LATEST if committed_only => return at(offsets.last_stable),
+        LATEST => return at(offsets.high_watermark),
+        EARLIEST => return at(offsets.log_start),
+        EARLIEST_LOCAL => return since(EARLIEST_LOCAL_SINCE).and_then(|()| at(offsets.log_start)),
+        LATEST_TIERED => return since(LATEST_TIERED_SINCE).map(|()| NOTHING),
+        EARLIEST_PENDING_UPLOAD => return since(EARLIEST_PENDING_UPLOAD_SINCE).map(|()| NOTHING),
+        MAX_TIMESTAMP => {
+            since(MAX_TIMESTAMP_SINCE)?;
+            TimeQuery::MaxTimestamp
+        }
+        ms if ms >= 0 => TimeQuery::At(ms),
+        _ => return Err(ErrorCode::UnsupportedVersion),
+    };
+    let found = partition.offset_for_time(query).await.map_err(code)?;
+    // Who reads only what is decided would not get there yet.
+    let found = found.filter(|at| !committed_only || at.offset < offsets.last_stable);
+    Ok(found.unwrap_or(NOTHING))
+}

@@ -1,0 +1,421 @@
+//! Metadata: brokers, topics and leaders, with the addresses advertised for the listener that was
+//! asked.
+
+use super::{Context, Services, errors, operations};
+use logd_base::access::{Operation, Resource};
+use logd_proto::messages::metadata_request::MetadataRequestTopic;
+use logd_proto::messages::metadata_response::{
+    MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+};
+use logd_proto::messages::{MetadataRequest, MetadataResponse};
+use logd_proto::{ErrorCode, StrBytes, Uuid, message};
+use logd_replication::cluster::{ClusterState, CreateTopicError, NewTopic, Topic};
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// In version 0 an empty list means all topics; later that is null.
+const NULL_MEANS_ALL: i16 = 1;
+
+/// From here on topics may be named by their ids (KIP-516). The two versions before have the field,
+/// but ignore it.
+const TOPIC_IDS_SINCE: i16 = 12;
+
+/// Creating on demand must not hold a Metadata request for long, however many topics are missing: its client waits for the
+/// leaders of others, and asks again anyway.
+const AUTO_CREATE_DEADLINE: Duration = Duration::from_secs(5);
+
+/// How much of that the partitions of new topics have to begin to serve.
+const SERVE_DEADLINE: Duration = Duration::from_secs(4);
+
+pub async fn answer(
+    services: Arc<Services>,
+    context: Context,
+    request: MetadataRequest,
+) -> MetadataResponse {
+    let all = match &request.topics {
+        None => true,
+        Some(topics) => topics.is_empty() && context.version < NULL_MEANS_ALL,
+    };
+    let away = services.cluster.away();
+    let mut topics = Vec::new();
+    if all {
+        let state = services.cluster.view();
+        let shown = state.topics.values().filter(|t| {
+            let topic = Resource::topic(&t.name);
+            services.may_see(&context, Operation::Describe, topic)
+        });
+        topics.extend(shown.map(|t| describe(&services, t, &away)));
+    } else {
+        let (mut answered, mut missing) = (HashSet::new(), Vec::new());
+        for wanted in request.topics.iter().flatten() {
+            let named = Named::by(wanted, context.version);
+            // Once each, however often it is asked for.
+            if answered.insert(named.clone()) {
+                let may_create = request.allow_auto_topic_creation;
+                match one(&services, &context, named, may_create, &away) {
+                    Found::Answer(topic) => topics.push(topic),
+                    Found::Missing(name) if services.reservation(&name).await.is_some() => {
+                        let code = ErrorCode::UnknownTopicOrPartition;
+                        topics.push(failed(Some(name), Uuid::ZERO, code));
+                    }
+                    Found::Missing(name) => missing.push(name),
+                }
+            }
+        }
+        topics.extend(create(&services, &context, missing, &away).await);
+    }
+    let asked = request.include_topic_authorized_operations;
+    for topic in topics.iter_mut().filter(|topic| topic.error_code == 0) {
+        let name = topic.name.clone().unwrap_or_default();
+        topic.topic_authorized_operations =
+            operations::told(&services, &context, asked, Resource::topic(&name));
+    }
+    let state = services.cluster.view();
+    let brokers = told_of(brokers(&state, &context.listener), &away, &topics);
+    // Any broker forwards admin requests, so the one that was asked is as good a controller as any.
+    let controller_id = listed_controller(&services, services.cluster.node_id(), &brokers);
+    message!(MetadataResponse {
+        brokers,
+        cluster_id: Some(services.cluster.cluster_id().into()),
+        controller_id,
+        topics,
+        cluster_authorized_operations: operations::told_of_cluster(
+            &services,
+            &context,
+            request.include_cluster_authorized_operations,
+        ),
+    })
+}
+
+/// The controller that clients are told of. They must find it among `brokers`, so a live broker
+/// stands in for a witness.
+pub fn listed_controller(
+    services: &Services,
+    controller: i32,
+    brokers: &[MetadataResponseBroker],
+) -> i32 {
+    let cluster = &services.cluster;
+    if !cluster.view().is_witness(controller) {
+        return controller;
+    }
+    let listed = brokers.iter().map(|b| b.node_id);
+    let stand_in = listed.min_by_key(|node| !cluster.is_alive(*node));
+    stand_in.unwrap_or(-1)
+}
+
+/// Brokers with their addresses on this listener. A broker without it is left out, as in Kafka.
+/// So are witnesses, like Kafka's controller-only nodes: tools would assign replicas to them.
+pub fn brokers(state: &ClusterState, listener: &str) -> Vec<MetadataResponseBroker> {
+    let reach = |b| super::addresses::advertised(b, listener);
+    let brokers = state.data_brokers().filter_map(|b| Some((b, reach(b)?)));
+    brokers
+        .map(|(b, (host, port))| {
+            message!(MetadataResponseBroker {
+                node_id: b.id,
+                host: host.into(),
+                port: i32::from(port),
+                rack: b.rack.clone().map(StrBytes::from)
+            })
+        })
+        .collect()
+}
+
+/// Leaves out brokers that seem to be away, except those that this answer names as leaders: a
+/// client must be able to reach every leader that it is told of.
+fn told_of(
+    mut brokers: Vec<MetadataResponseBroker>,
+    away: &BTreeSet<i32>,
+    topics: &[MetadataResponseTopic],
+) -> Vec<MetadataResponseBroker> {
+    if !away.is_empty() {
+        let partitions = topics.iter().flat_map(|t| &t.partitions);
+        let leaders: BTreeSet<i32> = partitions.map(|p| p.leader_id).collect();
+        brokers.retain(|b| !away.contains(&b.node_id) || leaders.contains(&b.node_id));
+    }
+    brokers
+}
+
+/// What a client means by a topic of its request.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Named {
+    Id(Uuid),
+    Name(StrBytes),
+    /// By neither name nor id, or by an id in a version that does not know ids.
+    Badly(Option<StrBytes>, Uuid),
+}
+
+impl Named {
+    /// If there is an id, the name does not matter: Java's client sends an empty one, others none.
+    fn by(wanted: &MetadataRequestTopic, version: i16) -> Self {
+        match (&wanted.name, wanted.topic_id) {
+            (Some(name), Uuid::ZERO) => Self::Name(name.clone()),
+            (_, id) if version >= TOPIC_IDS_SINCE && id != Uuid::ZERO => Self::Id(id),
+            // In versions without ids an answer needs a name.
+            (name, id) if version < TOPIC_IDS_SINCE => {
+                Self::Badly(Some(name.clone().unwrap_or_default()), id)
+            }
+            (name, id) => Self::Badly(name.clone(), id),
+        }
+    }
+}
+
+/// What becomes of a topic of the request.
+enum Found {
+    Answer(MetadataResponseTopic),
+    /// It is to be created.
+    Missing(StrBytes),
+}
+
+fn one(
+    services: &Services,
+    context: &Context,
+    named: Named,
+    allow_create: bool,
+    away: &BTreeSet<i32>,
+) -> Found {
+    let name = match named {
+        Named::Id(id) => return Found::Answer(by_id(services, context, id, away)),
+        Named::Badly(name, id) => {
+            return Found::Answer(failed(name, id, ErrorCode::InvalidRequest));
+        }
+        Named::Name(name) => name,
+    };
+    let refused = |name, code| Found::Answer(failed(Some(name), Uuid::ZERO, code));
+    if !services.may(context, Operation::Describe, Resource::topic(&name)) {
+        return refused(name, ErrorCode::TopicAuthorizationFailed);
+    }
+    let state = services.cluster.view();
+    if let Some(topic) = state.topic(&name) {
+        return Found::Answer(describe(services, topic, away));
+    }
+    let auto_create = allow_create && services.settings.now().config.topics.auto_create;
+    if !auto_create {
+        let code = if is_legal(&name) {
+            ErrorCode::UnknownTopicOrPartition
+        } else {
+            ErrorCode::InvalidTopic
+        };
+        return refused(name, code);
+    }
+    let enough = [Resource::CLUSTER, Resource::topic(&name)].map(|r| (Operation::Create, r));
+    match services.may_by_any(context, &enough) {
+        true => Found::Missing(name),
+        false => refused(name, ErrorCode::TopicAuthorizationFailed),
+    }
+}
+
+/// Creates topics together, and describes them. Those that take too long are for the client's next request.
+async fn create(
+    services: &Services,
+    context: &Context,
+    names: Vec<StrBytes>,
+    away: &BTreeSet<i32>,
+) -> Vec<MetadataResponseTopic> {
+    let new = |name: &StrBytes| match services.readable_spec(name) {
+        // A Metadata request for a coordinator's topic must not create it with other settings.
+        Some(spec) => spec.new_topic(&services.settings.now().config),
+        None => NewTopic {
+            name: name.to_string(),
+            ..NewTopic::default()
+        },
+    };
+    let admit = |partitions| services.mutation_quota(context).admit(partitions);
+    let wanted = names.iter().map(new).collect();
+    let creating = services
+        .cluster
+        .create_topics_within(&admit, wanted, false, SERVE_DEADLINE);
+    // While nobody leads the metadata, this takes longer than any client waits.
+    let created = tokio::time::timeout(AUTO_CREATE_DEADLINE, creating).await;
+    let mut created = created.unwrap_or_default().into_iter();
+    let state = services.cluster.view();
+    let answer = |name: StrBytes| {
+        let code = match created.next() {
+            // Two clients may ask at once; whoever lost the race finds the winner's topic.
+            Some(Ok(_) | Err(CreateTopicError::Exists(_))) => match state.topic(&name) {
+                Some(topic) => return describe(services, topic, away),
+                None => ErrorCode::LeaderNotAvailable,
+            },
+            None
+            | Some(Err(
+                CreateTopicError::TimedOut
+                | CreateTopicError::Unavailable(_)
+                | CreateTopicError::Quota(_)
+                | CreateTopicError::TooMuchAtOnce(_),
+            )) => ErrorCode::LeaderNotAvailable,
+            Some(Err(error)) => errors::create_topic(&error),
+        };
+        failed(Some(name), Uuid::ZERO, code)
+    };
+    names.into_iter().map(answer).collect()
+}
+
+pub(super) fn is_legal(name: &str) -> bool {
+    let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    !name.is_empty() && name.len() <= 249 && name != "." && name != ".." && name.chars().all(legal)
+}
+
+fn by_id(
+    services: &Services,
+    context: &Context,
+    id: Uuid,
+    away: &BTreeSet<i32>,
+) -> MetadataResponseTopic {
+    let state = services.cluster.view();
+    let Some(topic) = state.topic_by_id(&id) else {
+        return failed(None, id, ErrorCode::UnknownTopicId);
+    };
+    match services.may(context, Operation::Describe, Resource::topic(&topic.name)) {
+        true => describe(services, topic, away),
+        false => failed(None, id, ErrorCode::TopicAuthorizationFailed),
+    }
+}
+
+fn failed(name: Option<StrBytes>, topic_id: Uuid, code: ErrorCode) -> MetadataResponseTopic {
+    message!(MetadataResponseTopic {
+        error_code: errors::told(code),
+        name,
+        topic_id,
+        topic_authorized_operations: operations::UNKNOWN
+    })
+}
+
+fn describe(services: &Services, topic: &Topic, away: &BTreeSet<i32>) -> MetadataResponseTopic {
+    let partitions = (0..topic.partitions.len() as i32)
+        .map(|i| partition(services, topic, i, away))
+        .collect();
+    message!(MetadataResponseTopic {
+        name: Some(topic.name.as_str().into()),
+        topic_id: topic.id,
+        is_internal: topic.internal,
+        partitions,
+        topic_authorized_operations: operations::UNKNOWN,
+    })
+}
+
+pub(super) fn partition(
+    services: &Services,
+    topic: &Topic,
+    index: i32,
+    away: &BTreeSet<i32>,
+) -> MetadataResponsePartition {
+    let replicas = topic.replicas(index);
+    // A leader is named once it serves: a topic can be used the instant it is announced.
+    let leadership = services.leadership_for_clients(&topic.id, index);
+    // While leaders change, the next one is named: a client that is told of none asks again a
+    // second later.
+    let (leader, leader_epoch) =
+        leadership.map_or((None, -1), |l| l.announced(services.cluster.node_id()));
+    let leader = leader.filter(|_| services.may_be_led(&topic.id, index, away));
+    let code = if leader.is_some() {
+        ErrorCode::None
+    } else {
+        ErrorCode::LeaderNotAvailable
+    };
+    message!(MetadataResponsePartition {
+        error_code: errors::told(code),
+        partition_index: index,
+        leader_id: leader.unwrap_or(-1),
+        leader_epoch,
+        isr_nodes: services.in_sync(&topic.id, index, &replicas, leader),
+        offline_replicas: replicas
+            .iter()
+            .copied()
+            .filter(|n| away.contains(n))
+            .collect(),
+        replica_nodes: replicas,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_replication::partition::Leadership;
+
+    #[test]
+    fn brokers_name_one_leader_per_epoch_during_a_transfer() {
+        let view = |leader, expected, epoch| Leadership {
+            leader,
+            expected,
+            term: 0,
+            epoch,
+            serving: false,
+        };
+        let transferring = view(Some(1), Some(2), 4);
+        assert_eq!(transferring.announced(1), (Some(2), 5));
+        assert_eq!(transferring.announced(3), (Some(1), 4));
+        assert_eq!(view(Some(1), Some(1), 4).announced(1), (Some(1), 4));
+        assert_eq!(view(None, Some(2), 5).announced(3), (Some(2), 5));
+    }
+    use logd_replication::cluster::BrokerInfo;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn trap_33_clients_are_told_the_addresses_of_the_listener_they_came_by() {
+        let listener = |name: &str, host: &str, port| (name.to_owned(), (host.to_owned(), port));
+        let mut state = ClusterState::default();
+        for (id, listeners) in [
+            (
+                1,
+                vec![listener("in", "a", 1), listener("out", "a.example.org", 2)],
+            ),
+            (2, vec![listener("in", "b", 3)]),
+        ] {
+            let broker = BrokerInfo {
+                id,
+                replica: 7,
+                start: 1,
+                rack: None,
+                listeners: BTreeMap::from_iter(listeners),
+                rpc: "a:9".into(),
+                features: logd_replication::cluster::FeatureLevel::FIRST,
+            };
+            state.brokers.insert(id, broker);
+        }
+        let seen = |listener| {
+            let brokers = brokers(&state, listener).into_iter();
+            let ends = brokers.map(|b| (b.node_id, b.host.to_string(), b.port));
+            ends.collect::<Vec<_>>()
+        };
+        assert_eq!(seen("in"), [(1, "a".into(), 1), (2, "b".into(), 3)]);
+        assert_eq!(seen("out"), [(1, "a.example.org".into(), 2)]);
+    }
+
+    #[test]
+    fn a_topic_is_meant_by_its_id_whatever_its_name_says() {
+        let by = |name: Option<&str>, topic_id, version| {
+            let name = name.map(StrBytes::from);
+            Named::by(&message!(MetadataRequestTopic { name, topic_id }), version)
+        };
+        let (id, none) = (Uuid::from_bytes([7; 16]), Uuid::ZERO);
+        for name in [None, Some(""), Some("a")] {
+            assert_eq!(by(name, id, 12), Named::Id(id), "{name:?}");
+            let badly = Named::Badly(Some(name.unwrap_or("").into()), id);
+            assert_eq!(by(name, id, 11), badly, "{name:?}");
+        }
+        assert_eq!(by(Some("a"), none, 13), Named::Name("a".into()));
+        assert_eq!(by(None, none, 13), Named::Badly(None, none));
+        assert_eq!(by(None, none, 10), Named::Badly(Some("".into()), none));
+    }
+
+    #[test]
+    fn a_broker_that_is_away_is_told_of_only_where_it_is_named_as_a_leader() {
+        let brokers = || {
+            (1..=3)
+                .map(|node_id| message!(MetadataResponseBroker { node_id }))
+                .collect()
+        };
+        let topic = |leader_id| {
+            let partitions = vec![message!(MetadataResponsePartition { leader_id })];
+            message!(MetadataResponseTopic { partitions })
+        };
+        let told = |away: &[i32], topics: &[MetadataResponseTopic]| {
+            let told = told_of(brokers(), &away.iter().copied().collect(), topics);
+            told.iter().map(|b| b.node_id).collect::<Vec<_>>()
+        };
+        assert_eq!(told(&[], &[topic(1)]), [1, 2, 3]);
+        assert_eq!(told(&[3], &[]), [1, 2]);
+        assert_eq!(told(&[2, 3], &[topic(1), topic(-1)]), [1]);
+        assert_eq!(told(&[2, 3], &[topic(1), topic(3)]), [1, 3]);
+    }
+}

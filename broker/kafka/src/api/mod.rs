@@ -1,0 +1,408 @@
+//! What requests mean: one match over [`Request`], one file per family, errors to codes in one table.
+//!
+//! Promise: an answer is given only for what is committed. What must keep the order of a connection's
+//! requests (appends, group requests) is queued before [`Handler::take`] returns; the rest is done in
+//! the future it returns.
+//! Not here: sockets, files, and how anything is replicated.
+
+mod acls;
+mod addresses;
+mod cluster;
+mod configs;
+mod delete_records;
+mod elect;
+mod errors;
+mod features;
+mod fetch;
+mod find_coordinator;
+pub mod groups;
+mod leader_epoch;
+mod level;
+mod list_offsets;
+mod log_dirs;
+mod metadata;
+mod operations;
+mod orders;
+mod partitions;
+mod permission;
+mod private_topics;
+mod produce;
+mod producer_id;
+mod producers;
+mod quorum;
+mod quotas;
+mod reassign;
+mod repacking;
+mod request_time;
+mod service_ports;
+mod throttle;
+mod topic_partitions;
+mod topics;
+mod transactions;
+mod unregister;
+mod users;
+mod versions;
+
+pub use addresses::{internal_address, internal_listener, node_at_internal_address};
+pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
+pub use repacking::Repacking;
+pub use request_time::RequestTimer;
+
+use logd_base::access::Principal;
+use logd_base::config::live::Live;
+use logd_base::config::topic::Described;
+use logd_network::Throttles;
+use logd_network::authorizer::Authorizer;
+use logd_proto::api::served::{ApiKey, Request, Response};
+use logd_proto::leader::{CurrentLeader, NodeEndpoint};
+use logd_proto::{ErrorCode, StrBytes, Uuid};
+use logd_replication::cluster::Cluster;
+use logd_replication::partition::{Leadership, Partition, Registry, epoch_of};
+use logd_storage::Disk;
+use orders::Order;
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// Who asks, and in which version.
+#[derive(Debug, Clone)]
+pub struct Context {
+    pub client_id: Option<StrBytes>,
+    pub principal: Principal,
+    pub peer: SocketAddr,
+    /// The name of the listener that was asked: its advertised addresses are what the client can use.
+    pub listener: Arc<str>,
+    pub api: ApiKey,
+    pub version: i16,
+    /// The size of the whole request.
+    pub request_bytes: usize,
+}
+
+/// The outcome of a request.
+#[derive(Debug)]
+pub enum Answer {
+    Respond(Response),
+    /// A produce that wants no answer. Nothing is read from its connection for so long.
+    Nothing(Duration),
+    /// There is no way to tell the client but to close the connection.
+    Close,
+}
+
+/// An answer on its way.
+pub type Answering = Pin<Box<dyn Future<Output = Answer> + Send>>;
+
+/// Handles requests.
+pub trait Handler: Send + Sync + 'static {
+    /// Takes a request. This is awaited before the connection's next request is handed over, so
+    /// what it queues is in order. The future it returns may run beside later requests, if they are
+    /// of kinds that overlap.
+    fn take(&self, context: Context, request: Request) -> impl Future<Output = Answering> + Send;
+
+    /// Whether a produce quota applies to the client.
+    fn has_produce_quota(&self, _context: &Context) -> bool {
+        false
+    }
+
+    /// The timer for a request, which measures only if its client has a quota on request time.
+    fn request_timer(&self, _context: &Context) -> RequestTimer {
+        RequestTimer::default()
+    }
+
+    /// Charges a new connection to its address's quota. Unless the wait is zero, the connection must be closed.
+    fn charge_connection(&self, _client: IpAddr) -> Duration {
+        Duration::ZERO
+    }
+}
+
+/// What a broker knows of itself from its start on.
+#[derive(Debug, Clone)]
+pub struct Identity {
+    /// What it says of itself beside its settings, under Kafka's names.
+    pub described: Arc<[Described]>,
+    /// Its data directory.
+    pub log_dir: String,
+}
+
+/// Everything requests act on.
+#[derive(Debug)]
+pub struct Services {
+    pub cluster: Arc<Cluster>,
+    pub partitions: Arc<Registry>,
+    pub disk: Disk,
+    pub groups: Arc<logd_groups::Coordinator>,
+    pub transactions: Arc<logd_transactions::TransactionCoordinator>,
+    pub coordinators: Arc<logd_coordinator::Runtime>,
+    pub fetch_sessions: FetchSessions,
+    pub repacking: Repacking,
+    pub authorizer: Arc<Authorizer>,
+    pub throttles: Throttles,
+    /// The settings that requests depend on, read anew for each request.
+    pub settings: Live,
+    pub identity: Identity,
+    /// Milliseconds since the epoch.
+    pub now_ms: fn() -> i64,
+    /// Turns true when the broker stops. Parked requests are then answered at once.
+    pub stopping: watch::Receiver<bool>,
+}
+
+/// The broker's [`Handler`].
+#[derive(Debug, Clone)]
+pub struct Api(pub Arc<Services>);
+
+/// A response at once.
+fn ready(response: impl Into<Response>) -> Answering {
+    Box::pin(std::future::ready(Answer::Respond(response.into())))
+}
+
+/// A response from a future that owns what it needs.
+fn later<R: Into<Response>>(future: impl Future<Output = R> + Send + 'static) -> Answering {
+    Box::pin(async move { Answer::Respond(future.await.into()) })
+}
+
+impl Handler for Api {
+    fn has_produce_quota(&self, context: &Context) -> bool {
+        self.0.has_produce_quota(context)
+    }
+
+    fn request_timer(&self, context: &Context) -> RequestTimer {
+        RequestTimer::new(&self.0, context)
+    }
+
+    fn charge_connection(&self, client: IpAddr) -> Duration {
+        self.0.connected(client)
+    }
+
+    async fn take(&self, context: Context, request: Request) -> Answering {
+        let services = self.0.clone();
+        let order = Order::of(&request).map(|order| (order, context.clone()));
+        let answering = match request {
+            Request::ApiVersions(r) => {
+                let cluster = &services.cluster;
+                let broker = (cluster.cluster_id(), cluster.node_id());
+                ready(versions::answer(
+                    &r,
+                    context.version,
+                    &cluster.view(),
+                    broker,
+                ))
+            }
+            Request::Metadata(r) => later(metadata::answer(services, context, r)),
+            Request::Produce(r) => produce::take(services, context, r).await,
+            Request::Fetch(r) => later(fetch::answer(services, context, r)),
+            Request::ListOffsets(r) => later(list_offsets::answer(services, context, r)),
+            Request::OffsetForLeaderEpoch(r) => later(leader_epoch::answer(services, context, r)),
+            Request::CreateTopics(r) => later(topics::create(services, context, r)),
+            Request::DeleteTopics(r) => later(topics::delete(services, context, r)),
+            Request::CreatePartitions(r) => later(partitions::create(services, context, r)),
+            Request::DeleteRecords(r) => later(delete_records::delete(services, context, r)),
+            Request::InitProducerId(r) => later(producer_id::answer(services, context, r)),
+            Request::FindCoordinator(r) => later(find_coordinator::answer(services, context, r)),
+            Request::DescribeCluster(r) => ready(cluster::describe(&services, &context, &r)),
+            Request::DescribeTopicPartitions(r) => {
+                ready(topic_partitions::describe(&services, &context, &r))
+            }
+            Request::AlterReplicaLogDirs(r) => ready(log_dirs::alter(&services, &context, &r)),
+            Request::DescribeLogDirs(r) => ready(log_dirs::describe(&services, &context, r)),
+            Request::DescribeProducers(r) => later(producers::describe(services, context, r)),
+            Request::ListConfigResources(r) => ready(configs::list(&services, &context, &r)),
+            Request::UnregisterBroker(r) => later(unregister::unregister(services, context, r)),
+            Request::UpdateFeatures(r) => later(features::update(services, context, r)),
+            Request::DescribeQuorum(r) => later(quorum::describe(services, context, r)),
+            Request::AlterPartitionReassignments(r) => later(reassign::alter(services, context, r)),
+            Request::ListPartitionReassignments(r) => ready(reassign::list(&services, &context, r)),
+            Request::DescribeAcls(r) => ready(acls::describe(&services, &context, r)),
+            Request::CreateAcls(r) => later(acls::create(services, context, r)),
+            Request::DeleteAcls(r) => later(acls::delete(services, context, r)),
+            Request::AlterClientQuotas(r) => later(quotas::alter(services, context, r)),
+            Request::DescribeClientQuotas(r) => ready(quotas::describe(&services, &context, &r)),
+            Request::DescribeUserScramCredentials(r) => {
+                ready(users::describe(&services, &context, &r))
+            }
+            Request::AlterUserScramCredentials(r) => later(users::alter(services, context, r)),
+            Request::DescribeConfigs(r) => ready(configs::describe(&services, &context, &r)),
+            Request::IncrementalAlterConfigs(r) => {
+                later(configs::incremental(services, context, r))
+            }
+            Request::AlterConfigs(r) => later(configs::replace(services, context, r)),
+            Request::ElectLeaders(r) => later(elect::elect(services, context, r)),
+            Request::AddPartitionsToTxn(r) => {
+                later(transactions::add_partitions(services, context, r))
+            }
+            Request::AddOffsetsToTxn(r) => later(transactions::add_offsets(services, context, r)),
+            Request::EndTxn(r) => later(transactions::end(services, context, r)),
+            Request::WriteTxnMarkers(r) => later(transactions::write_markers(services, context, r)),
+            Request::TxnOffsetCommit(r) => {
+                later(transactions::commit_offsets(services, context, r))
+            }
+            Request::DescribeTransactions(r) => later(transactions::describe(services, context, r)),
+            Request::ListTransactions(r) => later(transactions::list(services, context, r)),
+            other => Box::pin(groups::take(services, context, other)).await,
+        };
+        let Some((order, context)) = order else {
+            return answering;
+        };
+        Box::pin(async move {
+            let answer = answering.await;
+            if let Answer::Respond(response) = &answer
+                && let Some(change) = order.done(response)
+            {
+                context.audit_change(&change);
+            }
+            answer
+        })
+    }
+}
+
+impl Services {
+    /// Resolves when the broker stops. Owns what it needs, for futures that are answers.
+    fn stop(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut stopping = self.stopping.clone();
+        // An error means that the node is gone, which is a stop too.
+        async move { drop(stopping.wait_for(|stop| *stop).await) }
+    }
+
+    /// Who leads a partition, as far as this broker knows: from its own replica, or from what
+    /// leaders claim, whichever has the later epoch. A newly elected leader is named before it
+    /// serves: its clients wait there for a moment, which is quicker than looking elsewhere.
+    fn leadership(&self, topic: &Uuid, index: i32) -> Option<Leadership> {
+        let own = self.partitions.get(topic, index).map(|p| p.leadership());
+        let view = self.cluster.view();
+        let epochs_after = view.topic_by_id(topic).map_or(0, |t| t.epochs_after);
+        let claim = self.cluster.leaders().get(topic, index);
+        let claim = claim.map(|c| Leadership {
+            leader: Some(c.node),
+            expected: None,
+            term: c.term,
+            epoch: epoch_of(c.term, epochs_after),
+            serving: false,
+        });
+        match (own, claim) {
+            // An isolated leader keeps its role, so a later claim counts even against it.
+            (Some(own), Some(claim)) if own.serving && own.epoch >= claim.epoch => Some(own),
+            (Some(own), None) if own.serving => Some(own),
+            (Some(own), Some(claim)) if own.epoch > claim.epoch => Some(own),
+            (_, Some(claim)) => Some(claim),
+            // No leader has served yet. A topic is announced when it can be used.
+            (own, None) => own.map(|own| Leadership {
+                leader: None,
+                expected: None,
+                ..own
+            }),
+        }
+    }
+
+    /// As [`Services::leadership`], but a broker that has lost its majority does not name itself. Clients ask the
+    /// broker that they used last, so it names another replica, which leads by now or knows who does. It keeps the old
+    /// epoch, so that any newer answer wins.
+    fn leadership_for_clients(&self, topic: &Uuid, index: i32) -> Option<Leadership> {
+        let known = self.leadership(topic, index)?;
+        let own = self.partitions.get(topic, index);
+        let lost =
+            own.filter(|own| known.leader == Some(self.cluster.node_id()) && !own.can_lead());
+        Some(lost.map_or(known, |own| {
+            Leadership {
+                leader: self
+                    .cluster
+                    .possible_successor(&own, std::time::SystemTime::now()),
+                expected: None,
+                serving: false,
+                ..known
+            }
+        }))
+    }
+
+    /// False if most voters of the partition's group are away, or a failover has ended the last known
+    /// leadership: then nobody leads it, whatever was last heard.
+    fn may_be_led(&self, topic: &Uuid, index: i32, away: &BTreeSet<i32>) -> bool {
+        let view = self.cluster.view();
+        if away.is_empty() && !view.failovers.is_open(topic, index) {
+            return true;
+        }
+        let claim = self.cluster.leaders().get(topic, index);
+        claim.is_none_or(|c| {
+            !c.is_superseded(&view, topic, index) && c.may_be_led(&view, |n| !away.contains(&n))
+        })
+    }
+
+    /// The replicas that keep up with `leader`, by the rule that the broker's health uses. If this
+    /// broker has no claim from that leader, only the leader itself is known to keep up.
+    fn in_sync(&self, topic: &Uuid, index: i32, replicas: &[i32], leader: Option<i32>) -> Vec<i32> {
+        let (view, claim) = (self.cluster.view(), self.cluster.led(topic, index));
+        let kept_by = |node| claim.as_ref().is_some_and(|c| c.is_kept_by(&view, &[node]));
+        let keeps_up = |node: &i32| leader == Some(*node) || kept_by(*node);
+        replicas.iter().copied().filter(keeps_up).collect()
+    }
+
+    /// For a partition that this broker does not lead: who does, and how that broker is reached, so that
+    /// the client need not ask (KIP-951).
+    fn redirect(
+        &self,
+        context: &Context,
+        topic: (&str, &Uuid),
+        index: i32,
+        endpoints: &mut Vec<NodeEndpoint>,
+    ) -> Option<CurrentLeader> {
+        let view = self.cluster.view();
+        let known = view.topic_by_id(topic.1).or_else(|| view.topic(topic.0))?;
+        let (leader, leader_epoch) = self
+            .leadership(&known.id, index)?
+            .announced(self.cluster.node_id());
+        let leader_id = leader.filter(|l| *l != self.cluster.node_id())?;
+        if !endpoints.iter().any(|e| e.node_id == leader_id) {
+            endpoints.push(self.endpoint(leader_id, &context.listener)?);
+        }
+        Some(CurrentLeader {
+            leader_id,
+            leader_epoch,
+        })
+    }
+
+    /// Where clients of a listener reach a broker.
+    fn endpoint(&self, node: i32, listener: &str) -> Option<NodeEndpoint> {
+        let view = self.cluster.view();
+        let broker = view.brokers.get(&node)?;
+        let (host, port) = addresses::advertised(broker, listener)?;
+        Some(NodeEndpoint {
+            node_id: node,
+            host: host.as_str().into(),
+            port: i32::from(port),
+            rack: broker.rack.as_deref().map(StrBytes::from),
+        })
+    }
+
+    /// A partition by topic name, as older versions name it.
+    fn partition_by_name(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ErrorCode> {
+        let state = self.cluster.view();
+        let topic = state
+            .topic(topic)
+            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        self.partition_of(&topic.id, topic.partitions.len(), index)
+    }
+
+    /// Whether only the broker itself writes a topic's records.
+    fn is_internal(&self, topic: &Uuid) -> bool {
+        let state = self.cluster.view();
+        state.topic_by_id(topic).is_some_and(|t| t.internal)
+    }
+
+    fn partition_of(
+        &self,
+        topic: &Uuid,
+        partitions: usize,
+        index: i32,
+    ) -> Result<Arc<Partition>, ErrorCode> {
+        if !usize::try_from(index).is_ok_and(|i| i < partitions) {
+            return Err(ErrorCode::UnknownTopicOrPartition);
+        }
+        self.partitions.get(topic, index).ok_or_else(|| {
+            match self.partitions.failure(topic, index) {
+                Some(_) => ErrorCode::KafkaStorageError,
+                None => ErrorCode::NotLeaderOrFollower,
+            }
+        })
+    }
+}

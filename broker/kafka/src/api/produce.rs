@@ -1,0 +1,402 @@
+//! Produce: every partition's batch is checked and queued in the request's order before the next request
+//! is looked at; the answers are awaited beside it.
+
+mod check;
+
+use super::errors::understood;
+use super::level::admitted;
+use super::{Answer, Answering, Context, Services, errors, throttle};
+use bytes::Bytes;
+use check::{check, explained};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use logd_base::access::{Kind, Operation, Resource};
+use logd_base::metrics::{self, Stage};
+use logd_coordinator::Producer;
+use logd_proto::api::served::ApiKey;
+use logd_proto::produce::{
+    ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
+    ProduceTopicResponse,
+};
+use logd_proto::record_batch::BatchHeader;
+use logd_proto::{ErrorCode, StrBytes};
+use logd_replication::cluster::{ClusterState, Topic};
+use logd_replication::partition::{
+    AppendError, Appended, Appending, Client, InTransaction, Partition,
+};
+use logd_transactions::VerifyPartition;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::coop::{consume_budget, unconstrained};
+
+/// From here on a producer's records add their partitions to its transaction (KIP-890).
+const ADDS_SINCE: i16 = 12;
+
+/// From here on topics are named by id (KIP-516).
+const BY_TOPIC_ID: i16 = 13;
+
+/// The time limit of a client that waits for the leader alone. Kafka ignores the request's limit
+/// there.
+const LEADER_DEADLINE: Duration = Duration::from_secs(30);
+
+/// Kafka's leader writes its own copy before it looks at a client's time limit. Here that write
+/// takes a sync, so shorter limits are raised to this.
+const DEADLINE_MIN: Duration = Duration::from_secs(1);
+
+/// With tokio's budget of 128, a connection yields after about 2,000 batches.
+const BATCHES_PER_BUDGET_UNIT: usize = 16;
+
+const ACKS_NONE: i16 = 0;
+const ACKS_LEADER: i16 = 1;
+const ACKS_ALL: i16 = -1;
+
+pub async fn take(services: Arc<Services>, context: Context, request: ProduceRequest) -> Answering {
+    let (acks, version) = (request.acks, context.version);
+    if !matches!(acks, ACKS_NONE | ACKS_LEADER | ACKS_ALL) {
+        let topics = refuse_all(&request, ErrorCode::InvalidRequiredAcks);
+        return super::ready(response(&services, &context, topics));
+    }
+    let mut writable = services.question(&context, Operation::Write, Kind::Topic);
+    if !writable.is_idle() && !may_use_transaction(&services, &context, &request) {
+        let code = ErrorCode::TransactionalIdAuthorizationFailed;
+        let topics = refuse_all(&request, code);
+        return match acks {
+            ACKS_NONE => Box::pin(std::future::ready(Answer::Close)),
+            _ => super::ready(response(&services, &context, topics)),
+        };
+    }
+    let begun = Instant::now();
+    let deadline = begun + patience(&request);
+    let checked_by = deadline.max(begun + LEADER_DEADLINE);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let commits = FuturesUnordered::new();
+    for mut topic in request.topics {
+        let view = services.cluster.view();
+        let found = match context.version >= BY_TOPIC_ID {
+            true => writable.check_id(&topic.topic_id).and_then(|()| {
+                view.topic_by_id(&topic.topic_id)
+                    .ok_or(ErrorCode::UnknownTopicId)
+            }),
+            false => writable.check(&topic.name).and_then(|()| {
+                view.topic(&topic.name)
+                    .ok_or(ErrorCode::UnknownTopicOrPartition)
+            }),
+        };
+        let partitions = std::mem::take(&mut topic.partitions);
+        let mut responses = Vec::with_capacity(partitions.len());
+        for partition in partitions {
+            let (index, slot) = (partition.index, (topics.len(), responses.len()));
+            if responses.len().is_multiple_of(BATCHES_PER_BUDGET_UNIT) {
+                consume_budget().await;
+            }
+            let (id, for_all) = (request.transactional_id.as_ref(), acks == ACKS_ALL);
+            let queued = match found {
+                Ok(topic) => {
+                    queue(
+                        &services,
+                        &context,
+                        (&view, topic),
+                        partition,
+                        id,
+                        for_all,
+                        checked_by,
+                    )
+                    .await
+                }
+                Err(code) => Err(ProducePartitionResponse::failed(index, code)),
+            };
+            responses.push(match queued {
+                Ok(batch) => {
+                    commits.push(
+                        batch
+                            .response(version)
+                            .map(move |response| (slot, response)),
+                    );
+                    // Replaced when the outcome is known. After a timeout the batch may still be committed.
+                    ProducePartitionResponse::failed(index, ErrorCode::RequestTimedOut)
+                }
+                Err(refusal) => refusal,
+            });
+        }
+        topics.push(topic_response(&topic, responses));
+    }
+    // Even after a long check there is time left for the commit.
+    let deadline = deadline.max(Instant::now() + DEADLINE_MIN);
+    Box::pin(async move {
+        let all = commits.for_each(|((topic, partition), response)| {
+            topics[topic].partitions[partition] = response;
+            std::future::ready(())
+        });
+        let _ = unconstrained(tokio::time::timeout_at(deadline.into(), all)).await;
+        let errors = topics
+            .iter()
+            .flat_map(|t| &t.partitions)
+            .filter(|p| !p.error.is_none());
+        let failed = errors.inspect(|p| metrics::error_answered(p.error)).count() > 0;
+        match (acks, failed) {
+            (ACKS_NONE, false) => Answer::Nothing(services.produced(&context)),
+            // The client reads no answers: only the end of its connection tells it.
+            (ACKS_NONE, true) => Answer::Close,
+            _ => Answer::Respond(response(&services, &context, topics).into()),
+        }
+    })
+}
+
+/// Whether the client may write as its transactional id, if the request has a transaction's records.
+fn may_use_transaction(services: &Services, context: &Context, request: &ProduceRequest) -> bool {
+    let partitions = request.topics.iter().flat_map(|t| &t.partitions);
+    let mut headers = partitions.filter_map(|p| BatchHeader::parse(p.records.as_ref()?).ok());
+    if !headers.any(|h| h.attributes.is_transactional()) {
+        return true;
+    }
+    match &request.transactional_id {
+        Some(id) => services.may(context, Operation::Write, Resource::transactional_id(id)),
+        None => false,
+    }
+}
+
+fn refuse_all(request: &ProduceRequest, code: ErrorCode) -> Vec<ProduceTopicResponse> {
+    let refuse = |p: &ProducePartition| ProducePartitionResponse::failed(p.index, code);
+    let topics = request.topics.iter();
+    let refused = topics.map(|t| topic_response(t, t.partitions.iter().map(refuse).collect()));
+    refused.collect()
+}
+
+/// How long to wait for the batches' outcome.
+fn patience(request: &ProduceRequest) -> Duration {
+    if request.acks == ACKS_ALL {
+        Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)).max(DEADLINE_MIN)
+    } else {
+        LEADER_DEADLINE
+    }
+}
+
+fn response(
+    services: &Services,
+    context: &Context,
+    mut topics: Vec<ProduceTopicResponse>,
+) -> ProduceResponse {
+    let mut node_endpoints = Vec::new();
+    for topic in &mut topics {
+        let named = (topic.name.as_str(), &topic.topic_id);
+        let lost = |p: &&mut ProducePartitionResponse| p.error == ErrorCode::NotLeaderOrFollower;
+        for partition in topic.partitions.iter_mut().filter(lost) {
+            let (index, ends) = (partition.index, &mut node_endpoints);
+            partition.current_leader = services.redirect(context, named, index, ends);
+        }
+    }
+    ProduceResponse {
+        topics,
+        throttle_time_ms: throttle::told(services.produced(context)),
+        node_endpoints,
+    }
+}
+
+fn topic_response(
+    topic: &ProduceTopic,
+    partitions: Vec<ProducePartitionResponse>,
+) -> ProduceTopicResponse {
+    ProduceTopicResponse {
+        name: topic.name.clone(),
+        topic_id: topic.topic_id,
+        partitions,
+    }
+}
+
+/// Validates one partition's batch and proposes it.
+async fn queue(
+    services: &Services,
+    context: &Context,
+    (view, topic): (&ClusterState, &Topic),
+    part: ProducePartition,
+    transactional_id: Option<&StrBytes>,
+    for_all: bool,
+    checked_by: Instant,
+) -> Result<PendingBatch, ProducePartitionResponse> {
+    let index = part.index;
+    let partition = services.partition_of(&topic.id, topic.partitions.len(), index);
+    let partition = partition.map_err(|code| {
+        if code == ErrorCode::NotLeaderOrFollower
+            && let Some(Ok(header)) = part.records.as_deref().map(BatchHeader::parse)
+        {
+            services
+                .partitions
+                .note_early_batch(topic.id, index, &header);
+        }
+        ProducePartitionResponse::failed(index, code)
+    })?;
+    if topic.internal {
+        return Err(explained(
+            index,
+            ErrorCode::InvalidTopic,
+            "the topic is internal: only the broker writes to it",
+        ));
+    }
+    let begun = Instant::now();
+    let (records, version) = (
+        detached(part.records.unwrap_or_default(), context.request_bytes),
+        context.version,
+    );
+    let checked = check(services, &partition, records, version, checked_by).await;
+    let (batch, append_time) = match checked {
+        Ok(checked) => checked,
+        Err(refusal) => return Err(ProducePartitionResponse { index, ..refusal }),
+    };
+    let checked = Instant::now();
+    metrics::produce_stage(Stage::Validate, checked - begun);
+    let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
+    if let Err(why) = view.admits_batch(batch.bytes.len()) {
+        let why = why.to_string();
+        return Err(explained(index, ErrorCode::MessageTooLarge, &why));
+    }
+    let client = Client {
+        connection: context.peer,
+        waits_for_all: for_all,
+    };
+    let transaction = match of_transaction(services, transactional_id, &batch.header) {
+        Ok(of) => of.map(|of| in_transaction(services, &partition, of, version)),
+        Err((code, why)) => return Err(explained(index, code, &why)),
+    };
+    match partition.append_from(batch, client, transaction).await {
+        Ok(appending) => {
+            let queued_at = Instant::now();
+            metrics::produce_stage(Stage::Queue, queued_at - checked);
+            Ok(PendingBatch {
+                queued_at,
+                append_time,
+                records,
+                bytes,
+                partition,
+                appending,
+                for_all,
+            })
+        }
+        Err(error) => Err(append_failed(index, &error, version)),
+    }
+}
+
+/// Copies a batch that is a small part of its request. A slice would keep the whole request in memory while the log
+/// caches the batch, even if the other batches were refused.
+fn detached(batch: Bytes, request_bytes: usize) -> Bytes {
+    if batch.len() < request_bytes / 8 {
+        Bytes::copy_from_slice(&batch)
+    } else {
+        batch
+    }
+}
+
+/// The transactional id and the producer of a batch that belongs to a transaction.
+fn of_transaction<'a>(
+    services: &Services,
+    id: Option<&'a StrBytes>,
+    batch: &BatchHeader,
+) -> Result<Option<(&'a StrBytes, Producer)>, (ErrorCode, String)> {
+    if !batch.attributes.is_transactional() {
+        return Ok(None);
+    }
+    let Some(id) = id else {
+        let why = "the request names no transactional id for a transaction's records";
+        return Err((ErrorCode::TransactionalIdAuthorizationFailed, why.into()));
+    };
+    if !batch.has_producer() || batch.base_sequence < 0 {
+        let why = "transactional records need a producer id and a sequence number";
+        return Err((ErrorCode::InvalidRecord, why.into()));
+    }
+    admitted(services)?;
+    let producer = (batch.producer_id, batch.producer_epoch);
+    Ok(Some((id, producer)))
+}
+
+/// How the first batch of a transaction in a partition is let in. Older clients have added the partition before (KIP-890).
+fn in_transaction(
+    services: &Services,
+    partition: &Partition,
+    (id, producer): (&StrBytes, Producer),
+    version: i16,
+) -> InTransaction {
+    let adds = version >= ADDS_SINCE;
+    let verify = Arc::new(VerifyPartition {
+        id: (&**id).into(),
+        producer,
+        topic: partition.topic().into(),
+        partition: partition.index(),
+        adds,
+    });
+    let transactions = services.transactions.clone();
+    InTransaction {
+        ask: Arc::new(move || {
+            let (transactions, verify) = (transactions.clone(), verify.clone());
+            Box::pin(async move { transactions.verify_partition(&verify).await })
+        }),
+        new_epochs: adds,
+    }
+}
+
+/// A proposed batch.
+struct PendingBatch {
+    queued_at: Instant,
+    /// -1 unless the topic uses LogAppendTime.
+    append_time: i64,
+    records: u64,
+    bytes: u64,
+    partition: Arc<Partition>,
+    appending: Appending,
+    /// The client waits for as many replicas as the topic wants.
+    for_all: bool,
+}
+
+impl PendingBatch {
+    async fn response(mut self, version: i16) -> ProducePartitionResponse {
+        let index = self.partition.index();
+        match self.committed().await {
+            Ok(Appended {
+                base_offset,
+                log_start,
+                duplicate_of,
+            }) => ProducePartitionResponse {
+                log_append_time_ms: duplicate_of
+                    .filter(|_| self.append_time >= 0)
+                    .unwrap_or(self.append_time),
+                ..ProducePartitionResponse::appended(index, base_offset, log_start)
+            },
+            Err(error) => append_failed(index, &error, version),
+        }
+    }
+
+    async fn committed(&mut self) -> Result<Appended, AppendError> {
+        let appended = (&mut self.appending).await?;
+        if appended.duplicate_of.is_none() {
+            self.partition.traffic().produced(self.records, self.bytes);
+        }
+        if self.for_all {
+            self.partition.synced(appended.base_offset).await?;
+        }
+        Ok(appended)
+    }
+}
+
+/// On drop, so that batches that time out are measured too.
+impl Drop for PendingBatch {
+    fn drop(&mut self) {
+        metrics::produce_stage(Stage::Commit, self.queued_at.elapsed());
+    }
+}
+
+fn append_failed(index: i32, error: &AppendError, version: i16) -> ProducePartitionResponse {
+    let code = understood(ApiKey::Produce, version, errors::append(error));
+    explained(index, code, &error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_batch_shares_the_memory_of_its_request() {
+        let request = Bytes::from(vec![7; 900_000]);
+        for (bytes, shares) in [(78, false), (450_000, true)] {
+            let batch = detached(request.slice(..bytes), request.len());
+            assert_eq!((batch.len(), !request.is_unique()), (bytes, shares));
+        }
+    }
+}

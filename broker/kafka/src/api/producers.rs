@@ -1,0 +1,77 @@
+//! DescribeProducers: which idempotent producers a partition remembers, as its leader has it.
+
+use super::{Context, Services, errors};
+use logd_base::access::{Kind, Operation};
+use logd_proto::messages::describe_producers_response::{
+    PartitionResponse, ProducerState, TopicResponse,
+};
+use logd_proto::messages::{DescribeProducersRequest, DescribeProducersResponse};
+use logd_proto::{ErrorCode, message};
+use logd_replication::partition::{ActiveProducer, Writer};
+use std::sync::Arc;
+
+/// No transaction is open.
+const NO_TRANSACTION: i64 = -1;
+
+pub async fn describe(
+    services: Arc<Services>,
+    context: Context,
+    request: DescribeProducersRequest,
+) -> DescribeProducersResponse {
+    let mut readable = services.question(&context, Operation::Read, Kind::Topic);
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let allowed = readable.check(&topic.name);
+        let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
+        for index in topic.partition_indexes {
+            let found = match allowed {
+                Ok(()) => active(&services, &topic.name, index).await,
+                Err(code) => Err(code),
+            };
+            partitions.push(partition(index, found));
+        }
+        topics.push(message!(TopicResponse {
+            name: topic.name,
+            partitions
+        }));
+    }
+    message!(DescribeProducersResponse { topics })
+}
+
+async fn active(
+    services: &Services,
+    topic: &str,
+    index: i32,
+) -> Result<Vec<(ActiveProducer, Writer)>, ErrorCode> {
+    let partition = services.partition_by_name(topic, index)?;
+    match partition.is_current().await {
+        true => Ok(partition.active_producers()),
+        false => Err(ErrorCode::NotLeaderOrFollower),
+    }
+}
+
+fn partition(
+    index: i32,
+    found: Result<Vec<(ActiveProducer, Writer)>, ErrorCode>,
+) -> PartitionResponse {
+    let (code, active) = match found {
+        Ok(active) => (ErrorCode::None, active),
+        Err(code) => (code, Vec::new()),
+    };
+    let row = |(p, writer): (ActiveProducer, Writer)| {
+        message!(ProducerState {
+            producer_id: p.id,
+            producer_epoch: i32::from(p.epoch),
+            last_sequence: p.last_sequence,
+            last_timestamp: p.last_timestamp,
+            coordinator_epoch: writer.coordinator_epoch,
+            current_txn_start_offset: writer.first_offset.unwrap_or(NO_TRANSACTION),
+        })
+    };
+    message!(PartitionResponse {
+        partition_index: index,
+        error_code: errors::told(code),
+        error_message: None,
+        active_producers: active.into_iter().map(row).collect(),
+    })
+}

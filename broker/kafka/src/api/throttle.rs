@@ -1,0 +1,192 @@
+//! Holds clients to their quotas on bytes, partition mutations and connections.
+//!
+//! Promise: a client is answered at once and told how long to wait, and for that time nothing is read from its connection
+//! (KIP-219). What it sent is stored; what it asked for comes with a later answer.
+//! Not here: measuring request time ([`super::request_time`]).
+
+use super::{Context, Services};
+use logd_base::access::{
+    Allowance, CONNECTION_RATE, CONSUMED, MUTATION_RATE, Meter, PRODUCED, Principal, Sharers,
+};
+use logd_network::Throttles;
+use logd_proto::api::served::ApiKey;
+use parking_lot::Mutex;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+/// How many seconds' worth one fetch may bring, unless its first batch is larger.
+const SECONDS_AT_ONCE: f64 = 10.0;
+
+/// Whether this version of a request is refused with THROTTLING_QUOTA_EXCEEDED when its client has used up its
+/// `controller_mutation_rate` (KIP-599). Older versions are served, and their connection is muted afterwards.
+pub(super) fn refuses_mutations(api: ApiKey, version: i16) -> bool {
+    match api {
+        ApiKey::CreateTopics => version >= 6,
+        ApiKey::DeleteTopics => version >= 5,
+        ApiKey::CreatePartitions => version >= 3,
+        // The client is told that the topic has no leader yet, and asks again.
+        ApiKey::Metadata => true,
+        _ => false,
+    }
+}
+
+/// One request's use of its client's `controller_mutation_rate`.
+pub(super) struct MutationQuota<'a> {
+    throttles: &'a Throttles,
+    limit: Option<(f64, Sharers)>,
+    refuses: bool,
+    throttled_until: Mutex<Option<Instant>>,
+}
+
+impl MutationQuota<'_> {
+    /// Charges partitions that are about to be created or deleted; false if they must not be. A client that is not in
+    /// debt is admitted with any number, so that a large topic is slow and not impossible.
+    pub fn admit(&self, partitions: i32) -> bool {
+        let Some((limit, sharers)) = self.limit.clone() else {
+            return true;
+        };
+        let wait = self.throttles.meter(MUTATION_RATE, sharers, |meter, now| {
+            let mut add = |amount| meter.add_within(Allowance::MUTATIONS, amount, limit, now);
+            if !self.refuses {
+                return add(partitions.into());
+            }
+            let debt = add(0.0);
+            if debt.is_zero() {
+                add(partitions.into());
+            }
+            debt
+        });
+        if !wait.is_zero() {
+            *self.throttled_until.lock() = Some(Instant::now() + wait);
+        }
+        wait.is_zero() || !self.refuses
+    }
+
+    /// What is left of the wait when the response is ready.
+    pub fn throttle_time_ms(&self) -> i32 {
+        let until = *self.throttled_until.lock();
+        until.map_or(0, |at| told(at.saturating_duration_since(Instant::now())))
+    }
+}
+
+pub(super) fn names(context: &Context) -> (&Principal, &str) {
+    let client = context.client_id.as_deref().unwrap_or_default();
+    (&context.principal, client)
+}
+
+impl Services {
+    pub(super) fn has_produce_quota(&self, context: &Context) -> bool {
+        let (user, client) = names(context);
+        self.cluster
+            .view()
+            .quotas
+            .limit(user, client, PRODUCED)
+            .is_some()
+    }
+
+    /// Counts what a client has produced. Returns how long it has to wait.
+    pub(super) fn produced(&self, context: &Context) -> Duration {
+        let quotas = &self.cluster.view().quotas;
+        self.throttles
+            .charge(quotas, names(context), PRODUCED, context.request_bytes)
+    }
+
+    /// How much a fetch of this client may bring.
+    pub(super) fn fetch_bytes_max(&self, context: &Context) -> usize {
+        let view = self.cluster.view();
+        let (user, client) = names(context);
+        let limit = view.quotas.limit(user, client, CONSUMED);
+        limit.map_or(usize::MAX, |(limit, _)| at_once(limit))
+    }
+
+    /// Counts what a client is about to be sent. If that would be too much, it is not counted, and the client has to wait.
+    pub(super) fn fetched(&self, context: &Context, bytes: usize) -> Duration {
+        let view = self.cluster.view();
+        let (user, client) = names(context);
+        let Some((limit, sharers)) = view.quotas.limit(user, client, CONSUMED) else {
+            return Duration::ZERO;
+        };
+        self.throttles.meter(CONSUMED, sharers, |meter, now| {
+            send(meter, bytes, limit, now)
+        })
+    }
+
+    pub(super) fn mutation_quota(&self, context: &Context) -> MutationQuota<'_> {
+        let (user, client) = names(context);
+        MutationQuota {
+            throttles: &self.throttles,
+            limit: self
+                .cluster
+                .view()
+                .quotas
+                .limit(user, client, MUTATION_RATE),
+            refuses: refuses_mutations(context.api, context.version),
+            throttled_until: Mutex::default(),
+        }
+    }
+
+    /// Counts a connection from an address. If that is one too many, it is not counted, and the wait is not zero.
+    pub(super) fn connected(&self, ip: IpAddr) -> Duration {
+        let Some((limit, sharers)) = self.cluster.view().quotas.connection_rate(ip) else {
+            return Duration::ZERO;
+        };
+        self.throttles
+            .meter(CONNECTION_RATE, sharers, |meter, now| {
+                add_if_free(meter, 1.0, limit, now)
+            })
+    }
+}
+
+/// The most bytes that one fetch may bring.
+fn at_once(limit: f64) -> usize {
+    (limit * SECONDS_AT_ONCE) as usize
+}
+
+/// Counts bytes unless it is too early for them; then says how long to wait.
+fn send(meter: &mut Meter, bytes: usize, limit: f64, now: Instant) -> Duration {
+    if bytes > at_once(limit) {
+        // A single batch, for which it would always be too early: it is sent as soon as no wait is left, and waited for
+        // afterwards.
+        let wait = meter.add(0.0, limit, now);
+        if wait.is_zero() {
+            meter.add(bytes as f64, limit, now);
+        }
+        return wait;
+    }
+    add_if_free(meter, bytes as f64, limit, now)
+}
+
+/// Counts an amount only if it needs no wait; returns the wait.
+fn add_if_free(meter: &mut Meter, amount: f64, limit: f64, now: Instant) -> Duration {
+    let wait = meter.add(amount, limit, now);
+    if !wait.is_zero() {
+        meter.take_back(amount);
+    }
+    wait
+}
+
+/// A wait as answers have it.
+pub(super) fn told(wait: Duration) -> i32 {
+    i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_of_more_than_ever_goes_at_once_is_slow_and_not_stuck() {
+        const LIMIT: f64 = 1_000.0;
+        let (mut meter, begun) = (Meter::default(), Instant::now());
+        let (mut now, mut sent) = (begun, 0);
+        while sent < 10 {
+            match send(&mut meter, 15_000, LIMIT, now) {
+                Duration::ZERO => sent += 1,
+                wait => now += wait,
+            }
+            assert!(now - begun < Duration::from_secs(1_000), "stuck at {sent}");
+        }
+        assert_eq!(now - begun, Duration::from_secs(9 * 15 - 10));
+        assert_eq!(send(&mut meter, 1_000, LIMIT, now), Duration::from_secs(16));
+    }
+}

@@ -1,0 +1,125 @@
+//! Transactions in Kafka's words.
+//!
+//! Promise: nothing here is served before every broker's build understands transactions.
+//! Not here: any rule about them (`logd_transactions`), and records of transactions (`produce`).
+
+mod markers;
+mod offsets;
+mod overview;
+mod partitions;
+
+pub use markers::write_markers;
+pub use offsets::{add_offsets, commit_offsets};
+pub use overview::{describe, list};
+pub use partitions::add_partitions;
+
+use super::errors::told;
+use super::level::admitted;
+use super::{Context, Services};
+use logd_base::access::{Operation, Resource};
+use logd_coordinator::Producer;
+use logd_proto::api::served::ApiKey;
+use logd_proto::messages::{EndTxnRequest, EndTxnResponse, InitProducerIdRequest};
+use logd_proto::{ErrorCode, message};
+use logd_transactions::{EndTransaction, InitProducer, TxnError};
+use std::sync::Arc;
+
+/// From here on a client says who it is already (KIP-360).
+const SAYS_WHO_SINCE: i16 = 3;
+
+/// From here on the answer to an end has a new epoch (KIP-890).
+const NEW_EPOCHS_SINCE: i16 = 5;
+
+/// Whether a client may use a transactional id.
+fn allowed(services: &Services, context: &Context, id: &str) -> Result<(), ErrorCode> {
+    if id.is_empty() {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    admitted(services).map_err(|(code, _)| code)?;
+    match services.may(context, Operation::Write, Resource::transactional_id(id)) {
+        true => Ok(()),
+        false => Err(ErrorCode::TransactionalIdAuthorizationFailed),
+    }
+}
+
+/// The one table from a coordinator's refusals to Kafka's codes.
+fn code(refusal: TxnError, context: &Context) -> ErrorCode {
+    match refusal {
+        TxnError::ProducerIdMismatch => ErrorCode::InvalidProducerIdMapping,
+        TxnError::Fenced if !knows_fenced(context) => ErrorCode::InvalidProducerEpoch,
+        TxnError::Fenced => ErrorCode::ProducerFenced,
+        TxnError::InvalidState => ErrorCode::InvalidTxnState,
+        TxnError::NotAdded => ErrorCode::TransactionAbortable,
+        TxnError::ConcurrentTransactions => ErrorCode::ConcurrentTransactions,
+        TxnError::InvalidTimeout => ErrorCode::InvalidTransactionTimeout,
+        TxnError::NotFound => ErrorCode::TransactionalIdNotFound,
+        TxnError::TooLarge => ErrorCode::PolicyViolation,
+        TxnError::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+        TxnError::NotCoordinator => ErrorCode::NotCoordinator,
+        TxnError::Loading => ErrorCode::CoordinatorLoadInProgress,
+    }
+}
+
+/// Whether a client of this version knows that it may have been replaced.
+fn knows_fenced(context: &Context) -> bool {
+    let since = match context.api {
+        ApiKey::InitProducerId => 4,
+        ApiKey::AddPartitionsToTxn | ApiKey::AddOffsetsToTxn | ApiKey::EndTxn => 2,
+        _ => 0,
+    };
+    context.version >= since
+}
+
+/// A transactional producer begins.
+pub(super) async fn begin(
+    services: &Services,
+    context: &Context,
+    id: &str,
+    request: &InitProducerIdRequest,
+) -> Result<Producer, ErrorCode> {
+    allowed(services, context, id)?;
+    let (known, epoch) = (request.producer_id, request.producer_epoch);
+    let says_who = context.version >= SAYS_WHO_SINCE && (known >= 0 || epoch >= 0);
+    if says_who && (known < 0 || epoch < 0) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let init = InitProducer {
+        timeout: request.transaction_timeout_ms.into(),
+        expected: says_who.then_some((known, epoch)),
+        fresh_id: None,
+    };
+    let begun = services.transactions.init(id, init).await;
+    begun.map_err(|refusal| code(refusal, context))
+}
+
+pub async fn end(
+    services: Arc<Services>,
+    context: Context,
+    request: EndTxnRequest,
+) -> EndTxnResponse {
+    let id = &*request.transactional_id;
+    let ended = match allowed(&services, &context, id) {
+        Ok(()) => {
+            let end = EndTransaction {
+                producer: (request.producer_id, request.producer_epoch),
+                commits: request.committed,
+                new_epochs: context.version >= NEW_EPOCHS_SINCE,
+                fresh_id: None,
+            };
+            let ended = services.transactions.end(id, end).await;
+            ended.map_err(|refusal| code(refusal, &context))
+        }
+        Err(code) => Err(code),
+    };
+    match ended {
+        Ok((producer_id, producer_epoch)) if context.version >= NEW_EPOCHS_SINCE => {
+            message!(EndTxnResponse {
+                producer_id,
+                producer_epoch
+            })
+        }
+        ended => message!(EndTxnResponse {
+            error_code: told(ended.err().unwrap_or_default())
+        }),
+    }
+}

@@ -1,0 +1,90 @@
+//! WriteTxnMarkers: an operator ends a transaction that nobody else will.
+
+use crate::api::errors::{self, denied, told};
+use crate::api::level::admitted;
+use crate::api::{Context, Services};
+use logd_base::access::{Kind, Operation, Resource};
+use logd_groups::OFFSETS_TOPIC;
+use logd_proto::messages::write_txn_markers_request::WritableTxnMarker;
+use logd_proto::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use logd_proto::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use logd_proto::{ErrorCode, message};
+use logd_replication::partition::Ending;
+use std::sync::Arc;
+
+pub async fn write_markers(
+    services: Arc<Services>,
+    context: Context,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    let enough = [Operation::Alter, Operation::ClusterAction].map(|op| (op, Resource::CLUSTER));
+    let may = services.may_by_any(&context, &enough);
+    let level = admitted(&services).err().map(|(code, _)| code);
+    let refused = level.or((!may).then(|| denied(Kind::Cluster)));
+    let mut markers = Vec::with_capacity(request.markers.len());
+    for marker in request.markers {
+        markers.push(one(&services, marker, refused).await);
+    }
+    message!(WriteTxnMarkersResponse { markers })
+}
+
+async fn one(
+    services: &Services,
+    marker: WritableTxnMarker,
+    refused: Option<ErrorCode>,
+) -> WritableTxnMarkerResult {
+    let ending = Ending {
+        producer_id: marker.producer_id,
+        epoch: marker.producer_epoch,
+        raises_epoch: false,
+        commits: marker.transaction_result,
+        coordinator_epoch: marker.coordinator_epoch,
+        round: 0,
+        first_offset: None,
+        timestamp: (services.now_ms)(),
+    };
+    let mut topics = Vec::with_capacity(marker.topics.len());
+    for topic in marker.topics {
+        let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
+        for partition_index in topic.partition_indexes {
+            let code = match refused {
+                Some(code) => code,
+                None => end(services, &topic.name, partition_index, ending).await,
+            };
+            let error_code = told(code);
+            partitions.push(message!(WritableTxnMarkerPartitionResult {
+                partition_index,
+                error_code
+            }));
+        }
+        topics.push(message!(WritableTxnMarkerTopicResult {
+            name: topic.name,
+            partitions
+        }));
+    }
+    message!(WritableTxnMarkerResult {
+        producer_id: marker.producer_id,
+        topics
+    })
+}
+
+async fn end(services: &Services, topic: &str, index: i32, ending: Ending) -> ErrorCode {
+    if services.names_private_topic(topic) {
+        return ErrorCode::InvalidTopic;
+    }
+    let partition = match services.partition_by_name(topic, index) {
+        Ok(partition) => partition,
+        Err(code) => return code,
+    };
+    if topic == OFFSETS_TOPIC {
+        let ended = services.groups.end_transaction(index, ending, None);
+        return match ended.await {
+            Ok(()) => ErrorCode::None,
+            Err(_) => ErrorCode::NotLeaderOrFollower,
+        };
+    }
+    let ended = partition.end_transaction(ending, None).await;
+    ended.map_or_else(|error| errors::append(&error), |()| ErrorCode::None)
+}

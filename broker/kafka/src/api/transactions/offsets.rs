@@ -1,0 +1,92 @@
+//! A group's offsets as part of a transaction: AddOffsetsToTxn, and what TxnOffsetCommit needs of the transaction.
+
+use super::{allowed, code};
+use crate::api::errors::{denied, told};
+use crate::api::groups::{Refused, refused, stage};
+use crate::api::{Context, Services};
+use logd_base::access::{Kind, Operation, Resource};
+use logd_groups::OFFSETS_TOPIC;
+use logd_proto::messages::{
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, TxnOffsetCommitRequest,
+    TxnOffsetCommitResponse,
+};
+use logd_proto::{ErrorCode, message};
+use logd_replication::partition::NotPart;
+use logd_transactions::{AddPartitions, Partitions};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// From here on TxnOffsetCommit adds the group to the transaction (KIP-890).
+const ADDS_SINCE: i16 = 5;
+/// From here on there is a code for what a new transaction would mend.
+const ABORTABLE_SINCE: i16 = 4;
+
+pub async fn add_offsets(
+    services: Arc<Services>,
+    context: Context,
+    request: AddOffsetsToTxnRequest,
+) -> AddOffsetsToTxnResponse {
+    let added = add(&services, &context, &request).await;
+    let error_code = told(added.err().unwrap_or_default());
+    message!(AddOffsetsToTxnResponse { error_code })
+}
+
+async fn add(
+    services: &Services,
+    context: &Context,
+    request: &AddOffsetsToTxnRequest,
+) -> Result<(), ErrorCode> {
+    let id = &*request.transactional_id;
+    allowed(services, context, id)?;
+    if !services.may(context, Operation::Read, Resource::group(&request.group_id)) {
+        return Err(denied(Kind::Group));
+    }
+    let topic = services.groups.ensure_topic().await;
+    topic.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+    let index = services.groups.partition_of(&request.group_id);
+    let index = index.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let partitions = Partitions::from([(OFFSETS_TOPIC.into(), BTreeSet::from([index]))]);
+    let add = AddPartitions {
+        producer: (request.producer_id, request.producer_epoch),
+        partitions,
+    };
+    let added = services.transactions.add(id, add).await;
+    added.map(drop).map_err(|refusal| code(refusal, context))
+}
+
+pub async fn commit_offsets(
+    services: Arc<Services>,
+    context: Context,
+    request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
+    if let Err(code) = allowed(&services, &context, &request.transactional_id) {
+        return refused(&request, code);
+    }
+    if !services.may(
+        &context,
+        Operation::Read,
+        Resource::group(&request.group_id),
+    ) {
+        return refused(&request, denied(Kind::Group));
+    }
+    let readable = services.question(&context, Operation::Read, Kind::Topic);
+    let adds = context.version >= ADDS_SINCE;
+    match stage(&services, readable, &request, context.version, adds).await {
+        Ok(response) => response,
+        Err(Refused::Group(code)) => refused(&request, code),
+        Err(Refused::Transaction(why)) => refused(&request, not_part(why, context.version)),
+    }
+}
+
+fn not_part(why: NotPart, version: i16) -> ErrorCode {
+    match why {
+        NotPart::OtherProducer => ErrorCode::InvalidProducerIdMapping,
+        NotPart::Fenced => ErrorCode::InvalidProducerEpoch,
+        NotPart::NotAdded if version < ABORTABLE_SINCE => ErrorCode::InvalidTxnState,
+        NotPart::NotAdded => ErrorCode::TransactionAbortable,
+        NotPart::StillEnds if version >= ADDS_SINCE => ErrorCode::ConcurrentTransactions,
+        // Older clients ask again on this.
+        NotPart::StillEnds => ErrorCode::CoordinatorLoadInProgress,
+        NotPart::Away => ErrorCode::CoordinatorNotAvailable,
+    }
+}

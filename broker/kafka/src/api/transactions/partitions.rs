@@ -1,0 +1,152 @@
+//! AddPartitionsToTxn: from a client for its own transaction, and from version 4 on from brokers, for several.
+
+use super::{allowed, code};
+use crate::api::errors::{denied, told};
+use crate::api::level::admitted;
+use crate::api::{Context, Services};
+use logd_base::access::{Kind, Operation, Resource};
+use logd_coordinator::Producer;
+use logd_proto::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use logd_proto::messages::add_partitions_to_txn_response::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
+};
+use logd_proto::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use logd_proto::{ErrorCode, StrBytes, message};
+use logd_transactions::{AddPartitions, Partitions, TxnError};
+use std::sync::Arc;
+
+/// From here on one request has several transactions, and comes from a broker.
+const OF_BROKERS_SINCE: i16 = 4;
+/// From here on there is a code for what a new transaction would mend.
+const ABORTABLE_SINCE: i16 = 5;
+
+pub async fn add_partitions(
+    services: Arc<Services>,
+    context: Context,
+    request: AddPartitionsToTxnRequest,
+) -> AddPartitionsToTxnResponse {
+    if context.version < OF_BROKERS_SINCE {
+        let transaction = message!(AddPartitionsToTxnTransaction {
+            transactional_id: request.v3_and_below_transactional_id,
+            producer_id: request.v3_and_below_producer_id,
+            producer_epoch: request.v3_and_below_producer_epoch,
+            topics: request.v3_and_below_topics,
+        });
+        let refused = allowed(&services, &context, &transaction.transactional_id).err();
+        return message!(AddPartitionsToTxnResponse {
+            results_by_topic_v3_and_below: one(&services, &context, transaction, refused).await,
+        });
+    }
+    let level = admitted(&services).err().map(|(code, _)| code);
+    let may = services.may(&context, Operation::ClusterAction, Resource::CLUSTER);
+    let refused = level.or((!may).then(|| denied(Kind::Cluster)));
+    if let Some(code) = refused {
+        return message!(AddPartitionsToTxnResponse {
+            error_code: told(code)
+        });
+    }
+    let mut results = Vec::with_capacity(request.transactions.len());
+    for transaction in request.transactions {
+        results.push(message!(AddPartitionsToTxnResult {
+            transactional_id: transaction.transactional_id.clone(),
+            topic_results: one(&services, &context, transaction, None).await,
+        }));
+    }
+    message!(AddPartitionsToTxnResponse {
+        results_by_transaction: results
+    })
+}
+
+/// All partitions of a transaction are added, or none: then those that are no obstacle say so.
+async fn one(
+    services: &Services,
+    context: &Context,
+    transaction: AddPartitionsToTxnTransaction,
+    refused: Option<ErrorCode>,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let topics = &transaction.topics;
+    if let Some(code) = refused {
+        return answer(topics, |_, _| code);
+    }
+    let is_from_broker = context.version >= OF_BROKERS_SINCE;
+    let mut writable = services.question(context, Operation::Write, Kind::Topic);
+    let view = services.cluster.view();
+    let obstacles = topics.iter().flat_map(|topic| {
+        let known = view.topic(&topic.name);
+        let allowed = match is_from_broker {
+            // The transaction's marker would be written to it.
+            _ if known.is_some_and(|t| services.is_private(t)) => Err(denied(Kind::Topic)),
+            true => Ok(()),
+            // What the broker itself keeps is no client's to write.
+            false if known.is_some_and(|t| t.internal) => Err(denied(Kind::Topic)),
+            false => writable.check(&topic.name),
+        };
+        let each = topic.partitions.iter().map(move |index| {
+            let is_there = known.is_some_and(|t| t.target(*index).is_some());
+            let exists = is_there.then_some(());
+            allowed.and(exists.ok_or(ErrorCode::UnknownTopicOrPartition))
+        });
+        each.collect::<Vec<_>>()
+    });
+    let obstacles: Vec<Result<(), ErrorCode>> = obstacles.collect();
+    if obstacles.iter().any(Result::is_err) {
+        let mut each = obstacles.into_iter();
+        return answer(topics, |_, _| {
+            let obstacle = each.next().and_then(Result::err);
+            obstacle.unwrap_or(ErrorCode::OperationNotAttempted)
+        });
+    }
+    let added = add(services, &transaction).await;
+    let told = match added.map_err(|refusal| code(refusal, context)) {
+        Ok(_) => ErrorCode::None,
+        Err(ErrorCode::TransactionAbortable) if context.version < ABORTABLE_SINCE => {
+            ErrorCode::InvalidTxnState
+        }
+        Err(code) => code,
+    };
+    answer(topics, |_, _| told)
+}
+
+async fn add(
+    services: &Services,
+    transaction: &AddPartitionsToTxnTransaction,
+) -> Result<u64, TxnError> {
+    let producer: Producer = (transaction.producer_id, transaction.producer_epoch);
+    let mut partitions = Partitions::new();
+    for topic in &transaction.topics {
+        // A topic may be named more than once.
+        let indexes = partitions.entry((&*topic.name).into()).or_default();
+        indexes.extend(&topic.partitions);
+    }
+    let (id, coordinator) = (&*transaction.transactional_id, &services.transactions);
+    let wanted = AddPartitions {
+        producer,
+        partitions,
+    };
+    match transaction.verify_only {
+        true => coordinator.verify(id, wanted).await,
+        false => coordinator.add(id, wanted).await,
+    }
+}
+
+fn answer(
+    topics: &[AddPartitionsToTxnTopic],
+    mut code: impl FnMut(&StrBytes, i32) -> ErrorCode,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let topic = |topic: &AddPartitionsToTxnTopic| {
+        let partitions = topic.partitions.iter();
+        let results = partitions.map(|index| {
+            message!(AddPartitionsToTxnPartitionResult {
+                partition_index: *index,
+                partition_error_code: told(code(&topic.name, *index)),
+            })
+        });
+        message!(AddPartitionsToTxnTopicResult {
+            results_by_partition: results.collect(),
+            name: topic.name.clone(),
+        })
+    };
+    topics.iter().map(topic).collect()
+}

@@ -1,0 +1,248 @@
+//! DescribeUserScramCredentials and AlterUserScramCredentials: who can log in with a password.
+//!
+//! Invariant: a request to alter brings salted passwords, and each is as good as the password itself. Neither the request
+//! nor a part of it is ever logged. Keys that cannot log in are made of it here, before anything is proposed.
+//! Not here: logins, and where users are kept (`cluster`).
+
+use super::{Context, Services, errors};
+use logd_base::access::{Kind, Operation, Principal, Resource, StoredKeys, UserChange, Users};
+use logd_proto::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use logd_proto::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use logd_proto::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
+use logd_proto::messages::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+};
+use logd_proto::scram::{ITERATIONS, Keys, Mechanism, SaltedPassword};
+use logd_proto::{ErrorCode, StrBytes, message};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::sync::Arc;
+
+/// Names and salts are as long at most: each snapshot of the metadata has all of them.
+const BYTES_MAX: usize = 1_024;
+
+/// The code, and a sentence for the user.
+type Refused = (ErrorCode, String);
+
+/// A request that names nobody asks for all.
+pub fn describe(
+    services: &Services,
+    context: &Context,
+    request: &DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    if !services.may(context, Operation::Describe, Resource::CLUSTER) {
+        let (error_code, error_message) = errors::denied_on_cluster(Operation::Describe);
+        return message!(DescribeUserScramCredentialsResponse {
+            error_code,
+            error_message,
+        });
+    }
+    let users = &services.cluster.view().users;
+    let mut asked: BTreeMap<&str, usize> = BTreeMap::new();
+    for user in request.users.iter().flatten() {
+        *asked.entry(&user.name).or_default() += 1;
+    }
+    let results = match asked.is_empty() {
+        true => users
+            .iter()
+            .map(|(name, keys)| described(name, &keys))
+            .collect(),
+        false => asked
+            .into_iter()
+            .map(|(name, times)| one(users, name, times))
+            .collect(),
+    };
+    message!(DescribeUserScramCredentialsResponse {
+        error_message: None,
+        results,
+    })
+}
+
+fn one(users: &Users, name: &str, times: usize) -> DescribeUserScramCredentialsResult {
+    let keys = Mechanism::ALL.into_iter();
+    let keys = keys.filter_map(|m| Some((m, users.keys(name, m)?.iterations)));
+    let keys: Vec<_> = keys.collect();
+    let (code, why) = match times {
+        1 if !keys.is_empty() => return described(name, &keys),
+        1 => (ErrorCode::ResourceNotFound, "there is no such user"),
+        _ => (
+            ErrorCode::DuplicateResource,
+            "a user may be named once in a request",
+        ),
+    };
+    message!(DescribeUserScramCredentialsResult {
+        user: name.into(),
+        error_code: errors::told(code),
+        error_message: Some(why.into()),
+    })
+}
+
+fn described(name: &str, keys: &[(Mechanism, u32)]) -> DescribeUserScramCredentialsResult {
+    let keys = keys.iter().map(|(mechanism, iterations)| {
+        message!(CredentialInfo {
+            mechanism: mechanism.code(),
+            iterations: i32::try_from(*iterations).unwrap_or(i32::MAX),
+        })
+    });
+    message!(DescribeUserScramCredentialsResult {
+        user: name.into(),
+        error_message: None,
+        credential_infos: keys.collect(),
+    })
+}
+
+/// The good changes are made together, whatever the others are.
+pub async fn alter(
+    services: Arc<Services>,
+    context: Context,
+    request: AlterUserScramCredentialsRequest,
+) -> AlterUserScramCredentialsResponse {
+    let allowed = services.may(&context, Operation::Alter, Resource::CLUSTER);
+    let asked = match allowed {
+        true => changes(&services.cluster.view().users, &request),
+        false => denied(&request),
+    };
+    let asked = guarded(&services, &context, asked);
+    let good: Vec<UserChange> = asked.values().flatten().cloned().collect();
+    let done = match good.is_empty() {
+        true => Ok(()),
+        false => services.cluster.alter_users(good.clone()).await,
+    };
+    if done.is_ok() {
+        for change in &good {
+            let what = match change.keys {
+                Some(_) => "set",
+                None => "deleted",
+            };
+            let (user, mechanism) = (&change.user, &change.mechanism);
+            context.audit_change(&format!(
+                "{what} the password of user {user:?} for {mechanism}"
+            ));
+        }
+    }
+    let done = done.map_err(|error| (errors::alter_access(&error), error.to_string()));
+    let results = asked.into_iter().map(|(user, asked)| {
+        let refused = asked.and_then(|_| done.clone()).err();
+        let (code, why) = refused.map_or((ErrorCode::None, None), |(c, why)| (c, Some(why)));
+        message!(AlterUserScramCredentialsResult {
+            user,
+            error_code: errors::told(code),
+            error_message: why.map(StrBytes::from),
+        })
+    });
+    message!(AlterUserScramCredentialsResponse {
+        results: results.collect()
+    })
+}
+
+/// Who could set a super user's password could do everything.
+fn guarded(services: &Services, context: &Context, mut asked: Changes) -> Changes {
+    let now = services.settings.now();
+    let super_users = &now.config.auth.policy.super_users;
+    if super_users.is_empty() || services.is_super_user(context) {
+        return asked;
+    }
+    for (name, change) in &mut asked {
+        if super_users.contains(Principal::user(name).as_str()) {
+            let why = "this is a super user, whom only super users change".to_owned();
+            *change = Err((ErrorCode::ClusterAuthorizationFailed, why));
+        }
+    }
+    asked
+}
+
+/// What is to be done with each user, or why it cannot be.
+type Changes = BTreeMap<StrBytes, Result<UserChange, Refused>>;
+
+fn denied(request: &AlterUserScramCredentialsRequest) -> Changes {
+    let deleted = request.deletions.iter().map(|d| &d.name);
+    let names = deleted.chain(request.upsertions.iter().map(|u| &u.name));
+    let why = errors::needed_on_cluster(Operation::Alter);
+    let refused = (errors::denied(Kind::Cluster), why);
+    names
+        .map(|name| (name.clone(), Err(refused.clone())))
+        .collect()
+}
+
+fn changes(users: &Users, request: &AlterUserScramCredentialsRequest) -> Changes {
+    let deletions = request.deletions.iter();
+    let deletions = deletions.map(|d| (&d.name, deletion(users, d)));
+    let upsertions = request.upsertions.iter().map(|u| (&u.name, upsertion(u)));
+    let mut changes = Changes::new();
+    for (name, change) in deletions.chain(upsertions) {
+        match changes.entry(name.clone()) {
+            Entry::Vacant(new) => {
+                new.insert(change);
+            }
+            // Kafka refuses it even for two mechanisms.
+            Entry::Occupied(mut known) => {
+                let why = "a user can be changed once in a request".to_owned();
+                drop(known.insert(Err((ErrorCode::DuplicateResource, why))));
+            }
+        }
+    }
+    changes
+}
+
+fn unacceptable(why: impl Into<String>) -> Refused {
+    (ErrorCode::UnacceptableCredential, why.into())
+}
+
+fn mechanism(name: &StrBytes, code: i8) -> Result<Mechanism, Refused> {
+    if name.is_empty() {
+        return Err(unacceptable("the user has no name"));
+    }
+    let unknown = || {
+        let why = format!("there is no mechanism of number {code}");
+        (ErrorCode::UnsupportedSaslMechanism, why)
+    };
+    Mechanism::from_code(code).ok_or_else(unknown)
+}
+
+fn deletion(users: &Users, wanted: &ScramCredentialDeletion) -> Result<UserChange, Refused> {
+    let mechanism = mechanism(&wanted.name, wanted.mechanism)?;
+    if users.keys(&wanted.name, mechanism).is_none() {
+        let why = format!("the user has no credential for {}", mechanism.name());
+        return Err((ErrorCode::ResourceNotFound, why));
+    }
+    Ok(UserChange {
+        user: wanted.name.to_string(),
+        mechanism: mechanism.name().to_owned(),
+        keys: None,
+    })
+}
+
+fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<UserChange, Refused> {
+    let mechanism = mechanism(&wanted.name, wanted.mechanism)?;
+    let iterations = u32::try_from(wanted.iterations).unwrap_or(0);
+    if !ITERATIONS.contains(&iterations) {
+        let (least, most) = ITERATIONS.into_inner();
+        return Err(unacceptable(format!(
+            "there can be {least} to {most} iterations"
+        )));
+    }
+    if wanted.name.len().max(wanted.salt.len()) > BYTES_MAX {
+        return Err(unacceptable(format!(
+            "a name and a salt can have {BYTES_MAX} bytes each"
+        )));
+    }
+    let salted = SaltedPassword::from_bytes(mechanism, &wanted.salted_password);
+    let wrong = || {
+        unacceptable(format!(
+            "the salted password is not valid for {}",
+            mechanism.name()
+        ))
+    };
+    let salted = salted.ok_or_else(wrong)?;
+    let keys = Keys::new(mechanism, &salted, wanted.salt.to_vec(), iterations);
+    Ok(UserChange {
+        user: wanted.name.to_string(),
+        mechanism: mechanism.name().to_owned(),
+        keys: Some(StoredKeys::from(&keys)),
+    })
+}

@@ -1,0 +1,126 @@
+//! ApiVersions: what we serve (KIP-35, KIP-511), and whether the client has reached the broker that it wanted (KIP-1242).
+
+use super::{errors, features};
+use logd_proto::api::served::advertised_versions;
+use logd_proto::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use logd_proto::{ErrorCode, message};
+use logd_replication::cluster::ClusterState;
+
+/// From this version on a client names its software.
+const NAMES_SOFTWARE: i16 = 3;
+
+const NO_NODE: i32 = -1;
+
+pub fn answer(
+    request: &ApiVersionsRequest,
+    version: i16,
+    view: &ClusterState,
+    (cluster_id, node_id): (&str, i32),
+) -> ApiVersionsResponse {
+    let is_named =
+        is_name(&request.client_software_name) && is_name(&request.client_software_version);
+    // Versions before 5 have neither id.
+    let refusal = match (request.cluster_id.as_deref(), request.node_id) {
+        _ if version >= NAMES_SOFTWARE && !is_named => Some(ErrorCode::InvalidRequest),
+        (None, NO_NODE) => None,
+        (None, _) | (_, NO_NODE) => Some(ErrorCode::InvalidRequest),
+        (Some(cluster), node) if (cluster, node) == (cluster_id, node_id) => None,
+        _ => Some(ErrorCode::RebootstrapRequired),
+    };
+    if let Some(code) = refusal {
+        return message!(ApiVersionsResponse {
+            error_code: errors::told(code)
+        });
+    }
+    let mut response = message!(ApiVersionsResponse {
+        api_keys: advertised_versions()
+    });
+    features::announce(view, version, &mut response);
+    response
+}
+
+/// Letters, digits, dots and hyphens, not at the ends (KIP-511).
+fn is_name(text: &str) -> bool {
+    let inner = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
+    let outer = |c: char| c.is_ascii_alphanumeric();
+    text.starts_with(outer) && text.ends_with(outer) && text.chars().all(inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_replication::cluster::FeatureLevel;
+
+    const BROKER: (&str, i32) = ("cluster", 0);
+
+    #[test]
+    fn a_client_that_wanted_another_broker_is_sent_back_to_its_bootstrap_servers() {
+        for (cluster_id, node_id, expected) in [
+            (None, -1, ErrorCode::None),
+            (Some("cluster"), 0, ErrorCode::None),
+            (Some("cluster"), 1, ErrorCode::RebootstrapRequired),
+            (Some("other"), 0, ErrorCode::RebootstrapRequired),
+            (Some("cluster"), -1, ErrorCode::InvalidRequest),
+            (None, 0, ErrorCode::InvalidRequest),
+        ] {
+            let request = message!(ApiVersionsRequest {
+                client_software_name: "a".into(),
+                client_software_version: "1".into(),
+                cluster_id: cluster_id.map(Into::into),
+                node_id,
+            });
+            let response = answer(&request, 5, &ClusterState::default(), BROKER);
+            assert_eq!(response.error_code, expected.code(), "{request:?}");
+        }
+    }
+
+    fn asked_by(name: &str, version: i16) -> i16 {
+        let request = message!(ApiVersionsRequest {
+            client_software_name: name.into(),
+            client_software_version: "4.3.1".into()
+        });
+        answer(&request, version, &ClusterState::default(), BROKER).error_code
+    }
+
+    #[test]
+    fn software_without_a_proper_name_is_refused_from_version_3_on() {
+        assert_eq!(asked_by("apache-kafka-java", 3), 0);
+        assert_eq!(asked_by("-kafka", 3), ErrorCode::InvalidRequest.code());
+        assert_eq!(asked_by("", 2), 0);
+    }
+
+    #[test]
+    fn trap_03_produce_is_announced_from_version_0() {
+        let response = answer(
+            &ApiVersionsRequest::default(),
+            0,
+            &ClusterState::default(),
+            BROKER,
+        );
+        let produce = response.api_keys.iter().find(|k| k.api_key == 0).unwrap();
+        assert_eq!(produce.min_version, 0);
+    }
+
+    #[test]
+    fn trap_04_no_feature_is_announced_that_would_make_clients_rely_on_it() {
+        // `transaction.version` 2 tells clients that brokers fence stray writes themselves: all have to.
+        let announced = |version, view: &ClusterState| {
+            let request = message!(ApiVersionsRequest {
+                client_software_name: "a".into(),
+                client_software_version: "1".into()
+            });
+            let response = answer(&request, version, view, BROKER);
+            let supported = response.supported_features.iter().map(|f| f.name.clone());
+            let finalized = response.finalized_features.iter().map(|f| f.name.clone());
+            let names = supported.chain(finalized);
+            names
+                .filter(|name| **name == *"transaction.version")
+                .count()
+        };
+        let mut view = ClusterState::default();
+        assert_eq!([0, 3, 4].map(|version| announced(version, &view)), [0; 3]);
+        view.features = FeatureLevel::TRANSACTIONS;
+        // Clients before version 4 fail at a feature that begins at 0.
+        assert_eq!([3, 4].map(|version| announced(version, &view)), [1, 2]);
+    }
+}

@@ -1,0 +1,4 @@
+//! The Kafka protocol: [`server`] runs the connections, and [`api`] handles their requests. Internal to `logd`.
+
+pub mod api;
+pub mod server;

@@ -1,0 +1,89 @@
+//! Serves Kafka connections that have no socket, for clients that the broker has already authenticated.
+
+use super::connection::Connection;
+use crate::api::{Answer, Answering, Api, Context, Handler};
+use logd_base::access::Principal;
+use logd_base::config::start::Terms;
+use logd_base::login::{Admission, Authenticator};
+use logd_network::{ConnectionLimits, ListenerSettings, SharedLimits};
+use logd_proto::api::served::Request;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::io::DuplexStream;
+use tokio::sync::watch;
+
+#[derive(Debug)]
+pub struct InternalListener {
+    handler: Arc<InternalApi>,
+    limits: SharedLimits,
+    bounds: watch::Receiver<ConnectionLimits>,
+    /// Never changes, and asks for no login.
+    admission: watch::Sender<Arc<Admission>>,
+    stopping: watch::Receiver<bool>,
+}
+
+impl InternalListener {
+    pub fn new(
+        limits: SharedLimits,
+        settings: &ListenerSettings,
+        api: Api,
+        stopping: watch::Receiver<bool>,
+    ) -> Self {
+        let admission = Admission {
+            terms: Terms::OPEN,
+            ..Admission::clone(&settings.admission.borrow())
+        };
+        Self {
+            limits,
+            handler: Arc::new(InternalApi(api)),
+            bounds: settings.limits.clone(),
+            admission: watch::Sender::new(Arc::new(admission)),
+            stopping,
+        }
+    }
+
+    /// Serves the stream until it ends or the broker stops.
+    pub fn spawn(
+        &self,
+        stream: DuplexStream,
+        listener: Arc<str>,
+        principal: Principal,
+        peer: SocketAddr,
+    ) {
+        let connection = Connection {
+            socket: stream,
+            peer,
+            listener,
+            handler: self.handler.clone(),
+            limits: self.limits.clone(),
+            admission: self.admission.subscribe(),
+            // As encrypted, because no TLS setting of a listener would affect it.
+            authenticator: Authenticator::new(
+                self.admission.borrow().clone(),
+                true,
+                Some(principal),
+            ),
+            failures: Arc::default(),
+            bounds: self.bounds.clone(),
+            stopping: self.stopping.clone(),
+        };
+        tokio::spawn(connection.serve());
+    }
+}
+
+/// Refuses anonymous requests while this broker is secured. The broker that relays them may have other settings.
+#[derive(Debug)]
+struct InternalApi(Api);
+
+impl Handler for InternalApi {
+    async fn take(&self, context: Context, request: Request) -> Answering {
+        if context.principal.is_anonymous() && self.0.0.settings.now().config.is_secured() {
+            return Box::pin(std::future::ready(Answer::Close));
+        }
+        self.0.take(context, request).await
+    }
+
+    fn has_produce_quota(&self, context: &Context) -> bool {
+        self.0.has_produce_quota(context)
+    }
+}

@@ -1,0 +1,154 @@
+//! From an accepted socket to a stream: whether the client speaks TLS, and whose certificate it shows.
+//!
+//! Promise: a client that speaks the wrong protocol is told nothing that it could misread, and the log says what to set.
+//! Not here: passwords (`login`).
+
+use logd_base::access::Principal;
+use logd_base::config::start::{ClientCertificates, TlsMode};
+use logd_base::login::Admission;
+use logd_base::metrics;
+use logd_base::tls::{Ahead, Certificates, Stream, speaks_tls, subject};
+use std::error::Error as _;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+
+/// A handshake that has begun must be over after this.
+const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
+
+/// Detects TLS and performs its handshake, by the current settings of a listener.
+#[derive(Debug, Clone)]
+pub struct Handshaker {
+    /// Changes at once.
+    pub admission: watch::Receiver<Arc<Admission>>,
+    /// Absent: nobody can speak TLS.
+    pub certificates: Option<Certificates>,
+}
+
+/// A client whose stream is ready.
+pub struct ClientStream {
+    pub stream: Stream,
+    pub encrypted: bool,
+    pub certified: Option<Principal>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum HandshakeError {
+    #[error("nothing came")]
+    Silent,
+    #[error(
+        "a client without TLS spoke to a listener that has it (in Kafka's clients: security.protocol=SSL or SASL_SSL)"
+    )]
+    Plain,
+    #[error("the TLS handshake took too long")]
+    Timeout,
+    #[error("the TLS handshake failed: {0}")]
+    Handshake(String),
+    #[error("the subject of the client's certificate cannot be read")]
+    NoSubject,
+    #[error("no rule of auth.certificate_rules fits the certificate of {0:?}")]
+    NoRule(String),
+}
+
+impl Handshaker {
+    pub async fn handshake(
+        &self,
+        socket: TcpStream,
+        first_byte_timeout: Duration,
+    ) -> Result<ClientStream, HandshakeError> {
+        let terms = self.admission.borrow().terms.clone();
+        let certificates = self.certificates.as_ref();
+        let (Some(certificates), true) = (certificates, terms.tls != TlsMode::Off) else {
+            return Ok(plain(socket));
+        };
+        let Ok(Ok(encrypted)) = tokio::time::timeout(first_byte_timeout, speaks_tls(&socket)).await
+        else {
+            return Err(HandshakeError::Silent);
+        };
+        match (encrypted, terms.tls) {
+            (true, _) => {}
+            (_, TlsMode::Optional) => return Ok(plain(socket)),
+            _ => return Err(HandshakeError::Plain),
+        }
+        let acceptor = TlsAcceptor::from(certificates.now().server(terms.client_certificates));
+        let accepted =
+            tokio::time::timeout(HANDSHAKE_DEADLINE, acceptor.accept(Ahead::new(socket))).await;
+        let failed = |why| {
+            metrics::tls_handshake_failed();
+            why
+        };
+        let stream = accepted.map_err(|_| failed(HandshakeError::Timeout))?;
+        let stream =
+            stream.map_err(|error| failed(HandshakeError::Handshake(explained(&error))))?;
+        let stream = Stream::encrypted_frames(stream);
+        let certified = match terms.client_certificates {
+            ClientCertificates::None => None,
+            _ => self.owner(stream.certificate())?,
+        };
+        Ok(ClientStream {
+            stream,
+            encrypted: true,
+            certified,
+        })
+    }
+
+    fn owner(
+        &self,
+        certificate: Option<&rustls::pki_types::CertificateDer<'_>>,
+    ) -> Result<Option<Principal>, HandshakeError> {
+        let Some(certificate) = certificate else {
+            return Ok(None);
+        };
+        let subject = subject(certificate).ok_or(HandshakeError::NoSubject)?;
+        let admission = self.admission.borrow().clone();
+        match admission
+            .certificate_rules
+            .principal(&subject.name, &subject.legacy_name)
+        {
+            Some(owner) => Ok(Some(owner)),
+            None => Err(HandshakeError::NoRule(subject.name)),
+        }
+    }
+}
+
+fn plain(socket: TcpStream) -> ClientStream {
+    ClientStream {
+        stream: Stream::Plain(socket),
+        encrypted: false,
+        certified: None,
+    }
+}
+
+/// Why a handshake failed, and what to do about the causes that are common.
+fn explained(error: &io::Error) -> String {
+    use rustls::{AlertDescription as Alert, CertificateError, Error};
+    if let Some(rejection) = logd_crypto::Rejection::of_stream(error) {
+        return format!("the client's certificate {rejection}");
+    }
+    let inner = error.get_ref().and_then(|e| e.downcast_ref::<Error>());
+    let hint = match inner {
+        Some(Error::InvalidCertificate(why)) => match why {
+            CertificateError::UnknownIssuer => {
+                "the authority of the client's certificate is not in this listener's ca_file or, without one, in tls.ca_file, or certificates between them are missing"
+            }
+            CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+                "the client's certificate has expired"
+            }
+            _ => "the client's certificate cannot be used",
+        },
+        Some(Error::AlertReceived(
+            Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown,
+        )) => {
+            "the client does not trust this broker's certificate: give it the authority (ssl.truststore.location, \
+             ssl.ca.location), and a certificate that names the host that it connects to"
+        }
+        Some(Error::NoCertificatesPresented) => {
+            "the client showed no certificate, which this listener requires (ssl.keystore.location)"
+        }
+        _ => return error.source().map_or(error.to_string(), |s| s.to_string()),
+    };
+    format!("{hint} ({error})")
+}

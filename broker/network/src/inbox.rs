@@ -1,0 +1,167 @@
+//! Cuts a connection's bytes into length-prefixed frames, within the broker's budget for requests.
+
+use crate::limits::{FREE_BYTES, MemoryPermit, SharedLimits};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use logd_proto::frame::{FrameError, SIZE_BYTES, check_size};
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::time::Instant;
+
+/// How far the buffer grows ahead of the bytes that have arrived.
+const READ_AHEAD_BYTES: usize = 1 << 20;
+
+/// The part of a frame that has arrived.
+#[derive(Debug)]
+pub struct Inbox {
+    buffer: BytesMut,
+    /// Size of the frame whose prefix has been read.
+    frame: Option<usize>,
+    held: MemoryPermit,
+    /// How long the frame waited for room in the broker's budget, since that was last asked for.
+    waited: Duration,
+}
+
+/// Counts how long a frame waits, also when the wait is broken off.
+struct Waiting<'a> {
+    waited: &'a mut Duration,
+    since: Instant,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        *self.waited += self.since.elapsed();
+    }
+}
+
+impl Default for Inbox {
+    fn default() -> Self {
+        Self {
+            buffer: BytesMut::with_capacity(FREE_BYTES),
+            frame: None,
+            held: MemoryPermit::default(),
+            waited: Duration::ZERO,
+        }
+    }
+}
+
+impl Inbox {
+    /// Cuts a whole frame off the front, with the bytes of the budget it holds.
+    ///
+    /// # Errors
+    /// If the size in front of the frame is invalid or above `limit`.
+    pub fn next_frame(
+        &mut self,
+        limit: usize,
+    ) -> Result<Option<(Bytes, MemoryPermit)>, FrameError> {
+        if self.frame.is_none()
+            && let Some(prefix) = self.buffer.first_chunk::<SIZE_BYTES>()
+        {
+            self.frame = Some(check_size(*prefix, limit)?);
+            self.buffer.advance(SIZE_BYTES);
+        }
+        match self.frame {
+            Some(size) if self.buffer.len() >= size => {
+                self.frame = None;
+                let held = std::mem::take(&mut self.held);
+                let frame = match is_counted(size) {
+                    // The buffer holds nothing after this frame. The next frame gets a buffer of
+                    // its own, so that this one's memory is free when its bytes go back to the
+                    // budget.
+                    true => {
+                        std::mem::replace(&mut self.buffer, BytesMut::with_capacity(FREE_BYTES))
+                    }
+                    false => self.buffer.split_to(size),
+                };
+                Ok(Some((frame.freeze(), held)))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The bytes that have arrived and are not cut off yet.
+    pub fn buffered(&self) -> &[u8] {
+        &self.buffer
+    }
+
+    /// How long reads waited for the broker's budget since the last call.
+    pub fn take_waited(&mut self) -> Duration {
+        std::mem::take(&mut self.waited)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.buffer.is_empty() && self.frame.is_none()
+    }
+
+    /// Reads what there is. The buffer grows with what has arrived, not with what was announced.
+    /// For a frame that counts against the budget, only its own bytes are read, so that its share
+    /// covers no other frame's. Returns 0 at the end of the stream. Cancel-safe.
+    ///
+    /// # Errors
+    /// Those of the socket.
+    pub async fn fill(
+        &mut self,
+        socket: &mut (impl AsyncRead + Unpin),
+        limits: &SharedLimits,
+    ) -> io::Result<usize> {
+        let arrived = self.buffer.len();
+        let missing = self.frame.map_or(0, |size| size.saturating_sub(arrived));
+        let (room, needed) = match self.frame.is_some_and(is_counted) {
+            true => {
+                let room = missing.min(READ_AHEAD_BYTES);
+                self.reserve(limits, arrived + room).await;
+                (room, room)
+            }
+            false => (FREE_BYTES, missing.max(1)),
+        };
+        if self.buffer.capacity() - arrived < needed {
+            self.buffer.reserve(room);
+        }
+        socket.read_buf(&mut (&mut self.buffer).limit(room)).await
+    }
+
+    async fn reserve(&mut self, limits: &SharedLimits, bytes: usize) {
+        if !limits.try_hold(&mut self.held, bytes) {
+            let _waiting = Waiting {
+                waited: &mut self.waited,
+                since: Instant::now(),
+            };
+            limits.hold(&mut self.held, bytes).await;
+        }
+    }
+}
+
+/// Whether a frame's bytes count against the broker's budget. Smaller ones are bounded by how many
+/// requests a connection may have in flight: a heartbeat does not wait for others' records.
+fn is_counted(frame_bytes: usize) -> bool {
+    frame_bytes > FREE_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_small_request_does_not_keep_the_memory_of_the_large_one_before_it() {
+        const LARGE: usize = 3 << 20;
+        let mut sent = Vec::new();
+        for size in [LARGE, 100] {
+            sent.extend_from_slice(&(size as u32).to_be_bytes());
+            sent.resize(sent.len() + size, 0);
+        }
+        let (mut socket, limits) = (&sent[..], SharedLimits::new(1, 1, 8 << 20));
+        let (mut inbox, mut frames) = (Inbox::default(), Vec::new());
+        while frames.len() < 2 {
+            match inbox.next_frame(LARGE).expect("sizes are allowed") {
+                Some((frame, _held)) => frames.push(frame),
+                None => drop(inbox.fill(&mut socket, &limits).await.expect("it is read")),
+            }
+        }
+        assert_eq!((frames[0].len(), frames[1].len()), (LARGE, 100));
+        let large = frames.remove(0).try_into_mut();
+        assert!(
+            large.is_ok(),
+            "the small frame shares the large one's buffer"
+        );
+    }
+}

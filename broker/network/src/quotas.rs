@@ -1,0 +1,140 @@
+//! The meters behind client quotas. Their number is bounded, and each broker counts for itself, as in Kafka.
+
+use logd_base::access::{Meter, Principal, Quotas, Sharers};
+use logd_base::metrics;
+use logd_replication::cluster::View;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+use std::time::{Duration, Instant};
+
+/// Beyond it, those that were quiet for a while make room.
+const METERS_MAX: usize = 100_000;
+
+/// Looking for quiet ones takes a while, so it is not done more often.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub struct Throttles(Mutex<Meters>);
+
+#[derive(Debug, Default)]
+struct Meters {
+    /// By the hash of quota and sharers, because a client id may have 32 KiB.
+    all: HashMap<u64, Meter>,
+    swept: Option<Instant>,
+}
+
+impl Meters {
+    /// A client can call itself something else each time. If there are too many names, the new ones share a meter.
+    fn of(&mut self, whose: (&'static str, Sharers), now: Instant) -> &mut Meter {
+        let own = self.all.hasher().hash_one(&whose);
+        if self.all.len() < METERS_MAX || self.all.contains_key(&own) {
+            return self.all.entry(own).or_default();
+        }
+        let is_due = |swept: Instant| now.saturating_duration_since(swept) >= SWEEP_EVERY;
+        if self.swept.is_none_or(is_due) {
+            self.swept = Some(now);
+            self.all.retain(|_, meter| !meter.is_idle(now));
+        }
+        let key = match self.all.len() < METERS_MAX {
+            true => own,
+            false => self.all.hasher().hash_one((whose.0, Sharers::default())),
+        };
+        self.all.entry(key).or_default()
+    }
+}
+
+impl Throttles {
+    /// Counts bytes against one of a client's quotas. Returns how long the client has to wait.
+    pub fn charge(
+        &self,
+        quotas: &Quotas,
+        (user, client): (&Principal, &str),
+        quota: &'static str,
+        bytes: usize,
+    ) -> Duration {
+        let Some((limit, sharers)) = quotas.limit(user, client, quota) else {
+            return Duration::ZERO;
+        };
+        self.meter(quota, sharers, |meter, now| {
+            meter.add(bytes as f64, limit, now)
+        })
+    }
+
+    /// Lets `count` use a meter, and passes on the wait that it returns.
+    pub fn meter(
+        &self,
+        quota: &'static str,
+        sharers: Sharers,
+        count: impl FnOnce(&mut Meter, Instant) -> Duration,
+    ) -> Duration {
+        let now = Instant::now();
+        let wait = count(self.0.lock().of((quota, sharers), now), now);
+        if !wait.is_zero() {
+            metrics::quota_exceeded(quota);
+        }
+        wait
+    }
+}
+
+/// The byte quotas of a protocol without client IDs.
+///
+/// Each protocol has meters of its own. Otherwise a job's S3 checkpoint would throttle its producers, and a throttled
+/// producer would delay the ZooKeeper pings that keep its locks.
+pub struct ProtocolQuotas {
+    client_id: &'static str,
+    metadata: View,
+    throttles: Throttles,
+}
+
+impl ProtocolQuotas {
+    /// Quotas know all clients of the protocol as `client_id`.
+    pub fn new(client_id: &'static str, metadata: View) -> Self {
+        Self {
+            client_id,
+            metadata,
+            throttles: Throttles::default(),
+        }
+    }
+
+    /// Counts a user's bytes against the named quota. Returns how long the client has to wait.
+    pub fn charge(&self, user: &Principal, quota: &'static str, bytes: usize) -> Duration {
+        // A clone, because a borrow would block metadata updates.
+        let metadata = self.metadata.borrow().clone();
+        self.throttles
+            .charge(&metadata.quotas, (user, self.client_id), quota, bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_base::access::{Entity, PRODUCED, QuotaChange, Who};
+
+    #[test]
+    fn whoever_changes_names_all_the_time_gets_no_more_meters() {
+        let each_client = QuotaChange {
+            entity: Entity {
+                client: Some(Who::Any),
+                ..Entity::default()
+            },
+            key: PRODUCED.into(),
+            limit: Some(1.0),
+        };
+        let quotas = Quotas::from(vec![each_client]);
+        let (mut meters, begun) = (Meters::default(), Instant::now());
+        let mut count = |name: usize, now| {
+            let (_, sharers) = quotas
+                .limit(&Principal::user("ann"), &name.to_string(), PRODUCED)
+                .unwrap();
+            meters.of((PRODUCED, sharers), now).add(1.0, 100.0, now);
+            meters.all.len()
+        };
+        for name in 0..METERS_MAX + 100 {
+            count(name, begun);
+        }
+        assert_eq!(count(0, begun), METERS_MAX + 1, "the new ones share one");
+        assert_eq!(count(7, begun + Duration::from_secs(60)), METERS_MAX + 1);
+        assert_eq!(count(METERS_MAX, begun + Duration::from_secs(60)), 2);
+    }
+}

@@ -1,0 +1,148 @@
+//! The broker's background tasks, which run until it stops. `join` starts the replica reconciler and leader failover.
+
+use super::dynamic_config::ConfigUpdater;
+use super::high_watermarks::HighWatermarkCollector;
+use super::member::Member;
+use super::now_ms;
+use super::record_timestamps::TimestampCollector;
+use crate::cluster::{self, Claims, Cluster, FeatureLevel, Moves};
+use crate::consumer_groups::{self, Coordinator};
+use crate::partition::{Clock, keep_compacted, keep_retention, keep_scrubbed};
+use crate::transactions::TransactionCoordinator;
+use logd_storage::Disk;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+/// The controller's tasks start on every broker, and wait until it is elected.
+pub(super) fn spawn_cluster_tasks(member: &Member, claims: &Arc<Claims>, tasks: &mut JoinSet<()>) {
+    let (cluster, registry) = (&member.cluster, &member.registry);
+    // Links to brokers that come, and the membership file that the next start begins with.
+    let data_dir = member.config.node.data_dir.clone();
+    tasks.spawn(cluster::follow_brokers(cluster.clone(), data_dir));
+    // Joined brokers vote on metadata, and the feature level rises.
+    tasks.spawn(cluster::keep_metadata_members(cluster.clone()));
+    // Everybody hears what this broker leads, and who keeps up.
+    let (leaders, peers) = (member.leaders.clone(), member.peers.clone());
+    tasks.spawn(cluster::publish_leaders(leaders, cluster.node_id(), peers));
+    tasks.spawn(claims.clone().keep(cluster.clone(), registry.clone()));
+    tasks.spawn(cluster::fetch_relayed_claims(cluster.clone()));
+    // Disks that come back hear what they had acknowledged, and vote no sooner than they have it.
+    tasks.spawn(cluster::tell_acknowledged(
+        cluster.clone(),
+        registry.clone(),
+    ));
+    // A partition with two replicas continues on one, if its topic permits that.
+    tasks.spawn(cluster::FailoverTask::new(cluster.clone(), registry.clone()).run());
+    tasks.spawn(cluster::replace_dead_controller(cluster.clone()));
+    // A slow disk leads nothing while others can.
+    let (syncs, disk) = (member.syncs.clone(), member.disk.clone());
+    tasks.spawn(cluster::avoid_slow_disk(
+        cluster.clone(),
+        registry.clone(),
+        syncs.clone(),
+        disk.clone(),
+    ));
+    // A leader that cannot commit gives way.
+    let controller = cluster.clone();
+    let resign = move || drop(tokio::spawn(controller.clone().transfer_controller()));
+    tasks.spawn(cluster::watch_disk(cluster.clone(), syncs, disk, resign));
+    tasks.spawn(cluster::watch_writes(cluster.clone(), registry.clone()));
+    // Replicas go where the metadata wants them, brokers that leave are emptied, and leaders return to where they belong.
+    let moves = Moves {
+        cluster: cluster.clone(),
+        registry: registry.clone(),
+        claims: claims.clone(),
+    };
+    tasks.spawn(moves.run());
+    tasks.spawn(cluster::retire_brokers(cluster.clone()));
+    tasks.spawn(cluster::keep_preferred_leaders(
+        cluster.clone(),
+        registry.clone(),
+    ));
+    // Partitions' traffic is measured, and the controller balances by it if that is enabled.
+    tasks.spawn(cluster::sample_write_rates(cluster.clone()));
+    tasks.spawn(cluster::keep_balanced(cluster.clone()));
+    // The metadata's log is cut behind its snapshots.
+    tasks.spawn(cluster.clone().keep_compact());
+}
+
+pub(super) fn spawn_group_tasks(
+    member: &Member,
+    groups: &Arc<Coordinator>,
+    tasks: &mut JoinSet<()>,
+) {
+    tasks.spawn(groups.clone().keep_counted());
+    let shown = member.settings.clone();
+    tasks.spawn(consumer_groups::keep_lags(
+        groups.clone(),
+        HighWatermarkCollector::new(member.cluster.clone(), member.registry.clone()),
+        TimestampCollector::new(member.cluster.clone(), member.registry.clone()),
+        move || shown.now().config.limits.group_lag_series,
+    ));
+    tasks.spawn(forget_deleted_topics(
+        member.cluster.clone(),
+        groups.clone(),
+    ));
+}
+
+pub(super) fn spawn_transaction_tasks(
+    transactions: &Arc<TransactionCoordinator>,
+    tasks: &mut JoinSet<()>,
+) {
+    tasks.spawn(transactions.clone().abort_orphans());
+    tasks.spawn(transactions.clone().report_counts());
+}
+
+/// Retention, compaction, scrubbing and the WAL bypass.
+pub(super) fn spawn_storage_tasks(
+    member: &Member,
+    config: &ConfigUpdater,
+    tasks: &mut JoinSet<()>,
+) {
+    let registry = &member.registry;
+    let clock: Clock = Arc::new(now_ms);
+    let every = config.retention_every();
+    tasks.spawn(keep_retention(registry.clone(), every, clock.clone()));
+    tasks.spawn(keep_compacted(registry.clone(), config.compaction(), clock));
+    let scrub = config.scrub_bytes_per_second();
+    tasks.spawn(keep_scrubbed(registry.clone(), scrub));
+    if member.config.storage.write_once {
+        tasks.spawn(write_once(member.cluster.clone(), member.disk.clone()));
+    }
+}
+
+/// Lets large writes go straight to their segments, as soon as no broker can be started with a build that does not read
+/// such a disk.
+async fn write_once(cluster: Arc<Cluster>, disk: Disk) {
+    let mut view = cluster.watch();
+    let allowed = view.wait_for(|state| state.features >= FeatureLevel::FORMAT_2);
+    if allowed.await.is_err() {
+        return;
+    }
+    match tokio::task::spawn_blocking(move || disk.write_once()).await {
+        Ok(Ok(())) => info!("large writes go straight to their segments while the disk is busy"),
+        Ok(Err(error)) => warn!(%error, "the WAL bypass is disabled until the next start"),
+        Err(error) => warn!(%error, "the WAL bypass is disabled until the next start"),
+    }
+}
+
+/// Deletes the offsets of deleted topics. Some may stay after a crash. They are not served, because
+/// no topic has that id any more, and go when they expire.
+async fn forget_deleted_topics(cluster: Arc<Cluster>, groups: Arc<Coordinator>) {
+    let mut view = cluster.watch();
+    let mut before = view.borrow_and_update().clone();
+    while view.changed().await.is_ok() {
+        let now = view.borrow_and_update().clone();
+        let known = before.topics.keys();
+        let gone: BTreeSet<_> = known
+            .filter(|id| !now.topics.contains_key(id))
+            .map(|id| id.to_bytes())
+            .collect();
+        if !gone.is_empty() {
+            groups.topics_deleted(gone).await;
+        }
+        before = now;
+    }
+}
