@@ -12,30 +12,29 @@ use super::proxy;
 use crate::api::{Answer, Context, Handler};
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::stream::{BoxStream, FuturesOrdered, StreamExt, select_all, unfold};
-use logd_base::access::Principal;
-use logd_base::login::{
-    Admission, Attempt, AuthError, Authenticator, Disposition, Failures, Reply,
-};
+use futures_util::stream::{BoxStream, FuturesOrdered, SelectAll, StreamExt, select_all, unfold};
+use logd_base::login::{Attempt, AuthError, Authenticator, Disposition, Failures, Reply};
 use logd_base::metrics;
 use logd_network::{
-    ClientRegistration, ConnectionLimits, Deadlines, Inbox, IoState, MemoryPermit, SharedLimits,
-    TimeoutKind, log_closed, log_rejected, record_tls_client,
+    ClientRegistration, ConnectionLimits, Deadlines, Inbox, IoState, ListenerSettings,
+    MemoryPermit, ReadProgress, SharedLimits, TimeoutKind, log_closed, log_rejected,
+    record_tls_client,
 };
 use logd_proto::api::served::{
     ApiKey, HeaderError, Request, RequestHeader, split_request, unsupported_api_versions,
 };
 use logd_proto::frame::{FrameError, SIZE_BYTES};
 use parking_lot::Mutex;
+use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, timeout};
 use tracing::{debug, warn};
 
 /// Answers that may wait to be written before no more requests are read.
@@ -43,14 +42,14 @@ const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// When a connection ends, how long its client may read nothing, and then how long it may take to
 /// close.
-const PARTING: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What to do about a client that speaks TLS to a listener that has none.
 const WITHOUT_TLS: &str =
     " (in Kafka's clients: security.protocol=PLAINTEXT; or give this broker tls.cert_file)";
 
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum CloseReason {
     #[error("closed by the client")]
     ByClient,
     #[error("the broker is stopping")]
@@ -78,302 +77,486 @@ enum Ended {
     Io(#[from] io::Error),
 }
 
-impl Ended {
+impl CloseReason {
+    fn report(self, peer: SocketAddr, listener: &str) {
+        if let Some(label) = self.label() {
+            metrics::connection_closed(label);
+        }
+        match self {
+            Self::ByClient
+            | Self::Stopping
+            | Self::Timeout(TimeoutKind::Idle)
+            | Self::Login(AuthError::TokenRejected)
+            | Self::Io(_) => debug!(%peer, %listener, reason = %self, "connection ended"),
+            Self::Encode(_) => warn!(%peer, %listener, reason = %self, "connection closed"),
+            Self::Login(why) => log_rejected(peer, listener, &why.to_string()),
+            Self::Frame(FrameError::Tls) => {
+                record_tls_client(peer);
+                log_closed(peer, listener, &format!("{self}{WITHOUT_TLS}"));
+            }
+            Self::Frame(error) if proxy::is_header(error) => {
+                log_closed(peer, listener, &proxy::ProxyError::Untrusted.to_string())
+            }
+            _ => log_closed(peer, listener, &self.to_string()),
+        }
+    }
+
     /// What metrics call it, where the broker ended the connection and nothing else tells why.
     fn label(&self) -> Option<&'static str> {
         Some(match self {
-            Ended::Timeout(TimeoutKind::Idle) => "idle",
-            Ended::Timeout(TimeoutKind::Handshake) => "handshake",
-            Ended::Timeout(TimeoutKind::Stalled) => "stalled",
-            Ended::Timeout(TimeoutKind::Slow) => "slow",
-            Ended::Timeout(TimeoutKind::Starved) => "starved",
-            Ended::Timeout(TimeoutKind::Unread) | Ended::Unread => "unread",
-            Ended::Frame(_) => "frame_size",
-            Ended::Header(_) | Ended::Request(_) => "malformed",
-            Ended::Login(_) => "login",
-            Ended::ByClient
-            | Ended::Stopping
-            | Ended::Encode(_)
-            | Ended::Refused
-            | Ended::Io(_) => return None,
+            Self::Timeout(TimeoutKind::Idle) => "idle",
+            Self::Timeout(TimeoutKind::Handshake) => "handshake",
+            Self::Timeout(TimeoutKind::Stalled) => "stalled",
+            Self::Timeout(TimeoutKind::Slow) => "slow",
+            Self::Timeout(TimeoutKind::Starved) => "starved",
+            Self::Timeout(TimeoutKind::Unread) | Self::Unread => "unread",
+            Self::Frame(_) => "frame_size",
+            Self::Header(_) | Self::Request(_) => "malformed",
+            Self::Login(_) => "login",
+            Self::ByClient | Self::Stopping | Self::Encode(_) | Self::Refused | Self::Io(_) => {
+                return None;
+            }
         })
     }
 }
 
-/// An encoded answer, which may have to wait for its turn.
-struct Ready {
+/// A response that may have to wait for those before it.
+struct EncodedResponse {
     chunks: Vec<Bytes>,
-    /// The client has used more than its quota, and nothing is read from it for so long.
+    /// The client has exceeded its quota, and nothing is read from it for so long.
     muted: Duration,
     /// When a produce request's outcome was known.
     settled: Option<Instant>,
 }
 
-type InFlight = Pin<Box<dyn Future<Output = Result<Ready, Ended>> + Send>>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<EncodedResponse, CloseReason>> + Send>>;
 
-/// A connection and everything it holds.
-pub struct Connection<S, H> {
-    pub socket: S,
+/// A client, and what its listener provides.
+pub struct Connection<H> {
     pub peer: SocketAddr,
     pub listener: Arc<str>,
     pub handler: Arc<H>,
     pub limits: SharedLimits,
-    /// Who is let in now, and who is here.
-    pub admission: watch::Receiver<Arc<Admission>>,
+    pub settings: ListenerSettings,
     pub authenticator: Authenticator,
     pub failures: Arc<Mutex<Failures>>,
-    /// A change applies at once.
-    pub bounds: watch::Receiver<ConnectionLimits>,
     /// Turns true when the broker stops: no new requests, then a clean end.
     pub stopping: watch::Receiver<bool>,
 }
 
-impl<S, H> Connection<S, H>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-    H: Handler,
-{
-    /// Serves the connection until it ends, and says why in the log.
-    pub async fn serve(self) {
+impl<H: Handler> Connection<H> {
+    /// Serves the connection until it closes, and logs why it did.
+    pub async fn serve(self, socket: impl AsyncRead + AsyncWrite + Unpin) {
         let (peer, listener) = (self.peer, self.listener.clone());
-        let ended = self.run().await;
-        if let Some(reason) = ended.label() {
-            metrics::connection_closed(reason);
+        let Err(reason) = ConnectionState::new(self, socket).run().await;
+        reason.report(peer, &listener);
+    }
+}
+
+/// A request moves from `inbox` through `pipeline` to `in_flight`, and its response from there to `outbox`.
+struct ConnectionState<S, H> {
+    connection: Connection<H>,
+    registration: ClientRegistration,
+    /// The last value of `connection.settings.limits`.
+    limits: ConnectionLimits,
+    /// All connections share the watch channels. `SelectAll` touches one only when it has changed.
+    changes: SelectAll<BoxStream<'static, ()>>,
+
+    inbox: Inbox,
+    pipeline: Pipeline,
+    in_flight: FuturesOrdered<ResponseFuture>,
+    outbox: Outbox,
+
+    deadlines: Deadlines,
+    read_progress: ReadProgress,
+    /// Since when the broker has not read. That time does not count against the client.
+    paused_since: Option<Instant>,
+
+    has_produce_quota: bool,
+    muted_until: Option<Instant>,
+    /// The last response exceeded a quota. Requests then run one at a time, because a burst would disturb other clients.
+    throttled: bool,
+    /// Closes the connection as soon as the requests in flight are answered.
+    auth_failure: Option<AuthError>,
+
+    /// Last, so that the client sees the socket close only after everything above is released.
+    reader: ReadHalf<S>,
+    writer: WriteHalf<S>,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
+    fn new(mut connection: Connection<H>, socket: S) -> Self {
+        let limits = *connection.settings.limits.borrow_and_update();
+        let (reader, writer) = tokio::io::split(socket);
+        Self {
+            registration: connection.limits.clients().register(
+                connection.peer.ip(),
+                connection.listener.clone(),
+                connection.authenticator.is_encrypted(),
+            ),
+            limits,
+            changes: select_all([
+                changes_of(&connection.stopping),
+                changes_of(&connection.settings.limits),
+                changes_of(&connection.settings.admission),
+            ]),
+            inbox: Inbox::default(),
+            pipeline: Pipeline::default(),
+            in_flight: FuturesOrdered::new(),
+            outbox: Outbox::default(),
+            deadlines: Deadlines::new(limits.timeouts, Instant::now()),
+            read_progress: connection.limits.track_reads(),
+            paused_since: None,
+            has_produce_quota: false,
+            muted_until: None,
+            throttled: false,
+            auth_failure: None,
+            reader,
+            writer,
+            connection,
         }
-        match ended {
-            Ended::ByClient
-            | Ended::Stopping
-            | Ended::Timeout(TimeoutKind::Idle)
-            | Ended::Login(AuthError::TokenRejected)
-            | Ended::Io(_) => {
-                debug!(%peer, %listener, reason = %ended, "connection ended")
+    }
+
+    /// Each pass starts a request, parses a frame, or waits for one event.
+    async fn run(&mut self) -> Result<Infallible, CloseReason> {
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        loop {
+            self.apply_settings();
+            let draining = *self.connection.stopping.borrow() || self.auth_failure.is_some();
+            if draining && self.in_flight.is_empty() {
+                self.close_gracefully().await;
+                return Err(self
+                    .auth_failure
+                    .take()
+                    .map_or(CloseReason::Stopping, CloseReason::Login));
             }
-            Ended::Encode(_) => warn!(%peer, %listener, reason = %ended, "connection closed"),
-            Ended::Login(why) => log_rejected(peer, &listener, &why.to_string()),
-            _ => {
-                let mut reason = ended.to_string();
-                if matches!(ended, Ended::Frame(FrameError::Tls)) {
-                    record_tls_client(peer);
-                    reason += WITHOUT_TLS;
-                }
-                if matches!(ended, Ended::Frame(error) if proxy::is_header(error)) {
-                    reason = proxy::ProxyError::Untrusted.to_string();
-                }
-                log_closed(peer, &listener, &reason);
+            self.unmute_if_due();
+            let depth = self.depth();
+            let accepts = !draining && self.has_capacity(depth);
+            if accepts
+                && let Some((frame, memory)) =
+                    self.pipeline.take_next(depth, &self.connection.limits)
+            {
+                self.start_request(frame, memory).await?;
+                continue;
+            }
+            let reads = accepts && !self.pipeline.is_blocked();
+            if reads && self.parse_frame()? {
+                continue;
+            }
+            let has_deadline = self.check_deadlines(reads, timer.as_mut())?;
+            tokio::select! {
+                biased;
+                () = self.read_progress.shed() => return Err(CloseReason::Unread),
+                written = self.outbox.write(&mut self.writer), if !self.outbox.is_done() => self.on_written(written?),
+                Some(first) = self.in_flight.next(), if !self.in_flight.is_empty() => self.on_responses(first)?,
+                read = self.inbox.fill(&mut self.reader, &self.connection.limits), if reads => match read? {
+                    0 => return Err(self.on_end_of_stream().await),
+                    bytes => self.on_read(bytes),
+                },
+                Some(()) = self.changes.next() => {}
+                () = &mut timer, if has_deadline => {}
             }
         }
     }
 
-    async fn run(self) -> Ended {
-        let Self {
-            socket,
+    fn apply_settings(&mut self) {
+        let ListenerSettings { admission, limits } = &mut self.connection.settings;
+        if admission.has_changed().unwrap_or(false) {
+            let admission = admission.borrow_and_update().clone();
+            if !self.connection.authenticator.reconfigure(admission) {
+                self.auth_failure.get_or_insert(AuthError::Revoked);
+            }
+        }
+        if limits.has_changed().unwrap_or(false) {
+            self.limits = *limits.borrow_and_update();
+            self.deadlines.set_timeouts(self.limits.timeouts);
+        }
+    }
+
+    fn unmute_if_due(&mut self) {
+        if self.muted_until.is_some_and(|at| at <= Instant::now()) {
+            (self.muted_until, self.paused_since) = (None, None);
+            self.deadlines.resume(Instant::now());
+        }
+    }
+
+    fn depth(&self) -> Depth {
+        Depth {
+            base: self.limits.in_flight_max,
+            // A quota is charged with the response, so extra requests would be a burst beyond it.
+            extra_produce: match self.has_produce_quota {
+                true => 0,
+                false => self.limits.extra_produce_max,
+            },
+        }
+    }
+
+    fn has_capacity(&self, depth: Depth) -> bool {
+        self.muted_until.is_none()
+            && (!self.throttled || self.in_flight.is_empty())
+            && self.pipeline.has_capacity(depth)
+            && self.outbox.bytes <= UNWRITTEN_BYTES_MAX
+    }
+
+    /// Moves a frame from the inbox to the pipeline. False if none is complete.
+    fn parse_frame(&mut self) -> Result<bool, FrameError> {
+        let authenticator = &mut self.connection.authenticator;
+        let limit = authenticator.frame_bytes_max(self.limits.frame_bytes_max);
+        let Some((frame, memory)) = self.inbox.next_frame(limit)? else {
+            return Ok(false);
+        };
+        let now = Instant::now();
+        if authenticator.has_expired(kind(&frame), now) {
+            self.auth_failure.get_or_insert(AuthError::SessionExpired);
+        } else {
+            self.deadlines.request(now, self.inbox.buffered().len());
+            metrics::bytes_received(SIZE_BYTES + frame.len());
+            self.pipeline.put(frame, memory);
+        }
+        Ok(true)
+    }
+
+    async fn start_request(
+        &mut self,
+        frame: Bytes,
+        memory: MemoryPermit,
+    ) -> Result<(), CloseReason> {
+        let authenticator = &mut self.connection.authenticator;
+        match authenticator.classify(kind(&frame), Instant::now()) {
+            Disposition::Serve => {
+                self.pipeline.started(&frame);
+                let response = self.dispatch(frame, memory).await?;
+                self.in_flight.push_back(response);
+            }
+            Disposition::Authenticate => Box::pin(self.authenticate(frame)).await,
+            Disposition::Close(why) => self.auth_failure = Some(why),
+        }
+        Ok(())
+    }
+
+    async fn authenticate(&mut self, frame: Bytes) {
+        let Connection {
+            peer,
+            listener,
+            authenticator,
+            failures,
+            settings,
+            ..
+        } = &mut self.connection;
+        let nonce = format!("{:032x}", rand::random::<u128>());
+        let reply = authenticator
+            .authenticate(frame, peer.ip(), Instant::now(), &nonce)
+            .await;
+        let usual_delay = settings.admission.borrow().failure_delay;
+        if let Some(delay) = record_login(&reply, *peer, listener, failures, usual_delay) {
+            tokio::time::sleep(delay).await;
+        }
+        self.outbox.push(reply.chunks);
+        self.auth_failure = self.auth_failure.take().or(reply.closes);
+    }
+
+    /// Decodes a request and passes it to the handler.
+    async fn dispatch(
+        &mut self,
+        frame: Bytes,
+        memory: MemoryPermit,
+    ) -> Result<ResponseFuture, CloseReason> {
+        let Connection {
             peer,
             listener,
             handler,
-            limits,
-            mut admission,
-            mut authenticator,
-            failures,
-            bounds: mut changing,
-            stopping,
-        } = self;
-        let mut bounds = *changing.borrow_and_update();
-        let (mut reader, mut writer) = tokio::io::split(socket);
-        let (mut inbox, mut outbox) = (Inbox::default(), Outbox::default());
-        let mut in_flight: FuturesOrdered<InFlight> = FuturesOrdered::new();
-        let mut pipeline = Pipeline::default();
-        // A quota is charged with the response, so extra requests would be a burst beyond it.
-        let mut has_quota = false;
-        let mut deadlines = Deadlines::new(bounds.timeouts, Instant::now());
-        let mut reading = limits.track_reads();
-        let clients = limits.clients();
-        let mut registration =
-            clients.register(peer.ip(), listener.clone(), authenticator.is_encrypted());
-        let mut held_back: Option<Instant> = None;
-        let mut muted: Option<Instant> = None;
-        // It has a quota and uses all of it: one request at a time, as several would come as a burst that others notice.
-        let mut throttled = false;
-        // Why the connection ends as soon as what is in flight is answered.
-        let mut parting: Option<AuthError> = None;
-        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
-        // All connections share these channels. `SelectAll` touches one only when it has changed.
-        let mut changes = select_all([
-            changes_of(&stopping),
-            changes_of(&changing),
-            changes_of(&admission),
-        ]);
-        loop {
-            if admission.has_changed().unwrap_or(false) {
-                let now = admission.borrow_and_update().clone();
-                if !authenticator.reconfigure(now) {
-                    parting.get_or_insert(AuthError::Revoked);
+            ..
+        } = &self.connection;
+        let principal = self.connection.authenticator.principal();
+        let request_bytes = frame.len();
+        let (header, body) = match split_request(frame) {
+            Err(HeaderError::UnsupportedVersion {
+                api: ApiKey::ApiVersions,
+                correlation_id,
+                ..
+            }) => {
+                let ready = EncodedResponse {
+                    chunks: unsupported_api_versions(correlation_id)?.into_chunks(),
+                    muted: Duration::ZERO,
+                    settled: None,
+                };
+                return Ok(Box::pin(std::future::ready(Ok(ready))));
+            }
+            other => other?,
+        };
+        let RequestHeader {
+            api,
+            version,
+            correlation_id,
+            client_id,
+        } = header;
+        // A client asks for the versions before it logs in, so it has no identity yet.
+        if api != ApiKey::ApiVersions {
+            self.registration
+                .identify(principal, client_id.as_deref().unwrap_or_default());
+        }
+        let context = Context {
+            client_id,
+            principal: principal.clone(),
+            peer: *peer,
+            listener: listener.clone(),
+            api,
+            version,
+            request_bytes,
+        };
+        let mut timer = handler.request_timer(&context);
+        let request = timer.measure(|| Request::decode(api, version, body))?;
+        if api == ApiKey::Produce {
+            self.has_produce_quota = timer.has_quota() || handler.has_produce_quota(&context);
+        }
+        let begun = Instant::now();
+        let taking = pin!(handler.take(context, request));
+        let mut answer = timer.measure_polls(taking).await;
+        Ok(Box::pin(async move {
+            let answer = timer.measure_polls(answer.as_mut()).await;
+            if api != ApiKey::Fetch {
+                // A fetch measures its own time: it may have been parked for most of it.
+                metrics::request_answered(api, begun.elapsed());
+            }
+            drop(memory);
+            match answer {
+                Answer::Respond(mut response) => {
+                    let settled = (api == ApiKey::Produce).then(Instant::now);
+                    let muted = timer.throttle(&mut response, version);
+                    let encoded = timer.measure(|| response.encode(version, correlation_id))?;
+                    timer.finish();
+                    Ok(EncodedResponse {
+                        chunks: encoded.into_chunks(),
+                        muted,
+                        settled,
+                    })
                 }
+                // As in Kafka, the time of a request without a response is not charged.
+                Answer::Nothing(muted) => Ok(EncodedResponse {
+                    settled: None,
+                    muted,
+                    chunks: Vec::new(),
+                }),
+                Answer::Close => Err(CloseReason::Refused),
             }
-            if changing.has_changed().unwrap_or(false) {
-                bounds = *changing.borrow_and_update();
-                deadlines.set_timeouts(bounds.timeouts);
+        }))
+    }
+
+    /// Fails if a deadline has passed, and sets the timer for the next. False if there is none.
+    fn check_deadlines(
+        &mut self,
+        reads: bool,
+        timer: Pin<&mut Sleep>,
+    ) -> Result<bool, CloseReason> {
+        if reads {
+            let paused = self.paused_since.take().map(|since| since.elapsed());
+            self.deadlines
+                .excuse(self.inbox.take_waited() + paused.unwrap_or_default());
+        } else {
+            self.paused_since.get_or_insert_with(Instant::now);
+        }
+        let io_state = IoState {
+            arriving: reads && !self.inbox.is_empty(),
+            waiting: !self.in_flight.is_empty() || self.muted_until.is_some(),
+            unread: !self.outbox.is_done(),
+        };
+        let (now, login) = (Instant::now(), self.connection.authenticator.deadline());
+        if login.is_some_and(|at| at <= now) {
+            return Err(AuthError::TimedOut.into());
+        }
+        if self.deadlines.next(io_state).is_some_and(|at| at <= now)
+            && let Some(timeout) = self.deadlines.expired(now, io_state)
+        {
+            return Err(timeout.into());
+        }
+        self.read_progress.waits(now, self.outbox.bytes);
+        // Asked again, because `expired` extends the deadline of a frame that makes progress.
+        let all = [
+            self.deadlines.next(io_state),
+            self.read_progress.next(),
+            login,
+            self.muted_until,
+        ];
+        let next = all.into_iter().flatten().min();
+        // Most deadlines only move away, and waking too early is harmless.
+        if let Some(at) = next
+            && (at < timer.deadline() || timer.deadline() <= now)
+        {
+            timer.reset(at);
+        }
+        Ok(next.is_some())
+    }
+
+    fn on_read(&mut self, bytes: usize) {
+        let now = Instant::now();
+        self.deadlines.arrived(now, bytes);
+        self.connection.authenticator.bytes_arrived(now);
+    }
+
+    fn on_written(&mut self, bytes: usize) {
+        self.deadlines.progress(Instant::now());
+        self.read_progress.took(bytes);
+    }
+
+    /// Queues all responses that are ready, so that they go out in one write.
+    fn on_responses(
+        &mut self,
+        first: Result<EncodedResponse, CloseReason>,
+    ) -> Result<(), CloseReason> {
+        let now = Instant::now();
+        self.deadlines.progress(now);
+        let more = std::iter::from_fn(|| self.in_flight.next().now_or_never().flatten());
+        for response in std::iter::once(first).chain(more) {
+            if response.is_err() {
+                // The responses before it, as far as the socket takes them.
+                drop(self.outbox.write(&mut self.writer).now_or_never());
             }
-            let draining = *stopping.borrow() || parting.is_some();
-            if draining && in_flight.is_empty() {
-                // Some clients forget an answer that comes together with the end.
-                let refused = matches!(
-                    parting,
-                    Some(AuthError::Rejected(_) | AuthError::TokenRejected)
-                );
-                let lingers = refused.then(|| admission.borrow().failure_delay);
-                part(reader, writer, outbox, lingers.unwrap_or_default()).await;
-                return parting.map_or(Ended::Stopping, Ended::Login);
+            let response = response?;
+            self.pipeline.completed();
+            if let Some(settled) = response.settled {
+                metrics::produce_stage(metrics::Stage::Respond, now - settled);
             }
-            if muted.is_some_and(|until| until <= Instant::now()) {
-                (muted, held_back) = (None, None);
-                deadlines.resume(Instant::now());
+            self.throttled = !response.muted.is_zero();
+            if self.throttled {
+                self.muted_until = self.muted_until.max(Some(now + response.muted));
             }
-            let depth = Depth {
-                base: bounds.in_flight_max,
-                extra_produce: if has_quota {
-                    0
-                } else {
-                    bounds.extra_produce_max
-                },
-            };
-            let takes = !draining
-                && muted.is_none()
-                && (!throttled || in_flight.is_empty())
-                && pipeline.has_capacity(depth)
-                && outbox.bytes <= UNWRITTEN_BYTES_MAX;
-            if takes && let Some((frame, held)) = pipeline.take_next(depth, &limits) {
-                match authenticator.classify(kind(&frame), Instant::now()) {
-                    Disposition::Serve => {}
-                    Disposition::Close(why) => {
-                        parting = Some(why);
-                        continue;
-                    }
-                    Disposition::Authenticate => {
-                        let (now, nonce) = (Instant::now(), nonce());
-                        let reply = authenticator.authenticate(frame, peer.ip(), now, &nonce);
-                        let reply = Box::pin(reply).await;
-                        let usual = admission.borrow().failure_delay;
-                        if let Some(delay) = record(&reply, peer, &listener, &failures, usual) {
-                            tokio::time::sleep(delay).await;
-                        }
-                        outbox.push(reply.chunks);
-                        parting = parting.or(reply.closes);
-                        continue;
-                    }
-                }
-                let who = (authenticator.principal(), peer, &mut registration);
-                pipeline.started(&frame);
-                match take(&*handler, who, &listener, frame, held, &mut has_quota).await {
-                    Ok(answer) => in_flight.push_back(answer),
-                    Err(ended) => return ended,
-                }
-                continue;
-            }
-            let takes = takes && !pipeline.is_blocked();
-            if takes {
-                match inbox.next_frame(authenticator.frame_bytes_max(bounds.frame_bytes_max)) {
-                    Ok(Some((frame, held))) => {
-                        let now = Instant::now();
-                        if authenticator.has_expired(kind(&frame), now) {
-                            parting.get_or_insert(AuthError::SessionExpired);
-                            continue;
-                        }
-                        deadlines.request(now, inbox.buffered().len());
-                        metrics::bytes_received(SIZE_BYTES + frame.len());
-                        pipeline.put(frame, held);
-                        continue;
-                    }
-                    Ok(None) => {}
-                    Err(e) => return e.into(),
-                }
-            }
-            if takes {
-                let unread = held_back.take().map_or(Duration::ZERO, |t| t.elapsed());
-                deadlines.excuse(inbox.take_waited() + unread);
-            } else {
-                held_back.get_or_insert_with(Instant::now);
-            }
-            let io_state = IoState {
-                arriving: takes && !inbox.is_empty(),
-                waiting: !in_flight.is_empty() || muted.is_some(),
-                unread: !outbox.is_done(),
-            };
-            let now = Instant::now();
-            if authenticator.deadline().is_some_and(|at| at <= now) {
-                return AuthError::TimedOut.into();
-            }
-            let deadline = deadlines.next(io_state);
-            if deadline.is_some_and(|at| at <= now)
-                && let Some(expired) = deadlines.expired(now, io_state)
-            {
-                return expired.into();
-            }
-            reading.waits(now, outbox.bytes);
-            // One that is past was looked at just now, and moved on.
-            let deadline = deadlines.next(io_state).into_iter();
-            let deadline = deadline
-                .chain(reading.next())
-                .chain(authenticator.deadline());
-            let deadline = deadline.chain(muted).min();
-            // Most deadlines only move away, and waking too early is harmless.
-            if let Some(at) = deadline
-                && (at < timer.deadline() || timer.deadline() <= now)
-            {
-                timer.as_mut().reset(at);
-            }
-            tokio::select! {
-                biased;
-                () = reading.shed() => return Ended::Unread,
-                written = outbox.write(&mut writer), if !outbox.is_done() => match written {
-                    Ok(bytes) => {
-                        deadlines.progress(Instant::now());
-                        reading.took(bytes);
-                    }
-                    Err(e) => return e.into(),
-                },
-                Some(answer) = in_flight.next(), if !in_flight.is_empty() => {
-                    let now = Instant::now();
-                    deadlines.progress(now);
-                    // All responses that are ready go out in one write.
-                    let more = std::iter::from_fn(|| in_flight.next().now_or_never().flatten());
-                    for answer in std::iter::once(answer).chain(more) {
-                        let ready = match answer {
-                            Ok(ready) => ready,
-                            Err(ended) => {
-                                // The responses before it, as far as the socket takes them.
-                                drop(outbox.write(&mut writer).now_or_never());
-                                return ended;
-                            }
-                        };
-                        pipeline.completed();
-                        if let Some(settled) = ready.settled {
-                            metrics::produce_stage(metrics::Stage::Respond, now - settled);
-                        }
-                        throttled = !ready.muted.is_zero();
-                        if throttled {
-                            muted = muted.max(Some(now + ready.muted));
-                        }
-                        outbox.push(ready.chunks);
-                    }
-                }
-                read = inbox.fill(&mut reader, &limits), if takes => match read {
-                    // A producer with acks=0 closes without waiting; its records still count in metrics and quotas.
-                    Ok(0) if pipeline.has_only_produce() => {
-                        let _ = tokio::time::timeout(PARTING, in_flight.count()).await;
-                        return Ended::ByClient;
-                    }
-                    Ok(0) => return Ended::ByClient,
-                    Ok(bytes) => {
-                        let now = Instant::now();
-                        deadlines.arrived(now, bytes);
-                        authenticator.bytes_arrived(now);
-                    }
-                    Err(e) => return e.into(),
-                },
-                Some(()) = changes.next() => {}
-                () = &mut timer, if deadline.is_some() => {}
+            self.outbox.push(response.chunks);
+        }
+        Ok(())
+    }
+
+    /// A producer with acks=0 closes without waiting; its records still count in metrics and quotas.
+    async fn on_end_of_stream(&mut self) -> CloseReason {
+        if self.pipeline.has_only_produce() {
+            let _ = timeout(CLOSE_TIMEOUT, self.in_flight.by_ref().count()).await;
+        }
+        CloseReason::ByClient
+    }
+
+    /// Lets the responses arrive, if the client reads them. Closing a socket that still has unread requests resets it,
+    /// and a reset discards the responses that are on their way.
+    async fn close_gracefully(&mut self) {
+        while !self.outbox.is_done() {
+            let written = timeout(CLOSE_TIMEOUT, self.outbox.write(&mut self.writer)).await;
+            if !matches!(written, Ok(Ok(_))) {
+                return;
             }
         }
+        let mut discarded = [0; 4096];
+        let linger = self.connection.settings.admission.borrow().failure_delay;
+        if let Some(AuthError::Rejected(_) | AuthError::TokenRejected) = self.auth_failure
+            && !linger.is_zero()
+        {
+            // Some clients lose a response that arrives together with the close. One that closes first has read it.
+            let _ = timeout(linger, self.reader.read(&mut discarded)).await;
+        }
+        let closed_by_client = async {
+            self.writer.shutdown().await?;
+            while self.reader.read(&mut discarded).await? > 0 {}
+            io::Result::Ok(())
+        };
+        let _ = timeout(CLOSE_TIMEOUT, closed_by_client).await;
     }
 }
 
@@ -384,7 +567,7 @@ fn changes_of<T: Send + Sync + 'static>(channel: &watch::Receiver<T>) -> BoxStre
 }
 
 /// Counts an authentication attempt. For a failure, returns how long its response is held back.
-fn record(
+fn record_login(
     reply: &Reply,
     peer: SocketAddr,
     listener: &str,
@@ -406,119 +589,4 @@ fn record(
         None => {}
     }
     reply.closes.as_ref().map(|_| usual_delay)
-}
-
-/// What a broker adds to a client's random number in a login.
-fn nonce() -> String {
-    format!("{:032x}", rand::random::<u128>())
-}
-
-/// Ends a connection so that its answers arrive, if the client reads them. Closing a socket that
-/// still has unread requests resets it, and a reset discards answers that are still on their way.
-async fn part(
-    mut reader: impl AsyncRead + Unpin,
-    mut writer: impl AsyncWrite + Unpin,
-    mut outbox: Outbox,
-    lingers: Duration,
-) {
-    while !outbox.is_done() {
-        let written = tokio::time::timeout(PARTING, outbox.write(&mut writer)).await;
-        if !matches!(written, Ok(Ok(_))) {
-            return;
-        }
-    }
-    let mut unread = [0; 4096];
-    if !lingers.is_zero() {
-        // Whoever ends the connection by themselves has read the answer.
-        let _ = tokio::time::timeout(lingers, reader.read(&mut unread)).await;
-    }
-    let until_the_end = async {
-        writer.shutdown().await?;
-        while reader.read(&mut unread).await? > 0 {}
-        io::Result::Ok(())
-    };
-    // A client that closes has read its answers. One that does not is not waited for any longer.
-    let _ = tokio::time::timeout(PARTING, until_the_end).await;
-}
-
-/// Decodes a frame and hands the request over.
-async fn take<H: Handler>(
-    handler: &H,
-    (principal, peer, registration): (&Principal, SocketAddr, &mut ClientRegistration),
-    listener: &Arc<str>,
-    frame: Bytes,
-    held: MemoryPermit,
-    has_quota: &mut bool,
-) -> Result<InFlight, Ended> {
-    let request_bytes = frame.len();
-    let (header, body) = match split_request(frame) {
-        Err(HeaderError::UnsupportedVersion {
-            api: ApiKey::ApiVersions,
-            correlation_id,
-            ..
-        }) => {
-            let ready = Ready {
-                chunks: unsupported_api_versions(correlation_id)?.into_chunks(),
-                muted: Duration::ZERO,
-                settled: None,
-            };
-            return Ok(Box::pin(std::future::ready(Ok(ready))));
-        }
-        other => other?,
-    };
-    let RequestHeader {
-        api,
-        version,
-        correlation_id,
-        client_id,
-    } = header;
-    // Who is about to log in asks for the versions first, and is nobody yet.
-    if api != ApiKey::ApiVersions {
-        registration.identify(principal, client_id.as_deref().unwrap_or_default());
-    }
-    let context = Context {
-        client_id,
-        principal: principal.clone(),
-        peer,
-        listener: listener.clone(),
-        api,
-        version,
-        request_bytes,
-    };
-    let mut timer = handler.request_timer(&context);
-    let request = timer.measure(|| Request::decode(api, version, body))?;
-    if api == ApiKey::Produce {
-        *has_quota = timer.has_quota() || handler.has_produce_quota(&context);
-    }
-    let begun = Instant::now();
-    let taking = pin!(handler.take(context, request));
-    let mut answer = timer.measure_polls(taking).await;
-    Ok(Box::pin(async move {
-        let answer = timer.measure_polls(answer.as_mut()).await;
-        if api != ApiKey::Fetch {
-            // A fetch measures its own time: it may have been parked for most of it.
-            metrics::request_answered(api, begun.elapsed());
-        }
-        drop(held);
-        match answer {
-            Answer::Respond(mut response) => {
-                let settled = (api == ApiKey::Produce).then(Instant::now);
-                let muted = timer.throttle(&mut response, version);
-                let encoded = timer.measure(|| response.encode(version, correlation_id))?;
-                timer.finish();
-                Ok(Ready {
-                    chunks: encoded.into_chunks(),
-                    muted,
-                    settled,
-                })
-            }
-            // As in Kafka, the time of a request without a response is not charged.
-            Answer::Nothing(muted) => Ok(Ready {
-                settled: None,
-                muted,
-                chunks: Vec::new(),
-            }),
-            Answer::Close => Err(Ended::Refused),
-        }
-    }))
 }

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 pub struct InternalListener {
     handler: Arc<InternalApi>,
     limits: SharedLimits,
-    bounds: watch::Receiver<ConnectionLimits>,
+    connection_limits: watch::Receiver<ConnectionLimits>,
     /// Never changes, and asks for no login.
     admission: watch::Sender<Arc<Admission>>,
     stopping: watch::Receiver<bool>,
@@ -36,7 +36,7 @@ impl InternalListener {
         Self {
             limits,
             handler: Arc::new(InternalApi(api)),
-            bounds: settings.limits.clone(),
+            connection_limits: settings.limits.clone(),
             admission: watch::Sender::new(Arc::new(admission)),
             stopping,
         }
@@ -51,12 +51,14 @@ impl InternalListener {
         peer: SocketAddr,
     ) {
         let connection = Connection {
-            socket: stream,
             peer,
             listener,
             handler: self.handler.clone(),
             limits: self.limits.clone(),
-            admission: self.admission.subscribe(),
+            settings: ListenerSettings {
+                admission: self.admission.subscribe(),
+                limits: self.connection_limits.clone(),
+            },
             // As encrypted, because no TLS setting of a listener would affect it.
             authenticator: Authenticator::new(
                 self.admission.borrow().clone(),
@@ -64,10 +66,9 @@ impl InternalListener {
                 Some(principal),
             ),
             failures: Arc::default(),
-            bounds: self.bounds.clone(),
             stopping: self.stopping.clone(),
         };
-        tokio::spawn(connection.serve());
+        tokio::spawn(connection.serve(stream));
     }
 }
 

@@ -43,7 +43,7 @@ pub fn serve(
             listener: name,
             handler: handler.clone(),
             limits,
-            bounds: settings.limits.clone(),
+            connection_limits: settings.limits.clone(),
             handshaker: Handshaker {
                 admission: settings.admission.clone(),
                 certificates: listener.certificates,
@@ -61,7 +61,7 @@ struct KafkaProtocol {
     listener: Arc<str>,
     handler: Arc<Api>,
     limits: SharedLimits,
-    bounds: watch::Receiver<ConnectionLimits>,
+    connection_limits: watch::Receiver<ConnectionLimits>,
     handshaker: Handshaker,
     failures: Arc<Mutex<Failures>>,
 }
@@ -74,7 +74,7 @@ impl Protocol for KafkaProtocol {
         mut stopping: watch::Receiver<bool>,
     ) {
         let _open = metrics::connection_opened();
-        let timeout = self.bounds.borrow().timeouts.handshake;
+        let timeout = self.connection_limits.borrow().timeouts.handshake;
         let admitted = tokio::select! {
             admitted = self.arrival.admit(&mut socket, peer, &*self.handler, timeout) => admitted,
             _ = stopping.wait_for(|stop| *stop) => return,
@@ -99,18 +99,19 @@ impl Protocol for KafkaProtocol {
         // The settings may have changed since the socket was accepted: the connection checks them before its first request.
         admission.mark_changed();
         let connection = Connection {
-            socket: client.stream,
             peer,
             listener: self.listener.clone(),
             handler: self.handler.clone(),
             limits: self.limits.clone(),
-            admission,
+            settings: ListenerSettings {
+                admission,
+                limits: self.connection_limits.clone(),
+            },
             authenticator: Authenticator::new(now, client.encrypted, client.certified),
             failures: self.failures.clone(),
-            bounds: self.bounds.clone(),
             stopping,
         };
-        connection.serve().await;
+        connection.serve(client.stream).await;
     }
 
     fn refused(&self, limit: ConnectionLimitError) {

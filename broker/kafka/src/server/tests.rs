@@ -118,18 +118,19 @@ fn connect_within(bounds: ConnectionLimits, limits: SharedLimits) -> Client {
     let authenticator = Authenticator::new(open.clone(), false, None);
     let admission = watch::channel(open).1;
     let connection = Connection {
-        socket,
         peer: "127.0.0.1:1".parse().expect("an address"),
         listener: "test".into(),
         handler: handler.clone(),
         limits,
-        admission,
+        settings: logd_network::ListenerSettings {
+            admission,
+            limits: watch::channel(bounds).1,
+        },
         authenticator,
         failures: Arc::default(),
-        bounds: watch::channel(bounds).1,
         stopping,
     };
-    let served = tokio::spawn(connection.serve());
+    let served = tokio::spawn(connection.serve(socket));
     Client {
         pipe,
         handler,
