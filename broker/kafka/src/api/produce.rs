@@ -2,18 +2,18 @@
 //! is looked at; the answers are awaited beside it.
 
 mod check;
+mod error;
 
-use super::errors::understood;
 use super::level::admitted;
-use super::{Answer, Answering, Context, Services, errors, throttle};
+use super::{Answer, Answering, Context, Services, throttle};
 use bytes::Bytes;
-use check::{check, explained};
+use check::check;
+use error::ProduceError;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_base::metrics::{self, Stage};
 use logd_coordinator::Producer;
-use logd_proto::api::served::ApiKey;
 use logd_proto::produce::{
     ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
     ProduceTopicResponse,
@@ -66,7 +66,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
         };
     }
     let begun = Instant::now();
-    let deadline = begun + patience(&request);
+    let deadline = begun + commit_timeout(&request);
     let checked_by = deadline.max(begun + LEADER_DEADLINE);
     let mut topics = Vec::with_capacity(request.topics.len());
     let commits = FuturesUnordered::new();
@@ -103,7 +103,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
                     )
                     .await
                 }
-                Err(code) => Err(ProducePartitionResponse::failed(index, code)),
+                Err(code) => Err(code.into()),
             };
             responses.push(match queued {
                 Ok(batch) => {
@@ -115,7 +115,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
                     // Replaced when the outcome is known. After a timeout the batch may still be committed.
                     ProducePartitionResponse::failed(index, ErrorCode::RequestTimedOut)
                 }
-                Err(refusal) => refusal,
+                Err(error) => error.into_response(index),
             });
         }
         topics.push(topic_response(&topic, responses));
@@ -163,7 +163,7 @@ fn refuse_all(request: &ProduceRequest, code: ErrorCode) -> Vec<ProduceTopicResp
 }
 
 /// How long to wait for the batches' outcome.
-fn patience(request: &ProduceRequest) -> Duration {
+fn commit_timeout(request: &ProduceRequest) -> Duration {
     if request.acks == ACKS_ALL {
         Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)).max(DEADLINE_MIN)
     } else {
@@ -212,10 +212,10 @@ async fn queue(
     transactional_id: Option<&StrBytes>,
     for_all: bool,
     checked_by: Instant,
-) -> Result<PendingBatch, ProducePartitionResponse> {
+) -> Result<PendingBatch, ProduceError> {
     let index = part.index;
     let partition = services.partition_of(&topic.id, topic.partitions.len(), index);
-    let partition = partition.map_err(|code| {
+    let partition = partition.inspect_err(|&code| {
         if code == ErrorCode::NotLeaderOrFollower
             && let Some(Ok(header)) = part.records.as_deref().map(BatchHeader::parse)
         {
@@ -223,11 +223,9 @@ async fn queue(
                 .partitions
                 .note_early_batch(topic.id, index, &header);
         }
-        ProducePartitionResponse::failed(index, code)
     })?;
     if topic.internal {
-        return Err(explained(
-            index,
+        return Err(ProduceError::new(
             ErrorCode::InvalidTopic,
             "the topic is internal: only the broker writes to it",
         ));
@@ -237,42 +235,33 @@ async fn queue(
         detached(part.records.unwrap_or_default(), context.request_bytes),
         context.version,
     );
-    let checked = check(services, &partition, records, version, checked_by).await;
-    let (batch, append_time) = match checked {
-        Ok(checked) => checked,
-        Err(refusal) => return Err(ProducePartitionResponse { index, ..refusal }),
-    };
+    let (batch, append_time) = check(services, &partition, records, version, checked_by).await?;
     let checked = Instant::now();
     metrics::produce_stage(Stage::Validate, checked - begun);
     let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
     if let Err(why) = view.admits_batch(batch.bytes.len()) {
         let why = why.to_string();
-        return Err(explained(index, ErrorCode::MessageTooLarge, &why));
+        return Err(ProduceError::new(ErrorCode::MessageTooLarge, &why));
     }
     let client = Client {
         connection: context.peer,
         waits_for_all: for_all,
     };
-    let transaction = match of_transaction(services, transactional_id, &batch.header) {
-        Ok(of) => of.map(|of| in_transaction(services, &partition, of, version)),
-        Err((code, why)) => return Err(explained(index, code, &why)),
-    };
-    match partition.append_from(batch, client, transaction).await {
-        Ok(appending) => {
-            let queued_at = Instant::now();
-            metrics::produce_stage(Stage::Queue, queued_at - checked);
-            Ok(PendingBatch {
-                queued_at,
-                append_time,
-                records,
-                bytes,
-                partition,
-                appending,
-                for_all,
-            })
-        }
-        Err(error) => Err(append_failed(index, &error, version)),
-    }
+    let transaction = of_transaction(services, transactional_id, &batch.header)?;
+    let transaction = transaction.map(|of| in_transaction(services, &partition, of, version));
+    let appending = partition.append_from(batch, client, transaction).await;
+    let appending = appending.map_err(|error| ProduceError::append_failed(&error, version))?;
+    let queued_at = Instant::now();
+    metrics::produce_stage(Stage::Queue, queued_at - checked);
+    Ok(PendingBatch {
+        queued_at,
+        append_time,
+        records,
+        bytes,
+        partition,
+        appending,
+        for_all,
+    })
 }
 
 /// Copies a batch that is a small part of its request. A slice would keep the whole request in memory while the log
@@ -290,19 +279,22 @@ fn of_transaction<'a>(
     services: &Services,
     id: Option<&'a StrBytes>,
     batch: &BatchHeader,
-) -> Result<Option<(&'a StrBytes, Producer)>, (ErrorCode, String)> {
+) -> Result<Option<(&'a StrBytes, Producer)>, ProduceError> {
     if !batch.attributes.is_transactional() {
         return Ok(None);
     }
     let Some(id) = id else {
         let why = "the request names no transactional id for a transaction's records";
-        return Err((ErrorCode::TransactionalIdAuthorizationFailed, why.into()));
+        return Err(ProduceError::new(
+            ErrorCode::TransactionalIdAuthorizationFailed,
+            why,
+        ));
     };
     if !batch.has_producer() || batch.base_sequence < 0 {
         let why = "transactional records need a producer id and a sequence number";
-        return Err((ErrorCode::InvalidRecord, why.into()));
+        return Err(ProduceError::new(ErrorCode::InvalidRecord, why));
     }
-    admitted(services)?;
+    admitted(services).map_err(|(code, why)| ProduceError::new(code, &why))?;
     let producer = (batch.producer_id, batch.producer_epoch);
     Ok(Some((id, producer)))
 }
@@ -359,7 +351,7 @@ impl PendingBatch {
                     .unwrap_or(self.append_time),
                 ..ProducePartitionResponse::appended(index, base_offset, log_start)
             },
-            Err(error) => append_failed(index, &error, version),
+            Err(error) => ProduceError::append_failed(&error, version).into_response(index),
         }
     }
 
@@ -380,11 +372,6 @@ impl Drop for PendingBatch {
     fn drop(&mut self) {
         metrics::produce_stage(Stage::Commit, self.queued_at.elapsed());
     }
-}
-
-fn append_failed(index: i32, error: &AppendError, version: i16) -> ProducePartitionResponse {
-    let code = understood(ApiKey::Produce, version, errors::append(error));
-    explained(index, code, &error.to_string())
 }
 
 #[cfg(test)]

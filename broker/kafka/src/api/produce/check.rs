@@ -6,17 +6,17 @@
 //!
 //! Not here: sequences and leadership, which the partition checks.
 
+use super::error::ProduceError;
 use crate::api::Services;
 use crate::api::repacking::Turn;
 use bytes::Bytes;
 use logd_base::metrics;
-use logd_proto::produce::{ProducePartitionResponse, RecordError};
+use logd_proto::ErrorCode;
 use logd_proto::record_batch::{
-    BatchError, BatchHeader, BatchLimits, Compression, CompressionError, RecordRules, RecordStream,
+    BatchHeader, BatchLimits, Compression, CompressionError, RecordRules, RecordStream,
     RecordsError, RecordsSummary, recompressed, validate, validate_records, with_log_append_time,
     with_max_timestamp,
 };
-use logd_proto::{ErrorCode, StrBytes};
 use logd_replication::partition::{Partition, ValidBatch};
 use std::time::Instant;
 
@@ -31,9 +31,6 @@ const INLINE_RECORDS_MAX: i32 = 50_000;
 /// Decompressed bytes for a short turn: a fraction of a second, whatever the codec.
 const SHORT_TURN_BYTES_MAX: usize = 64 << 20;
 
-/// How many records are named at most that are refused for the same reason.
-const NAMED_MAX: i32 = 10_000;
-
 /// Validates a batch and converts it to what its topic stores: with the broker's time, or in
 /// another codec, if the topic says so, and with the right maximum timestamp if the header's is
 /// wrong. The second value is the append time for the response. Gives up at `until`, when nobody
@@ -44,7 +41,7 @@ pub(super) async fn check(
     records: Bytes,
     version: i16,
     until: Instant,
-) -> Result<(ValidBatch, i64), ProducePartitionResponse> {
+) -> Result<(ValidBatch, i64), ProduceError> {
     let now = (services.now_ms)();
     let config = partition.config();
     let limits = BatchLimits {
@@ -52,13 +49,13 @@ pub(super) async fn check(
         // Times are looked at record by record, so that each can be named.
         ..BatchLimits::size(config.max_message_bytes())
     };
-    let header = validate(&records, &limits).map_err(|e| unfit_batch(&records, &e))?;
+    let header =
+        validate(&records, &limits).map_err(|e| ProduceError::invalid_batch(&records, &e))?;
     let rules = config.record_rules(now);
     let found = match look_at_once(&records, &header, &rules) {
         Some(found) => found,
         None => in_time(until, Box::pin(look_in_turn(services, &records, rules))).await?,
-    };
-    let found = found.map_err(|e| unfit(&e))?;
+    }?;
     let is_compressed = header.attributes.compression() != Some(Compression::None);
     let limit = config.max_decompressed_bytes();
     if is_compressed && found.bytes > limit {
@@ -82,7 +79,7 @@ pub(super) async fn check(
         }
         _ => bytes,
     };
-    let header = BatchHeader::parse(&bytes).map_err(|e| unfit_batch(&bytes, &e))?;
+    let header = BatchHeader::parse(&bytes).map_err(|e| ProduceError::invalid_batch(&bytes, &e))?;
     Ok((ValidBatch { bytes, header }, append_time))
 }
 
@@ -118,7 +115,7 @@ async fn look_in_turn(
     services: &Services,
     records: &Bytes,
     rules: RecordRules,
-) -> Result<Result<RecordsSummary, RecordsError>, ProducePartitionResponse> {
+) -> Result<Result<RecordsSummary, RecordsError>, ProduceError> {
     let look = |turn, bytes_max| {
         let records = records.clone();
         services.repacking.work(turn, move |wanted| {
@@ -130,7 +127,7 @@ async fn look_in_turn(
         Ok(found) if is_larger(&found) => look(Turn::Long, usize::MAX).await,
         found => found,
     };
-    found.map_err(|e| explained(0, ErrorCode::UnknownServerError, &e.to_string()))
+    found.map_err(ProduceError::internal)
 }
 
 fn turn_for(records_bytes: usize) -> Turn {
@@ -146,20 +143,20 @@ async fn check_record_sizes(
     batch: &Bytes,
     records_bytes: usize,
     limit: usize,
-) -> Result<(), ProducePartitionResponse> {
+) -> Result<(), ProduceError> {
     let batch = batch.clone();
     let work = move |wanted: &dyn Fn() -> bool| {
         RecordStream::open(&batch, &|_| wanted())?.find_longer(limit)
     };
     let found = services.repacking.work(turn_for(records_bytes), work).await;
-    let found = found.map_err(|e| explained(0, ErrorCode::UnknownServerError, &e.to_string()))?;
-    let Some(index) = found.map_err(|e| unfit(&e))? else {
+    let found = found.map_err(ProduceError::internal)?;
+    let Some(index) = found? else {
         return Ok(());
     };
     let why = format!(
         "decompressed, record {index} is larger than the topic's max.decompressed.message.bytes of {limit}"
     );
-    Err(explained(0, ErrorCode::InvalidRecord, &why))
+    Err(ProduceError::new(ErrorCode::InvalidRecord, &why))
 }
 
 /// The batch in the codec of its topic.
@@ -168,7 +165,7 @@ async fn repacked(
     partition: &Partition,
     batch: Bytes,
     records_bytes: usize,
-) -> Result<Bytes, ProducePartitionResponse> {
+) -> Result<Bytes, ProduceError> {
     let config = partition.config();
     let Some(to) = config.stored_as() else {
         return Ok(batch);
@@ -183,82 +180,25 @@ async fn repacked(
         done
     };
     let done = services.repacking.work(turn, work).await;
-    let done = done.map_err(|e| explained(0, ErrorCode::UnknownServerError, &e.to_string()))?;
+    let done = done.map_err(ProduceError::internal)?;
     if is_larger(&done) {
         let codec = to.compression.name();
         let why = format!(
             "stored with compression.type {codec}, the record batch would be larger than the topic's max.message.bytes of {limit}"
         );
-        return Err(explained(0, ErrorCode::MessageTooLarge, &why));
+        return Err(ProduceError::new(ErrorCode::MessageTooLarge, &why));
     }
-    done.map_err(|e| unfit(&e))
+    Ok(done?)
 }
 
 async fn in_time<T>(
     until: Instant,
-    work: impl Future<Output = Result<T, ProducePartitionResponse>>,
-) -> Result<T, ProducePartitionResponse> {
+    work: impl Future<Output = Result<T, ProduceError>>,
+) -> Result<T, ProduceError> {
     let done = tokio::time::timeout_at(until.into(), work).await;
     done.unwrap_or_else(|_| {
         let why =
             "the request timed out while its batch was checked: it is very large when decompressed";
-        Err(explained(0, ErrorCode::RequestTimedOut, why))
+        Err(ProduceError::new(ErrorCode::RequestTimedOut, why))
     })
-}
-
-/// A batch that claims to have the broker's time claims it for each of its records.
-fn unfit_batch(batch: &Bytes, error: &BatchError) -> ProducePartitionResponse {
-    let records = match error {
-        BatchError::LogAppendTime => BatchHeader::parse(batch).map_or(0, |h| h.record_count),
-        _ => 0,
-    };
-    let named = |index| {
-        named(
-            index,
-            "only the broker may mark a timestamp as the append time",
-        )
-    };
-    ProducePartitionResponse {
-        record_errors: (0..records.min(NAMED_MAX)).map(named).collect(),
-        ..explained(0, error.code(), &error.to_string())
-    }
-}
-
-fn unfit(error: &RecordsError) -> ProducePartitionResponse {
-    ProducePartitionResponse {
-        record_errors: each_named(error),
-        ..explained(0, error.code(), &error.to_string())
-    }
-}
-
-/// Names every record that is to blame, so that a producer can send the others again (KIP-467).
-fn each_named(error: &RecordsError) -> Vec<RecordError> {
-    match error {
-        RecordsError::Keyless { indexes } => {
-            let why = "a compacted topic does not accept a record without a key";
-            indexes.iter().map(|index| named(*index, why)).collect()
-        }
-        RecordsError::Timestamp { index, .. } | RecordsError::OffsetDelta { index, .. } => {
-            vec![named(*index, &error.to_string())]
-        }
-        RecordsError::Refused { records, .. } => records.iter().flat_map(each_named).collect(),
-        RecordsError::Batch(_)
-        | RecordsError::Compression(_)
-        | RecordsError::Malformed { .. }
-        | RecordsError::Trailing { .. } => Vec::new(),
-    }
-}
-
-fn named(batch_index: i32, why: &str) -> RecordError {
-    RecordError {
-        batch_index,
-        message: Some(why.into()),
-    }
-}
-
-pub(super) fn explained(index: i32, code: ErrorCode, why: &str) -> ProducePartitionResponse {
-    ProducePartitionResponse {
-        error_message: Some(StrBytes::from(why)),
-        ..ProducePartitionResponse::failed(index, code)
-    }
 }
