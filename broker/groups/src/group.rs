@@ -67,7 +67,7 @@ impl Group {
             Record::Group(record) => {
                 let mut group = ClassicGroup::new(self.limits);
                 if let Some(record) = record {
-                    group.restore_generation(now, record);
+                    group.metadata.restore_generation(now, record);
                 }
                 self.membership = Membership::Classic(group);
             }
@@ -275,8 +275,7 @@ impl Group {
         let expired =
             self.offsets
                 .expired(now, self.limits.offsets_retention_ms, &in_use, empty_since);
-        let is_joining =
-            matches!(&self.membership, Membership::Classic(group) if group.has_pending_members());
+        let is_joining = matches!(&self.membership, Membership::Classic(group) if group.metadata.has_pending_members());
         let is_idle = self.membership.is_empty()
             && !is_joining
             && !self.is_frozen()

@@ -52,7 +52,7 @@ impl Membership {
 
     pub fn protocol_type(&self) -> Name {
         match self {
-            Self::Classic(group) => group.protocol_type().cloned().unwrap_or_default(),
+            Self::Classic(group) => group.metadata.protocol_type().cloned().unwrap_or_default(),
             Self::Consumer(_) => PROTOCOL_TYPE.into(),
         }
     }
@@ -60,14 +60,14 @@ impl Membership {
     /// Increases with each rebalance.
     pub fn generation(&self) -> i32 {
         match self {
-            Self::Classic(group) => group.generation(),
+            Self::Classic(group) => group.metadata.generation(),
             Self::Consumer(group) => group.assignment_epoch(),
         }
     }
 
     pub fn members_count(&self) -> usize {
         match self {
-            Self::Classic(group) => group.members_count(),
+            Self::Classic(group) => group.metadata.members_count(),
             Self::Consumer(group) => group.members_count(),
         }
     }
@@ -81,7 +81,7 @@ impl Membership {
 
     pub fn empty_since(&self) -> Option<Millis> {
         match self {
-            Self::Classic(group) => group.state_since().filter(|_| group.is_empty()),
+            Self::Classic(group) => group.metadata.state_since().filter(|_| group.is_empty()),
             Self::Consumer(group) => group.empty_since(),
         }
     }
@@ -103,7 +103,7 @@ impl Membership {
     pub fn tombstones(&self) -> Vec<Record> {
         match self {
             Self::Classic(group) => {
-                Vec::from_iter((group.generation() > 0).then_some(Record::Group(None)))
+                Vec::from_iter((group.metadata.generation() > 0).then_some(Record::Group(None)))
             }
             Self::Consumer(group) => group.tombstones(),
         }
@@ -186,7 +186,7 @@ impl Membership {
             Self::Classic(group) if transactional => group.check_stage(commit),
             Self::Classic(group) => group
                 .check_commit(commit)
-                .map(|()| group.renew_session(now, &commit.member_id)),
+                .map(|()| group.metadata.renew_session(now, &commit.member_id)),
             Self::Consumer(group) => group.check_commit(commit, transactional, catalog),
         }
     }
@@ -222,7 +222,7 @@ impl Membership {
             && let Some(record) = group.write_as_classic(cx)
         {
             let mut classic = ClassicGroup::new(*cx.limits);
-            classic.restore_generation(cx.now, record);
+            classic.metadata.restore_generation(cx.now, record);
             classic.wake(cx.now, cx.out);
             *self = Self::Classic(classic);
         }
@@ -245,13 +245,18 @@ fn upgrade(
     }
     if !classic.is_empty()
         && classic
+            .metadata
             .protocol_type()
             .is_none_or(|name| &**name != PROTOCOL_TYPE)
     {
         return Err(Refusal::UpgradeRefused("its members are not consumers"));
     }
-    let group =
-        ConsumerGroup::from_classic(classic.generation(), classic.export_members(), request, cx)?;
+    let group = ConsumerGroup::from_classic(
+        classic.metadata.generation(),
+        classic.metadata.export_members(),
+        request,
+        cx,
+    )?;
     classic.dismiss_waiting(cx.now, cx.out);
     Ok(group)
 }

@@ -1,10 +1,8 @@
 //! What offsets need to know of a classic group: who may commit, and which topics are in use.
 
-use super::member::subscribed_topics;
 use super::state::{ClassicGroup, Phase};
 use crate::event::{Commit, Refusal};
 use crate::offsets::InUse;
-use std::collections::BTreeSet;
 
 impl ClassicGroup {
     /// Old producers do not say for which member they commit; those that do are refused when it was replaced (KIP-447).
@@ -14,7 +12,8 @@ impl ClassicGroup {
             return Ok(());
         }
         let instance = commit.instance_id.as_ref();
-        self.check_member(&commit.member_id, instance, commit.generation)
+        self.metadata
+            .check_member(&commit.member_id, instance, commit.generation)
     }
 
     pub fn check_commit(&self, commit: &Commit) -> Result<(), Refusal> {
@@ -27,7 +26,8 @@ impl ClassicGroup {
             Err(Refusal::UnknownMember)
         } else {
             let instance = commit.instance_id.as_ref();
-            self.check_member(&commit.member_id, instance, commit.generation)?;
+            self.metadata
+                .check_member(&commit.member_id, instance, commit.generation)?;
             match self.phase {
                 Phase::Completing => Err(Refusal::RebalanceInProgress),
                 Phase::Empty | Phase::Preparing { .. } | Phase::Stable => Ok(()),
@@ -36,23 +36,11 @@ impl ClassicGroup {
     }
 
     pub fn topics_in_use(&self) -> InUse {
-        let consumers = self.protocol_type.as_deref() == Some("consumer");
+        let consumers = self.metadata.protocol_type.as_deref() == Some("consumer");
         match self.phase {
             Phase::Empty => InUse::Nothing,
-            Phase::Stable if consumers => self.subscriptions(),
+            Phase::Stable if consumers => self.metadata.subscriptions(),
             Phase::Preparing { .. } | Phase::Completing | Phase::Stable => InUse::Unknown,
         }
-    }
-
-    fn subscriptions(&self) -> InUse {
-        let protocol = self.protocol.clone().unwrap_or_default();
-        let mut topics = BTreeSet::new();
-        for member in self.members.values() {
-            match subscribed_topics(&member.metadata(&protocol)) {
-                Some(more) => topics.extend(more),
-                None => return InUse::Unknown,
-            }
-        }
-        InUse::These(topics)
     }
 }

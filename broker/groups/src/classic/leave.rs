@@ -6,7 +6,7 @@
 
 use super::rebalance::Change;
 use super::state::{ClassicGroup, Writing};
-use crate::event::{LeaveReply, Leaving, Millis, Refusal, Ticket, Verdict};
+use crate::event::{LeaveReply, Leaving, Millis, Ticket, Verdict};
 use crate::outbox::Outbox;
 
 impl ClassicGroup {
@@ -17,12 +17,12 @@ impl ClassicGroup {
         leaving: Vec<Leaving>,
         out: &mut Outbox,
     ) {
-        let members_before = self.members.len();
+        let members_before = self.metadata.members.len();
         let verdicts: Vec<Verdict> = leaving
             .iter()
-            .map(|leaving| self.take_leave(leaving, out))
+            .map(|leaving| self.metadata.leave(leaving, out))
             .collect();
-        if self.members.len() < members_before {
+        if self.metadata.members.len() < members_before {
             let reason = farewell(&leaving);
             self.membership_shrank(now, &reason, out);
         } else {
@@ -39,28 +39,6 @@ impl ClassicGroup {
             }
             _ => out.reply(ticket.accept(Ok(verdicts))),
         }
-    }
-
-    fn take_leave(&mut self, leaving: &Leaving, out: &mut Outbox) -> Result<(), Refusal> {
-        let Leaving {
-            member_id,
-            instance_id,
-            ..
-        } = leaving;
-        if instance_id.is_none() && self.pending.remove(member_id).is_some() {
-            return Ok(());
-        }
-        let held_by = instance_id
-            .as_ref()
-            .and_then(|instance| self.statics.get(instance));
-        let id = match held_by {
-            // An administrator removes a static member by its instance id alone.
-            Some(holder) if member_id.is_empty() => holder.clone(),
-            _ => member_id.clone(),
-        };
-        self.check_identity(&id, instance_id.as_ref())?;
-        self.remove_member(&id, out);
-        Ok(())
     }
 }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 
-use crate::event::{JoinReply, Millis, Name, Protocol, SyncReply, Ticket};
+use crate::event::{Join, JoinReply, Millis, Name, Protocol, SyncReply, Ticket};
 use crate::record::MemberRecord;
 
 /// A new member has asked once and cannot send heartbeats while it waits, so only this notices
@@ -40,6 +40,14 @@ pub(super) struct Member {
 }
 
 impl Member {
+    pub(super) fn update(&mut self, join: Join) {
+        self.client_id = join.client_id;
+        self.client_host = join.client_host;
+        self.rebalance_timeout = join.rebalance_timeout;
+        self.session_timeout = join.session_timeout;
+        self.protocols = join.protocols;
+    }
+
     /// A sign of life.
     pub(super) fn renew_session(&mut self, now: Millis) {
         self.session_deadline = now.saturating_add(self.session_timeout);

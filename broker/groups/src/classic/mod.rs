@@ -4,6 +4,7 @@ mod commit;
 mod join;
 mod leave;
 mod member;
+mod metadata;
 mod rebalance;
 mod state;
 mod sync;

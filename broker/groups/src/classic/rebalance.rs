@@ -9,12 +9,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::join::Replacement;
-use super::member::{Member, elect_protocol};
+use super::member::elect_protocol;
+use super::metadata::Replacement;
 use super::state::{ClassicGroup, Phase};
-use crate::event::{JoinReply, Joined, JoinedMember, Millis, Name, Parked, Refusal, WriteError};
+use crate::event::{JoinReply, Millis, Name, Parked, Refusal, WriteError};
 use crate::outbox::Outbox;
-use crate::record::{GroupRecord, Record};
 
 /// How soon a group whose last member is gone tries again to write that down.
 const EMPTYING_RETRY_MS: Millis = 1_000;
@@ -75,13 +74,14 @@ impl ClassicGroup {
     }
 
     fn prepare_rebalance(&mut self, now: Millis, reason: &str, out: &mut Outbox) {
-        self.dismiss_syncs(now, Refusal::RebalanceInProgress, out);
+        self.metadata
+            .dismiss_syncs(now, Refusal::RebalanceInProgress, out);
         self.sync_deadline = None;
         out.log(format!(
             "rebalances after generation {}: {reason}",
-            self.generation
+            self.metadata.generation
         ));
-        let timeout = self.rebalance_timeout();
+        let timeout = self.metadata.rebalance_timeout();
         if matches!(self.phase, Phase::Empty) {
             let delay = self.limits.initial_rebalance_delay_ms;
             let left = timeout.saturating_sub(delay).max(0);
@@ -105,30 +105,15 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers every parked sync with a refusal.
-    pub(super) fn dismiss_syncs(&mut self, now: Millis, refusal: Refusal, out: &mut Outbox) {
-        for member in self.members.values_mut() {
-            if let Some(ticket) = member.awaiting_sync.take() {
-                member.renew_session(now);
-                out.reply(ticket.accept(Err(refusal)));
-            }
-        }
-    }
-
-    /// The longest time any member asked a rebalance to wait. A record from the log may hold a negative one.
-    fn rebalance_timeout(&self) -> Millis {
-        let asked = self.members.values().map(|member| member.rebalance_timeout);
-        asked.max().unwrap_or(0).max(0)
-    }
-
     /// An empty group's first wait is never cut short: more members are expected.
     pub(super) fn complete_join_if_all_came(&mut self, now: Millis, out: &mut Outbox) {
         let all_came = self
+            .metadata
             .members
             .values()
             .all(|member| member.awaiting_join.is_some());
         let waits_for_all = matches!(self.phase, Phase::Preparing { initial: None, .. });
-        if waits_for_all && all_came && self.pending.is_empty() {
+        if waits_for_all && all_came && self.metadata.pending.is_empty() {
             self.complete_join(now, out);
         }
     }
@@ -153,15 +138,15 @@ impl ClassicGroup {
     }
 
     fn complete_join(&mut self, now: Millis, out: &mut Outbox) {
-        self.drop_absent_members(out);
-        let generation = self.generation.checked_add(1).unwrap_or(1);
-        if self.members.is_empty() {
+        self.metadata.drop_absent_members(out);
+        let generation = self.metadata.generation.checked_add(1).unwrap_or(1);
+        if self.metadata.members.is_empty() {
             self.write_emptied(now, generation, out);
-        } else if let Some(leader) = self.elect_leader() {
+        } else if let Some(leader) = self.metadata.elect_leader() {
             self.write_generation(now, generation, leader, out);
         } else {
             // Only static members are left and none came back yet: keep their seats.
-            let wait = self.rebalance_timeout().max(STATICS_WAIT_MS);
+            let wait = self.metadata.rebalance_timeout().max(STATICS_WAIT_MS);
             self.phase = Phase::Preparing {
                 deadline: now.saturating_add(wait),
                 initial: None,
@@ -169,40 +154,10 @@ impl ClassicGroup {
         }
     }
 
-    /// A static member keeps its seat until its session ends.
-    fn drop_absent_members(&mut self, out: &mut Outbox) {
-        let absent: Vec<Name> = self
-            .members
-            .values()
-            .filter(|member| member.awaiting_join.is_none() && member.instance_id.is_none())
-            .map(|member| member.id.clone())
-            .collect();
-        for id in absent {
-            out.log(format!("member {id} did not rejoin in time"));
-            self.remove_member(&id, out);
-        }
-    }
-
-    /// The leader stays if it came; else the longest-standing member that did.
-    fn elect_leader(&self) -> Option<Name> {
-        let came = |member: &&Member| member.awaiting_join.is_some();
-        let incumbent = self
-            .leader
-            .as_ref()
-            .and_then(|id| self.members.get(id))
-            .filter(came);
-        incumbent
-            .or_else(|| {
-                self.members
-                    .values()
-                    .filter(came)
-                    .min_by_key(|member| member.seniority)
-            })
-            .map(|member| member.id.clone())
-    }
-
     fn write_emptied(&mut self, now: Millis, generation: i32, out: &mut Outbox) {
-        let record = self.record(generation, None, None, now, |_| Bytes::new());
+        let record = self
+            .metadata
+            .record(generation, None, None, now, |_| Bytes::new());
         let change = Change::Emptied {
             generation,
             since: now,
@@ -212,10 +167,14 @@ impl ClassicGroup {
     }
 
     fn write_generation(&mut self, now: Millis, generation: i32, leader: Name, out: &mut Outbox) {
-        let offers = self.members.values().map(|member| &*member.protocols);
+        let offers = self
+            .metadata
+            .members
+            .values()
+            .map(|member| &*member.protocols);
         // Joins without a protocol in common were refused, so there is one.
         let protocol = elect_protocol(offers).unwrap_or_default();
-        let record = self.record(
+        let record = self.metadata.record(
             generation,
             Some(protocol.clone()),
             Some(leader.clone()),
@@ -233,31 +192,6 @@ impl ClassicGroup {
         self.write(change, vec![record], out);
     }
 
-    /// The group's record, as it will be.
-    pub(super) fn record(
-        &self,
-        generation: i32,
-        protocol: Option<Name>,
-        leader: Option<Name>,
-        state_since: Millis,
-        share: impl Fn(&Member) -> Bytes,
-    ) -> Record {
-        let name = protocol.clone().unwrap_or_default();
-        let members = self
-            .members
-            .values()
-            .map(|member| member.record(&name, share(member)))
-            .collect();
-        Record::Group(Some(GroupRecord {
-            protocol_type: self.protocol_type.clone().unwrap_or_default(),
-            generation,
-            protocol,
-            leader,
-            state_since,
-            members,
-        }))
-    }
-
     /// The record is applied, so the change takes effect.
     pub(super) fn apply(&mut self, now: Millis, change: Change, out: &mut Outbox) {
         match change {
@@ -267,8 +201,8 @@ impl ClassicGroup {
                 leader,
                 since,
             } => {
-                self.protocol = Some(protocol);
-                self.leader = Some(leader);
+                self.metadata.protocol = Some(protocol);
+                self.metadata.leader = Some(leader);
                 self.begin_generation(now, generation, since, out);
             }
             Change::Emptied {
@@ -277,79 +211,54 @@ impl ClassicGroup {
                 leaver,
             } => {
                 self.phase = Phase::Empty;
-                self.generation = generation;
-                self.protocol = None;
-                self.leader = None;
-                self.state_since = Some(since);
+                self.metadata.generation = generation;
+                self.metadata.protocol = None;
+                self.metadata.leader = None;
+                self.metadata.state_since = Some(since);
                 out.log(format!("empty at generation {generation}"));
                 if let Some((ticket, verdicts)) = leaver {
                     out.reply(ticket.accept(Ok(verdicts)));
                 }
             }
             Change::Assignment { shares, since } => self.assign(now, shares, since, out),
-            Change::Replacement(replacement) => self.replace(now, *replacement, out),
+            Change::Replacement(replacement) => self.metadata.replace(now, *replacement, out),
         }
     }
 
     fn begin_generation(&mut self, now: Millis, generation: i32, since: Millis, out: &mut Outbox) {
-        self.generation = generation;
-        self.state_since = Some(since);
+        self.metadata.generation = generation;
+        self.metadata.state_since = Some(since);
         out.log(format!(
             "begins generation {generation} with {} member(s), protocol {}",
-            self.members.len(),
-            self.protocol.as_deref().unwrap_or("none"),
+            self.metadata.members.len(),
+            self.metadata.protocol.as_deref().unwrap_or("none"),
         ));
-        for member in self.members.values_mut() {
+        for member in self.metadata.members.values_mut() {
             member.assignment = Bytes::new();
             member.is_new = false;
             member.renew_session(now);
         }
         self.begin_assignment(now);
-        let seats: Vec<Name> = self.members.keys().cloned().collect();
+        let seats: Vec<Name> = self.metadata.members.keys().cloned().collect();
         for id in seats {
             let ticket = self
+                .metadata
                 .members
                 .get_mut(&id)
                 .and_then(|member| member.awaiting_join.take());
             if let Some(ticket) = ticket {
-                out.reply(ticket.accept(JoinReply::Joined(self.seat(&id))));
+                out.reply(ticket.accept(JoinReply::Joined(self.metadata.join_response(&id))));
             }
         }
     }
 
     /// The members of a generation have one rebalance timeout to ask for their assignment.
     pub(super) fn begin_assignment(&mut self, now: Millis) {
-        for member in self.members.values_mut() {
+        for member in self.metadata.members.values_mut() {
             member.has_synced = false;
         }
         self.phase = Phase::Completing;
-        self.sync_deadline = Some(now.saturating_add(self.rebalance_timeout()));
-    }
-
-    /// A member's seat in the current generation; the leader's comes with the list of all members.
-    pub(super) fn seat(&self, member_id: &Name) -> Joined {
-        let leads = self.leader.as_ref() == Some(member_id);
-        Joined {
-            generation: self.generation,
-            protocol_type: self.protocol_type.clone().unwrap_or_default(),
-            protocol: self.protocol.clone().unwrap_or_default(),
-            leader: self.leader.clone().unwrap_or_default(),
-            member_id: member_id.clone(),
-            members: if leads { self.roster() } else { Vec::new() },
-            skip_assignment: false,
-        }
-    }
-
-    fn roster(&self) -> Vec<JoinedMember> {
-        let protocol = self.protocol.clone().unwrap_or_default();
-        self.members
-            .values()
-            .map(|member| JoinedMember {
-                member_id: member.id.clone(),
-                instance_id: member.instance_id.clone(),
-                metadata: member.metadata(&protocol),
-            })
-            .collect()
+        self.sync_deadline = Some(now.saturating_add(self.metadata.rebalance_timeout()));
     }
 
     /// The record will never be applied. Nobody was told of the change, so the group stays as it
@@ -373,7 +282,7 @@ impl ClassicGroup {
                 }
             }
             Change::Assignment { .. } => {
-                self.dismiss_syncs(now, refusal, out);
+                self.metadata.dismiss_syncs(now, refusal, out);
                 self.rebalance(now, "the assignment could not be written", out);
             }
             Change::Replacement(replacement) => {
@@ -384,14 +293,14 @@ impl ClassicGroup {
 
     /// The members keep their seats for one more rebalance timeout, so that they can ask again.
     pub(super) fn send_joiners_back(&mut self, now: Millis, refusal: Refusal, out: &mut Outbox) {
-        for member in self.members.values_mut() {
+        for member in self.metadata.members.values_mut() {
             if let Some(ticket) = member.awaiting_join.take() {
                 member.is_new = false;
                 member.renew_session(now);
                 out.reply(ticket.accept(JoinReply::Refused(refusal)));
             }
         }
-        let deadline = now.saturating_add(self.rebalance_timeout());
+        let deadline = now.saturating_add(self.metadata.rebalance_timeout());
         self.phase = Phase::Preparing {
             deadline,
             initial: None,

@@ -25,8 +25,8 @@ impl ClassicGroup {
         if let Err(refusal) = self.check_sync(&sync) {
             out.reply(ticket.accept(Err(refusal)));
         } else if matches!(self.phase, Phase::Completing) {
-            self.park_sync(&sync.member_id, ticket, out);
-            if self.leader.as_ref() == Some(&sync.member_id) {
+            self.metadata.park_sync(&sync.member_id, ticket, out);
+            if self.metadata.leader.as_ref() == Some(&sync.member_id) {
                 self.write_assignment(now, sync.assignments, out);
             }
         } else {
@@ -36,10 +36,11 @@ impl ClassicGroup {
     }
 
     fn check_sync(&self, sync: &Sync) -> Result<(), Refusal> {
-        self.check_member(&sync.member_id, sync.instance_id.as_ref(), sync.generation)?;
+        self.metadata
+            .check_member(&sync.member_id, sync.instance_id.as_ref(), sync.generation)?;
         let differs = |said: &Option<Name>, ours: &Option<Name>| said.is_some() && said != ours;
-        if differs(&sync.protocol_type, &self.protocol_type)
-            || differs(&sync.protocol, &self.protocol)
+        if differs(&sync.protocol_type, &self.metadata.protocol_type)
+            || differs(&sync.protocol, &self.metadata.protocol)
         {
             return Err(Refusal::InconsistentProtocol);
         }
@@ -50,27 +51,17 @@ impl ClassicGroup {
         }
     }
 
-    fn park_sync(&mut self, id: &Name, ticket: Ticket<SyncReply>, out: &mut Outbox) {
-        let Some(member) = self.members.get_mut(id) else {
-            return;
-        };
-        member.has_synced = true;
-        if let Some(earlier) = member.awaiting_sync.replace(ticket) {
-            out.reply(earlier.accept(Err(Refusal::RebalanceInProgress)));
-        }
-    }
-
     fn write_assignment(&mut self, now: Millis, assignments: Vec<(Name, Bytes)>, out: &mut Outbox) {
         let shares: BTreeMap<Name, Bytes> = assignments.into_iter().collect();
         let has_share = |id| shares.get(id).is_some_and(|share| !share.is_empty());
-        let since = match self.members.keys().any(has_share) {
+        let since = match self.metadata.members.keys().any(has_share) {
             true => now,
             false => STABLE_WITHOUT_SHARES,
         };
-        let record = self.record(
-            self.generation,
-            self.protocol.clone(),
-            self.leader.clone(),
+        let record = self.metadata.record(
+            self.metadata.generation,
+            self.metadata.protocol.clone(),
+            self.metadata.leader.clone(),
             since,
             // A member that the leader left out gets an empty share.
             |member| shares.get(&member.id).cloned().unwrap_or_default(),
@@ -86,15 +77,16 @@ impl ClassicGroup {
         since: Millis,
         out: &mut Outbox,
     ) {
-        for member in self.members.values_mut() {
+        for member in self.metadata.members.values_mut() {
             member.assignment = shares.remove(&member.id).unwrap_or_default();
         }
         self.phase = Phase::Stable;
-        self.state_since = Some(since);
-        out.log(format!("stable at generation {}", self.generation));
-        let ids: Vec<Name> = self.members.keys().cloned().collect();
+        self.metadata.state_since = Some(since);
+        out.log(format!("stable at generation {}", self.metadata.generation));
+        let ids: Vec<Name> = self.metadata.members.keys().cloned().collect();
         for id in ids {
             let ticket = self
+                .metadata
                 .members
                 .get_mut(&id)
                 .and_then(|member| member.awaiting_sync.take());
@@ -107,9 +99,13 @@ impl ClassicGroup {
     }
 
     fn share(&mut self, now: Millis, id: &Name) -> SyncReply {
-        let protocol_type = self.protocol_type.clone().unwrap_or_default();
-        let protocol = self.protocol.clone().unwrap_or_default();
-        let member = self.members.get_mut(id).ok_or(Refusal::UnknownMember)?;
+        let protocol_type = self.metadata.protocol_type.clone().unwrap_or_default();
+        let protocol = self.metadata.protocol.clone().unwrap_or_default();
+        let member = self
+            .metadata
+            .members
+            .get_mut(id)
+            .ok_or(Refusal::UnknownMember)?;
         member.has_synced = true;
         member.renew_session(now);
         let assignment = member.assignment.clone();
@@ -123,7 +119,13 @@ impl ClassicGroup {
 
     fn end_sync_wait_if_all_came(&mut self) {
         let stable = matches!(self.phase, Phase::Stable);
-        if stable && self.members.values().all(|member| member.has_synced) {
+        if stable
+            && self
+                .metadata
+                .members
+                .values()
+                .all(|member| member.has_synced)
+        {
             self.sync_deadline = None;
         }
     }
@@ -132,13 +134,14 @@ impl ClassicGroup {
     pub(super) fn on_sync_deadline(&mut self, now: Millis, out: &mut Outbox) {
         self.sync_deadline = None;
         let missing: Vec<Name> = self
+            .metadata
             .members
             .values()
             .filter(|member| !member.has_synced)
             .map(|member| member.id.clone())
             .collect();
         for id in &missing {
-            self.remove_member(id, out);
+            self.metadata.remove_member(id, out);
         }
         if let Some(first) = missing.first() {
             let reason = format!("{} member(s) never synced, first {first}", missing.len());

@@ -27,7 +27,9 @@ pub(super) struct PersistedGroup {
 impl Group {
     pub(super) fn remembered(&self) -> PersistedGroup {
         let group = match &self.membership {
-            Membership::Classic(group) if group.generation() > 0 => Some(group.generation_record()),
+            Membership::Classic(group) if group.metadata.generation() > 0 => {
+                Some(group.metadata.generation_record())
+            }
             _ => None,
         };
         PersistedGroup {

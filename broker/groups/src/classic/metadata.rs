@@ -1,0 +1,441 @@
+//! The generation and members of a classic group: what its record stores, and the requests that members have parked.
+//!
+//! Knows nothing of the group's phase. `ClassicGroup` decides when these change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::member::{Member, subscribed_topics};
+use crate::event::{
+    Join, JoinReply, Joined, JoinedMember, Leaving, Millis, Name, Protocol, Refusal, SyncReply,
+    Ticket,
+};
+use crate::offsets::InUse;
+use crate::outbox::Outbox;
+use crate::record::{GroupRecord, MemberRecord, Record};
+
+/// A static member that came back under a new id while the group is stable.
+#[derive(Debug)]
+pub(super) struct Replacement {
+    pub(super) ticket: Ticket<JoinReply>,
+    pub(super) join: Join,
+    pub(super) old_id: Name,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ClassicMetadata {
+    pub(super) generation: i32,
+    pub(super) protocol_type: Option<Name>,
+    pub(super) protocol: Option<Name>,
+    pub(super) leader: Option<Name>,
+    pub(super) state_since: Option<Millis>,
+    pub(super) members: BTreeMap<Name, Member>,
+    /// Instance id to member id.
+    pub(super) statics: BTreeMap<Name, Name>,
+    /// Ids given out but not yet used, with the time they lapse.
+    pub(super) pending: BTreeMap<Name, Millis>,
+    next_seniority: u64,
+}
+
+impl ClassicMetadata {
+    pub fn restore_generation(&mut self, now: Millis, record: GroupRecord) {
+        self.generation = record.generation;
+        self.protocol_type = Some(record.protocol_type);
+        self.protocol = record.protocol;
+        self.leader = record.leader;
+        self.state_since = Some(record.state_since);
+        let protocol = self.protocol.clone().unwrap_or_default();
+        for member in record.members {
+            if let Some(instance) = &member.instance_id {
+                self.statics
+                    .insert(instance.clone(), member.member_id.clone());
+            }
+            let seniority = self.seniority();
+            let member = Member::restore(member, &protocol, seniority, now);
+            self.members.insert(member.id.clone(), member);
+        }
+    }
+
+    /// The current generation; 0 before the first.
+    pub fn generation(&self) -> i32 {
+        self.generation
+    }
+
+    /// Such as `consumer`; `None` for a group that only stores offsets.
+    pub fn protocol_type(&self) -> Option<&Name> {
+        self.protocol_type.as_ref()
+    }
+
+    pub fn state_since(&self) -> Option<Millis> {
+        self.state_since
+    }
+
+    /// Members of this generation, and those who come to the next.
+    pub fn members_count(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Whether a member id was issued that is still to be used.
+    pub fn has_pending_members(&self) -> bool {
+        !self.pending.is_empty()
+    }
+
+    /// The members of the current generation, with the protocols that they support.
+    pub fn export_members(&self) -> Vec<(MemberRecord, Vec<Protocol>)> {
+        let protocol = self.protocol.clone().unwrap_or_default();
+        let members = self.members.values().filter(|member| !member.is_new);
+        members
+            .map(|m| {
+                (
+                    m.record(&protocol, m.assignment.clone()),
+                    m.protocols.clone(),
+                )
+            })
+            .collect()
+    }
+
+    #[cfg(test)]
+    pub fn generation_record(&self) -> GroupRecord {
+        let protocol = self.protocol.clone().unwrap_or_default();
+        GroupRecord {
+            protocol_type: self.protocol_type.clone().unwrap_or_default(),
+            generation: self.generation,
+            protocol: self.protocol.clone(),
+            leader: self.leader.clone(),
+            state_since: self.state_since.unwrap_or_default(),
+            members: self
+                .members
+                .values()
+                .map(|member| member.record(&protocol, member.assignment.clone()))
+                .collect(),
+        }
+    }
+
+    /// Whether the sender may speak for this member in this generation.
+    pub(super) fn check_member(
+        &self,
+        member_id: &Name,
+        instance_id: Option<&Name>,
+        generation: i32,
+    ) -> Result<(), Refusal> {
+        self.check_identity(member_id, instance_id)?;
+        if generation == self.generation {
+            Ok(())
+        } else {
+            Err(Refusal::IllegalGeneration)
+        }
+    }
+
+    /// Whether the sender is this member, and not a process that was replaced.
+    pub(super) fn check_identity(
+        &self,
+        member_id: &Name,
+        instance_id: Option<&Name>,
+    ) -> Result<(), Refusal> {
+        if let Some(instance) = instance_id {
+            match self.statics.get(instance) {
+                None => return Err(Refusal::UnknownMember),
+                Some(holder) if holder != member_id => return Err(Refusal::FencedInstance),
+                Some(_) => {}
+            }
+        }
+        if self.members.contains_key(member_id) {
+            Ok(())
+        } else {
+            Err(Refusal::UnknownMember)
+        }
+    }
+
+    pub fn renew_session(&mut self, now: Millis, member_id: &Name) {
+        if let Some(member) = self.members.get_mut(member_id) {
+            member.renew_session(now);
+        }
+    }
+
+    pub(super) fn seniority(&mut self) -> u64 {
+        self.next_seniority += 1;
+        self.next_seniority
+    }
+
+    pub(super) fn subscriptions(&self) -> InUse {
+        let protocol = self.protocol.clone().unwrap_or_default();
+        let mut topics = BTreeSet::new();
+        for member in self.members.values() {
+            match subscribed_topics(&member.metadata(&protocol)) {
+                Some(more) => topics.extend(more),
+                None => return InUse::Unknown,
+            }
+        }
+        InUse::These(topics)
+    }
+
+    pub(super) fn supports(&self, join: &Join) -> bool {
+        let speaks = !join.protocol_type.is_empty() && !join.protocols.is_empty();
+        let same_type = self.protocol_type.as_ref() == Some(&join.protocol_type);
+        // Asked at each join of a rebalance, so it must not compare everybody with everybody.
+        let is_common = |offered: &Protocol| self.members.values().all(|m| m.speaks(&offered.name));
+        let in_common = || join.protocols.iter().any(is_common);
+        speaks && (self.members.is_empty() || (same_type && in_common()))
+    }
+
+    /// The group's record with the new process in the old one's seat.
+    pub(super) fn record_with(&self, replacement: &Replacement) -> Record {
+        let Replacement { join, old_id, .. } = replacement;
+        let new_id = &join.fresh_member_id;
+        let leader = self
+            .leader
+            .clone()
+            .map(|id| if id == *old_id { new_id.clone() } else { id });
+        let record = self.record(
+            self.generation,
+            self.protocol.clone(),
+            leader,
+            self.state_since.unwrap_or_default(),
+            |member| member.assignment.clone(),
+        );
+        let Record::Group(Some(mut group)) = record else {
+            return record;
+        };
+        let protocol = self.protocol.clone().unwrap_or_default();
+        substitute(&mut group, old_id, join, &protocol);
+        Record::Group(Some(group))
+    }
+
+    /// The replacement is in the log.
+    pub(super) fn replace(&mut self, now: Millis, replacement: Replacement, out: &mut Outbox) {
+        let Replacement {
+            ticket,
+            join,
+            old_id,
+        } = replacement;
+        let new_id = join.fresh_member_id.clone();
+        let leader_before = self.leader.clone().unwrap_or_default();
+        self.rename(&old_id, &new_id, out);
+        let takes_skip = join.takes_skip;
+        if let Some(member) = self.members.get_mut(&new_id) {
+            member.update(join);
+            member.renew_session(now);
+        }
+        let seat = self.join_response(&new_id);
+        let answer = if takes_skip {
+            // The leader sees the members, so it can notice that their topics changed.
+            Joined {
+                skip_assignment: !seat.members.is_empty(),
+                ..seat
+            }
+        } else {
+            // An old client that is told that it leads would assign anew. Told the former
+            // leader's id, it asks for its assignment like everybody else.
+            Joined {
+                leader: leader_before,
+                members: Vec::new(),
+                ..seat
+            }
+        };
+        out.reply(ticket.accept(JoinReply::Joined(answer)));
+    }
+
+    /// Moves a seat to a new id. Requests of the old holder that still wait are refused.
+    pub(super) fn rename(&mut self, old_id: &Name, new_id: &Name, out: &mut Outbox) {
+        let Some(mut member) = self.members.remove(old_id) else {
+            return;
+        };
+        if let Some(ticket) = member.awaiting_join.take() {
+            out.reply(ticket.accept(JoinReply::Refused(Refusal::FencedInstance)));
+        }
+        if let Some(ticket) = member.awaiting_sync.take() {
+            out.reply(ticket.accept(Err(Refusal::FencedInstance)));
+        }
+        if let Some(instance) = &member.instance_id {
+            out.log(format!("{new_id} replaces {old_id} as {instance}"));
+            self.statics.insert(instance.clone(), new_id.clone());
+        }
+        if self.leader.as_ref() == Some(old_id) {
+            self.leader = Some(new_id.clone());
+        }
+        member.id = new_id.clone();
+        self.members.insert(new_id.clone(), member);
+    }
+
+    pub(super) fn repeat_join_response(
+        &mut self,
+        now: Millis,
+        id: &Name,
+        ticket: Ticket<JoinReply>,
+        out: &mut Outbox,
+    ) {
+        self.renew_session(now, id);
+        out.reply(ticket.accept(JoinReply::Joined(self.join_response(id))));
+    }
+
+    /// Takes a member out; what it waits for ends here.
+    pub(super) fn remove_member(&mut self, id: &Name, out: &mut Outbox) {
+        let Some(mut member) = self.members.remove(id) else {
+            return;
+        };
+        if let Some(ticket) = member.awaiting_join.take() {
+            out.reply(ticket.accept(JoinReply::Refused(Refusal::UnknownMember)));
+        }
+        if let Some(ticket) = member.awaiting_sync.take() {
+            out.reply(ticket.accept(Err(Refusal::UnknownMember)));
+        }
+        if let Some(instance) = &member.instance_id {
+            self.statics.remove(instance);
+        }
+        if self.leader.as_ref() == Some(id) {
+            self.leader = None;
+        }
+    }
+
+    pub(super) fn leave(&mut self, leaving: &Leaving, out: &mut Outbox) -> Result<(), Refusal> {
+        let Leaving {
+            member_id,
+            instance_id,
+            ..
+        } = leaving;
+        if instance_id.is_none() && self.pending.remove(member_id).is_some() {
+            return Ok(());
+        }
+        let held_by = instance_id
+            .as_ref()
+            .and_then(|instance| self.statics.get(instance));
+        let id = match held_by {
+            // An administrator removes a static member by its instance id alone.
+            Some(holder) if member_id.is_empty() => holder.clone(),
+            _ => member_id.clone(),
+        };
+        self.check_identity(&id, instance_id.as_ref())?;
+        self.remove_member(&id, out);
+        Ok(())
+    }
+
+    pub(super) fn park_sync(&mut self, id: &Name, ticket: Ticket<SyncReply>, out: &mut Outbox) {
+        let Some(member) = self.members.get_mut(id) else {
+            return;
+        };
+        member.has_synced = true;
+        if let Some(earlier) = member.awaiting_sync.replace(ticket) {
+            out.reply(earlier.accept(Err(Refusal::RebalanceInProgress)));
+        }
+    }
+
+    /// Answers every parked sync with a refusal.
+    pub(super) fn dismiss_syncs(&mut self, now: Millis, refusal: Refusal, out: &mut Outbox) {
+        for member in self.members.values_mut() {
+            if let Some(ticket) = member.awaiting_sync.take() {
+                member.renew_session(now);
+                out.reply(ticket.accept(Err(refusal)));
+            }
+        }
+    }
+
+    /// The longest time any member asked a rebalance to wait. A record from the log may hold a negative one.
+    pub(super) fn rebalance_timeout(&self) -> Millis {
+        let asked = self.members.values().map(|member| member.rebalance_timeout);
+        asked.max().unwrap_or(0).max(0)
+    }
+
+    /// A static member keeps its seat until its session ends.
+    pub(super) fn drop_absent_members(&mut self, out: &mut Outbox) {
+        let absent: Vec<Name> = self
+            .members
+            .values()
+            .filter(|member| member.awaiting_join.is_none() && member.instance_id.is_none())
+            .map(|member| member.id.clone())
+            .collect();
+        for id in absent {
+            out.log(format!("member {id} did not rejoin in time"));
+            self.remove_member(&id, out);
+        }
+    }
+
+    /// The leader stays if it came; else the longest-standing member that did.
+    pub(super) fn elect_leader(&self) -> Option<Name> {
+        let came = |member: &&Member| member.awaiting_join.is_some();
+        let incumbent = self
+            .leader
+            .as_ref()
+            .and_then(|id| self.members.get(id))
+            .filter(came);
+        incumbent
+            .or_else(|| {
+                self.members
+                    .values()
+                    .filter(came)
+                    .min_by_key(|member| member.seniority)
+            })
+            .map(|member| member.id.clone())
+    }
+
+    /// The group's record, as it will be.
+    pub(super) fn record(
+        &self,
+        generation: i32,
+        protocol: Option<Name>,
+        leader: Option<Name>,
+        state_since: Millis,
+        share: impl Fn(&Member) -> Bytes,
+    ) -> Record {
+        let name = protocol.clone().unwrap_or_default();
+        let members = self
+            .members
+            .values()
+            .map(|member| member.record(&name, share(member)))
+            .collect();
+        Record::Group(Some(GroupRecord {
+            protocol_type: self.protocol_type.clone().unwrap_or_default(),
+            generation,
+            protocol,
+            leader,
+            state_since,
+            members,
+        }))
+    }
+
+    /// A member's seat in the current generation; the leader's comes with the list of all members.
+    pub(super) fn join_response(&self, member_id: &Name) -> Joined {
+        let leads = self.leader.as_ref() == Some(member_id);
+        Joined {
+            generation: self.generation,
+            protocol_type: self.protocol_type.clone().unwrap_or_default(),
+            protocol: self.protocol.clone().unwrap_or_default(),
+            leader: self.leader.clone().unwrap_or_default(),
+            member_id: member_id.clone(),
+            members: if leads {
+                self.joined_members()
+            } else {
+                Vec::new()
+            },
+            skip_assignment: false,
+        }
+    }
+
+    fn joined_members(&self) -> Vec<JoinedMember> {
+        let protocol = self.protocol.clone().unwrap_or_default();
+        self.members
+            .values()
+            .map(|member| JoinedMember {
+                member_id: member.id.clone(),
+                instance_id: member.instance_id.clone(),
+                metadata: member.metadata(&protocol),
+            })
+            .collect()
+    }
+}
+
+fn substitute(group: &mut GroupRecord, old_id: &Name, join: &Join, protocol: &Name) {
+    for member in group
+        .members
+        .iter_mut()
+        .filter(|member| member.member_id == *old_id)
+    {
+        member.member_id = join.fresh_member_id.clone();
+        member.client_id = join.client_id.clone();
+        member.client_host = join.client_host.clone();
+        member.rebalance_timeout = join.rebalance_timeout;
+        member.session_timeout = join.session_timeout;
+        member.subscription = super::member::metadata_of(&join.protocols, protocol);
+    }
+    group.members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
+}
