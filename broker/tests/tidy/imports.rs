@@ -1,8 +1,6 @@
-//! Which file of a crate needs which other to be read: its imports, followed through re-exports to the file that has
-//! the item.
+//! The import graph of a crate's files. An import is followed through re-exports to the file that defines the item.
 //!
-//! A reader of text and no compiler: it knows how this house writes Rust. Tests inside a file do not count, and neither
-//! does the `mod.rs` of a room for what it only passes on.
+//! This scans text that rustfmt has formatted; it is no parser. Inline tests and re-exports do not count as imports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +15,8 @@ pub struct Imports(pub BTreeMap<Module, BTreeSet<Module>>);
 /// One path of a `use`, or one that stands in the code.
 struct Path {
     segments: Vec<String>,
-    /// The name under which it goes on, if it is passed on.
-    passed_on: Option<String>,
+    /// The name under which it is re-exported, if it is.
+    reexported: Option<String>,
 }
 
 impl Imports {
@@ -26,47 +24,47 @@ impl Imports {
     pub fn of(files: &BTreeMap<Module, String>) -> Self {
         let paths: BTreeMap<&Module, Vec<Path>> =
             files.iter().map(|(m, text)| (m, paths(text))).collect();
-        let mut passed_on: BTreeMap<(Module, String), Vec<String>> = BTreeMap::new();
+        let mut reexported: BTreeMap<(Module, String), Vec<String>> = BTreeMap::new();
         for (module, paths) in &paths {
             for path in paths {
-                if let Some(name) = &path.passed_on {
+                if let Some(name) = &path.reexported {
                     let whole = absolute(files, module, &path.segments);
-                    passed_on.insert(((*module).clone(), name.clone()), whole);
+                    reexported.insert(((*module).clone(), name.clone()), whole);
                 }
             }
         }
-        let needed = |module: &Module, paths: &[Path]| -> BTreeSet<Module> {
-            let own = paths.iter().filter(|p| p.passed_on.is_none());
-            own.filter_map(|p| file_of(files, &passed_on, absolute(files, module, &p.segments)))
-                .filter(|needed| needed != module)
+        let imported = |module: &Module, paths: &[Path]| -> BTreeSet<Module> {
+            let own = paths.iter().filter(|p| p.reexported.is_none());
+            own.filter_map(|p| file_of(files, &reexported, absolute(files, module, &p.segments)))
+                .filter(|imported| imported != module)
                 .collect()
         };
         let all = paths.iter();
-        Self(all.map(|(m, p)| ((*m).clone(), needed(m, p))).collect())
+        Self(all.map(|(m, p)| ((*m).clone(), imported(m, p))).collect())
     }
 
-    /// Files that all need each other, the most first.
-    pub fn circles(&self) -> Vec<BTreeSet<Module>> {
+    /// Sets of files that import each other, the largest first.
+    pub fn cycles(&self) -> Vec<BTreeSet<Module>> {
         let reached: BTreeMap<&Module, BTreeSet<&Module>> =
             self.0.keys().map(|m| (m, self.reached_from(m))).collect();
-        let mut circles = BTreeSet::new();
+        let mut cycles = BTreeSet::new();
         for (module, there) in &reached {
             let back = there.iter().filter(|m| reached[**m].contains(module));
-            let circle: BTreeSet<Module> = back.map(|m| (*m).clone()).collect();
-            if circle.len() > 1 {
-                circles.insert(circle);
+            let cycle: BTreeSet<Module> = back.map(|m| (*m).clone()).collect();
+            if cycle.len() > 1 {
+                cycles.insert(cycle);
             }
         }
-        let mut circles: Vec<_> = circles.into_iter().collect();
-        circles.sort_by_key(|c| std::cmp::Reverse(c.len()));
-        circles
+        let mut cycles: Vec<_> = cycles.into_iter().collect();
+        cycles.sort_by_key(|c| std::cmp::Reverse(c.len()));
+        cycles
     }
 
     fn reached_from<'a>(&'a self, module: &'a Module) -> BTreeSet<&'a Module> {
         let (mut reached, mut next) = (BTreeSet::new(), vec![module]);
         while let Some(module) = next.pop() {
-            let needed = self.0.get(module).into_iter().flatten();
-            next.extend(needed.filter(|m| reached.insert(*m)));
+            let imported = self.0.get(module).into_iter().flatten();
+            next.extend(imported.filter(|m| reached.insert(*m)));
         }
         reached
     }
@@ -74,10 +72,10 @@ impl Imports {
 
 fn file_of(
     files: &BTreeMap<Module, String>,
-    passed_on: &BTreeMap<(Module, String), Vec<String>>,
+    reexported: &BTreeMap<(Module, String), Vec<String>>,
     mut path: Vec<String>,
 ) -> Option<Module> {
-    // As often as a name may be passed on.
+    // The longest chain of re-exports that is followed.
     for _ in 0..8 {
         if path.first().is_some_and(|first| first == OTHER_CRATE) {
             return None;
@@ -88,7 +86,7 @@ fn file_of(
             .find(|n| files.contains_key(&path[..*n].join("::")))?;
         let module = path[..length].join("::");
         let name = path.get(length).cloned().unwrap_or_default();
-        match passed_on.get(&(module.clone(), name)) {
+        match reexported.get(&(module.clone(), name)) {
             Some(from) => path = [&from[..], &path[length + 1..]].concat(),
             None => return Some(module),
         }
@@ -141,10 +139,10 @@ fn paths(text: &str) -> Vec<Path> {
             let segments: Vec<String> = path.split("::").map(|s| s.trim().to_owned()).collect();
             let name = Some(name.trim()).filter(|n| !n.is_empty());
             let name = name.or(segments.last().map(String::as_str));
-            let passed_on = name.filter(|_| is_public).map(str::to_owned);
+            let reexported = name.filter(|_| is_public).map(str::to_owned);
             found.push(Path {
                 segments,
-                passed_on,
+                reexported,
             });
         }
         rest = &rest[end..];
@@ -161,7 +159,7 @@ fn paths(text: &str) -> Vec<Path> {
             let segments = path.split("::").map(str::to_owned);
             found.push(Path {
                 segments: segments.filter(|s| !s.is_empty()).collect(),
-                passed_on: None,
+                reexported: None,
             });
         }
     }
