@@ -54,12 +54,35 @@ const RENAMED: &[(&str, &[&str])] = &[
 ];
 
 /// A module's name below `logd::` in filters, and a target that its lines have.
+#[rustfmt::skip]
 const TARGETS: &[(&str, &str)] = &[
     ("access", "logd_base::access"),
     ("api", "logd_kafka::api"),
     ("authorizer", "logd_network::authorizer"),
     ("cluster", "logd_replication::cluster"),
+    ("cluster::balance::balancer", "logd_replication::cluster::controller"),
+    ("cluster::changes", "logd_replication::cluster::admin"),
+    ("cluster::handle", "logd_replication::cluster::metadata_client"),
+    ("cluster::leaders::slow_disk", "logd_replication::cluster::leaders::disk_monitor"),
+    ("cluster::leaders::stalled_disk", "logd_replication::cluster::leaders::disk_monitor"),
+    ("cluster::leaders::takeover", "logd_replication::cluster::leaders::election"),
+    ("cluster::membership::certificates", "logd_replication::cluster::controller"),
+    ("cluster::membership::introductions", "logd_replication::cluster::membership::discovery"),
+    ("cluster::membership::keep", "logd_replication::cluster::controller"),
+    ("cluster::membership::keep", "logd_replication::cluster::leaders::preferred"),
+    ("cluster::membership::keep", "logd_replication::cluster::leaders::transfer"),
+    ("cluster::membership::keep", "logd_replication::cluster::membership::lifecycle"),
+    ("cluster::membership::start", "logd_replication::cluster::controller"),
+    ("cluster::membership::start", "logd_replication::cluster::membership::registration"),
+    ("cluster::membership::start", "logd_replication::cluster::start"),
+    ("cluster::moving", "logd_replication::cluster::reassignment"),
+    ("cluster::moving::preferred", "logd_replication::cluster::leaders::preferred"),
+    ("cluster::moving::preferred", "logd_replication::cluster::leaders::transfer"),
+    ("cluster::moving::retire", "logd_replication::cluster::admin::brokers"),
+    ("cluster::moving::retire", "logd_replication::cluster::controller"),
+    ("cluster::replicas::vetting", "logd_replication::cluster::replicas::stale_disk"),
     ("config", "logd_base::config"),
+    ("config::live::now", "logd_base::config::live::snapshot"),
     ("console", "logd_console::broker"),
     ("consumer_groups", "logd_groups"),
     ("coordinators", "logd_coordinator"),
@@ -112,14 +135,24 @@ fn split_target(directive: &str) -> (&str, &str) {
 /// Repeats a directive for the targets of the modules that it matches. Targets match by prefix.
 fn in_all_crates((prefix, rest): (&str, &str)) -> Vec<String> {
     let repeated = TARGETS.iter().filter_map(|(module, target)| {
-        let name = prefix.strip_prefix("logd::")?;
+        // A module that moved within its crate was also known by that crate's name.
+        let (in_crate, name) = prefix.split_once("::")?;
+        if in_crate != "logd" && Some(in_crate) != target.split("::").next() {
+            return None;
+        }
         let inner = match module.starts_with(name) {
             true => "",
             false => name.strip_prefix(module).filter(|i| i.starts_with(':'))?,
         };
-        Some(format!("{target}{inner}{rest}"))
+        Some(format!("{target}{inner}"))
     });
-    repeated.collect()
+    let all: Vec<String> = repeated.collect();
+    // A redundant inner target would override other directives, because the longest match wins.
+    let is_covered = |target: &String| {
+        target.starts_with(prefix) || all.iter().any(|t| t != target && target.starts_with(t))
+    };
+    let needed = all.iter().filter(|target| !is_covered(target));
+    needed.map(|target| format!("{target}{rest}")).collect()
 }
 
 fn in_storage(directive: String) -> String {
@@ -196,6 +229,19 @@ mod tests {
             assert!(enables("logd::=debug", target), "{target}");
             assert!(!enables("logd::peers=debug", target), "{target}");
         }
+    }
+
+    #[test]
+    fn a_module_that_moved_within_its_crate_keeps_all_its_names() {
+        let target = "logd_replication::cluster::leaders::election";
+        for filter in [
+            "logd::cluster::takeover",
+            "logd::cluster::leaders::takeover",
+            "logd_replication::cluster::leaders::takeover",
+        ] {
+            assert!(enables(filter, target), "{filter}");
+        }
+        assert!(enables("logd::cluster=off,logd::cluster::leaders", target));
     }
 
     #[test]
