@@ -54,74 +54,158 @@ const CORE: Layers = &[
 
 const CLUSTER: Layers = &[
     (
-        "cluster::forced_recovery",
+        "cluster::handle",
         &[
-            "cluster::handle",
+            "cluster::admin",
+            "cluster::balance",
+            "cluster::controller",
+            "cluster::failover",
+            "cluster::forced_recovery",
+            "cluster::leaders",
+            "cluster::liveness",
+            "cluster::load",
             "cluster::membership",
             "cluster::metadata",
-            "cluster::moving",
+            "cluster::metadata_client",
+            "cluster::producer_ids",
+            "cluster::reassignment",
             "cluster::replicas",
         ],
     ),
     (
-        "cluster::failover",
-        &["cluster::handle", "cluster::metadata"],
+        "cluster::forced_recovery",
+        &[
+            "cluster::leaders",
+            "cluster::lineage",
+            "cluster::liveness",
+            "cluster::membership",
+            "cluster::metadata",
+            "cluster::metadata_client",
+            "cluster::reassignment",
+            "cluster::replicas",
+        ],
     ),
     (
-        "cluster::membership",
+        "cluster::controller",
+        &[
+            "cluster::balance",
+            "cluster::leaders",
+            "cluster::liveness",
+            "cluster::load",
+            "cluster::metadata",
+            "cluster::metadata_client",
+            "cluster::reassignment",
+        ],
+    ),
+    (
+        "cluster::peer_requests",
         &[
             "cluster::failover",
             "cluster::handle",
+            "cluster::identity",
             "cluster::leaders",
+            "cluster::lineage",
             "cluster::metadata",
-            "cluster::moving",
             "cluster::replicas",
+        ],
+    ),
+    (
+        "cluster::admin",
+        &[
+            "cluster::leaders",
+            "cluster::liveness",
+            "cluster::load",
+            "cluster::metadata",
+            "cluster::metadata_client",
+            "cluster::reassignment",
         ],
     ),
     (
         "cluster::balance",
         &[
-            "cluster::changes",
-            "cluster::handle",
-            "cluster::load",
+            "cluster::admin",
+            "cluster::leaders",
+            "cluster::liveness",
             "cluster::metadata",
-            "cluster::moving",
+            "cluster::metadata_client",
+            "cluster::reassignment",
         ],
     ),
     (
-        "cluster::changes",
+        "cluster::membership",
         &[
-            "cluster::handle",
+            "cluster::identity",
             "cluster::leaders",
+            "cluster::lineage",
             "cluster::metadata",
-            "cluster::moving",
-        ],
-    ),
-    (
-        "cluster::moving",
-        &["cluster::handle", "cluster::leaders", "cluster::metadata"],
-    ),
-    (
-        "cluster::replicas",
-        &["cluster::handle", "cluster::leaders", "cluster::metadata"],
-    ),
-    (
-        "cluster::leaders",
-        &["cluster::handle", "cluster::metadata"],
-    ),
-    // It holds what the others keep: the table of leaders, who this broker is, whether its disk may vote.
-    (
-        "cluster::handle",
-        &[
-            "cluster::balance",
-            "cluster::leaders",
-            "cluster::load",
-            "cluster::membership",
-            "cluster::metadata",
+            "cluster::metadata_client",
             "cluster::replicas",
         ],
     ),
-    ("cluster::load", &["cluster::handle", "cluster::metadata"]),
+    (
+        "cluster::reassignment",
+        &[
+            "cluster::failover",
+            "cluster::leaders",
+            "cluster::metadata",
+            "cluster::metadata_client",
+        ],
+    ),
+    (
+        "cluster::start",
+        &[
+            "cluster::handle",
+            "cluster::membership",
+            "cluster::metadata",
+            "cluster::peer_requests",
+        ],
+    ),
+    (
+        "cluster::failover",
+        &[
+            "cluster::leaders",
+            "cluster::metadata",
+            "cluster::metadata_client",
+        ],
+    ),
+    (
+        "cluster::leaders",
+        &[
+            "cluster::liveness",
+            "cluster::metadata",
+            "cluster::metadata_client",
+        ],
+    ),
+    (
+        "cluster::load",
+        &[
+            "cluster::liveness",
+            "cluster::metadata",
+            "cluster::metadata_client",
+        ],
+    ),
+    (
+        "cluster::metadata_client",
+        &["cluster::identity", "cluster::lineage", "cluster::metadata"],
+    ),
+    (
+        "cluster::replicas",
+        &[
+            "cluster::leaders",
+            "cluster::metadata",
+            "cluster::metadata_client",
+        ],
+    ),
+    (
+        "cluster::identity",
+        &["cluster::lineage", "cluster::metadata"],
+    ),
+    (
+        "cluster::producer_ids",
+        &["cluster::metadata", "cluster::metadata_client"],
+    ),
+    ("cluster::liveness", &["cluster::metadata_client"]),
+    ("cluster::lineage", &[]),
     ("cluster::metadata", &[]),
 ];
 
@@ -158,8 +242,6 @@ const LAYERS: &[(&[&str], Layers)] = &[
 
 /// Known import cycles: the first top-level module in each, and its number of files. Shrink this list; add nothing.
 const KNOWN_CYCLES: &[(&str, usize)] = &[
-    ("broker/base/src/config", 3),
-    ("broker/base/src/config", 3),
     ("broker/groups/src/coordinator", 3),
     ("broker/groups/src/classic", 2),
     ("broker/kafka/src/api", 4),
