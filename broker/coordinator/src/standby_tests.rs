@@ -322,6 +322,10 @@ async fn a_replica_that_is_sent_compacted_files_forgets_deleted_keys() {
     standby.until(|seen| seen.offsets == [0]).await;
 
     trio.isolate(3);
+    // The leader holds an AppendEntries request of up to 1 MiB during its backoff. It must end before the tombstone.
+    for _ in 0..3 {
+        append("kept", Some(&vec![0; 600_000])).await;
+    }
     let tombstone = append("deleted", None).await;
     let settings = watch::Sender::new(CompactionSettings {
         every: Duration::from_millis(10),
