@@ -384,3 +384,19 @@ fn csv_dialects_neither_lose_nor_gain_rows() {
     unnamed.code(0);
     assert_eq!(values(&broker, "unnamed"), ["first"]);
 }
+
+#[test]
+fn a_quotation_mark_inside_a_field_does_not_join_rows() {
+    let (broker, files) = (Broker::start(), Files::new());
+    let rows = ["1,5 \" pipe", "2,3 \" nut", "3,(\")", "4,\"a\nb\"", "5,⅜\""];
+    from_file(
+        &broker,
+        "parts",
+        &files.add("parts", rows.join("\n")),
+        &["--csv"],
+    )
+    .code(0)
+    .says("line 1 has an unpaired quotation mark")
+    .says("line 4 has a quoted line break");
+    assert_eq!(values(&broker, "parts"), rows);
+}

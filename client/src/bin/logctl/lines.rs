@@ -14,6 +14,7 @@ use bytes::Bytes;
 use encoding_rs::Encoding;
 use tokio::sync::mpsc;
 
+use crate::csv_quotes::CsvQuotes;
 use crate::output::Out;
 use crate::text::Text;
 
@@ -58,7 +59,7 @@ pub struct Reading {
     /// Every byte as it is.
     pub exact: bool,
     /// Rows of CSV: a line end between quotation marks does not end one.
-    pub csv: bool,
+    pub csv: Option<CsvQuotes>,
     /// What text without a byte order mark is written in.
     pub encoding: Option<&'static Encoding>,
     /// Says what is changed.
@@ -100,48 +101,11 @@ enum Ends {
     Cr,
 }
 
-/// Whether a line end is text of a cell. A quotation mark within one is doubled, so it changes
-/// nothing.
-#[derive(Clone, Copy, Debug)]
-struct Quotes {
-    matter: bool,
-    open: bool,
-    /// After an unquoted letter, digit or fraction, a quotation mark is literal, as in `5" pipe`.
-    in_word: bool,
-    /// So are all later ones in the same field.
-    after_literal: bool,
-}
-
-impl Quotes {
-    fn new(matter: bool) -> Quotes {
-        Quotes {
-            matter,
-            open: false,
-            in_word: false,
-            after_literal: false,
-        }
-    }
-
-    /// Takes the next byte; true within quotation marks.
-    fn hold(&mut self, byte: u8) -> bool {
-        match byte {
-            b'"' if self.in_word || self.after_literal => self.after_literal = true,
-            b'"' => self.open ^= self.matter,
-            _ if self.open => {}
-            b',' | b';' | b'|' | 0..b' ' => *self = Quotes::new(self.matter),
-            // The last bytes of ¼, ½ and ¾. Other non-ASCII characters, such as §, may be separators.
-            0xbc..=0xbe => self.in_word = true,
-            _ => self.in_word = byte.is_ascii_alphanumeric(),
-        }
-        self.open
-    }
-}
-
 struct Lines<R> {
     reader: R,
     bytes_max: usize,
     number: u64,
-    quotes: Quotes,
+    quotes: Option<CsvQuotes>,
     /// Line ends within the line that has begun.
     held: u64,
     /// The beginning of a line whose end has not arrived, and how long it is so far.
@@ -169,12 +133,15 @@ impl Lines<io::BufReader<Box<dyn Read + Send>>> {
                 (Box::new(Text::new(file, encoding, out)), ends)
             }
         };
-        if reading.csv && !exact {
+        if let Some(quotes) = reading.csv
+            && !exact
+        {
             let (mut rest, mut head) = (
                 io::BufReader::with_capacity(CHUNK_BYTES, source),
                 Vec::new(),
             );
-            if first_row_ends_with_cr((&mut rest).take(reading.bytes_max as u64), &mut head)? {
+            let text = (&mut rest).take(reading.bytes_max as u64);
+            if first_row_ends_with_cr(text, quotes, &mut head)? {
                 ends = Ends::Cr;
             }
             head.extend_from_slice(rest.buffer());
@@ -182,7 +149,7 @@ impl Lines<io::BufReader<Box<dyn Read + Send>>> {
         }
         let reader = io::BufReader::with_capacity(CHUNK_BYTES, source);
         let mut lines = Lines::new(reader, reading.bytes_max, out);
-        lines.quotes = Quotes::new(reading.csv);
+        lines.quotes = reading.csv;
         if ends != Ends::Unknown {
             lines.found(ends);
         }
@@ -197,7 +164,7 @@ impl<R: BufRead> Lines<R> {
             bytes_max,
             ends: Ends::Unknown,
             out,
-            quotes: Quotes::new(false),
+            quotes: None,
             held: 0,
             number: 0,
             begun: Vec::new(),
@@ -219,7 +186,7 @@ impl<R: BufRead> Lines<R> {
                 }
                 // Nothing has ended this line, so a CR in it is the line's own.
                 let mut rest = self.finish();
-                if std::mem::take(&mut self.quotes.open) {
+                if self.quotes.take().is_some_and(|quotes| quotes.is_open()) {
                     rest.text = Err(Unfit::OpenQuote);
                 }
                 return Ok(vec![rest]);
@@ -258,11 +225,11 @@ impl<R: BufRead> Lines<R> {
     }
 
     fn find_end(&mut self, arrived: &[u8]) -> Option<usize> {
-        if !self.quotes.matter {
+        let Some(quotes) = &mut self.quotes else {
             return arrived.iter().position(|byte| *byte == b'\n');
-        }
+        };
         for (at, byte) in arrived.iter().enumerate() {
-            match (self.quotes.hold(*byte), byte) {
+            match (quotes.advance(*byte), byte) {
                 (true, b'\n') => self.held += 1,
                 (false, b'\n') => return Some(at),
                 (false, b'\r') if self.ends == Ends::Cr => return Some(at),
@@ -284,7 +251,9 @@ impl<R: BufRead> Lines<R> {
         if self.ends == Ends::Unknown {
             let texts = lines.iter().filter_map(|line| line.text.as_ref().ok());
             let windows = texts.clone().count() > 0
-                && texts.clone().all(|text| ends_with_cr(text, self.quotes));
+                && texts
+                    .clone()
+                    .all(|text| ends_with_cr(text, self.quotes.is_some()));
             self.found(if windows { Ends::CrLf } else { Ends::Lf });
         }
         if self.ends == Ends::CrLf {
@@ -327,12 +296,16 @@ impl<R: BufRead> Lines<R> {
 }
 
 /// Whether the first CSV row ends with a CR that no LF follows. Appends what it reads to `head`.
-fn first_row_ends_with_cr(text: impl BufRead, head: &mut Vec<u8>) -> io::Result<bool> {
-    let (mut quotes, mut after_cr) = (Quotes::new(true), false);
+fn first_row_ends_with_cr(
+    text: impl BufRead,
+    mut quotes: CsvQuotes,
+    head: &mut Vec<u8>,
+) -> io::Result<bool> {
+    let mut after_cr = false;
     for byte in text.bytes() {
         let byte = byte?;
         head.push(byte);
-        match (quotes.hold(byte), byte) {
+        match (quotes.advance(byte), byte) {
             (false, b'\n') => return Ok(false),
             (false, b'\r') => after_cr = true,
             _ if after_cr => break,
@@ -343,9 +316,9 @@ fn first_row_ends_with_cr(text: impl BufRead, head: &mut Vec<u8>) -> io::Result<
 }
 
 /// Whether a line is text but for the CR at its end.
-fn ends_with_cr(line: &[u8], quotes: Quotes) -> bool {
+fn ends_with_cr(line: &[u8], is_csv: bool) -> bool {
     let text = line.strip_suffix(b"\r");
-    let is_strange = |byte: &u8| is_binary(*byte) && !(quotes.matter && *byte == b'\r');
+    let is_strange = |byte: &u8| is_binary(*byte) && !(is_csv && *byte == b'\r');
     text.is_some_and(|text| !text.iter().any(is_strange))
 }
 
@@ -364,12 +337,12 @@ fn ends_of(mut file: &File, reading: Reading) -> io::Result<Ends> {
     };
     let text = Text::new(file, reading.encoding, silent);
     let text = io::BufReader::with_capacity(CHUNK_BYTES, text);
-    let all = all_end_with_crlf(text, Quotes::new(reading.csv))?;
+    let all = all_end_with_crlf(text, reading.csv)?;
     file.seek(SeekFrom::Start(begin))?;
     Ok(if all { Ends::CrLf } else { Ends::Lf })
 }
 
-fn all_end_with_crlf(mut text: impl BufRead, mut quotes: Quotes) -> io::Result<bool> {
+fn all_end_with_crlf(mut text: impl BufRead, mut quotes: Option<CsvQuotes>) -> io::Result<bool> {
     let (mut previous, mut any) = (0, false);
     loop {
         let chunk = text.fill_buf()?;
@@ -378,7 +351,8 @@ fn all_end_with_crlf(mut text: impl BufRead, mut quotes: Quotes) -> io::Result<b
         }
         for &byte in chunk {
             match (previous, byte) {
-                _ if quotes.hold(byte) || byte == b'"' => {}
+                _ if quotes.as_mut().is_some_and(|quotes| quotes.advance(byte)) || byte == b'"' => {
+                }
                 (b'\r', b'\n') => any = true,
                 (b'\r', _) | (_, b'\n') => return Ok(false),
                 (_, byte) if byte != b'\r' && is_binary(byte) => return Ok(false),
@@ -463,7 +437,7 @@ mod tests {
     fn a_file_is_from_windows_if_all_its_lines_are() {
         let all = |text: &str| {
             let reader = io::BufReader::with_capacity(3, text.as_bytes());
-            all_end_with_crlf(reader, Quotes::new(true)).unwrap()
+            all_end_with_crlf(reader, Some(CsvQuotes::default())).unwrap()
         };
         for text in ["a\r\n", "a\r\nb\r\n", "a\r\nb", "\r\n"] {
             assert!(all(text), "{text:?}");
@@ -474,26 +448,12 @@ mod tests {
     }
 
     #[test]
-    fn literal_quotation_marks_do_not_open_a_field() {
-        let is_open = |text: &str| {
-            let mut quotes = Quotes::new(true);
-            text.bytes().fold(false, |_, byte| quotes.hold(byte))
-        };
-        for text in ["a,5\" x ⅜\"", "a,f\"(x)\"", "a,½\" pipe", "a,say \"no,\""] {
-            assert!(!is_open(text), "{text}");
-        }
-        for text in ["5\",\"x", "5\"\n\"x", "a§\"x", "a, \"x", "\"5\"\",x"] {
-            assert!(is_open(text), "{text}");
-        }
-    }
-
-    #[test]
     fn a_row_of_csv_ends_where_its_last_cell_does() {
         let text = "a,b\r\n1,\"x\ny \"\"z\"\"\r\n\"\r\n2,\r\n3,\"open\r\n";
         for buffer in 5..40 {
             let reader = io::BufReader::with_capacity(buffer, text.as_bytes());
             let mut lines = Lines::new(reader, 100, QUIET);
-            lines.quotes = Quotes::new(true);
+            lines.quotes = Some(CsvQuotes::default());
             let chunks = std::iter::from_fn(|| Some(lines.next_chunk().unwrap()));
             let rows = chunks.take_while(|chunk| !chunk.is_empty()).flatten();
             let rows: Vec<_> = rows.map(|row| (row.number, row.text)).collect();
@@ -507,7 +467,7 @@ mod tests {
             ];
             assert_eq!(rows, expected, "{buffer} at a time");
         }
-        let quotes = Quotes::new(true);
+        let quotes = Some(CsvQuotes::default());
         assert!(all_end_with_crlf("\"a\nb\"\r\n".as_bytes(), quotes).unwrap());
     }
 }

@@ -64,6 +64,7 @@ mod watch;
 
 mod bench;
 
+mod csv_quotes;
 mod debug;
 
 mod ca;

@@ -26,6 +26,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::args::{self, Codec};
 use crate::context::Context;
+use crate::csv_quotes::CsvQuotes;
 use crate::failure::{Exit, Failure};
 use crate::lines::{self, Line, Reading, Source, Unfit};
 use crate::lookup;
@@ -190,7 +191,9 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
             InputFormat::Json => json::line_bytes_max(limit.record_bytes()),
         },
         exact: options.exact,
-        csv: options.csv,
+        csv: options
+            .csv
+            .then(|| CsvQuotes::new(options.key_delimiter.as_deref())),
         encoding: options.encoding,
         out: context.out,
     };
@@ -228,6 +231,7 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         handover,
         refused: Refused::default(),
         surprises: Surprises::default(),
+        noted_line_break: false,
     };
     let fed = tokio::select! {
         fed = feed.all(input) => fed.map(|()| Exit::Done),
@@ -266,6 +270,7 @@ struct Feed<'a> {
     handover: mpsc::Sender<(Origin, Delivery)>,
     refused: Refused,
     surprises: Surprises,
+    noted_line_break: bool,
 }
 
 impl Feed<'_> {
@@ -295,6 +300,20 @@ impl Feed<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Malformed CSV can be ambiguous, so lines are neither joined nor split at a quotation mark silently.
+    fn check_csv_row(&mut self, row: &[u8], origin: &Origin) {
+        if is_empty_row(row) {
+            self.surprises.add("is an empty row", origin);
+        }
+        self.surprises.look_at_csv_quotes(row, origin);
+        if !self.noted_line_break && row.contains(&b'\n') {
+            self.noted_line_break = true;
+            self.out.note(&format!(
+                "{origin} has a quoted line break; each such row is one record"
+            ));
+        }
     }
 
     /// A line that cannot be a record does not stop the others; a topic that is gone does.
@@ -331,8 +350,8 @@ impl Feed<'_> {
                 if is_first_row {
                     self.surprises.look_at_first_row(&text, &origin);
                 }
-                if self.options.csv && is_empty_row(&text) {
-                    self.surprises.add("is an empty row", &origin);
+                if self.options.csv {
+                    self.check_csv_row(&text, &origin);
                 }
                 if is_csv && self.options.key_delimiter.is_some() {
                     self.surprises.look_at_unparsed_key(&text, &origin);

@@ -11,6 +11,7 @@ const CR_INSIDE: &str =
     "has carriage returns in it; `tr '\\r' '\\n'` makes lines of them, if an old Mac meant that";
 const OPEN: &str =
     "leaves a quotation mark open; --csv stores rows whose cells have line ends whole";
+const UNPAIRED: &str = "has an unpaired quotation mark inside a field, which is read as text";
 const HEADER: &str = "was produced as a record; if it holds column names, use --skip-header";
 const QUOTED_KEY: &str = "has a quoted key; use --csv to apply CSV quoting rules to keys";
 
@@ -51,6 +52,12 @@ impl Surprises {
     pub(super) fn look_at_unparsed_key(&mut self, line: &[u8], origin: &Origin) {
         if line.starts_with(b"\"") {
             self.add(QUOTED_KEY, origin);
+        }
+    }
+
+    pub(super) fn look_at_csv_quotes(&mut self, row: &[u8], origin: &Origin) {
+        if leaves_open(row) {
+            self.add(UNPAIRED, origin);
         }
     }
 
