@@ -387,6 +387,10 @@ fn produce_and_health_name_a_full_disk() {
         cluster.run(&["cluster", "health"])
     });
     assert!(health.code(6).out.contains("disk full on broker 1: "));
+    let json = cluster.run(&["cluster", "health", "-o", "json"]).json();
+    assert_eq!(json["full_disks"][0]["node_id"], 1);
+    let doctor = cluster.run(&["doctor"]);
+    assert!(doctor.out.contains("disk full on broker 1: "), "{doctor:?}");
 
     let mut produce = cluster.spawn(&["produce", "orders", "-kk", "--tombstone"]);
     let mut notes = BufReader::new(produce.stderr.take().expect("its stderr")).lines();

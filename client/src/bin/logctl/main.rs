@@ -66,6 +66,7 @@ mod bench;
 
 mod csv_quotes;
 mod debug;
+mod disk_alarms;
 
 mod ca;
 mod dev;

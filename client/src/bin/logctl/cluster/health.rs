@@ -9,9 +9,9 @@ use clap::{Args, ValueEnum};
 use logd_proto::rpc::admin as api;
 use serde::Serialize;
 
-use super::full_disks::{self, FullDisk};
 use crate::args::PartitionName;
 use crate::context::Context;
+use crate::disk_alarms::{self, DiskAlarms};
 use crate::failover::{self, FailoverReplica};
 use crate::failure::{Exit, Failure};
 use crate::operator::Operator;
@@ -62,7 +62,8 @@ struct Health {
     dead_brokers: Vec<i32>,
     /// Includes the full ones.
     slow_disks: Vec<i32>,
-    full_disks: Vec<FullDisk>,
+    #[serde(flatten)]
+    disk_alarms: DiskAlarms,
     leaderless: Vec<Named>,
     under_replicated: Vec<Named>,
     failed: Vec<Failed>,
@@ -102,7 +103,7 @@ impl From<api::HealthResponse> for Health {
             metadata_voters_missing: told.metadata_voters_missing,
             dead_brokers: told.dead_brokers,
             slow_disks: told.slow_disks,
-            full_disks: Vec::new(),
+            disk_alarms: DiskAlarms::default(),
             leaderless: named(told.leaderless),
             under_replicated: named(told.under_replicated),
             failed: failed.collect(),
@@ -150,12 +151,9 @@ impl Health {
     }
 
     fn disk_problems(&self) -> impl Iterator<Item = String> {
-        self.slow_disks.iter().map(|node| {
-            match self.full_disks.iter().find(|disk| disk.node_id == *node) {
-                Some(disk) => disk.to_string(),
-                None => format!("disk slow or full on broker {node}"),
-            }
-        })
+        self.slow_disks
+            .iter()
+            .map(|node| self.disk_alarms.describe(*node))
     }
 
     /// The least destructive remedy for the worst problem.
@@ -170,7 +168,7 @@ impl Health {
                 joined(&self.dead_brokers)
             ));
         }
-        if !self.full_disks.is_empty() {
+        if !self.disk_alarms.full.is_empty() {
             return Some("a broker refuses writes below storage.reserve_bytes: free disk space or shorten retention".into());
         }
         let name = some(
@@ -285,9 +283,7 @@ async fn look(context: &Context, operator: &mut Operator) -> Result<Health, Fail
     if !health.healthy {
         health.failovers = failover::list(operator, None).await;
     }
-    if !health.slow_disks.is_empty() {
-        health.full_disks = full_disks::among(context, operator, &health.slow_disks).await;
-    }
+    health.disk_alarms = disk_alarms::fetch(context, operator, &health.slow_disks).await;
     Ok(health)
 }
 
@@ -362,7 +358,7 @@ mod tests {
             metadata_voters_missing: 0,
             dead_brokers: vec![],
             slow_disks: vec![],
-            full_disks: vec![],
+            disk_alarms: DiskAlarms::default(),
             leaderless: vec![],
             under_replicated: vec![],
             failed: vec![],

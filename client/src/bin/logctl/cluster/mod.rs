@@ -7,7 +7,6 @@
 
 mod balance;
 mod config;
-mod full_disks;
 mod health;
 mod info;
 mod quorum;

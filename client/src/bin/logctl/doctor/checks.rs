@@ -258,6 +258,7 @@ fn open_files(check: &'static str, cluster: &Cluster) -> Finding {
 fn disks(check: &'static str, cluster: &Cluster) -> Finding {
     const ADVICE: &str = "shorten the retention of large topics, delete topics or enlarge the disk. A broker with a \
          nearly full disk rejects produce requests, and recovers automatically when space is freed";
+    const SLOW_ADVICE: &str = "check the device for errors and for other programs' I/O; `logctl top` shows the flush time";
     let mut low: BTreeMap<i32, String> = BTreeMap::new();
     for (broker, vitals) in vitals(cluster) {
         let (free, total) = (
@@ -269,14 +270,16 @@ fn disks(check: &'static str, cluster: &Cluster) -> Finding {
             low.insert(broker, format!("broker {broker} has {percent:.0} % left"));
         }
     }
-    for broker in &cluster.health.slow_disks {
-        let slow = || format!("broker {broker} has a disk that is slow or full");
-        low.entry(*broker).or_insert_with(slow);
-    }
-    if low.is_empty() && vitals(cluster).next().is_none() {
+    let (alarms, alarmed) = (&cluster.disk_alarms, &cluster.health.slow_disks);
+    let only_slow = low.is_empty() && alarmed.iter().all(|broker| alarms.slow.contains(broker));
+    let advice = if only_slow { SLOW_ADVICE } else { ADVICE };
+    low.retain(|broker, _| alarms.full.iter().all(|disk| disk.node_id != *broker));
+    let described = alarmed.iter().map(|broker| alarms.describe(*broker));
+    let found: Vec<String> = described.chain(low.into_values()).collect();
+    if found.is_empty() && vitals(cluster).next().is_none() {
         return Finding::unknown(check, OLDER);
     }
-    Finding::of(check, low.into_values().collect(), ADVICE, String::new())
+    Finding::of(check, found, advice, String::new())
 }
 
 fn versions(check: &'static str, cluster: &Cluster) -> Finding {

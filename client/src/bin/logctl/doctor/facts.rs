@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use super::probe;
 use crate::access::Access;
 use crate::context::Context;
+use crate::disk_alarms::{self, DiskAlarms};
 use crate::failure::Failure;
 use crate::operator::Operator;
 
@@ -42,6 +43,7 @@ pub struct Kafka {
 pub struct Cluster {
     pub brokers: Vec<api::Broker>,
     pub health: api::HealthResponse,
+    pub disk_alarms: DiskAlarms,
     /// How far the clock of the broker that answers is ahead of this machine's.
     pub clock_ahead_ms: Option<i64>,
 }
@@ -69,7 +71,8 @@ impl Facts {
 }
 
 pub async fn gather(context: &Context, operator: Operator, within: Duration) -> Facts {
-    let (mut facts, cluster) = tokio::join!(clients_side(context, within), cluster(operator));
+    let (mut facts, cluster) =
+        tokio::join!(clients_side(context, within), cluster(context, operator));
     if let Err(
         failure @ Failure::Told {
             hint: Some(hint), ..
@@ -131,7 +134,7 @@ async fn peers(
     asking.join_all().await.into_iter().collect()
 }
 
-async fn cluster(mut operator: Operator) -> Result<Cluster, Failure> {
+async fn cluster(context: &Context, mut operator: Operator) -> Result<Cluster, Failure> {
     // The first question also connects, which would be taken for a difference of clocks.
     let brokers = operator.cluster().await?.brokers;
     let health = operator.health().await?;
@@ -143,6 +146,7 @@ async fn cluster(mut operator: Operator) -> Result<Cluster, Failure> {
     let between = before + (now_ms() - before) / 2;
     Ok(Cluster {
         brokers,
+        disk_alarms: disk_alarms::fetch(context, &mut operator, &health.slow_disks).await,
         health,
         clock_ahead_ms: vitals.map(|vitals| vitals.clock_ms - between),
     })

@@ -34,8 +34,8 @@ fn well() -> Facts {
     let kafka = Peer::Kafka(kafka());
     let cluster = Cluster {
         brokers: vec![broker(1), broker(2)],
-        health: api::HealthResponse::default(),
         clock_ahead_ms: Some(20),
+        ..Cluster::default()
     };
     Facts {
         named: vec![("a:9092".into(), kafka.clone())],
@@ -173,10 +173,17 @@ fn a_disk_nearly_full() {
     let low = in_cluster(|cluster| vitals_of(cluster).disk_free_bytes = 5 * GIB);
     assert_eq!(low, bad("disks", "broker 2 has 5 % left"));
     let slow = in_cluster(|cluster| cluster.health.slow_disks = vec![1]);
-    assert_eq!(
-        slow,
-        bad("disks", "broker 1 has a disk that is slow or full")
-    );
+    assert_eq!(slow, bad("disks", "disk slow or full on broker 1"));
+}
+
+#[test]
+fn a_slow_disk_gets_no_advice_about_space() {
+    let mut cluster = Cluster::default();
+    cluster.health.slow_disks = vec![1];
+    cluster.disk_alarms.slow = vec![1];
+    let finding = disks("disks", &cluster);
+    assert_eq!(finding.detail, "disk slow on broker 1");
+    assert!(finding.advice.unwrap().starts_with("check the device"));
 }
 
 #[test]
