@@ -149,7 +149,12 @@ fn a_spreadsheet_gets_text_and_no_formulas() {
 pub fn terminal(broker: &Broker, line: &str) -> Command {
     let logctl = env!("CARGO_BIN_EXE_logctl");
     let mut command = Command::new("script");
-    command.args(["-qec", &format!("{logctl} {line}"), "/dev/null"]);
+    // The shell survives Ctrl-\, as an interactive one does.
+    command.args([
+        "-qec",
+        &format!("trap : QUIT; {logctl} {line}"),
+        "/dev/null",
+    ]);
     command
         .env("LOGCTL_BROKERS", &broker.addr)
         .env("SHELL", "/bin/sh");

@@ -139,7 +139,12 @@ fast   Empty        0    3
 
 #[test]
 #[ignore = "needs script(1); run by `.ci/run shells`"]
-fn q_quits_top_and_restores_the_terminal() {
+fn q_and_ctrl_backslash_quit_top_and_restore_the_terminal() {
+    assert!(restores_the_terminal(b"q"));
+    assert!(restores_the_terminal(b"\x1c"));
+}
+
+fn restores_the_terminal(key: &[u8]) -> bool {
     let broker = Broker::start();
     let mut command = terminal(&broker, "top && stty -a");
     let mut top = command
@@ -151,9 +156,9 @@ fn q_quits_top_and_restores_the_terminal() {
     let screen = BufReader::new(top.stdout.take().expect("its stdout"));
     let mut lines = screen.lines().map_while(Result::ok).take(300);
     assert!(lines.any(|line| line.contains("NODE")));
-    keyboard.write_all(b"q").expect("a key");
+    keyboard.write_all(key).expect("a key");
     let restored = lines.any(|line| line.contains(" icanon ") && line.contains(" echo "));
     top.kill().ok();
     top.wait().expect("it ends");
-    assert!(restored);
+    restored
 }
