@@ -281,7 +281,7 @@ fn a_benchmark_that_is_ended_does_not_wait_for_a_broker_that_stores_nothing() {
     cluster.dev(&["kill", "1", "--signal", "STOP"]).code(0);
     crate::everyday::signal(&child, "-TERM");
     let ended = Ended::of(child, &line);
-    ended.code(1).says("records were not stored");
+    ended.code(1).says("could not store ");
     assert!(
         ended.out.contains("acks all"),
         "the report comes all the same: {ended:#?}"

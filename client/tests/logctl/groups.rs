@@ -202,7 +202,7 @@ fn scripts_learn_how_far_a_group_is_behind() {
     let above = broker.run(&above);
     above
         .code(6)
-        .says("group \"readers\" is 6 records behind, and 5 are allowed");
+        .says("group \"readers\" is 6 records behind, and the limit is 5");
     above.says("group \"nobody\" does not exist");
     let seconds = above.json()[0]["lag_seconds"].as_u64().expect("a lag");
     let furthest = json!({"topic": "orders", "partition": 0, "lag": 6});

@@ -14,6 +14,7 @@ use super::report::{Latency, Report, histogram, rate};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::lookup;
+use crate::output::count;
 use crate::signals::Signals;
 
 #[derive(Debug, Args)]
@@ -93,9 +94,10 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         topic: topic.name,
     })?;
     if options.records.is_some_and(|wanted| wanted > there) {
-        context
-            .out
-            .note(&format!("the topic held no more than {there} records"));
+        context.out.note(&format!(
+            "the topic held no more than {}",
+            count(there, "record")
+        ));
     }
     ended
 }

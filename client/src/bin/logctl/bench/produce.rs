@@ -23,6 +23,7 @@ use crate::args::{self, Codec};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::lookup;
+use crate::output::count;
 use crate::signals::Signals;
 
 /// The library's default batch size, so that batches here are like those of other programs.
@@ -145,7 +146,10 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     match &measured.reason {
         Some(reason) => Err(Failure::new(
             Exit::Failed,
-            format!("{} records were not stored: {reason}", measured.failed),
+            format!(
+                "could not store {}: {reason}",
+                count(measured.failed, "record")
+            ),
         )),
         None => Ok(exit),
     }

@@ -67,7 +67,7 @@ fn check_records(header: &BatchHeader, bytes: &Bytes) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!(
-            "{count} records, the batch says {}",
+            "the record count is {count}, the batch says {}",
             header.record_count
         ))
     }

@@ -229,7 +229,7 @@ impl Lag {
         let id = &self.group;
         if let Some(most) = fail_above.filter(|most| self.lag > *most) {
             let lag = count(self.lag, "record");
-            let message = format!("group {id:?} is {lag} behind, and {most} are allowed");
+            let message = format!("group {id:?} is {lag} behind, and the limit is {most}");
             return Some(Failure::new(Exit::CheckFailed, message));
         }
         let unknown = match self.unknown_partitions {

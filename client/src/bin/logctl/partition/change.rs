@@ -159,7 +159,7 @@ fn progress(name: &PartitionName, told: &api::Partition) -> Step<()> {
     let filled = match &told.learners[..] {
         [] => String::new(),
         learners => format!(
-            ", {} is catching up, {behind} entries behind",
+            ", catching up on {} (lag in entries: {behind})",
             joined(learners)
         ),
     };
