@@ -1,4 +1,4 @@
-"""Renders the Helm chart with each file in values/, validates the result, and starts brokers from two of them.
+"""Renders the Helm chart with each file in values/, validates the result, and starts brokers from three of them.
 
 The brokers run as processes in private network and mount namespaces, which needs root. No Kubernetes is involved.
 """
@@ -20,7 +20,7 @@ import yaml
 from cloudcoil.models.prometheus_operator.v1 import ServiceMonitor
 
 from harness.report import DEADLINE, Report, until
-from helm.pods import Manifest, Pod, Secrets, create_pods, of_kind
+from helm.pods import Manifest, Pod, Secrets, create_pods, issue_certificate, of_kind
 from stages.packages import is_ready, run, running
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -37,6 +37,7 @@ REJECTED: dict[str, dict[str, Any]] = {
     "requires auth.superUsers": {"tls": TLS["tls"]},
     "auth requires tls.secretName": {"auth": {"mechanisms": ["PLAIN"]}},
     "requires metrics.tokenSecretName": {**TLS, "metrics": {"serviceMonitor": {"enabled": True}}},
+    "remove config.node.rack": {"zones": {"enabled": True}, "config": {"node": {"rack": "a"}}},
     "would let anyone": {"externalListeners": [{**LISTENER, "allowInsecure": False}]},
     "one entry for each": {"externalListeners": [{**LISTENER, "hosts": ["a"]}]},
     "hosts must differ": {"externalListeners": [{**LISTENER, "hosts": ["a", "a", "b"]}]},
@@ -82,18 +83,6 @@ def check_services(manifests: list[Manifest], pods: list[Pod]) -> None:
         labels = monitor["spec"]["selector"]["matchLabels"].items()
         (scraped,) = (service for service in services if labels <= service["metadata"]["labels"].items())
         assert monitor["spec"]["endpoints"][0]["port"] in [port["name"] for port in scraped["spec"]["ports"]]
-
-
-def issue_certificate(directory: pathlib.Path, *hosts: str) -> dict[str, str]:
-    """A Secret as cert-manager writes it, from a new CA."""
-    directory.mkdir()
-    request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "90"]
-    run(*request, "-subj", f"/CN={directory.name} CA", "-keyout", "ca.key", "-out", "ca.crt", cwd=directory)
-    names = ",".join(f"DNS:{host}" for host in hosts)
-    extensions = ["basicConstraints=CA:FALSE", "extendedKeyUsage=serverAuth,clientAuth", f"subjectAltName={names}"]
-    signing = ["-CA", "ca.crt", "-CAkey", "ca.key", *(word for extension in extensions for word in ("-addext", extension))]
-    run(*request, *signing, "-subj", "/CN=logd", "-keyout", "tls.key", "-out", "tls.crt", cwd=directory)
-    return {name: (directory / name).read_text() for name in ("tls.crt", "tls.key", "ca.crt")}
 
 
 def create_secrets(scratch: pathlib.Path) -> Secrets:
@@ -155,6 +144,13 @@ def check_secured(logd: pathlib.Path, pods: list[Pod], scratch: pathlib.Path) ->
         assert "logd_ready 1" in get(pods[0], "/metrics", {"Authorization": f"Bearer {TOKEN}"})
 
 
+def check_racks(logd: pathlib.Path, pods: list[Pod], scratch: pathlib.Path) -> None:
+    with cluster(logd, pods, scratch / "racks"):
+        listed = run(logd.with_name("logctl"), "node", "list", "-o", "wide", env=pods[-1].environment)
+        for pod, rack in zip(pods[:3], ("zone-b", "zone-a", "zone-c"), strict=True):
+            assert any(pod.name in line and rack in line for line in listed.splitlines()), listed
+
+
 def check_all(logd: pathlib.Path, scratch: pathlib.Path) -> None:
     run("ip", "link", "set", "lo", "up")
     report, secrets = Report(), create_secrets(scratch)
@@ -164,7 +160,7 @@ def check_all(logd: pathlib.Path, scratch: pathlib.Path) -> None:
         for expected, values in REJECTED.items():
             rendered = helm_template(json.dumps(values))
             assert rendered.returncode != 0 and expected in rendered.stderr, f"{values}: {rendered.stderr}"
-    live = {"default": check_default, "secured": check_secured}
+    live = {"default": check_default, "secured": check_secured, "racks": check_racks}
     value_files = {"default": "{}", **{path.stem: path.read_text() for path in sorted(HERE.glob("values/*.yaml"))}}
     for name, text in value_files.items():
         with report.test(f"helm/{name}"):

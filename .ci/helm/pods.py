@@ -6,9 +6,11 @@ import re
 from typing import Any
 
 from stages.containers import DOCKER, settings
+from stages.packages import run
 
 Manifest = dict[str, Any]
 Secrets = dict[str, dict[str, str]]
+ZONE_LABEL = "topology.kubernetes.io/zone"
 
 
 @dataclasses.dataclass
@@ -26,6 +28,18 @@ def of_kind(manifests: list[Manifest], kind: str) -> list[Manifest]:
     return [manifest for manifest in manifests if manifest["kind"] == kind]
 
 
+def issue_certificate(directory: pathlib.Path, *hosts: str) -> dict[str, str]:
+    """A Secret as cert-manager writes it, from a new CA."""
+    directory.mkdir()
+    request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "90"]
+    run(*request, "-subj", f"/CN={directory.name} CA", "-keyout", "ca.key", "-out", "ca.crt", cwd=directory)
+    names = ",".join(f"DNS:{host}" for host in hosts)
+    extensions = ["basicConstraints=CA:FALSE", "extendedKeyUsage=serverAuth,clientAuth", f"subjectAltName={names}"]
+    signing = ["-CA", "ca.crt", "-CAkey", "ca.key", *(word for extension in extensions for word in ("-addext", extension))]
+    run(*request, *signing, "-subj", "/CN=logd", "-keyout", "tls.key", "-out", "tls.crt", cwd=directory)
+    return {name: (directory / name).read_text() for name in ("tls.crt", "tls.key", "ca.crt")}
+
+
 def volume_files(volume: Manifest, manifests: list[Manifest], secrets: Secrets) -> dict[str, str]:
     config_maps = {manifest["metadata"]["name"]: manifest["data"] for manifest in of_kind(manifests, "ConfigMap")}
     files: dict[str, str] = {}
@@ -37,7 +51,7 @@ def volume_files(volume: Manifest, manifests: list[Manifest], secrets: Secrets) 
     return files
 
 
-def create_pod(manifests: list[Manifest], secrets: Secrets, ordinal: int, directory: pathlib.Path) -> Pod:
+def create_pod(manifests: list[Manifest], secrets: Secrets, ordinal: int, directory: pathlib.Path, zone: str = "") -> Pod:
     """Writes the pod's volumes below `directory`. Its paths point there, and it binds a loopback address of its own."""
     (stateful_set,) = of_kind(manifests, "StatefulSet")
     metadata, spec = stateful_set["metadata"], stateful_set["spec"]
@@ -49,7 +63,7 @@ def create_pod(manifests: list[Manifest], secrets: Secrets, ordinal: int, direct
         return re.sub(r"/(etc|var/lib)/logd", lambda path: f"{root}{path[0]}", text).replace("0.0.0.0", address)
 
     claims = [claim["metadata"] for claim in spec["volumeClaimTemplates"]]
-    volumes = {volume["name"]: volume for volume in [*spec["template"]["spec"]["volumes"], *claims]}
+    volumes = {volume["name"]: volume for volume in [*spec["template"]["spec"].get("volumes", []), *claims]}
     for mount in container["volumeMounts"]:
         target = root / mount["mountPath"].lstrip("/")
         target.mkdir(parents=True)
@@ -62,12 +76,13 @@ def create_pod(manifests: list[Manifest], secrets: Secrets, ordinal: int, direct
     def expanded(text: str) -> str:
         return localized(re.sub(r"\$\((\w+)\)", lambda reference: environment[reference[1]], text))
 
+    fields = {"metadata.name": name, "metadata.namespace": metadata["namespace"], f"metadata.labels['{ZONE_LABEL}']": zone}
     for variable in container["env"]:
-        is_pod_name = variable.get("valueFrom") == {"fieldRef": {"fieldPath": "metadata.name"}}
-        environment[variable["name"]] = name if is_pod_name else expanded(variable["value"])
+        source = variable.get("valueFrom")
+        environment[variable["name"]] = fields[source["fieldRef"]["fieldPath"]] if source else expanded(variable["value"])
     labels = {**spec["template"]["metadata"]["labels"], "statefulset.kubernetes.io/pod-name": name}
     host = f"{name}.{spec['serviceName']}.{metadata['namespace']}.svc"
-    return Pod(name, host, address, labels, container, [expanded(word) for word in container["args"]], environment)
+    return Pod(name, host, address, labels, container, [expanded(word) for word in container.get("args", [])], environment)
 
 
 def create_pods(manifests: list[Manifest], secrets: Secrets, directory: pathlib.Path) -> list[Pod]:

@@ -89,10 +89,17 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: { drop: [ALL] }
 
+zones:
+  # Spreads the pods evenly over zones, and makes each pod's zone its broker's rack (Kubernetes 1.35 or later).
+  enabled: false
+  # The racks of pods 0, 1, 2 and so on, for a Kubernetes that does not label pods with their zone.
+  racks: []
+
 # Empty: brokers prefer different nodes.
 affinity: {}
 nodeSelector: {}
 tolerations: []
+# Replaces the constraint of zones.enabled.
 topologySpreadConstraints: []
 priorityClassName: ""
 podAnnotations: {}

@@ -21,6 +21,9 @@
 {{- end -}}
 {{- $sections := dict "node" (dict "seeds" $seeds) "rpc" (dict "advertise" (printf "%s:9645" $host)) -}}
 
+{{- range $index, $rack := ($values.zones).racks -}}
+  {{- if eq $index $ordinal }}{{ $_ := set $sections.node "rack" $rack }}{{ end -}}
+{{- end -}}
 {{- if $values.tls.secretName -}}
   {{- $_ := set $sections "tls" (dict "cert_file" "/etc/logd/tls/tls.crt" "key_file" "/etc/logd/tls/tls.key" "ca_file" "/etc/logd/tls/ca.crt") -}}
   {{- $_ := set $sections.rpc "peers" (list (printf "dns:*.%s" $domain)) -}}

@@ -52,6 +52,9 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- if and $values.declaredResources.passwordsSecretName (not $values.declaredResources.file) -}}
   {{- fail "declaredResources.passwordsSecretName requires declaredResources.file" -}}
 {{- end -}}
+{{- if and (or ($values.zones).enabled ($values.zones).racks) ($values.config.node).rack -}}
+  {{- fail "zones sets each broker's rack: remove config.node.rack" -}}
+{{- end -}}
 {{- $taken := list "kafka" "admin" "rpc" 9092 9644 9645 -}}
 {{- range $values.externalListeners -}}
   {{- $listener := printf "external listener %q" .name -}}

@@ -24,6 +24,9 @@ spec:
       annotations:
         # Changed settings restart the brokers.
         checksum/config: {{ list .Values.externalListeners (include "logd.config" (list . 0)) | toJson | sha256sum | quote }}
+        {{- with (.Values.zones).racks }}
+        checksum/racks: {{ toJson . | sha256sum | quote }}
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -51,6 +54,15 @@ spec:
       {{ $key }}: {{ toJson $value }}
       {{- end }}
       {{- end }}
+      {{- if and (.Values.zones).enabled (not .Values.topologySpreadConstraints) }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          labelSelector:
+            matchLabels:
+              {{- include "logd.selector" . | nindent 14 }}
+      {{- end }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets:
         {{- range . }}
@@ -67,6 +79,11 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            {{- if and (.Values.zones).enabled (not (.Values.zones).racks) }}
+            # Kubernetes copies this label from the node when it schedules the pod.
+            - name: LOGD_NODE__RACK
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- end }}
             # The image sets these three, so the configuration file cannot.
             - { name: LOGD_NODE__INSECURE, value: {{ or .Values.tls.allowInsecure (not .Values.tls.secretName) | quote }} }
             - { name: LOGD_ADMIN__ADDR, value: "{{ .Values.bindAddress }}:9644" }
