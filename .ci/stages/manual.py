@@ -18,7 +18,9 @@ from harness import driver
 from harness.java import java
 from harness.namespaces import enter_private_network
 from harness.report import Report
+from helm import control_plane
 
+from stages import manual_inline
 from stages.manual_pages import HOSTS, PLACEHOLDERS, SCENARIOS, three_brokers
 from stages.manual_shell import Shell, commands_of
 
@@ -32,7 +34,7 @@ for directory in /etc /usr /var/lib; do
   mount -t overlay -o lowerdir=$directory,upperdir=overlays$directory/upper,workdir=overlays$directory/work overlay $directory
 done
 for directory in /run /etc/logd /var/lib/logd; do mkdir -p $directory; mount -t tmpfs tmpfs $directory; done
-mount --bind ../hosts /etc/hosts
+cp ../hosts /run/hosts && mount --bind /run/hosts /etc/hosts
 "$@"
 exit
 """
@@ -41,11 +43,25 @@ exit
 def install_programs(options: argparse.Namespace) -> None:
     directory = options.scratch / "bin"
     directory.mkdir()
-    for program in (Path(options.logd), options.logctl, driver.install("s3", "clients") / "bin/aws"):
+    servers, kubernetes = (
+        Path(subprocess.check_output([driver.CI / installer, *packages], text=True).strip())
+        for installer, packages in (("stages/manual-install", ()), ("install-conda", control_plane.CONDA_PACKAGES))
+    )
+    programs = [Path(options.logd), options.logctl, driver.install("s3", "clients") / "bin/aws", driver.install("helm") / "bin/helm"]
+    programs += [*servers.glob("usr/*bin/*"), *kubernetes.glob("bin/kube-*"), kubernetes / "bin/etcd"]
+    for program in programs:
         (directory / program.name).symlink_to(program)
-    script = directory / "kafka-configs.sh"
-    script.write_text(f'#!/bin/sh\nexec {shlex.join(java(options.tools or driver.install(".")))} kafka.admin.ConfigCommand "$@"\n')
-    script.chmod(0o755)
+    scripts = {
+        "kafka-configs.sh": f'exec {shlex.join(java(options.tools or driver.install(".")))} kafka.admin.ConfigCommand "$@"',
+        "control-plane": f'PYTHONPATH="{driver.CI}" exec "{sys.executable}" -B -m helm.control_plane "$@"',
+        "kubectl": f'case " $* " in *" exec "*) exec control-plane "$@" ;; esac\nexec "{kubernetes}/bin/kubectl" "$@"',
+        "scp": 'exec /usr/bin/scp -F ssh_config "$@"',
+        # systemctl must run in systemd's namespaces.
+        "sudo": 'at=/proc/$(cat /run/systemd-parent.pid)/ns\nexec nsenter --mount=$at/mnt --pid=$at/pid_for_children --wd=. "$@"',
+    }
+    for name, script in scripts.items():
+        (directory / name).write_text(f"#!/bin/sh\n{script}\n")
+        (directory / name).chmod(0o755)
 
 
 def run_page(name: str) -> None:
@@ -85,6 +101,8 @@ def main() -> None:
     install_programs(options)
     (options.scratch / "hosts").write_text(HOSTS)
     report = Report()
+    with report.test("manual/inline commands"):
+        manual_inline.check([*DOCS.rglob("*.md"), driver.ROOT / "README.md", *driver.ROOT.glob("[a-z]*/README.md")], options.scratch / "bin")
     selected, exempt = [], []
     for name, commands in pages.items():
         selected += [(name, command.block) for command in commands if not command.exemption]

@@ -4,13 +4,16 @@ A scenario prepares those, and handles the commands that keep running or should 
 """
 
 import json
+import re
 import shutil
 from collections.abc import Callable
 from pathlib import Path
 
 from confluent_kafka import Producer
+from harness.driver import CI, ROOT
 from harness.process import stop_all
 from harness.report import DEADLINE
+from helm.pods import issue_certificate
 
 from stages.manual_shell import PASSWORD, Server, Shell
 
@@ -77,6 +80,21 @@ def open_transaction(topic: str) -> None:
     assert producer.flush(DEADLINE) == 0, "the transaction's record was not acknowledged"
 
 
+def ssh_server(shell: Shell) -> None:
+    """The client starts the server on a pipe, with a new key for both."""
+    key = Path("ssh-key").resolve()
+    shell.run(f"ssh-keygen -q -t ed25519 -P '' -f {key}; mkdir /run/sshd; id sshd || useradd --system sshd; usermod -p '*' root")
+    Path("sshd_config").write_text(f"HostKey {key}\nAuthorizedKeysFile {key}.pub\nStrictModes no\nSubsystem sftp internal-sftp\n")
+    Path("ssh_config").write_text(f"ProxyCommand sshd -i -f sshd_config\nIdentityFile {key}\nUserKnownHostsFile known_hosts\nStrictHostKeyChecking no\n")
+
+
+def kubernetes(shell: Shell) -> Server:
+    cluster = shell.serve("control-plane")
+    shell.wait("test -e kubernetes/ready")
+    shell.run("export KUBECONFIG=$PWD/kubernetes/config")
+    return cluster
+
+
 @scenario
 def alerts(shell: Shell) -> None:
     shell.placeholders |= {"TRANSACTIONAL-ID": "billing-1", "N": "0", "COMMITTED": "10", "BUCKET": "demo"}
@@ -86,7 +104,15 @@ def alerts(shell: Shell) -> None:
     shell.run(f"{CERTIFICATES}; {BILLING}; . .logd/s3.env; logctl bucket create demo; logctl tree ls /")
     open_transaction("orders")
     shell.run(HEALTHY)
+    ssh_server(shell)
+    shell.run("mkdir /etc/logd/tls; cp -r $(dirname $(realpath ../bin/amtool))/../share/prometheus /usr/share")
+    Path("alertmanager.yml").write_text("{route: {receiver: nobody}, receivers: [{name: nobody}]}")
+    shell.serve("prometheus-alertmanager --config.file alertmanager.yml --storage.path silences --cluster.listen-address= --web.listen-address 127.0.0.9:9093")
+    shell.wait("curl -sf http://127.0.0.9:9093/-/ready")
+    shell.placeholders["ALERTMANAGER"] = "127.0.0.9"
     shell.run(shell.take("--watch"), shows="orders", interrupt=True)
+    shell.finish()
+    shell.run("diff -r pki/kafka-1 /etc/logd/tls")
 
 
 @scenario
@@ -166,11 +192,52 @@ def full_disk(shell: Shell) -> None:
 
 
 @scenario
+def helm(shell: Shell) -> None:
+    Path("docker").symlink_to(ROOT / "docker")
+    Path("first-user").write_text(f"admin:{PASSWORD}")
+    Path("values.yaml").write_text(shell.example("firstUserSecretName") + shell.example("zones:"))
+    Path("resources.toml").write_text('[[users]]\nname = "billing"\npassword_file = "billing"\n')
+    issue_certificate(Path("tls"), "*.logd-brokers.shop.svc", "logd.shop.svc")
+    kubernetes(shell)
+    install = shell.take("declaredResources")
+    shell.run(f"""
+        helm uninstall logd -n shop --wait --cascade foreground
+        kubectl -n shop create secret generic logd-tls --from-file tls/tls.crt,tls/tls.key,tls/ca.crt
+        kubectl -n shop create secret generic logd-passwords --from-literal billing={PASSWORD}
+        {install}
+        kubectl -n shop rollout status statefulset/logd
+    """)
+    shell.wait("kubectl -n shop exec logd-0 -- logctl user list | grep billing")
+    nodes = shell.run(shell.take("node list"))
+    assert sorted(re.findall(r"zone-(\w)", nodes)) == list("abc"), nodes
+
+
+def install_service(shell: Shell) -> None:
+    """The tarball's service also stands in for the Debian package's, which comes first on the page."""
+    shell.run(f"umount /var/lib/logd; rmdir /var/lib/logd; cp {ROOT}/docker/systemd/* ../bin/{{logd,logctl}} .")
+    systemd = shell.serve(f"{CI}/stages/manual-systemd")
+    try:
+        shell.wait("test -S /run/systemd/private")
+        shell.run("\n".join(shell.extract("install logd logctl", "enable --now")))
+        shell.run(shell.take("consume greetings"), shows="world")
+        shell.run(shell.take("systemctl start"))
+        shell.wait("sudo systemctl is-active logd")
+        assert "greetings" not in shell.run("logctl topic list")
+    finally:
+        systemd.stop()
+
+
+@scenario
 def installing(shell: Shell) -> None:
-    service = shell.serve("logd")
-    wait_ready(shell, 1)
+    install_service(shell)
+    Path("../docker").symlink_to(ROOT / "docker")
+    cluster = kubernetes(shell)
+    shell.run_until("--replicas 5")
+    shell.run("kubectl exec logd-0 -- logctl topic create orders -p 6")
+    nodes = shell.run(shell.take("find the ID"))
+    shell.placeholders["ID"] = next(line.split()[0] for line in nodes.splitlines() if "logd-4" in line)
     broker, witness = shell.take("# on a and b"), shell.take("--witness")
-    service.stop()
+    cluster.stop()
     Path("logd.toml").write_text(shell.example("single_copy"))
     for number, line in enumerate((broker, broker, witness), 1):
         machine(shell, number, line)
@@ -304,6 +371,13 @@ def security(shell: Shell) -> None:
         machine(shell, number, f"logd --config {number}.toml", LOGD_S3__LISTEN=f"127.0.0.{number}:9000", LOGD_S3__KEY_FILE="/etc/logd/s3.key")
     wait_ready(shell, 1, 2, 3)
     shell.run(HEALTHY)
+
+
+@scenario
+def sizing(shell: Shell) -> None:
+    """The quota keeps the benchmark from filling the disk."""
+    shell.placeholders["DIR"] = "."
+    shell.run("logctl dev up -n 1; logctl quota set --of-client '*' --produce 20MiB")
 
 
 @scenario

@@ -138,6 +138,13 @@ class Shell:
         self.run_until(key)
         return self.pending.popleft()
 
+    def extract(self, first: str, last: str) -> list[str]:
+        """Removes and returns the commands from one key to another, which the caller must run. Runs nothing."""
+        lines = list(self.pending)
+        start, end = (next(index for index, line in enumerate(lines) if key in line) for key in (first, last))
+        self.pending = deque(lines[:start] + lines[end + 1 :])
+        return lines[start : end + 1]
+
     def finish(self) -> None:
         while self.pending:
             self.run(self.pending.popleft())
