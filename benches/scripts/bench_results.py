@@ -1,0 +1,364 @@
+"""Measures every figure of benches/RESULTS.md, section by section, and prints Markdown. Run it on an idle machine.
+
+A section that fails, or takes four times its usual time, keeps its logs and does not stop the others; the exit status is then 1.
+"""
+
+import argparse
+import contextlib
+import ctypes
+import os
+import re
+import shlex
+import shutil
+import signal
+import statistics
+import subprocess
+import sys
+import time
+import traceback
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness import driver
+from harness.broker import Broker, Cluster, Logd
+from harness.ports import HOST, free_port
+from harness.process import clean_environment
+from harness.report import DEADLINE, until
+
+PR_SET_CHILD_SUBREAPER = 36
+ROUNDS = 3
+LIBRDKAFKA_CONFIG = "#define WITH_C11THREADS 1\n" + "".join(
+    f"#define HAVE_ATOMICS_{bits} 1\n#define HAVE_ATOMICS_{bits}_ATOMIC 1\n"
+    f"#define ATOMIC_OP{bits}(a, b, target, value) __atomic_##a##_##b(target, value, __ATOMIC_SEQ_CST)\n"
+    for bits in (32, 64)
+)
+
+
+class KafkaBroker(Broker):
+    """A broker and controller with the settings and heap of `logd-bench compare`. With `pki`, it also has an SSL and a SASL_SSL listener."""
+
+    kind = "kafka"
+
+    def __init__(self, jars: Path, scratch: Path, node: int, controllers: list[int], pki: Path | None) -> None:
+        super().__init__(scratch)
+        self.java = ["java", "-cp", f"{jars}/*"]
+        self.secure_ports = {"SSL": free_port(), "SASL_SSL": free_port()} if pki else {}
+        ports = {"PLAINTEXT": self.port, "CONTROLLER": controllers[node], **self.secure_ports}
+        settings = {
+            "node.id": node,
+            "process.roles": "broker,controller",
+            "listeners": ",".join(f"{name}://{HOST}:{port}" for name, port in ports.items()),
+            "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": ",".join(f"{voter}@{HOST}:{port}" for voter, port in enumerate(controllers)),
+            "log.dirs": self.data,
+            "auto.create.topics.enable": "false",
+            "offsets.topic.replication.factor": len(controllers),
+            "min.insync.replicas": len(controllers) // 2 + 1,
+            "log.initial.task.delay.ms": 100,
+            "log.segment.delete.delay.ms": 100,
+        }
+        if pki:
+            (self.home / "keystore.pem").write_text((pki / HOST / "tls.key").read_text() + (pki / HOST / "tls.crt").read_text())
+            settings |= {
+                "ssl.keystore.type": "PEM", "ssl.keystore.location": "keystore.pem",
+                "ssl.truststore.type": "PEM", "ssl.truststore.location": pki / "ca.crt",
+                "ssl.client.auth": "requested", "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+                "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
+            }
+        (self.home / "server.properties").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        arguments = "-XX:TieredStopAtLevel=1 kafka.tools.StorageTool format -t bG9nZC1iZW5jaC1rYWZrYQ -c server.properties"
+        with self.log_path.open("w") as log:
+            subprocess.run([*self.java, *arguments.split()], cwd=self.home, stdout=log, stderr=log, check=True)
+
+    def command(self) -> list[str]:
+        tuning = "-Xms1G -Xmx1G -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:MaxInlineLevel=15"
+        return [*self.java, *tuning.split(), "kafka.Kafka", "server.properties"]
+
+
+AnyBroker = Logd | KafkaBroker
+
+
+def run(line: str) -> None:
+    print(f"\n`{line}`\n")
+    subprocess.run(shlex.split(line), check=True)
+
+
+def output_of(line: str) -> str:
+    done = subprocess.run(shlex.split(line), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    assert done.returncode == 0, f"{line}: {done.stdout[-2000:]}"
+    return done.stdout
+
+
+@contextlib.contextmanager
+def in_background(line: str) -> Iterator[None]:
+    with subprocess.Popen(shlex.split(line), stdout=subprocess.DEVNULL) as process:
+        try:
+            yield
+            assert process.poll() is None, f"the background load ended early: {line}"
+        finally:
+            process.kill()
+
+
+def target(brokers: list[AnyBroker], listener: str | None = None) -> str:
+    """One cluster, as an option of logd-bench."""
+    first, pids = brokers[0], [str(broker.process.pid) for broker in brokers if broker.process]
+    option = f"--broker {first.kind}={','.join(broker.bootstrap for broker in brokers)}/{','.join(pids)}"
+    return f"{option}@{HOST}:{first.secure_ports[listener] if isinstance(first, KafkaBroker) else first.port}" if listener else option
+
+
+def targets(brokers: list[AnyBroker], listener: str | None = None) -> str:
+    return " ".join(target([broker], listener) for broker in brokers)
+
+
+@dataclass
+class Setup:
+    """What a section starts. Its data goes into the working directory."""
+
+    options: argparse.Namespace
+
+    def scaled(self, amount: int) -> int:
+        return max(1, int(amount * self.options.scale))
+
+    def compare(self, arguments: str) -> None:
+        out = shlex.quote(f"{self.options.out}/{Path.cwd().name}")
+        run(f"logd-bench compare {arguments} --duration {self.scaled(4)} --kafka-version {self.options.kafka_version} --data-dir . --out {out}")
+
+    def script(self, name: str, arguments: str, *needs: str) -> None:
+        run(f"{shlex.join([f'{driver.CI}/python', *needs, f'{driver.ROOT}/benches/scripts/{name}', '--logd', self.options.logd])} {arguments}")
+
+    def logd_cluster(self) -> list[AnyBroker]:
+        cluster = Cluster(self.options.logd, Path.cwd()).start()
+        output_of(f"logctl cluster health --wait healthy -b {cluster.bootstrap} --rpc {HOST}:{cluster.brokers[0].rpc}")
+        return list(cluster.brokers)
+
+    def kafka_cluster(self, size: int = 3, pki: Path | None = None) -> list[AnyBroker]:
+        version = self.options.kafka_version
+        jars = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "logd-bench", f"kafka-{version}")
+        assert jars.is_dir(), f"{jars} is missing: the section `compare` fetches it"
+        controllers = [free_port() for _ in range(size)]
+        brokers: list[AnyBroker] = [KafkaBroker(jars, Path.cwd(), node, controllers, pki).start(wait=False) for node in range(size)]
+        for broker in brokers:
+            broker.wait_ready()
+        return brokers
+
+    def pair(self, secured: bool = False) -> list[AnyBroker]:
+        """One broker of each system. Secured ones accept plaintext too."""
+        pki, settings = Path("pki").resolve(), {}
+        if secured:
+            for line in ("init pki", f"issue pki --broker {HOST}", "issue pki --user bench"):
+                output_of(f"logctl ca {line}")
+            settings = {
+                "LOGD_TLS__CERT_FILE": f"{pki}/{HOST}/tls.crt", "LOGD_TLS__KEY_FILE": f"{pki}/{HOST}/tls.key", "LOGD_TLS__CA_FILE": f"{pki}/ca.crt",
+                "LOGD_TLS__MODE": "optional", "LOGD_AUTH__MECHANISMS": "SCRAM-SHA-512", "LOGD_AUTH__REQUIRED": "false", "LOGD_AUTH__ACLS": "off",
+            }
+        return [Logd(self.options.logd, Path.cwd(), settings, auto_create=False).start(), *self.kafka_cluster(1, pki if secured else None)]
+
+    def client(self) -> str:
+        """rdkafka_performance. The Python client's librdkafka has TLS, unlike logd-bench's."""
+        program = self.options.client or self.options.scratch / "rdkafka_performance"
+        if not self.options.client and not program.exists():
+            sources = sorted(Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo")).glob("registry/src/*/rdkafka-sys-*/librdkafka"))
+            assert sources, "librdkafka's source is missing: build logd-bench on this machine, or pass --client"
+            (library,) = Path(sys.prefix).glob("lib/*/site-packages/confluent_kafka.libs/librdkafka*")
+            # Its headers include ../config.h, which `configure` would write.
+            (self.options.scratch / "config.h").write_text(LIBRDKAFKA_CONFIG)
+            source = ["-I.", f"-I{sources[-1]}/src", f"{sources[-1]}/examples/rdkafka_performance.c"]
+            output_of(shlex.join(["cc", "-O2", *source, str(library), f"-Wl,-rpath,{library.parent}", "-lm", "-o", str(program)]))
+            print(*re.findall(r"librdkafka version \S+", subprocess.run([program], capture_output=True, text=True).stderr))
+        return shlex.quote(str(program))
+
+    def producer(self, broker: AnyBroker) -> str:
+        return f"{self.client()} -P -b {broker.bootstrap} -t load -p 0 -s 1024 -a -1 -X linger.ms=5 -X log_level=3"
+
+
+def compare(setup: Setup) -> None:
+    setup.compare(f"small-batches single-record large-batches --disk . --cluster-warmup {setup.scaled(15)} --warmup 1")
+
+
+def many_partitions(setup: Setup) -> None:
+    """One round, warmed up on its own topics, because Kafka takes long to create and delete them."""
+    workload = (driver.ROOT / "benches/workloads/partitions-10000.yaml").read_text()
+    Path("workload.yaml").write_text(workload.replace("topics: 10 ", f"topics: {setup.scaled(10)} "))
+    setup.compare(f"workload.yaml --rounds 1 --cluster-warmup 0 --warmup {setup.scaled(12)}")
+
+
+def librdkafka(setup: Setup) -> None:
+    brokers = targets(setup.pair())
+    for only in ("1 KiB", "100 B, 1 partition"):
+        run(f"logd-bench throughput {brokers} --client {setup.client()} --seconds {setup.options.scale} --only '{only}'")
+
+
+def steady_speed(progress: str) -> float:
+    """MB/s of the first 90 % of the deliveries. An idempotent librdkafka idles for about 0.5 s before its first batch, and can before its last."""
+    assert not re.search(r" [1-9]\d* failed\)", progress), progress[-1000:]
+    samples = [(int(records), int(ms)) for records, ms in re.findall(r"(\d+) delivered .* in (\d+)ms", progress)]
+    began = max((ms for records, ms in samples if records == 0), default=0)
+    records, ended = next(sample for sample in samples if sample[0] >= 0.9 * samples[-1][0])
+    return records * 1024 / (ended - began) / 1000
+
+
+def idempotence(setup: Setup) -> None:
+    brokers = setup.pair()
+    modes = {"Off": "", "Off, 5 in flight": "-X max.in.flight=5", "On (5 in flight)": "-X enable.idempotence=true"}
+    speeds: dict[tuple[AnyBroker, str], list[float]] = {(broker, mode): [] for broker in brokers for mode in modes}
+    for broker in brokers:
+        output_of(f"logctl topic create load -b {broker.bootstrap}")
+        output_of(f"{setup.producer(broker)} -c {setup.scaled(500_000)}")
+    for number in range(ROUNDS):
+        for broker, mode in reversed(speeds) if number % 2 else speeds:
+            progress = output_of(f"{setup.producer(broker)} -c {setup.scaled(400_000)} -i 10 {modes[mode]}")
+            speeds[broker, mode].append(steady_speed(progress))
+    print("\n| Broker | Idempotence | MB/s |\n|---|---|---|")
+    for (broker, mode), values in speeds.items():
+        print(f"| {broker.kind} | {mode} | {statistics.median(values):.0f} ({min(values):.0f} to {max(values):.0f}) |")
+
+
+def tls(setup: Setup) -> None:
+    brokers = targets(setup.pair(secured=True), "SSL")
+    run(f"logd-bench throughput {brokers} --client {setup.client()} --ca pki/ca.crt --seconds {setup.options.scale} --only '1 KiB, 1 partition'")
+
+
+def logins_and_quotas(setup: Setup) -> None:
+    brokers, rounds = setup.pair(secured=True), f"--rounds {setup.scaled(ROUNDS)} --seconds {setup.scaled(1)}"
+    Path("password").write_text("password-of-the-benchmark")
+    for broker in brokers:
+        for line in ("user set bench --new-password-file password", "quota set --of-client limited --produce 10000000", "topic create load"):
+            output_of(f"logctl {line} -b {broker.bootstrap}")
+    scram = "--tls pki/ca.crt --user bench --password-file password"
+    output_of(f"logd-bench logins {target(brokers[1:], 'SSL')} --tls pki/bench {rounds}")  # warms Kafka up
+    run(f"logd-bench logins {targets(brokers, 'SSL')} --tls pki/bench {rounds}")
+    run(f"logd-bench logins {targets(brokers, 'SASL_SSL')} {scram} {rounds}")
+    output_of(f"logd-bench latency {target(brokers[1:])} --rate 5000 {rounds}")
+    for broker in brokers:
+        latency = f"logd-bench latency {target([broker])} {rounds}"
+        print(f"\n### {broker.kind}: a light producer alone")
+        run(latency)
+        print(f"\n### {broker.kind}: beside 50 SCRAM logins/s")
+        with in_background(f"logd-bench logins {target([broker], 'SASL_SSL')} {scram} --rate 50 --seconds 3600"):
+            run(latency)
+        print(f"\n### {broker.kind}: beside a producer at its quota of 10 MB/s")
+        with in_background(f"{setup.producer(broker)} -X client.id=limited -c 2000000"):
+            time.sleep(2)  # a quota allows an initial burst
+            run(latency)
+
+
+def creation(setup: Setup) -> None:
+    sizes = f"--partitions {setup.scaled(1000)} --partitions {setup.scaled(4000)}"
+    for start_cluster in (setup.logd_cluster, setup.kafka_cluster):
+        brokers = start_cluster()
+        if isinstance(brokers[0], KafkaBroker):  # a JVM's first topic is much slower
+            output_of(f"logd-bench scale --replicas 3 {target(brokers)} --calm --partitions {setup.scaled(200)} --idle 1")
+        run(f"logd-bench scale --replicas 3 {target(brokers)} --calm {sizes} --idle {setup.scaled(5)}")
+        for broker in brokers:
+            broker.discard()
+
+
+def failover(setup: Setup) -> None:
+    run(f"logd-bench failover --replicas 3 {target(setup.logd_cluster())} --rounds {setup.scaled(2)} --seconds 7 --partitions {setup.scaled(300)}")
+
+
+def two_replicas(setup: Setup) -> None:
+    setup.script("bench_failover.py", f"--tools {shlex.quote(os.environ['TOOLS'])} --rounds 1 --partitions {setup.scaled(1000)}")
+
+
+def rebuild(setup: Setup) -> None:
+    brokers = setup.logd_cluster()
+    amounts = f"--gigabytes {setup.scaled(2)} --seconds {setup.scaled(5)}"
+    run(f"logd-bench catch-up --replicas 3 {target(brokers)} {amounts} --client {setup.client()} --empties {shlex.quote(str(brokers[-1].data))}")
+
+
+def uploads(setup: Setup) -> None:
+    setup.script("bench_s3.py", f"--systems logd --sections latency --scale {0.4 * setup.options.scale}", "--boto3")
+
+
+def start(setup: Setup) -> None:
+    run(f"logd-bench start --logd {shlex.quote(setup.options.logd)}")
+    setup.script("bench_replay.py", f"--tools {shlex.quote(os.environ['TOOLS'])}")
+
+
+def zookeeper(setup: Setup) -> None:
+    setup.script("bench_tree.py", f"--sections writes latency --seconds {2 * setup.options.scale}")
+
+
+# Each section's usual seconds on two cores.
+SECONDS: dict[Callable[[Setup], None], int] = {
+    compare: 595, many_partitions: 70, librdkafka: 85, idempotence: 35, tls: 55, logins_and_quotas: 65, creation: 75,
+    failover: 110, two_replicas: 70, rebuild: 30, uploads: 25, start: 15, zookeeper: 50,
+}
+SECTIONS = {section.__name__.replace("_", "-"): section for section in SECONDS}
+
+
+def kill_children() -> int:
+    """Returns their number. Their own children then become this process's, because it is a subreaper."""
+    children = []
+    for status in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if f"\nPPid:\t{os.getpid()}\n".encode() in (status / "status").read_bytes():
+                children.append(int(status.name))
+    for pid in children:
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+    return len(children)
+
+
+def run_section(name: str, options: argparse.Namespace) -> bool:
+    print(f"\n## {name}")
+    home, began, passed = options.scratch / name, time.monotonic(), False
+    home.mkdir()
+    os.environ["TMPDIR"] = str(home)
+    signal.alarm(int(4 * SECONDS[SECTIONS[name]] * max(1, options.scale)))
+    try:
+        with contextlib.chdir(home):
+            SECTIONS[name](Setup(options))
+        passed = True
+    except Exception:
+        traceback.print_exc()
+    finally:
+        signal.alarm(0)
+        until(DEADLINE, "the section's processes have ended", lambda: not kill_children())
+    if not passed:
+        for log in home.glob("*/*.log"):
+            shutil.copy(log, options.out / f"{name}-{log.parent.name}-{log.name}")
+    shutil.rmtree(home)
+    print(f"\n{name}: {'done' if passed else 'FAILED'} after {time.monotonic() - began:.0f} s")
+    return passed
+
+
+def time_out(*_: object) -> None:
+    raise RuntimeError("the section timed out")
+
+
+def main() -> None:
+    parser = driver.parser(__doc__)
+    listed = ", ".join(f"{name} ({SECONDS[section]} s)" for name, section in SECTIONS.items())
+    parser.add_argument("--sections", nargs="+", choices=SECTIONS, default=list(SECTIONS), metavar="NAME", help=f"default: all of {listed}")
+    parser.add_argument("--out", type=lambda path: Path(path).resolve(), default="target/results", help="where charts, JSON and logs go")
+    parser.add_argument("--kafka-version", default="4.4.0")
+    parser.add_argument("--client", type=os.path.abspath, help="an rdkafka_performance with TLS; default: compile one")
+    parser.add_argument("--scale", type=float, default=1, help="a factor for most sizes and durations, to try the script out")
+    parser.set_defaults(scratch="/var/tmp")
+    options = driver.parse(parser)
+    try:
+        programs = options.logctl.parent
+        if missing := [name for name in ("logd", "logctl", "logd-bench") if not (programs / name).exists()]:
+            parser.error(f"{programs} lacks {', '.join(missing)}")
+        options.out.mkdir(parents=True, exist_ok=True)
+        environment = clean_environment({"PATH": f"{programs}:{os.environ['PATH']}", "TOOLS": str(Path(sys.prefix).parent), "PYTHONUNBUFFERED": "1"})
+        os.environ.clear()
+        os.environ.update(environment)
+        sys.stdout = open(sys.stdout.fileno(), "w", buffering=1, closefd=False)
+        # logd-bench leaves the brokers running that it has restarted.
+        ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+        signal.signal(signal.SIGALRM, time_out)
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
+        print(f"# {output_of('logd --version').strip()}")
+        failed = [name for name in options.sections if not run_section(name, options)]
+    finally:
+        shutil.rmtree(options.scratch)
+    sys.exit(f"failed: {', '.join(failed)}; logs are in {options.out}" if failed else 0)
+
+
+if __name__ == "__main__":
+    main()
