@@ -8,7 +8,7 @@ use super::proposal::{Pending, ProposeError, Reply};
 use super::role::{OnRole, Role, RoleCell};
 use super::state_machine::{Apply, Machine, OwnerHandle, entry_id};
 use super::throttle::Throttle;
-use super::types::{DiskId, Proposal, Stamp, Timers, TypeConfig};
+use super::types::{CommittedLeaderId, DiskId, Proposal, Stamp, Timers, TypeConfig};
 use crate::metrics;
 use futures_util::future::BoxFuture;
 use logd_storage::{Log, LogKey};
@@ -150,7 +150,9 @@ impl<A: Apply> Group<A> {
             exchange,
         };
         if let Some(founders) = spec.founders.filter(|_| fresh) {
-            group.found(founders).await.map_err(raft_error)?;
+            initialize(&group.raft, founders)
+                .await
+                .map_err(raft_error)?;
         } else if group.raft.voter_ids().eq([spec.replica]) && group.may_vote() {
             let elected = group.raft.trigger().elect(false).await;
             elected.map_err(|e| raft_error(e.to_string()))?;
@@ -163,20 +165,8 @@ impl<A: Apply> Group<A> {
     /// # Errors
     /// If the group is founded already, or its core has ended.
     pub async fn found_late(&self, founders: BTreeSet<DiskId>) -> Result<(), ProposeError> {
-        let founded = self.found(founders).await;
+        let founded = initialize(&self.raft, founders).await;
         founded.map_err(ProposeError::ChangeRefused)
-    }
-
-    /// Writes the first membership and asks the others for their votes. Two founders that both do so
-    /// write the same entry, and one of them is elected.
-    async fn found(&self, founders: BTreeSet<DiskId>) -> Result<(), String> {
-        // Replicas' addresses change with time, and are known from the cluster's state.
-        let nodes: BTreeMap<_, _> = founders
-            .into_iter()
-            .map(|id| (id, BasicNode::default()))
-            .collect();
-        let founded = self.raft.initialize(nodes).await;
-        founded.map_err(|e| e.to_string())
     }
 
     pub fn role(&self) -> Role {
@@ -264,6 +254,25 @@ impl<A: Apply> Group<A> {
         Ok(pending)
     }
 
+    /// As [`Group::propose`], but the entry is appended in `term` or not at all. The Raft core
+    /// compares the terms, so no election can come between the check and the append.
+    ///
+    /// # Errors
+    /// [`ProposeError::Stopped`] if the group's core has ended. In another term the [`Pending`]
+    /// resolves to [`ProposeError::NotLeader`].
+    pub async fn propose_in_term(
+        &self,
+        proposal: Proposal,
+        term: u64,
+    ) -> Result<Pending, ProposeError> {
+        let (reply, pending) = Reply::pair();
+        let write = self.raft.write(proposal).responder(reply);
+        let queued = write.with_leader(CommittedLeaderId::new(term)).await;
+        queued.map_err(|error| ProposeError::Stopped(error.to_string()))?;
+        metrics::raft_proposed();
+        Ok(pending)
+    }
+
     /// Consumers read from a follower: from now on, followers learn of each commit without delay.
     pub fn expect_follower_reads(&self) {
         self.delays_commits.store(false, Ordering::Relaxed);
@@ -296,13 +305,9 @@ impl<A: Apply> Group<A> {
             .purge_log(point.index)
             .await
             .map_err(stopped)?;
-        self.cut_the_rest()
-    }
-
-    /// A purge only takes entries that are in the log's files by then, and openraft asks for it
-    /// once, so this asks again. It does not wait: on a full disk it is the caller that makes room,
-    /// and the next round looks again.
-    fn cut_the_rest(&self) -> Result<(), ProposeError> {
+        // A purge only takes entries that are in the log's files by then, and openraft asks for it
+        // once, so this asks again. It does not wait: on a full disk it is the caller that frees space,
+        // and the next round looks again.
         let purged = self.raft.metrics().borrow_watched().purged;
         let log = self.machine.log();
         let Some(upto) = purged.as_ref().map(entry_id).filter(|upto| {
@@ -356,6 +361,21 @@ impl<A: Apply> Group<A> {
             tracing::warn!(group = self.name, %error, "a group's task ended badly");
         }
     }
+}
+
+/// Writes the first membership and asks the others for their votes. Two founders that both do so
+/// write the same entry, and one of them is elected.
+async fn initialize(
+    raft: &Raft<TypeConfig, Machine>,
+    founders: BTreeSet<DiskId>,
+) -> Result<(), String> {
+    // Replicas' addresses change with time, and are known from the cluster's state.
+    let nodes: BTreeMap<_, _> = founders
+        .into_iter()
+        .map(|id| (id, BasicNode::default()))
+        .collect();
+    let founded = raft.initialize(nodes).await;
+    founded.map_err(|e| e.to_string())
 }
 
 /// Boxed, so that openraft is compiled in this crate and not in each one that opens a group.

@@ -11,7 +11,6 @@ mod candidacy;
 mod codec;
 mod commit_delay;
 mod exchange;
-mod fencing;
 mod files;
 mod force;
 mod group;

@@ -7,10 +7,11 @@
 
 use super::group::Group;
 use super::proposal::ProposeError;
-use super::state_machine::{Apply, entry_id};
+use super::state_machine::{Apply, Machine, entry_id};
 use super::types::{
-    CONTROLLER, DiskId, LeaderId, Membership, Payload, RaftEntry, RaftVote, log_id,
+    CONTROLLER, DiskId, LeaderId, Membership, Payload, RaftEntry, RaftVote, TypeConfig, log_id,
 };
+use openraft::Raft;
 use openraft::entry::RaftEntry as _;
 use openraft::impls::BasicNode;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
@@ -58,7 +59,7 @@ impl<A: Apply> Group<A> {
         self.role.set_fenced(true);
         let before = self.role();
         let term = loop {
-            let term = self.current_term().await? + 1;
+            let term = next_term(&self.raft).await?;
             let any_log = Some(log_id(u64::MAX, u64::MAX));
             let mut request = VoteRequest::new(controller_vote(term, false), any_log);
             request.leadership_transfer = true;
@@ -96,7 +97,7 @@ impl<A: Apply> Group<A> {
         let nodes: BTreeMap<_, _> = fence.members.iter().map(node).collect();
         let alone = Membership::new(vec![BTreeSet::from([self.replica])], nodes);
         let alone = alone.map_err(|error| ProposeError::ChangeRefused(error.to_string()))?;
-        let term = self.current_term().await? + 1;
+        let term = next_term(&self.raft).await?;
         let (last_term, last_index) = fence.last;
         let entry = RaftEntry::new(log_id(term, last_index + 1), Payload::Membership(alone));
         let request = AppendEntriesRequest {
@@ -135,11 +136,9 @@ impl<A: Apply> Group<A> {
         };
         is_durable && (matches() || is_purged())
     }
+}
 
-    async fn current_term(&self) -> Result<u64, ProposeError> {
-        let term = self
-            .raft
-            .with_raft_state(|state| state.vote_ref().leader_id.term);
-        term.await.map_err(stopped)
-    }
+async fn next_term(raft: &Raft<TypeConfig, Machine>) -> Result<u64, ProposeError> {
+    let term = raft.with_raft_state(|state| state.vote_ref().leader_id.term + 1);
+    term.await.map_err(stopped)
 }
