@@ -33,6 +33,8 @@ mod types;
 mod wire;
 
 #[cfg(test)]
+mod group_tests;
+#[cfg(test)]
 mod snapshot_tests;
 #[cfg(test)]
 mod suite_tests;

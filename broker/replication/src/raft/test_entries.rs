@@ -17,7 +17,13 @@ const FOLLOWER: DiskId = 5;
 
 /// A replica of partition 0 of the topic `[7; 16]` that waits for a leader.
 pub(super) async fn follower(exchange: &Exchange, log: Log) -> Group<Deaf> {
-    let spec = GroupSpec {
+    Group::open(follower_spec(exchange), log, Deaf)
+        .await
+        .expect("the group opens")
+}
+
+pub(super) fn follower_spec(exchange: &Exchange) -> GroupSpec {
+    GroupSpec {
         name: "follower".into(),
         replica: FOLLOWER,
         founders: None,
@@ -33,8 +39,7 @@ pub(super) async fn follower(exchange: &Exchange, log: Log) -> Group<Deaf> {
             throttle: Throttle::new(0),
         },
         on_role: Arc::new(|_| {}),
-    };
-    Group::open(spec, log, Deaf).await.expect("the group opens")
+    }
 }
 
 pub(super) fn to_follower(kind: group_message::Kind) -> GroupMessage {

@@ -1,0 +1,170 @@
+//! Behaviour of openraft that logd relies on and that differs between its versions. The replicas run on one thread, with
+//! simulated disks and time.
+
+use super::codec::decode_membership;
+use super::log_store::MEMBERSHIP;
+use super::test_entries::{Deaf, follower_spec};
+use super::{CallError, DiskId, Exchange, Group, Timers, Transport};
+use crate::test_support::disk_options;
+use futures_util::future::BoxFuture;
+use logd_proto::rpc::v1::{GroupMessage, group_message::Kind};
+use logd_storage::vfs::SimFs;
+use logd_storage::{Disk, DiskOptions, Log, LogKey, LogOptions, Pump};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+struct TestCluster {
+    timers: Timers,
+    replicas: BTreeMap<DiskId, (Exchange, Log)>,
+    drops_messages: AtomicBool,
+}
+
+impl Transport for TestCluster {
+    fn call(
+        &self,
+        message: GroupMessage,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Kind, CallError>> {
+        let to = message.to;
+        if self.drops_messages.load(Ordering::Relaxed) {
+            return Box::pin(async move {
+                sleep(timeout).await;
+                Err(CallError::TimedOut {
+                    to,
+                    patience: timeout,
+                })
+            });
+        }
+        let response = tokio::spawn(self.replicas[&to].0.deliver(message));
+        Box::pin(async move {
+            match response.await.unwrap() {
+                Kind::Refused(why) => Err(CallError::Refused { to, why }),
+                response => Ok(response),
+            }
+        })
+    }
+}
+
+fn simulated_log() -> Log {
+    let options = DiskOptions {
+        pump: Pump::Manual,
+        ..disk_options()
+    };
+    let disk = Disk::open(Arc::new(SimFs::new(1)), "/data".as_ref(), options, &|_| {}).unwrap();
+    let key = LogKey {
+        topic: [7; 16],
+        partition: 0,
+    };
+    let log = disk.open_log(key, LogOptions::default()).unwrap();
+    tokio::spawn(async move {
+        loop {
+            while disk.pump() {}
+            sleep(Duration::from_millis(5)).await;
+        }
+    });
+    log
+}
+
+impl TestCluster {
+    /// Voters 1 to `N`, led by the first.
+    async fn start<const N: usize>(timers: Timers) -> (Arc<Self>, [Group<Deaf>; N]) {
+        super::seed_randomness(1);
+        let exchange = || Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+        let replicas = (1..=N as u64).map(|id| (id, (exchange(), simulated_log())));
+        let cluster = Arc::new(Self {
+            timers,
+            replicas: replicas.collect(),
+            drops_messages: false.into(),
+        });
+        let mut groups = Vec::new();
+        for id in cluster.replicas.keys().rev() {
+            groups.insert(0, cluster.open(*id).await);
+        }
+        groups[0].serving(SECOND).await.unwrap();
+        sleep(SECOND).await;
+        (cluster, groups.try_into().unwrap())
+    }
+
+    async fn open(self: &Arc<Self>, id: DiskId) -> Group<Deaf> {
+        let (exchange, log) = &self.replicas[&id];
+        let mut spec = follower_spec(exchange);
+        spec.replica = id;
+        spec.founders = (id == 1).then(|| self.replicas.keys().copied().collect());
+        spec.timers = self.timers;
+        spec.links.transport = self.clone();
+        Group::open(spec, log.clone(), Deaf).await.unwrap()
+    }
+}
+
+/// Otherwise the leader would commit alone while the other replica still counts itself as one of two voters.
+#[tokio::test(start_paused = true)]
+async fn removing_or_adding_one_voter_goes_through_joint_consensus() {
+    let (_cluster, [leader, _follower]) = TestCluster::start(Timers::None).await;
+    let (one, both) = (BTreeSet::from([1]), BTreeSet::from([1, 2]));
+    let last_two_memberships = || {
+        let last = leader.last_entry().1;
+        [last - 1, last].map(|index| {
+            let (_, body) = leader
+                .machine
+                .log()
+                .last_control(MEMBERSHIP, index)
+                .unwrap();
+            decode_membership(&body).unwrap().get_joint_config().clone()
+        })
+    };
+    leader.set_voters(one.clone()).await.unwrap();
+    assert_eq!(
+        last_two_memberships(),
+        [vec![both.clone(), one.clone()], vec![one.clone()]]
+    );
+    assert!(
+        leader.set_voters(both.clone()).await.is_err(),
+        "2 is no learner"
+    );
+    leader.add_learner(2).await.unwrap();
+    sleep(SECOND).await;
+    leader.set_voters(both.clone()).await.unwrap();
+    assert_eq!(
+        last_two_memberships(),
+        [vec![one, both.clone()], vec![both]]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_leader_leads_again_only_after_an_election() {
+    let (cluster, [leader, _follower]) = TestCluster::start(Timers::None).await;
+    let term = leader.role().term;
+    leader.close().await;
+    let restarted = cluster.open(1).await;
+    sleep(SECOND).await;
+    assert!(!restarted.outlook().leads);
+    restarted.take_over().await.unwrap();
+    assert_eq!(restarted.serving(SECOND).await.unwrap().term, term + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn openrafts_lease_does_not_block_the_failover_of_a_partition() {
+    let (cluster, groups) = TestCluster::start::<3>(Timers::None).await;
+    for group in groups {
+        group.close().await;
+    }
+    let (candidate, _voter) = (cluster.open(2).await, cluster.open(3).await);
+    candidate.take_over().await.unwrap();
+    candidate.serving(SECOND).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_heartbeat_does_not_hold_back_the_next() {
+    let (cluster, groups) = TestCluster::start::<3>(Timers::Own).await;
+    let term = groups[0].role().term;
+    cluster.drops_messages.store(true, Ordering::Relaxed);
+    sleep(SECOND / 2).await;
+    cluster.drops_messages.store(false, Ordering::Relaxed);
+    sleep(8 * SECOND).await;
+    assert_eq!(groups.map(|group| group.role().term), [term; 3]);
+}
