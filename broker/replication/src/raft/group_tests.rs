@@ -3,11 +3,11 @@
 
 use super::codec::decode_membership;
 use super::log_store::MEMBERSHIP;
-use super::test_entries::{Deaf, follower_spec};
+use super::test_entries::{Deaf, follower_spec, to_follower};
 use super::{CallError, DiskId, Exchange, Group, Timers, Transport};
 use crate::test_support::disk_options;
 use futures_util::future::BoxFuture;
-use logd_proto::rpc::v1::{GroupMessage, group_message::Kind};
+use logd_proto::rpc::v1::{self as rpc, GroupMessage, group_message::Kind};
 use logd_storage::vfs::SimFs;
 use logd_storage::{Disk, DiskOptions, Log, LogKey, LogOptions, Pump};
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,4 +167,43 @@ async fn a_lost_heartbeat_does_not_hold_back_the_next() {
     cluster.drops_messages.store(false, Ordering::Relaxed);
     sleep(8 * SECOND).await;
     assert_eq!(groups.map(|group| group.role().term), [term; 3]);
+}
+
+/// The leader of the later term may have committed other entries at the same indexes.
+#[tokio::test(start_paused = true)]
+async fn a_commit_index_of_a_later_term_than_its_sender_commits_nothing() {
+    let (cluster, [_leader, follower]) = TestCluster::start(Timers::None).await;
+    let (term, index) = follower.last_entry();
+    let append = Kind::Append(rpc::AppendRequest {
+        vote: Some(rpc::Vote {
+            term,
+            voted_for: 1,
+            committed: true,
+        }),
+        previous: Some(rpc::LogId { term, index }),
+        committed: Some(rpc::LogId {
+            term: term + 2,
+            index: index + 2,
+        }),
+        entries: vec![rpc::Entry {
+            term,
+            index: index + 1,
+            records: 1,
+            body: "batch".into(),
+            ..rpc::Entry::default()
+        }],
+    });
+    cluster
+        .call(
+            GroupMessage {
+                to: 2,
+                ..to_follower(append)
+            },
+            SECOND,
+        )
+        .await
+        .unwrap();
+    sleep(SECOND).await;
+    let members = follower.members();
+    assert_eq!((members.last_index, members.applied), (index + 1, index));
 }

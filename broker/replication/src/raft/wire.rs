@@ -134,10 +134,16 @@ pub(super) fn append_in(
     request: rpc::AppendRequest,
 ) -> Result<AppendEntriesRequest<TypeConfig>, WireError> {
     let entries = request.entries.into_iter().map(entry_in);
+    let vote = vote_in(request.vote)?;
+    // A replication task that outlives its term can read the commit index of a later one. openraft would
+    // then commit this request's entries, which that term may have replaced.
+    let committed = request
+        .committed
+        .filter(|id| id.term <= vote.leader_id.term);
     Ok(AppendEntriesRequest {
-        vote: vote_in(request.vote)?,
+        vote,
         prev_log_id: request.previous.map(id_in),
-        leader_commit: request.committed.map(id_in),
+        leader_commit: committed.map(id_in),
         entries: entries.collect::<Result<_, _>>()?,
     })
 }
