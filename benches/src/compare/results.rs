@@ -32,7 +32,7 @@ pub struct SystemInfo {
 pub struct Trial {
     pub system: String,
     pub workload: String,
-    /// One per rate for a sweep, otherwise exactly one.
+    /// One per rate for a sweep, otherwise one; with a bulk load, a second one without it.
     pub measurements: Vec<Measurement>,
     /// Includes the warm-up.
     pub verified_records: u64,
@@ -65,6 +65,7 @@ pub struct LoadStats {
     pub ack_latency: Option<Latency>,
     pub end_to_end_latency: Option<Latency>,
     pub backlog_drain_seconds: Option<f64>,
+    pub bulk_bytes_per_second: Option<f64>,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use super::load::{LoadContext, PacedLoad, SaturatingLoad};
 use super::results::{LoadStats, Measurement, Trial};
 use super::topics::Topics;
 use super::usage;
-use super::workload::{Rate, Traffic, Workload};
+use super::workload::{BulkLoad, Rate, Traffic, Workload};
 use anyhow::{Result, bail};
 use logd_client::PartitionInfo;
 use std::collections::BTreeMap;
@@ -38,6 +38,10 @@ pub async fn run(cluster: &Cluster, workload: &Workload, progress: &dyn Fn(&str)
                 Rate::Fixed { rate, backlog } => {
                     load.run(rate, warmup, None).await?;
                     meter.measure(load.run(rate, duration, backlog)).await?;
+                    if let Some(bulk) = workload.bulk_load {
+                        let light = load.run(rate, duration, None);
+                        meter.measure_beside(cluster, workload, bulk, light).await?;
+                    }
                 }
                 Rate::Sweep(sweep) => {
                     load.run(sweep.start_rate, warmup, None).await?;
@@ -68,6 +72,35 @@ struct Meter<'a> {
 }
 
 impl Meter<'_> {
+    /// Measures `light` while `bulk` saturates the brokers, and makes that the trial's first measurement.
+    async fn measure_beside(
+        &mut self,
+        cluster: &Cluster,
+        workload: &Workload,
+        bulk: BulkLoad,
+        light: impl Future<Output = Result<LoadStats>>,
+    ) -> Result<()> {
+        let workload = bulk.beside(workload);
+        let topics = cluster.create_topics(&workload).await?;
+        let context = Arc::new(LoadContext::new(&workload, topics)?);
+        let mut load = SaturatingLoad::connect(&context, bulk.saturate).await?;
+        load.run(Duration::from_secs_f64(workload.warmup_seconds))
+            .await?;
+        let heavy = load.run(Duration::from_secs_f64(workload.duration_seconds));
+        let both = async {
+            let (light, heavy) = tokio::try_join!(light, heavy)?;
+            Ok(LoadStats {
+                bulk_bytes_per_second: Some(heavy.records_per_second * bulk.message_size as f64),
+                failed: light.failed + heavy.failed,
+                first_error: light.first_error.or(heavy.first_error),
+                ..light
+            })
+        };
+        self.measure(both).await?;
+        self.measurements.rotate_right(1);
+        context.read_back().await.map(drop)
+    }
+
     async fn measure(&mut self, load: impl Future<Output = Result<LoadStats>>) -> Result<()> {
         let (load, usage) = usage::during(&self.pids, load).await?;
         if let (0, Some(error)) = (load.acknowledged, &load.first_error) {

@@ -35,7 +35,7 @@ pub struct Cluster {
     directory: Option<TempDir>,
     is_suspended: Cell<bool>,
     /// The topics of the current trial.
-    topics: RefCell<Option<Arc<Topics>>>,
+    topics: RefCell<Vec<Arc<Topics>>>,
 }
 
 impl Cluster {
@@ -137,7 +137,7 @@ impl Cluster {
             workload.topics,
             workload.partitions_per_topic,
         ));
-        self.topics.replace(Some(topics.clone()));
+        self.topics.borrow_mut().push(topics.clone());
         topics.create(workload.replication_factor()).await?;
         usage::settle(&self.pids()).await?;
         Ok(topics)
@@ -145,16 +145,20 @@ impl Cluster {
 
     /// Deletes the current trial's topics and flushes dirty pages, so that the next trial pays for neither.
     pub async fn delete_topics(&self) -> Result<()> {
-        let Some(topics) = self.topics.borrow().clone() else {
+        let all = self.topics.borrow().clone();
+        if all.is_empty() {
             return Ok(());
-        };
-        topics.delete().await?;
-        self.topics.take();
+        }
+        for topics in all.iter().rev() {
+            topics.delete().await?;
+            self.topics.borrow_mut().pop();
+        }
+        let names: Vec<_> = all.iter().flat_map(|t| t.names.clone()).collect();
         let remaining = || {
             Ok(self
                 .nodes
                 .iter()
-                .map(|node| kafka::partition_directories(node, &topics.names))
+                .map(|node| kafka::partition_directories(node, &names))
                 .sum())
         };
         if let Err(error) =

@@ -72,6 +72,7 @@ impl PacedLoad {
             ack_latency: counts.latency.summary(),
             end_to_end_latency: self.consumers.take_latency(),
             backlog_drain_seconds,
+            bulk_bytes_per_second: None,
         })
     }
 

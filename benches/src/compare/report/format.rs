@@ -62,6 +62,11 @@ pub fn describe(workload: &Workload) -> String {
             });
         }
     }
+    parts.extend(
+        workload
+            .bulk_load
+            .map(|_| "beside a saturated topic".into()),
+    );
     format!("{} for {} s.", parts.join(", "), workload.duration_seconds)
 }
 

@@ -54,6 +54,7 @@ pub fn of(workload: &Workload) -> Vec<Metric> {
     let mut metrics = match workload.traffic {
         Traffic::Saturating(shape) => saturating(shape, workload.message_size),
         Traffic::Paced { rate, .. } => match rate {
+            Rate::Fixed { .. } if workload.bulk_load.is_some() => beside_bulk_load(),
             Rate::Fixed { .. } => fixed_rate(),
             Rate::Sweep(search) => sweep(search),
         },
@@ -101,6 +102,9 @@ fn saturating(shape: RequestShape, message_size: usize) -> Vec<Metric> {
     ];
     if per_batch > 1.0 {
         metrics.swap(0, 1);
+        metrics.push(Metric::single("broker CPU per GB, s", move |m| {
+            Some(cpu_per_record(m)? * 1e3 / message_size as f64)
+        }));
     }
     metrics
 }
@@ -116,6 +120,19 @@ fn fixed_rate() -> Vec<Metric> {
         Metric::single("records due but not sent", |m| Some(m.load.unsent as f64)),
         Metric::single("backlog drained in, s", |m| m.load.backlog_drain_seconds),
         Metric::single("broker CPU per record, µs", cpu_per_record),
+        Metric::single("client CPU, cores", client_cores),
+    ]
+}
+
+fn beside_bulk_load() -> Vec<Metric> {
+    vec![
+        Metric::single("latency p99, ms", p99),
+        Metric::single("latency p50, ms", p50),
+        Metric::new("alone: p99, ms", |all| p99(all.get(1)?)),
+        Metric::new("alone: p50, ms", |all| p50(all.get(1)?)),
+        Metric::single("bulk load, MB/s", |m| {
+            Some(m.load.bulk_bytes_per_second? / 1e6)
+        }),
         Metric::single("client CPU, cores", client_cores),
     ]
 }

@@ -29,6 +29,8 @@ const OTHERS: &[(&str, &str)] = embed![
     "single-record",
     "load-sweep",
     "large-batches",
+    "default-batches",
+    "beside-bulk",
     "partitions-10000"
 ];
 
@@ -43,6 +45,31 @@ pub struct Workload {
     pub warmup_seconds: f64,
     pub duration_seconds: f64,
     pub traffic: Traffic,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bulk_load: Option<BulkLoad>,
+}
+
+/// Saturating traffic on a topic of its own, beside a workload with a fixed rate.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BulkLoad {
+    pub partitions: u32,
+    pub message_size: usize,
+    pub saturate: RequestShape,
+}
+
+impl BulkLoad {
+    pub fn beside(&self, workload: &Workload) -> Workload {
+        Workload {
+            topics: 1,
+            partitions_per_topic: self.partitions,
+            message_size: self.message_size,
+            payload: Payload::INCOMPRESSIBLE,
+            traffic: Traffic::Saturating(self.saturate),
+            bulk_load: None,
+            ..workload.clone()
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -54,6 +81,13 @@ pub enum Payload {
         ratio: f64,
         pool_size: usize,
     },
+}
+
+impl Payload {
+    const INCOMPRESSIBLE: Self = Self::Random {
+        ratio: 1.0,
+        pool_size: 64,
+    };
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -3,8 +3,8 @@
 //! Every field takes effect or is an error.
 
 use super::{
-    Backlog, Clients, KeyDistributor, Payload, Rate, RequestShape, SECONDS_MAX, Sweep, Traffic,
-    Workload, in_range,
+    Backlog, BulkLoad, Clients, KeyDistributor, Payload, Rate, RequestShape, SECONDS_MAX, Sweep,
+    Traffic, Workload, in_range,
 };
 use crate::compare::payload::STAMP_BYTES;
 use anyhow::{Context, Result, bail, ensure};
@@ -49,6 +49,7 @@ struct WorkloadFile {
     producer_config: Option<BTreeMap<String, String>>,
     sweep: Option<Sweep>,
     saturate: Option<RequestShape>,
+    bulk_load: Option<BulkLoad>,
 }
 
 pub fn parse(bytes: &[u8], path: &Path) -> Result<Workload> {
@@ -75,6 +76,7 @@ pub fn parse(bytes: &[u8], path: &Path) -> Result<Workload> {
         warmup_seconds: file.warmup()?,
         duration_seconds: file.duration()?,
         traffic: file.traffic(topics)?,
+        bulk_load: file.bulk_load()?,
     })
 }
 
@@ -135,10 +137,7 @@ impl WorkloadFile {
             ],
         )?;
         let Some(name) = &self.payload_file else {
-            return Ok(Payload::Random {
-                ratio: 1.0,
-                pool_size: 64,
-            });
+            return Ok(Payload::INCOMPRESSIBLE);
         };
         // OpenMessaging's own files name payloads relative to the root of their repository.
         let workload_path = std::path::absolute(workload_path)?;
@@ -205,20 +204,22 @@ impl WorkloadFile {
                 ("producerConfig", self.producer_config.is_some()),
             ],
         )?;
-        let batch =
-            usize::from(shape.records_per_batch.get()) * (self.message_size + RECORD_OVERHEAD);
-        let request = usize::from(shape.partitions_per_request.get()) * batch;
-        in_range(
-            "the bytes in a batch of recordsPerBatch",
-            batch,
-            1..=BATCH_BYTES_MAX,
-        )?;
-        in_range(
-            "the bytes in a request of partitionsPerRequest",
-            request,
-            1..=100_000_000,
-        )?;
+        check_shape(shape, self.message_size)?;
         Ok(Traffic::Saturating(shape))
+    }
+
+    fn bulk_load(&self) -> Result<Option<BulkLoad>> {
+        if let Some(bulk) = self.bulk_load {
+            ensure!(
+                self.producer_rate > Some(0) && self.backlog()?.is_none(),
+                "bulkLoad needs a producerRate above 0, and no backlog"
+            );
+            in_range("bulkLoad.partitions", bulk.partitions, 1..=100_000)?;
+            let sizes = STAMP_BYTES..=BATCH_BYTES_MAX;
+            in_range("bulkLoad.messageSize", bulk.message_size, sizes)?;
+            check_shape(bulk.saturate, bulk.message_size)?;
+        }
+        Ok(self.bulk_load)
     }
 
     fn backlog(&self) -> Result<Option<Backlog>> {
@@ -289,6 +290,22 @@ impl WorkloadFile {
     }
 }
 
+fn check_shape(shape: RequestShape, message_size: usize) -> Result<()> {
+    let batch = usize::from(shape.records_per_batch.get()) * (message_size + RECORD_OVERHEAD);
+    let request = usize::from(shape.partitions_per_request.get()) * batch;
+    in_range(
+        "the bytes in a batch of recordsPerBatch",
+        batch,
+        1..=BATCH_BYTES_MAX,
+    )?;
+    in_range(
+        "the bytes in a request of partitionsPerRequest",
+        request,
+        1..=100_000_000,
+    )?;
+    Ok(())
+}
+
 /// Fails for the first of `fields` that is set.
 fn reject(circumstance: &str, fields: &[(&str, bool)]) -> Result<()> {
     match fields.iter().find(|(_, is_set)| *is_set) {
@@ -309,7 +326,7 @@ mod tests {
 
     #[test]
     fn built_in_workloads_are_valid() {
-        assert_eq!(super::super::load("all").unwrap().len(), 9);
+        assert_eq!(super::super::load("all").unwrap().len(), 11);
     }
 
     #[test]
@@ -361,6 +378,11 @@ mod tests {
             ("payloadFile: missing.data", "missing.data is not in"),
             ("payloadFile: Cargo.toml", "but messageSize is 1024"),
             ("producerConfig: {lingr.ms: 5}", "lingr.ms"),
+            (
+                "bulkLoad: {partitions: 1, messageSize: 99, saturate: \
+                 {connectionsPerBroker: 1, requestsInFlight: 1, partitionsPerRequest: 1}}",
+                "bulkLoad needs a producerRate",
+            ),
             ("---\nname: second", "multiple"),
         ] {
             let error = with(&format!("producerRate: 0\n{field}")).unwrap_err();
