@@ -4,10 +4,10 @@ pub mod banner;
 mod documented;
 pub mod healthcheck;
 
-use crate::config::live::{Applies, TABLE};
+use crate::config::live::{Applies, SETTINGS};
 use crate::config::start::{
-    Config, Loaded, Mistakes, NOBODY_IS_ASKED, Origin, Overrides, is_kafka_variable, load_all,
-    mistakes,
+    Config, LoadedConfig, Mistakes, NO_AUTH_METHOD, Origin, Overrides, is_kafka_variable,
+    load_with_errors, mistakes,
 };
 use anyhow::Context as _;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -116,7 +116,7 @@ pub struct Flags {
 
 /// What the settings' own page says of a key, so that a flag is never explained in other words.
 fn meaning(key: &str) -> String {
-    let row = TABLE.iter().find(|row| row.key == key);
+    let row = SETTINGS.iter().find(|row| row.key == key);
     let meaning = row.map_or("", |row| row.meaning.trim_end_matches('.'));
     format!("{meaning} ({key})")
 }
@@ -158,7 +158,7 @@ impl Flags {
 
     /// # Errors
     /// Everything that is wrong with how the settings are written, where, and what to do.
-    pub fn load(&self) -> anyhow::Result<Loaded> {
+    pub fn load(&self) -> anyhow::Result<LoadedConfig> {
         let (loaded, wrong) = self.lay()?;
         all_right(wrong)?;
         Ok(loaded)
@@ -177,10 +177,10 @@ impl Flags {
         config.rpc.by_flag = self.rpc_tls.is_some();
         config.limits.requests_in_flight_is_set =
             loaded.origins.get("limits.requests_in_flight") != Some(&Origin::Default);
-        if insists && config.written.auth.required && !config.asks() {
+        if insists && config.written.auth.required && !config.authenticates() {
             config
                 .warnings
-                .push(format!("`auth.required` is true, but {NOBODY_IS_ASKED}"));
+                .push(format!("`auth.required` is true, but {NO_AUTH_METHOD}"));
         }
         config.notes.extend(loaded.without_effect);
         if let Some(first) = loaded.services.first() {
@@ -196,7 +196,7 @@ impl Flags {
     }
 
     /// The settings as far as they can be read, and what is wrong with the rest.
-    fn lay(&self) -> anyhow::Result<(Loaded, Vec<String>)> {
+    fn lay(&self) -> anyhow::Result<(LoadedConfig, Vec<String>)> {
         let ours = std::env::vars_os().filter_map(|(name, value)| {
             let name = name.into_string().ok()?;
             (name.starts_with("LOGD_") || is_kafka_variable(&name)).then_some((name, value))
@@ -212,8 +212,8 @@ impl Flags {
                 Err(_) => wrong.push(format!("environment {name}: its value is not UTF-8 text")),
             }
         }
-        let laid = load_all(self.config.as_deref(), env.into_iter(), self.overrides());
-        let (loaded, misread) = laid.context(UNUSABLE)?;
+        let (loaded, misread) =
+            load_with_errors(self.config.as_deref(), env.into_iter(), self.overrides());
         wrong.extend(misread.iter().map(ToString::to_string));
         Ok((loaded, wrong))
     }
@@ -232,7 +232,7 @@ fn all_right(wrong: Vec<String>) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// Never in practice: settings encode.
-pub fn print(loaded: &Loaded, effective: bool) -> anyhow::Result<String> {
+pub fn print(loaded: &LoadedConfig, effective: bool) -> anyhow::Result<String> {
     let text = toml::to_string(&loaded.raw)?;
     if !effective {
         return Ok(text);
@@ -253,7 +253,7 @@ pub fn print(loaded: &Loaded, effective: bool) -> anyhow::Result<String> {
         let Some((key, origin)) = key.and_then(|k| loaded.origins.get_key_value(&k)) else {
             return format!("{line}\n");
         };
-        let row = TABLE.iter().find(|row| row.key == key);
+        let row = SETTINGS.iter().find(|row| row.key == key);
         let applies = row.map_or("", |row| match row.applies {
             Applies::AtOnce => "; can be set while it runs",
             Applies::AtRestart => "; needs a restart",
@@ -267,7 +267,7 @@ pub fn print(loaded: &Loaded, effective: bool) -> anyhow::Result<String> {
 ///
 /// # Errors
 /// Never in practice: settings encode.
-pub fn print_with_docs(loaded: &Loaded) -> anyhow::Result<String> {
+pub fn print_with_docs(loaded: &LoadedConfig) -> anyhow::Result<String> {
     documented::print(loaded)
 }
 
@@ -307,7 +307,10 @@ mod tests {
     #[test]
     fn a_flag_is_explained_in_the_words_of_the_setting() {
         let help = Cli::command().term_width(0).render_help().to_string();
-        let insecure = TABLE.iter().find(|row| row.key == "node.insecure").unwrap();
+        let insecure = SETTINGS
+            .iter()
+            .find(|row| row.key == "node.insecure")
+            .unwrap();
         let said = insecure.meaning.trim_end_matches('.');
         assert!(help.contains(&format!("{said} (node.insecure)")), "{help}");
     }

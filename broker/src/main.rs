@@ -105,7 +105,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             action: ConfigAction::Check,
         }) => say(&check(&cli.settings)?),
         Some(Command::Healthcheck) => {
-            let verdict = healthcheck::ask(cli.settings.resolve()?.admin_addr);
+            let verdict = healthcheck::ask(cli.settings.resolve()?.admin.addr);
             say(&format!("{verdict}\n"))?;
             Ok(ExitCode::from(u8::from(verdict != Verdict::Ready)))
         }

@@ -45,7 +45,7 @@ pub use rescue::{RecoverError, recover_metadata};
 pub use resources::{ResourcesError, load_resources};
 
 use crate::admin::{Health, Phase};
-use crate::cluster::{self, Cluster};
+use crate::cluster::Cluster;
 use crate::config::start::Config;
 use crate::metrics;
 use crate::partition::Registry;
@@ -165,14 +165,14 @@ impl Node {
                 Ok(why) => format!("the disk has failed: {}", why.clone().unwrap_or_default()),
                 Err(_) => std::future::pending().await,
             },
-            outgrown = self.cluster.outgrown() => outgrown.to_string(),
-            surpassed = self.cluster.surpassed() => restart::exec(surpassed).await,
+            outgrown = self.cluster.metadata.outgrown() => outgrown.to_string(),
+            surpassed = self.cluster.metadata.superseded() => restart::exec(surpassed).await,
         }
     }
 
     /// Resolves when this broker has been decommissioned: the cluster goes on without it.
     pub async fn removed(&self) {
-        self.cluster.removed().await;
+        self.cluster.lifecycle.removed().await;
     }
 
     /// Stops in the reverse order: hands over what it leads, takes no new requests, finishes those
@@ -185,18 +185,18 @@ impl Node {
         let begun = Instant::now();
         self.health.set(Phase::Draining);
         self.services.shutdown(deadline / 3).await;
-        cluster::hand_over_all(&self.cluster, deadline / 3).await;
+        self.cluster.leadership.transfer_all(deadline / 3).await;
         self.stopping.send_replace(true);
         self.server
             .drain(deadline.saturating_sub(begun.elapsed()))
             .await;
         self.stop.send_replace(true);
         self.tasks.shutdown().await;
-        self.cluster.disconnect();
+        self.cluster.peers.disconnect();
         for partition in self.registry.all() {
-            partition.close().await;
+            partition.raft().close().await;
         }
-        self.cluster.close().await;
+        self.cluster.metadata.close().await;
         let disk = self.disk;
         match tokio::task::spawn_blocking(move || disk.close()).await {
             Ok(Ok(())) => info!(seconds = begun.elapsed().as_secs_f64(), "stopped cleanly"),

@@ -40,7 +40,7 @@ pub async fn run(cluster: &Cluster, workload: &Workload, progress: &dyn Fn(&str)
                     meter.measure(load.run(rate, duration, backlog)).await?;
                     if let Some(bulk) = workload.bulk_load {
                         let light = load.run(rate, duration, None);
-                        meter.measure_beside(cluster, workload, bulk, light).await?;
+                        Box::pin(meter.measure_beside(cluster, workload, bulk, light)).await?;
                     }
                 }
                 Rate::Sweep(sweep) => {

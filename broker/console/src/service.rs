@@ -28,7 +28,7 @@ impl OptionalService for ConsoleService {
         started: &[Box<dyn OptionalService>],
     ) -> Result<(), ServiceError> {
         let (broker, address) = (context.broker, context.bound.admin);
-        let config = &broker.settings.now().config;
+        let config = &broker.settings.snapshot().config;
         let by_default =
             address.ip().is_loopback() && was_created_at_level_10(broker.cluster.cluster_id());
         if !config.console.enable.unwrap_or(by_default) {
@@ -71,7 +71,7 @@ impl OptionalService for ConsoleService {
 fn obstacle(config: &Config) -> Option<&'static str> {
     match config.admin.probes_only {
         true if config.admin.token_file.is_none() => Some("admin.token_file is not set"),
-        true if !config.asks() => Some("the cluster has no logins; set auth.mechanisms"),
+        true if !config.authenticates() => Some("the cluster has no logins; set auth.mechanisms"),
         _ => None,
     }
 }

@@ -5,7 +5,7 @@ use crate::log::StateLog;
 use crate::replicated::ReplicatedLog;
 use crate::spec::ServiceSpec;
 use futures_util::future::BoxFuture;
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::cluster::{Cluster, CreateTopicError, FeatureLevel};
@@ -122,7 +122,7 @@ pub struct ClusterHost {
     pub cluster: Arc<Cluster>,
     pub registry: Arc<Registry>,
     pub peers: Peers,
-    pub settings: Live,
+    pub settings: DynamicConfig,
 }
 
 impl Host for ClusterHost {
@@ -143,10 +143,11 @@ impl Host for ClusterHost {
     }
 
     fn create_topic(&self, spec: ServiceSpec) -> BoxFuture<'_, Result<(), String>> {
-        let topic = spec.new_topic(&self.settings.now().config);
+        let topic = spec.new_topic(&self.settings.snapshot().config);
         Box::pin(async move {
             let creating = self
                 .cluster
+                .topics
                 .create_topics(vec![topic], false, CREATE_TIMEOUT);
             let Ok(mut created) = tokio::time::timeout(CREATE_TIMEOUT, creating).await else {
                 return Err(format!(
@@ -175,9 +176,9 @@ impl Host for ClusterHost {
             let (disk, term) = (self.disk(), local.term);
             return Some(PartitionLeader { disk, term });
         }
-        let claim = self.cluster.leaders().get(&topic, index)?;
+        let claim = self.cluster.leaders.get(&topic, index)?;
         let disk = self.cluster.view().brokers.get(&claim.node)?.replica;
-        let is_reachable = disk != self.disk() && self.cluster.is_alive(claim.node);
+        let is_reachable = disk != self.disk() && self.cluster.liveness.is_alive(claim.node);
         is_reachable.then_some(PartitionLeader {
             disk,
             term: claim.term,
@@ -187,7 +188,7 @@ impl Host for ClusterHost {
     fn is_isolated(&self) -> bool {
         let view = self.cluster.view();
         let brokers = view.brokers.keys();
-        let reached = brokers.filter(|node| self.cluster.is_alive(**node));
+        let reached = brokers.filter(|node| self.cluster.liveness.is_alive(**node));
         2 * reached.count() <= view.brokers.len()
     }
 
@@ -197,6 +198,6 @@ impl Host for ClusterHost {
         request: Body,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Body, CallError>> {
-        Box::pin(self.peers.ask(peer, request, timeout))
+        Box::pin(self.peers.request(peer, request, timeout))
     }
 }

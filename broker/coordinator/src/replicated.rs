@@ -53,21 +53,21 @@ impl StateLog for ReplicatedLog {
     fn leader_epoch(&self) -> Option<i32> {
         let leadership = self.partition.leadership();
         // A closed replica keeps its last role.
-        let is_open = || self.is_registered() && self.partition.failure().is_none();
+        let is_open = || self.is_registered() && self.partition.raft().failure().is_none();
         (leadership.serving && is_open()).then_some(leadership.epoch)
     }
 
     fn leadership_changes(&self) -> watch::Receiver<()> {
-        self.partition.leadership_changes()
+        self.partition.raft().role_changes()
     }
 
     fn has_quorum(&self) -> bool {
-        self.partition.is_heard()
+        self.partition.lease().is_active()
     }
 
     fn holds_lease(&self, epoch: i32) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            self.leader_epoch() == Some(epoch) && self.partition.holds_lease(epoch).await
+            self.leader_epoch() == Some(epoch) && self.partition.lease().confirm_epoch(epoch).await
         })
     }
 
@@ -83,7 +83,7 @@ impl StateLog for ReplicatedLog {
         Box::pin(async move {
             let is_settled = tokio::select! {
                 biased;
-                is_settled = self.partition.settled(SETTLE_TIMEOUT) => is_settled,
+                is_settled = self.partition.wait_until_committed(SETTLE_TIMEOUT) => is_settled,
                 () = self.quorum_lost() => return Err(ReadError::NotLeader),
             };
             if !is_settled {
@@ -97,7 +97,7 @@ impl StateLog for ReplicatedLog {
     /// Subscribes only while it waits: commits notify nobody while the standby is busy or leads.
     fn committed_beyond(&self, offset: i64) -> BoxFuture<'_, i64> {
         Box::pin(async move {
-            let mut progress = self.partition.progress();
+            let mut progress = self.partition.watch_high_watermark();
             // The partition owns the sender, so the wait cannot fail.
             let end = progress.wait_for(|end| *end > offset).await;
             end.map_or(offset, |end| *end)
@@ -119,7 +119,11 @@ impl StateLog for ReplicatedLog {
         Box::pin(async move {
             let header = BatchHeader::parse(&bytes).map_err(|_| AppendError::Refused)?;
             let batch = ValidBatch { bytes, header };
-            let appended = self.partition.append_in_epoch(epoch, batch, class).await;
+            let appended = self
+                .partition
+                .writer()
+                .append_in_epoch(epoch, batch, class)
+                .await;
             appended.map_err(append_error)
         })
     }
@@ -128,13 +132,17 @@ impl StateLog for ReplicatedLog {
         Box::pin(async move {
             let offsets = self.partition.offsets();
             let (from, end) = (from.max(offsets.log_start), offsets.high_watermark);
-            let read = self.partition.read_local(from..end, READ_BYTES_MAX).await;
+            let read = self
+                .partition
+                .reader()
+                .read_local(from..end, READ_BYTES_MAX)
+                .await;
             let read = read.map_err(|error| ReadError::Storage(error.to_string()))?;
             let batches: Result<Vec<_>, _> = read.collect();
             let batches = batches.map_err(|error| ReadError::Storage(error.to_string()))?;
             let next_offset = match batches.last() {
                 Some((header, _)) => header.next_offset(),
-                None if self.partition.has_batch_in(from..end) => from,
+                None if self.partition.reader().has_batch_in(from..end) => from,
                 // Compaction has removed the rest.
                 None => end,
             };
@@ -156,11 +164,11 @@ fn append_error(error: partition::AppendError) -> AppendError {
         | Error::SingleCopyForbidden => AppendError::Refused,
         Error::Unknown | Error::Stopped(_) | Error::WrittenByTooFew { .. } => AppendError::Unknown,
         // These concern producers' batches, and do not occur here.
-        Error::NotPart(_)
+        Error::Unverified(_)
         | Error::OutsideTransaction { .. }
         | Error::OutdatedCoordinator { .. }
         | Error::OutOfOrderSequence { .. }
-        | Error::Behind { .. }
+        | Error::RetryInOrder { .. }
         | Error::InvalidProducerEpoch { .. } => AppendError::Unknown,
     }
 }
@@ -184,7 +192,7 @@ mod tests {
         registry.insert(partition.clone());
         assert_eq!(log.leader_epoch(), Some(epoch));
 
-        partition.close().await;
+        partition.raft().close().await;
         assert!(partition.leadership().serving, "the role is stale");
         assert_eq!(log.leader_epoch(), None);
         assert!(!log.holds_lease(epoch).await);

@@ -14,7 +14,7 @@ use logd_coordinator::{
     RegistrationError, Runtime, Service, ServiceSpec, StandbyPolicy, TopicInfo,
 };
 use logd_replication::cluster::FeatureLevel;
-use logd_replication::partition::Ending;
+use logd_replication::partition::MarkerRequest;
 
 use crate::background::BackgroundPool;
 use crate::consumer::compile_regex;
@@ -122,7 +122,7 @@ impl Coordinator {
     pub async fn end_transaction(
         &self,
         partition: i32,
-        ending: Ending,
+        ending: MarkerRequest,
         epoch: Option<i32>,
     ) -> Result<(), Refusal> {
         let message = |responder| Message::End(ending, epoch, Ticket(responder));

@@ -20,7 +20,7 @@ use logd_coordinator::{
     Timers, Write, WriteClass, WriteError,
 };
 use logd_proto::record_batch::Marker;
-use logd_replication::partition::{Ending, Rounds};
+use logd_replication::partition::{MarkerRequest, TransactionTracker};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -66,7 +66,7 @@ pub enum Message {
     /// For one group.
     Stage(Name, Staged, Ticket<CommitReply>),
     /// A producer's transaction ends, for all groups. Meant for one epoch of this partition's leader, if it names one.
-    End(Ending, Option<i32>, Ticket<Result<(), Refusal>>),
+    End(MarkerRequest, Option<i32>, Ticket<Result<(), Refusal>>),
     /// Which groups are there?
     List(Responder<Vec<Listed>>),
     /// How many are there?
@@ -85,7 +85,7 @@ pub struct GroupShardFactory {
     /// Topics deleted while the groups were not here to hear it.
     gone: BTreeSet<TopicId>,
     /// Of the transactions in this term: their log may be read again in the middle of it.
-    rounds: Arc<Mutex<Rounds>>,
+    rounds: Arc<Mutex<TransactionTracker>>,
 }
 
 impl GroupShardFactory {
@@ -120,7 +120,7 @@ impl ShardFactory for GroupShardFactory {
     fn activate(&mut self, groups: &mut GroupShard, epoch: i32) {
         groups.wake();
         groups.epoch = epoch;
-        self.rounds.lock().enter(u64::from(epoch.unsigned_abs()));
+        self.rounds.lock().set_term(u64::from(epoch.unsigned_abs()));
         let (partition, count) = (self.index, groups.groups.len());
         // Most partitions of the offsets topic hold no group: fifty lines at each start say nothing.
         if count == 0 {
@@ -288,7 +288,12 @@ impl GroupShard {
         }
     }
 
-    fn end(&mut self, ending: &Ending, epoch: Option<i32>, ticket: Ticket<Result<(), Refusal>>) {
+    fn end(
+        &mut self,
+        ending: &MarkerRequest,
+        epoch: Option<i32>,
+        ticket: Ticket<Result<(), Refusal>>,
+    ) {
         let is_needed = match epoch.is_some_and(|epoch| epoch != self.epoch) {
             true => Err(Refusal::NotCoordinator),
             false => self.staging.closes(ending, Instant::now()),

@@ -5,7 +5,9 @@
 
 use crate::event::{Name, Refusal};
 use logd_coordinator::Producer;
-use logd_replication::partition::{Decision, Ending, Rounds, Writer, decide_ending};
+use logd_replication::partition::{
+    MarkerDecision, MarkerRequest, ProducerTransaction, TransactionTracker,
+};
 use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -23,11 +25,11 @@ pub(super) struct Staging {
     /// Producers whose end is on its way into the log.
     closing: HashSet<i64>,
     /// Shared with whoever reads the log again in the same term.
-    rounds: Arc<Mutex<Rounds>>,
+    rounds: Arc<Mutex<TransactionTracker>>,
 }
 
 impl Staging {
-    pub fn new(rounds: Arc<Mutex<Rounds>>) -> Self {
+    pub fn new(rounds: Arc<Mutex<TransactionTracker>>) -> Self {
         Self {
             rounds,
             ..Self::default()
@@ -48,7 +50,7 @@ impl Staging {
     /// If its end has come first, or that of another one is on its way: what is written behind it would count for nothing.
     pub fn begin(&mut self, producer: Producer, round: u64, group: Name) -> Result<(), Refusal> {
         let mut rounds = self.rounds.lock();
-        if rounds.is_over(producer.0, round) {
+        if rounds.has_ended(producer.0, round) {
             return Err(Refusal::TransactionOver);
         }
         if self.closing.contains(&producer.0) {
@@ -64,7 +66,7 @@ impl Staging {
     ///
     /// # Errors
     /// While another one of the producer is on its way: a second one behind it could end the next transaction.
-    pub fn closes(&mut self, ending: &Ending, now: Instant) -> Result<bool, Refusal> {
+    pub fn closes(&mut self, ending: &MarkerRequest, now: Instant) -> Result<bool, Refusal> {
         let id = ending.producer_id;
         if self.closing.contains(&id) {
             return Err(Refusal::NotAvailable);
@@ -72,16 +74,16 @@ impl Staging {
         let open = self.open.get(&id).map(|open| open.epoch);
         // Where a transaction began is known to the partition alone.
         let first_offset = ending.first_offset;
-        let writer = Writer {
+        let writer = ProducerTransaction {
             first_offset,
-            ..Writer::NEW
+            ..ProducerTransaction::NEW
         };
         let mut rounds = self.rounds.lock();
-        let decided = decide_ending(ending, open, writer, &rounds);
-        if open.is_none() || decided == Decision::Write {
-            rounds.ended(id, ending.round, now);
+        let decided = ending.decide(open, writer, &rounds);
+        if open.is_none() || decided == MarkerDecision::Write {
+            rounds.ended(id, ending.transaction_number, now);
         }
-        let is_needed = decided == Decision::Write;
+        let is_needed = decided == MarkerDecision::Write;
         if is_needed {
             self.closing.insert(id);
         }
@@ -105,14 +107,14 @@ impl Staging {
 mod tests {
     use super::*;
 
-    fn end_of(round: u64) -> Ending {
-        Ending {
+    fn end_of(round: u64) -> MarkerRequest {
+        MarkerRequest {
             producer_id: 7,
             epoch: 0,
-            raises_epoch: false,
+            bumps_epoch: false,
             commits: true,
             coordinator_epoch: 3,
-            round,
+            transaction_number: round,
             first_offset: None,
             timestamp: 0,
         }
@@ -139,7 +141,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_comes_too_late_is_known_also_when_the_log_was_read_again() {
-        let rounds = Arc::<Mutex<Rounds>>::default();
+        let rounds = Arc::<Mutex<TransactionTracker>>::default();
         let read = || Staging::new(rounds.clone());
         let (mut staging, producer) = (read(), (7, 0));
         assert_eq!(staging.begin(producer, 1, "g".into()), Ok(()));

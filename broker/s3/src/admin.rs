@@ -4,7 +4,7 @@ use crate::store::{BucketInfo, Condition, ListQuery, ObjectStore, PAGE_MAX, Stor
 use logd_base::access::{
     AUDIT, AccessKey, AccessKeyChange, AccessKeyError, MasterSecret, Principal, shortened,
 };
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_proto::rpc::s3 as api;
 use logd_proto::rpc::s3::s3_admin_server::S3Admin;
 use logd_replication::cluster::AlterAccessError;
@@ -26,13 +26,13 @@ const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 pub struct AdminParts {
     pub store: Arc<dyn ObjectStore>,
     pub master_secret: Option<MasterSecret>,
-    pub settings: Live,
+    pub settings: DynamicConfig,
 }
 
 impl AdminParts {
     /// An access key of a super user grants every permission.
     fn needed_for_keys_of(&self, user: &str) -> OperatorPermission {
-        let settings = self.settings.now();
+        let settings = self.settings.snapshot();
         let policy = &settings.config.auth.policy;
         match policy.is_super_user(&Principal::user(user)) {
             true => OperatorPermission::SuperUser,
@@ -43,7 +43,7 @@ impl AdminParts {
     fn may_send_secret_to(&self, caller: Option<&Caller>) -> bool {
         let is_private =
             |c: &Caller| c.certified.is_some() || c.peer.ip().to_canonical().is_loopback();
-        caller.is_some_and(is_private) || self.settings.now().config.written.node.insecure
+        caller.is_some_and(is_private) || self.settings.snapshot().config.written.node.insecure
     }
 
     async fn describe(&self, bucket: &str) -> RpcResult<api::Bucket> {
@@ -135,7 +135,7 @@ impl S3Admin for S3AdminService {
             key: key.clone(),
             fingerprint: master.fingerprint().to_owned(),
         };
-        let created = cluster.alter_access_keys(change).await;
+        let created = cluster.access.alter_access_keys(change).await;
         created.map_err(access_status)?;
         let change = format!("created access key {id} for {:?}", shortened(&key.user));
         info!(target: AUDIT, change, "changed");
@@ -180,7 +180,7 @@ impl S3Admin for S3AdminService {
         let key = key.ok_or_else(|| Status::not_found(format!("there is no access key {id:?}")))?;
         let deleted = key_message(&id, &key);
         let change = AccessKeyChange::Delete { id };
-        let applied = cluster.alter_access_keys(change).await;
+        let applied = cluster.access.alter_access_keys(change).await;
         applied.map_err(access_status)?;
         Ok(Response::new(deleted))
     }

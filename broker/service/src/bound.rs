@@ -1,7 +1,7 @@
 //! The addresses that a broker has bound, and those that it advertises.
 
 use logd_base::config::address::join_host_port;
-use logd_base::config::start::{ListenerConfig, Terms, TlsMode};
+use logd_base::config::start::{ListenerConfig, ListenerSecurity, TlsMode};
 use logd_base::tls::{Certificates, Material};
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,7 +13,7 @@ pub struct BoundListener {
     /// Host and port that clients are told.
     pub advertised: (String, u16),
     /// What it asked of clients when the broker started.
-    pub terms: Terms,
+    pub terms: ListenerSecurity,
 }
 
 impl BoundListener {

@@ -3,7 +3,7 @@
 use crate::bound::Bound;
 use crate::operator::{OperatorApi, OperatorAuthorizer};
 use logd_base::access::Principal;
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{Config, ListenerConfig};
 use logd_base::login::PasswordVerifier;
 use logd_base::tls::Certificates;
@@ -100,7 +100,7 @@ pub struct BindContext<'a> {
 pub struct BrokerContext<'a> {
     /// The static configuration.
     pub config: &'a Config,
-    pub settings: &'a Live,
+    pub settings: &'a DynamicConfig,
     pub cluster: &'a Arc<Cluster>,
     pub registry: &'a Arc<Registry>,
     pub disk: &'a Disk,

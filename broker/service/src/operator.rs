@@ -4,7 +4,7 @@
 //! make every call. So may everybody on a port without TLS.
 
 use logd_base::access::{AUDIT, Asker, Operation, Resource};
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_network::authorizer::Authorizer;
 use logd_proto::rpc::admin::admin_server::Admin;
 use logd_proto::rpc::admin::{ListRecordTimestampsResponse, LogPosition};
@@ -43,12 +43,17 @@ pub struct OperatorAuthorizer(Arc<OnceLock<ClusterAccess>>);
 struct ClusterAccess {
     cluster: Arc<Cluster>,
     authorizer: Arc<Authorizer>,
-    settings: Live,
+    settings: DynamicConfig,
 }
 
 impl OperatorAuthorizer {
     /// Only the first call has an effect.
-    pub fn open(&self, cluster: Arc<Cluster>, authorizer: Arc<Authorizer>, settings: Live) {
+    pub fn open(
+        &self,
+        cluster: Arc<Cluster>,
+        authorizer: Arc<Authorizer>,
+        settings: DynamicConfig,
+    ) {
         self.0.get_or_init(|| ClusterAccess {
             cluster,
             authorizer,
@@ -101,7 +106,7 @@ impl OperatorAuthorizer {
 
 impl ClusterAccess {
     fn permits(&self, caller: &Certified, host: IpAddr, needed: OperatorPermission) -> bool {
-        let now = self.settings.now();
+        let now = self.settings.snapshot();
         let (rules, subject) = (&now.config.auth.certificate_rules, &caller.subject);
         let Some(principal) = &rules.principal(&subject.name, &subject.legacy_name) else {
             return false;

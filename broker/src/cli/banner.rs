@@ -2,7 +2,7 @@
 //! acknowledgement means, and what to try.
 
 use crate::config::address::join_host_port;
-use crate::config::start::{ClientCertificates, SaslMechanism, Terms, TlsMode};
+use crate::config::start::{ClientCertificates, ListenerSecurity, SaslMechanism, TlsMode};
 use crate::node::Bound;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -36,17 +36,17 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
                 l.address,
                 l.name,
                 join_host_port(host, *port),
-                l.terms.told()
+                l.terms.summary()
             ),
         );
     }
     if let Some(l) = &facts.bound.zookeeper {
         // The listener does not offer the SASL mechanisms that `told` would name.
-        let tls = Terms {
+        let tls = ListenerSecurity {
             tls: l.terms.tls,
-            ..Terms::OPEN
+            ..ListenerSecurity::OPEN
         };
-        line("zookeeper", format!("{}{}", l.address, tls.told()));
+        line("zookeeper", format!("{}{}", l.address, tls.summary()));
     }
     if let Some(endpoint) = facts.bound.s3_endpoint() {
         line("s3", endpoint);
@@ -89,7 +89,7 @@ pub fn text_with(facts: &Facts<'_>, web: &str) -> String {
 }
 
 /// The flags with which `logctl` connects to a secured listener.
-fn logctl_flags(terms: &Terms) -> String {
+fn logctl_flags(terms: &ListenerSecurity) -> String {
     let mechanism = SaslMechanism::ALL
         .into_iter()
         .find(|m| terms.mechanisms.contains(m));
@@ -117,11 +117,11 @@ mod tests {
     #[test]
     fn the_suggested_flags_fit_the_listener() {
         let flags = |tls, client_certificates, mechanism| {
-            logctl_flags(&Terms {
+            logctl_flags(&ListenerSecurity {
                 tls,
                 client_certificates,
                 mechanisms: SaslMechanism::from_name(mechanism).into_iter().collect(),
-                ..Terms::OPEN
+                ..ListenerSecurity::OPEN
             })
         };
         let (none, requested) = (ClientCertificates::None, ClientCertificates::Requested);
@@ -139,7 +139,7 @@ mod tests {
                 name: "default".into(),
                 address: "127.0.0.1:41000".parse().unwrap(),
                 advertised: ("broker.example.org".into(), 9092),
-                terms: Terms::OPEN,
+                terms: ListenerSecurity::OPEN,
             }],
             zookeeper: None,
             s3: None,

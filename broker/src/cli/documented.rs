@@ -3,8 +3,8 @@
 //! Promise: it is a valid file that means what the settings say now. What is at its default is
 //! commented out, in the form in which it can be set.
 
-use crate::config::live::{Applies, Row, TABLE};
-use crate::config::start::{KAFKA_NAMES, Loaded, Raw, range_of};
+use crate::config::live::{Applies, SETTINGS, Setting};
+use crate::config::start::{KAFKA_NAMES, LoadedConfig, RawConfig, range_of};
 use crate::config::units::Unit;
 use std::collections::BTreeMap;
 use toml::{Table, Value};
@@ -28,14 +28,14 @@ const KAFKAS_EXAMPLE: &str = "#\"log.retention.hours\" = 168\n";
 
 /// # Errors
 /// Never in practice: settings encode.
-pub(super) fn print(loaded: &Loaded) -> anyhow::Result<String> {
+pub(super) fn print(loaded: &LoadedConfig) -> anyhow::Result<String> {
     let (now, usual) = (
         Table::try_from(&loaded.raw)?,
-        Table::try_from(Raw::default())?,
+        Table::try_from(RawConfig::default())?,
     );
     let mut text = HEAD.to_owned();
     let mut section = "";
-    for row in TABLE {
+    for row in SETTINGS {
         let (of, name) = row.key.split_once('.').unwrap_or_default();
         if of != section {
             section = of;
@@ -54,7 +54,7 @@ pub(super) fn print(loaded: &Loaded) -> anyhow::Result<String> {
 }
 
 /// What a setting does, what it takes, and whether a change needs a restart.
-fn explained(row: &Row, raw: &Raw) -> String {
+fn explained(row: &Setting, raw: &RawConfig) -> String {
     let range = range_of(row.key, raw).map(|range| format!(" Takes {range}."));
     let applies = match row.applies {
         Applies::AtOnce => "",
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::config::start::load;
 
-    fn read(text: &str) -> Loaded {
+    fn read(text: &str) -> LoadedConfig {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text).unwrap();
         load(Some(file.path()), std::iter::empty(), vec![]).unwrap()
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn it_is_a_file_that_sets_nothing_and_names_everything() {
         let text = print(&read("")).unwrap();
-        assert_eq!(read(&text).raw, Raw::default());
+        assert_eq!(read(&text).raw, RawConfig::default());
         let settings = text
             .lines()
             .filter(|l| !l.is_empty() && !l.starts_with('#'));
@@ -124,9 +124,9 @@ mod tests {
             .filter(|l| !example.iter().any(|e| l.starts_with(e)));
         let all: Vec<&str> = all.map(|l| l.strip_prefix('#').unwrap_or(l)).collect();
         let all = read(&all.join("\n"));
-        assert_eq!(all.raw, Raw::default());
+        assert_eq!(all.raw, RawConfig::default());
         let set = all.origins.values().filter(|o| o.to_string() != "default");
-        assert_eq!(set.count(), TABLE.len());
+        assert_eq!(set.count(), SETTINGS.len());
     }
 
     #[test]

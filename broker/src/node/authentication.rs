@@ -41,7 +41,7 @@ pub(super) async fn create_first_users(
         };
         let (users, credentials) = tokio::task::spawn_blocking(derive).await??;
         for attempt in 1..=PROPOSAL_ATTEMPTS {
-            match cluster.create_first_users(credentials.clone()).await {
+            match cluster.access.create_first_users(credentials.clone()).await {
                 Ok(true) => {
                     info!(?users, "created the cluster's first users");
                     return Ok(());

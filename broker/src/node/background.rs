@@ -5,7 +5,7 @@ use super::high_watermarks::HighWatermarkCollector;
 use super::member::Member;
 use super::now_ms;
 use super::record_timestamps::TimestampCollector;
-use crate::cluster::{self, Claims, Cluster, FeatureLevel, Moves};
+use crate::cluster::{ClaimQueue, Cluster, FeatureLevel};
 use crate::consumer_groups::{self, Coordinator};
 use crate::partition::{Clock, keep_compacted, keep_retention, keep_scrubbed};
 use crate::transactions::TransactionCoordinator;
@@ -16,56 +16,15 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 
 /// The controller's tasks start on every broker, and wait until it is elected.
-pub(super) fn spawn_cluster_tasks(member: &Member, claims: &Arc<Claims>, tasks: &mut JoinSet<()>) {
-    let (cluster, registry) = (&member.cluster, &member.registry);
-    // Links to brokers that come, and the membership file that the next start begins with.
-    let data_dir = member.config.node.data_dir.clone();
-    tasks.spawn(cluster::follow_brokers(cluster.clone(), data_dir));
-    // Joined brokers vote on metadata, and the feature level rises.
-    tasks.spawn(cluster::keep_metadata_members(cluster.clone()));
-    // Everybody hears what this broker leads, and who keeps up.
-    let (leaders, peers) = (member.leaders.clone(), member.peers.clone());
-    tasks.spawn(cluster::publish_leaders(leaders, cluster.node_id(), peers));
-    tasks.spawn(claims.clone().keep(cluster.clone(), registry.clone()));
-    tasks.spawn(cluster::fetch_relayed_claims(cluster.clone()));
-    // Disks that come back hear what they had acknowledged, and vote no sooner than they have it.
-    tasks.spawn(cluster::tell_acknowledged(
-        cluster.clone(),
-        registry.clone(),
-    ));
-    // A partition with two replicas continues on one, if its topic permits that.
-    tasks.spawn(cluster::FailoverTask::new(cluster.clone(), registry.clone()).run());
-    tasks.spawn(cluster::replace_dead_controller(cluster.clone()));
-    // A slow disk leads nothing while others can.
-    let (syncs, disk) = (member.syncs.clone(), member.disk.clone());
-    tasks.spawn(cluster::avoid_slow_disk(
-        cluster.clone(),
-        registry.clone(),
-        syncs.clone(),
-        disk.clone(),
-    ));
-    // A leader that cannot commit gives way.
-    let controller = cluster.clone();
-    let resign = move || drop(tokio::spawn(controller.clone().transfer_controller()));
-    tasks.spawn(cluster::watch_disk(cluster.clone(), syncs, disk, resign));
-    tasks.spawn(cluster::watch_writes(cluster.clone(), registry.clone()));
-    // Replicas go where the metadata wants them, brokers that leave are emptied, and leaders return to where they belong.
-    let moves = Moves {
-        cluster: cluster.clone(),
-        registry: registry.clone(),
-        claims: claims.clone(),
-    };
-    tasks.spawn(moves.run());
-    tasks.spawn(cluster::retire_brokers(cluster.clone()));
-    tasks.spawn(cluster::keep_preferred_leaders(
-        cluster.clone(),
-        registry.clone(),
-    ));
-    // Partitions' traffic is measured, and the controller balances by it if that is enabled.
-    tasks.spawn(cluster::sample_write_rates(cluster.clone()));
-    tasks.spawn(cluster::keep_balanced(cluster.clone()));
-    // The metadata's log is cut behind its snapshots.
-    tasks.spawn(cluster.clone().keep_compact());
+pub(super) fn spawn_cluster_tasks(
+    member: &Member,
+    claims: &Arc<ClaimQueue>,
+    tasks: &mut JoinSet<()>,
+) {
+    let cluster = &member.cluster;
+    cluster.spawn_metadata_tasks(tasks);
+    cluster.spawn_partition_tasks(claims.clone(), tasks);
+    cluster.spawn_disk_monitors(member.disk.clone(), member.syncs.clone(), tasks);
 }
 
 pub(super) fn spawn_group_tasks(
@@ -79,7 +38,7 @@ pub(super) fn spawn_group_tasks(
         groups.clone(),
         HighWatermarkCollector::new(member.cluster.clone(), member.registry.clone()),
         TimestampCollector::new(member.cluster.clone(), member.registry.clone()),
-        move || shown.now().config.limits.group_lag_series,
+        move || shown.snapshot().config.limits.group_lag_series,
     ));
     tasks.spawn(forget_deleted_topics(
         member.cluster.clone(),

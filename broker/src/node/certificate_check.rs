@@ -2,7 +2,7 @@
 //!
 //! A broker without peers only warns, and so does a listener whose certificate lacks its advertised host.
 
-use crate::cluster::Card;
+use crate::cluster::MembershipFile;
 use crate::config::start::{Config, ListenerConfig, TlsFiles, TlsMode};
 use crate::tls::{CertificateDefect, Material, TlsError, peer_defects};
 use rustls::pki_types::UnixTime;
@@ -31,7 +31,7 @@ pub fn check_certificates(config: &Config) -> Result<Vec<String>, TlsError> {
             }
             other => other?,
         };
-        let host = config.rpc_advertise.as_ref().map(|(host, _)| host.as_str());
+        let host = config.rpc.advertise.as_ref().map(|(host, _)| host.as_str());
         let check = CertificateCheck::new(config, host);
         if files.listener.is_none() {
             warnings.extend(check.at_start(&material, config.rpc.tls)?);
@@ -130,7 +130,7 @@ impl CertificateCheck {
     /// By the membership file, or by the seeds before the first start. A single seed may be this broker itself.
     fn has_peers(&self) -> bool {
         let node = &self.config.node;
-        match Card::read(&node.data_dir) {
+        match MembershipFile::read(&node.data_dir) {
             Ok(Some(membership)) => !membership.peers.is_empty(),
             Ok(None) | Err(_) => node.seeds.len() > 1,
         }

@@ -3,7 +3,7 @@
 use super::member::Member;
 use super::now_ms;
 use super::topic_catalog::ClusterCatalog;
-use crate::config::live::Live;
+use crate::config::live::DynamicConfig;
 use crate::config::start::GroupConfig;
 use crate::consumer_groups;
 use crate::coordinators::{ClusterHost, RegistrationError, Runtime};
@@ -31,14 +31,14 @@ pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationErro
     let settings = consumer_groups::Settings {
         limits: Arc::new(move |id| {
             group_limits(
-                &limits.settings.now().config.group,
+                &limits.settings.snapshot().config.group,
                 limits.cluster.view().groups.get(id),
             )
         }),
         catalog: Arc::new(move || {
             Arc::new(ClusterCatalog {
                 view: topics.cluster.view(),
-                settings: topics.settings.now(),
+                settings: topics.settings.snapshot(),
             })
         }),
         ..consumer_groups::Settings::default()
@@ -77,11 +77,11 @@ fn group_limits(
     }
 }
 
-fn transaction_settings(live: &Live, clock: Clock) -> transactions::Settings {
+fn transaction_settings(live: &DynamicConfig, clock: Clock) -> transactions::Settings {
     let (timeouts, ids) = (live.clone(), live.clone());
     transactions::Settings {
-        timeout_max: Arc::new(move || timeouts.now().config.transactions.max_timeout_ms),
-        expiration: Arc::new(move || ids.now().config.transactions.id_expiration_ms),
+        timeout_max: Arc::new(move || timeouts.snapshot().config.transactions.max_timeout_ms),
+        expiration: Arc::new(move || ids.snapshot().config.transactions.id_expiration_ms),
         clock,
         wall_clock: Arc::new(now_ms),
     }

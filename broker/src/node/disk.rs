@@ -4,7 +4,7 @@
 
 use super::{StartError, failure_marker};
 use crate::admin::{Health, Phase};
-use crate::cluster::Syncs;
+use crate::cluster::SyncLatencies;
 use crate::config::start::{Config, StorageConfig};
 use crate::metrics;
 use logd_storage::vfs::RealFs;
@@ -27,7 +27,7 @@ pub(super) type Failed = watch::Receiver<Option<String>>;
 pub(super) async fn open_disk(
     config: &Config,
     health: &Health,
-    syncs: &Arc<Syncs>,
+    syncs: &Arc<SyncLatencies>,
 ) -> Result<(Disk, Failed), StartError> {
     let path = config.node.data_dir.clone();
     let options = disk_options(&config.storage);
@@ -72,7 +72,7 @@ pub(super) async fn open_disk(
     let syncs = syncs.clone();
     disk.on_sync(Box::new(move |took, bytes| {
         metrics::storage_synced(took, bytes);
-        syncs.took(took);
+        syncs.record(took);
     }));
     disk.on_fatal(Box::new(move |why| {
         health.set(Phase::Failed);

@@ -7,7 +7,7 @@
 use super::logging;
 use crate::access::Users;
 use crate::cluster::Cluster;
-use crate::config::live::Keeper;
+use crate::config::live::ConfigPublisher;
 use crate::config::start::{Config, ListenerConfig, TlsMode};
 use crate::login::{Admission, Verifiers};
 use crate::partition::CompactionSettings;
@@ -140,16 +140,16 @@ impl ConfigUpdater {
 
     /// Applies the settings that the cluster has, until the metadata group is gone. Once a setting
     /// counts as this broker's, it has been passed on.
-    pub async fn follow(self, cluster: Arc<Cluster>, keeper: Keeper) {
+    pub async fn follow(self, cluster: Arc<Cluster>, keeper: ConfigPublisher) {
         let mut view = cluster.watch();
         loop {
             let state = view.borrow_and_update().clone();
-            let changed = keeper.hear(cluster.node_id(), &state.settings, |now| {
+            let changed = keeper.update(cluster.node_id(), &state.settings, |now| {
                 self.apply(&now.config);
                 self.update_admissions(&now.config, &state.users);
             });
             if !changed {
-                self.update_admissions(&self.services.settings.now().config, &state.users);
+                self.update_admissions(&self.services.settings.snapshot().config, &state.users);
             }
             if view.changed().await.is_err() {
                 return;
@@ -161,8 +161,8 @@ impl ConfigUpdater {
 /// Applies dynamic configuration to the components that start before the metadata is loaded.
 pub(super) fn apply_early(config: &Config, throttle: &Throttle, rpc_mode: &watch::Sender<TlsMode>) {
     set(rpc_mode, config.rpc.tls);
-    throttle.set(config.rpc_learner_bytes_per_second);
-    logging::change(&config.log_level);
+    throttle.set(config.rpc.learner_bytes_per_second);
+    logging::change(&config.log.level);
 }
 
 /// Tells the receivers only if the value has changed; returns whether it has.

@@ -26,7 +26,7 @@ pub enum StartError {
     #[error("the first users cannot be created: {0}")]
     FirstUsersRefused(cluster::AlterAccessError),
     #[error("this broker cannot join its cluster: {0}")]
-    Cluster(#[from] cluster::StartError),
+    Cluster(#[from] cluster::ClusterStartError),
     #[error("a coordinator service cannot start: {0}")]
     Coordinator(#[from] crate::coordinators::RegistrationError),
     #[error("a start-up task failed: {0}")]

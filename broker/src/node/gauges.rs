@@ -15,7 +15,7 @@ fn lacks_replicas(cluster: &Cluster, view: &ClusterState, partition: &Partition)
     let (id, index) = (partition.topic_id(), partition.index());
     let topic = view.topic_by_id(&id);
     let wanted = topic.and_then(|t| t.partitions.get(usize::try_from(index).ok()?));
-    let claim = cluster.leaders().get(&id, index);
+    let claim = cluster.leaders.get(&id, index);
     wanted
         .zip(claim)
         .is_some_and(|(wanted, claim)| !claim.is_kept_by(view, wanted))
@@ -30,7 +30,9 @@ fn is_unpaired(view: &ClusterState, partition: &Partition) -> bool {
 /// Whether another broker leads the partition with a live majority. The replica's Raft state cannot
 /// tell: it names the last leader until a new one is elected.
 fn has_remote_leader(cluster: &Cluster, partition: &Partition) -> bool {
-    let leader = cluster.led(&partition.topic_id(), partition.index());
+    let leader = cluster
+        .leadership
+        .live_claim(&partition.topic_id(), partition.index());
     leader.is_some_and(|leader| leader.node != cluster.node_id())
 }
 
@@ -38,7 +40,9 @@ fn has_remote_leader(cluster: &Cluster, partition: &Partition) -> bool {
 /// with the lowest id does so: each counts once, and no metadata quorum is needed.
 fn without_live_replica(cluster: &Cluster, view: &ClusterState, registry: &Registry) -> usize {
     let brokers = view.brokers.keys().copied();
-    let live: BTreeSet<i32> = brokers.filter(|node| cluster.is_alive(*node)).collect();
+    let live: BTreeSet<i32> = brokers
+        .filter(|node| cluster.liveness.is_alive(*node))
+        .collect();
     if live.first() != Some(&cluster.node_id()) {
         return 0;
     }
@@ -49,7 +53,8 @@ fn without_live_replica(cluster: &Cluster, view: &ClusterState, registry: &Regis
             let previous = topic.moves.get(&index).into_iter().flatten();
             let reported = assigned.iter().chain(previous).any(|n| live.contains(n))
                 || registry.get(&topic.id, index).is_some();
-            count += usize::from(!reported && cluster.led(&topic.id, index).is_none());
+            count +=
+                usize::from(!reported && cluster.leadership.live_claim(&topic.id, index).is_none());
         }
     }
     count
@@ -71,17 +76,17 @@ pub(super) fn sample(
             ..metrics::Partitions::default()
         };
         for partition in registry.all() {
-            let failed = partition.trouble().is_some();
+            let failed = partition.offline_reason().is_some();
             // A leader that has lost its majority keeps its Raft role, but commits nothing.
-            let leading = partition.is_heard() && !failed;
+            let leading = partition.lease().is_active() && !failed;
             now.held += 1;
             now.leading += usize::from(leading);
             now.leaderless += usize::from(!leading && !has_remote_leader(cluster, &partition));
             if leading && lacks_replicas(cluster, &view, &partition) {
                 now.under_replicated += 1;
             }
-            now.single_copy += usize::from(cluster.is_single_copy(&view, &partition));
-            now.stalled += usize::from(partition.is_stalled());
+            now.single_copy += usize::from(cluster.failover.is_single_copy(&view, &partition));
+            now.stalled += usize::from(partition.writer().is_stalled());
             now.unpaired += usize::from(is_unpaired(&view, &partition));
             now.failed += usize::from(failed);
             now.producers += partition.producers();
@@ -89,7 +94,7 @@ pub(super) fn sample(
         }
         now.failed += registry.failures();
         metrics::set_partitions(now);
-        metrics::set_controller_available(cluster.may_decide().is_ok());
+        metrics::set_controller_available(cluster.recovery.check_metadata_quorum().is_ok());
         let sessions = services.fetch_sessions.counts();
         metrics::set_fetch_sessions(sessions.sessions, sessions.partitions, sessions.evictions);
         metrics::set_request_bytes(limits.bytes_held(), limits.bytes_max());
@@ -101,7 +106,7 @@ pub(super) fn sample(
             space.poisoned.is_some(),
         );
         metrics::set_placed(disk.stats().placed_bytes);
-        if let Some(why) = cluster.failure() {
+        if let Some(why) = cluster.metadata.failure() {
             warn!(why, "the metadata group has stopped");
         }
     })

@@ -46,14 +46,14 @@ impl HighWatermarkCollector {
         let mut filters: BTreeMap<i32, &str> = BTreeMap::new();
         for (name, index) in partitions {
             let topic = view.topic(name);
-            if let Some(leader) = topic.and_then(|t| cluster.leaders().get(&t.id, *index)) {
+            if let Some(leader) = topic.and_then(|t| cluster.leaders.get(&t.id, *index)) {
                 let filter = filters.entry(leader.node).or_insert(name);
                 if *filter != &**name {
                     *filter = "";
                 }
             }
         }
-        filters.retain(|node, _| *node != cluster.node_id() && cluster.is_alive(*node));
+        filters.retain(|node, _| *node != cluster.node_id() && cluster.liveness.is_alive(*node));
         let mut requests = Vec::new();
         for (node, topic) in filters {
             if let Some(broker) = view.brokers.get(&node) {
@@ -75,7 +75,7 @@ impl HighWatermarkCollector {
             led_here: true,
         };
         let call = async {
-            let channel = self.cluster.connector().open(address).await?;
+            let channel = self.cluster.peers.connector().open(address).await?;
             let mut client =
                 AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
             anyhow::Ok(client.list_partitions(request).await?.into_inner())
@@ -104,7 +104,7 @@ impl HighWatermarkSource for HighWatermarkCollector {
             let id = (topic.id, index);
             let replica = self.registry.get(&topic.id, index);
             let local = replica.as_ref().map(|r| r.offsets().high_watermark);
-            let from_leader = match replica.is_some_and(|r| r.is_heard()) {
+            let from_leader = match replica.is_some_and(|r| r.lease().is_active()) {
                 true => local,
                 false => remote.get(&id).copied(),
             };

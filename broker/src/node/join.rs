@@ -6,12 +6,12 @@ use super::ports::{Ports, RpcPort, stopped};
 use super::vitals::vitals;
 use super::{StartError, background, dynamic_config, seeds, wiring};
 use crate::cluster::{
-    self, Claims, Identity, Leaders, PeerRequests, Reconciler, Surroundings, Syncs, Takeover,
+    self, BrokerContext, BrokerIdentity, ClaimQueue, LeaderTable, PeerRequestRouter, SyncLatencies,
 };
-use crate::config::live::Keeper;
+use crate::config::live::ConfigPublisher;
 use crate::config::start::{Config, TlsMode};
 use crate::partition::Registry;
-use crate::peers::{Hearing, Peers, Served, TunnelAcceptor};
+use crate::peers::{FailureDetector, PeerServerContext, Peers, TunnelAcceptor};
 use crate::raft::{Exchange, Links, Throttle};
 use logd_network::authorizer::Authorizer;
 use logd_storage::Disk;
@@ -35,30 +35,34 @@ pub(super) async fn join_cluster(
     ports: &Ports,
     rpc: RpcPort,
     disk: Disk,
-    syncs: Arc<Syncs>,
+    syncs: Arc<SyncLatencies>,
     tasks: &mut JoinSet<()>,
-) -> Result<(Member, Keeper), StartError> {
-    let (registry, leaders) = (Arc::new(Registry::default()), Arc::new(Leaders::default()));
+) -> Result<(Member, ConfigPublisher), StartError> {
+    let (registry, leaders) = (
+        Arc::new(Registry::default()),
+        Arc::new(LeaderTable::default()),
+    );
     let (rounds, reconciled) = watch::channel(0);
     let broker = wiring::broker_spec(&config, &disk, &ports.bound);
     let data_dir = config.node.data_dir.clone();
     let told = seeds::as_told(&broker, &data_dir);
-    let vetting = cluster::Vetting::new(disk.clone(), data_dir.clone());
-    let identity = Identity::new(cluster::BUILD, disk.identity().id, broker.start, told);
-    let requests = PeerRequests::new(identity.clone(), leaders.clone(), vetting.clone());
-    let hearing = Hearing::default();
-    let (heard, vetted) = (hearing.clone(), vetting.clone());
+    let stale_disk_check = cluster::StaleDiskCheck::new(disk.clone(), data_dir.clone());
+    let identity = BrokerIdentity::new(cluster::BUILD, disk.identity().id, broker.start, told);
+    let requests =
+        PeerRequestRouter::new(identity.clone(), leaders.clone(), stale_disk_check.clone());
+    let detector = FailureDetector::default();
+    let (heartbeats, checked) = (detector.clone(), stale_disk_check.clone());
     let exchange = Exchange::new(
-        Arc::new(move |disk| heard.hears(disk)),
-        Arc::new(move || vetted.is_done()),
+        Arc::new(move |disk| heartbeats.has_heartbeat_from(disk)),
+        Arc::new(move || checked.is_done()),
         room_on(&disk),
     );
     let exchange = exchange.with_spare(spare_on(&disk, config.storage.reserve_bytes));
-    let paused = hearing.clone();
+    let paused = detector.clone();
     let exchange = exchange.with_pause_detection(Arc::new(move || paused.has_just_resumed()));
-    let served = Served {
-        household: requests.clone(),
-        hearing: hearing.clone(),
+    let served = PeerServerContext {
+        handler: requests.clone(),
+        detector: detector.clone(),
         exchange: exchange.clone(),
     };
     let (operator, tunnels) = (&ports.operator, TunnelAcceptor::default());
@@ -71,37 +75,41 @@ pub(super) async fn join_cluster(
             error!(%error, "the rpc port ended");
         }
     });
-    let peers = Peers::with(rpc.connector, requests.clone(), hearing.clone());
+    let peers = Peers::with(rpc.connector, requests.clone(), detector.clone());
     let links = Links {
         transport: Arc::new(peers.clone()),
         exchange,
-        throttle: Throttle::new(config.rpc_learner_bytes_per_second),
+        throttle: Throttle::new(config.rpc.learner_bytes_per_second),
     };
-    let (keeper, settings) = Keeper::new(config.clone());
-    let around = Surroundings {
+    let (publisher, settings) = ConfigPublisher::new(config.clone());
+    let context = BrokerContext {
         disk: disk.clone(),
         data_dir,
         registry: registry.clone(),
         reconciled,
         identity,
         leaders: leaders.clone(),
-        vetting,
+        stale_disk_check,
         peers: peers.clone(),
         links: links.clone(),
         settings: settings.clone(),
     };
     let cluster = tokio::select! {
-        started = cluster::start(broker, around, &requests, operator.search()) => started?,
+        started = cluster::start_cluster(broker, context, &requests, operator.search()) => started?,
         never = watch_room(&disk) => match never {},
     };
     // Before any part uses a setting: the metadata is up to date now.
-    keeper.hear(cluster.node_id(), &cluster.view().settings, |_| {});
-    if config.rpc.tls == TlsMode::On && settings.now().config.rpc.tls != TlsMode::On {
+    publisher.update(cluster.node_id(), &cluster.view().settings, |_| {});
+    if config.rpc.tls == TlsMode::On && settings.snapshot().config.rpc.tls != TlsMode::On {
         warn!(
             "dynamic configuration overrides rpc.tls = on, so the rpc port accepts plaintext; remove it with `logctl cluster config unset rpc.tls`"
         );
     }
-    dynamic_config::apply_early(&settings.now().config, &links.throttle, &ports.rpc_mode);
+    dynamic_config::apply_early(
+        &settings.snapshot().config,
+        &links.throttle,
+        &ports.rpc_mode,
+    );
     let authorizer = Arc::new(Authorizer::new(cluster.watch(), settings.clone()));
     operator
         .authorizer()
@@ -113,40 +121,27 @@ pub(super) async fn join_cluster(
         registry,
         disk,
         syncs,
-        leaders,
         peers,
         requests,
-        hearing,
         links,
         settings,
         authorizer,
         tunnels,
     };
     open_partitions(&member, rounds, tasks).await;
-    Ok((member, keeper))
+    Ok((member, publisher))
 }
 
 /// Opens this broker's replicas, and waits a while until they have leaders.
 async fn open_partitions(member: &Member, rounds: watch::Sender<u64>, tasks: &mut JoinSet<()>) {
     let (cluster, registry) = (&member.cluster, &member.registry);
-    let claims = Arc::new(Claims::default());
+    let claims = Arc::new(ClaimQueue::default());
     background::spawn_cluster_tasks(member, &claims, tasks);
-    let reconciler = Reconciler {
-        cluster: cluster.clone(),
-        registry: registry.clone(),
-        disk: member.disk.clone(),
-        data_dir: member.config.node.data_dir.clone(),
-        spec: wiring::partition_spec(member, &claims),
-        claims,
-        done: rounds,
-        settings: member.settings.clone(),
-    };
+    let (disk, data_dir) = (member.disk.clone(), member.config.node.data_dir.clone());
+    let spec = wiring::partition_spec(member, &claims);
+    let reconciler = cluster.reconciler(disk, data_dir, spec, claims, rounds);
     reconciler.round(&cluster.view()).await;
-    let takeover = Takeover {
-        neighbours: cluster.clone(),
-        registry: registry.clone(),
-    };
-    tasks.spawn(takeover.run());
+    cluster.spawn_elections(tasks);
     wait_until_serving(registry).await;
     tasks.spawn(reconciler.run());
 }
@@ -154,10 +149,13 @@ async fn open_partitions(member: &Member, rounds: watch::Sender<u64>, tasks: &mu
 /// Waits for elections, which take milliseconds, so that the first clients find leaders. Groups
 /// with other voters get only a moment, because they may lack a majority.
 async fn wait_until_serving(registry: &Registry) {
-    let (all, shared): (Vec<_>, Vec<_>) = registry.all().into_iter().partition(|p| p.is_alone());
+    let (all, shared): (Vec<_>, Vec<_>) = registry
+        .all()
+        .into_iter()
+        .partition(|p| p.raft().is_alone());
     let led = async {
         for partition in &shared {
-            partition.led().await;
+            partition.wait_for_leader().await;
         }
     };
     if tokio::time::timeout(LED_DEADLINE, led).await.is_err() {
@@ -165,7 +163,7 @@ async fn wait_until_serving(registry: &Registry) {
     }
     let serving = async {
         for partition in &all {
-            if let Err(error) = partition.serving(ELECTION_DEADLINE).await {
+            if let Err(error) = partition.raft().serving(ELECTION_DEADLINE).await {
                 warn!(topic = partition.topic(), partition = partition.index(), %error, "a partition does not serve yet");
             }
         }

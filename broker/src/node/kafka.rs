@@ -48,7 +48,8 @@ pub(super) fn services(
     bound: &Bound,
     stopping: watch::Receiver<bool>,
 ) -> Arc<Services> {
-    let fetch_sessions = FetchSessions::new(fetch_session_limits(&member.settings.now().config));
+    let fetch_sessions =
+        FetchSessions::new(fetch_session_limits(&member.settings.snapshot().config));
     let processors = std::thread::available_parallelism().map_or(1, |n| n.get());
     Arc::new(Services {
         cluster: member.cluster.clone(),
@@ -134,7 +135,7 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::start::{Raw, Terms};
+    use crate::config::start::{ListenerSecurity, RawConfig};
 
     #[test]
     fn a_broker_says_who_and_where_it_is() {
@@ -144,7 +145,7 @@ mod tests {
                 name: "outside".into(),
                 address,
                 advertised: ("broker-1".into(), 19092),
-                terms: Terms::OPEN,
+                terms: ListenerSecurity::OPEN,
             }],
             zookeeper: None,
             s3: None,
@@ -152,7 +153,7 @@ mod tests {
             rpc: address,
             rpc_host: None,
         };
-        let config = Config::try_from(Raw::default()).unwrap();
+        let config = Config::try_from(RawConfig::default()).unwrap();
         let all = identity(&config, 3, &bound).described;
         let of = |name: &str| all.iter().find(|d| d.name == name).unwrap().value();
         assert_eq!(of("broker.id"), "3");

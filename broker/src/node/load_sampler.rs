@@ -1,7 +1,7 @@
 //! Samples this broker's load for the rest of the cluster.
 
 use super::member::Member;
-use crate::cluster::{self, BrokerLoad, LOAD_SAMPLE_INTERVAL, Syncs};
+use crate::cluster::{BrokerLoad, LOAD_SAMPLE_INTERVAL, SyncLatencies};
 use crate::metrics;
 use crate::partition::Registry;
 use logd_storage::Disk;
@@ -20,7 +20,7 @@ pub(super) fn start(member: &Member, tasks: &mut JoinSet<()>) {
         replicas: ReplicaScan::of(&member.registry),
     };
     let (samples, receiver) = watch::channel(sampler.sample(Rates::default()));
-    tasks.spawn(cluster::spread_load(member.cluster.clone(), receiver));
+    tasks.spawn(member.cluster.load.clone().spread_load(receiver));
     tasks.spawn(async move {
         loop {
             tokio::time::sleep(LOAD_SAMPLE_INTERVAL).await;
@@ -81,7 +81,8 @@ impl ReplicaScan {
         Self {
             at: Instant::now(),
             bytes: replicas.iter().map(|replica| replica.size_bytes()).sum(),
-            any_failed: registry.failures() > 0 || replicas.iter().any(|r| r.trouble().is_some()),
+            any_failed: registry.failures() > 0
+                || replicas.iter().any(|r| r.offline_reason().is_some()),
         }
     }
 }
@@ -89,7 +90,7 @@ impl ReplicaScan {
 struct LoadSampler {
     disk: Disk,
     registry: Arc<Registry>,
-    syncs: Arc<Syncs>,
+    syncs: Arc<SyncLatencies>,
     cpu_cores: u32,
     counters: Counters,
     replicas: ReplicaScan,

@@ -59,9 +59,9 @@ pub enum LogError {
 /// # Errors
 /// If the level is not a filter, or the audit log cannot be written.
 pub fn start(config: &Config) -> Result<(), LogError> {
-    let begun = std::env::var("RUST_LOG").unwrap_or_else(|_| config.log_level.clone());
+    let begun = std::env::var("RUST_LOG").unwrap_or_else(|_| config.log.level.clone());
     let (level, handle) = reload::Layer::new(filter(&begun)?);
-    let lines = match config.log_format {
+    let lines = match config.log.format {
         LogFormat::Text => {
             let plain = std::env::var_os("NO_COLOR").is_some_and(|said| !said.is_empty());
             let colours = io::stderr().is_terminal() && !plain;
@@ -72,7 +72,7 @@ pub fn start(config: &Config) -> Result<(), LogError> {
             lines.json().flatten_event(true).boxed()
         }
     };
-    let audit = config.audit_file.as_deref().map(|path| {
+    let audit = config.log.audit_file.as_deref().map(|path| {
         audit::layer(path).map_err(|source| LogError::Audit {
             path: path.to_owned(),
             source,
@@ -83,7 +83,7 @@ pub fn start(config: &Config) -> Result<(), LogError> {
         .with(audit.transpose()?)
         .init();
     let level = Level {
-        configured: config.log_level.clone(),
+        configured: config.log.level.clone(),
         begun,
         change: Box::new(move |next| handle.reload(next)),
     };

@@ -1,10 +1,10 @@
 //! What the components of a broker share once it belongs to its cluster.
 
-use crate::cluster::{Cluster, Leaders, PeerRequests, Syncs};
-use crate::config::live::Live;
+use crate::cluster::{Cluster, PeerRequestRouter, SyncLatencies};
+use crate::config::live::DynamicConfig;
 use crate::config::start::Config;
 use crate::partition::Registry;
-use crate::peers::{Hearing, Peers, TunnelAcceptor};
+use crate::peers::{Peers, TunnelAcceptor};
 use crate::raft::Links;
 use logd_network::authorizer::Authorizer;
 use logd_storage::Disk;
@@ -16,13 +16,11 @@ pub(super) struct Member {
     pub cluster: Arc<Cluster>,
     pub registry: Arc<Registry>,
     pub disk: Disk,
-    pub syncs: Arc<Syncs>,
-    pub leaders: Arc<Leaders>,
+    pub syncs: Arc<SyncLatencies>,
     pub peers: Peers,
     pub tunnels: TunnelAcceptor,
-    pub requests: Arc<PeerRequests>,
-    pub hearing: Hearing,
+    pub requests: Arc<PeerRequestRouter>,
     pub links: Links,
-    pub settings: Live,
+    pub settings: DynamicConfig,
     pub authorizer: Arc<Authorizer>,
 }

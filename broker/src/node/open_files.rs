@@ -3,7 +3,7 @@
 //! Promise: connections never take the descriptors that the disk needs, so clients can be refused but what
 //! was accepted can always be written. Not here: what happens when they run out all the same (storage waits).
 
-use crate::config::start::{Config, Raw};
+use crate::config::start::{Config, RawConfig};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::{debug, warn};
 
@@ -41,7 +41,7 @@ pub fn fit(config: &mut Config, limit: u64) {
     let shares = share(limit);
     let connections = &mut config.limits.max_connections;
     if *connections > shares.connections {
-        let asked_for = *connections != Raw::default().limits.max_connections;
+        let asked_for = *connections != RawConfig::default().limits.max_connections;
         if asked_for || shares.connections < FEW_CONNECTIONS {
             config.warnings.push(format!(
                 "limits.max_connections is {connections}, but a limit of {limit} open files \
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn only_who_asked_for_more_or_gets_few_connections_is_warned() {
         let warned = |wanted: Option<usize>, limit: u64| {
-            let mut raw = Raw::default();
+            let mut raw = RawConfig::default();
             raw.limits.max_connections = wanted.unwrap_or(raw.limits.max_connections);
             let mut config = Config::try_from(raw).unwrap();
             fit(&mut config, limit);

@@ -53,10 +53,10 @@ impl Ports {
         let of_broker = certificates.broker.as_ref();
         let (admin_address, admin) = open_admin(config, of_broker, health, &stop, tasks).await?;
 
-        let rpc = RpcListener::bind(config.rpc_addr).await;
+        let rpc = RpcListener::bind(config.rpc.addr).await;
         let rpc = rpc.map_err(|source| ServiceError::Port {
             port: "rpc",
-            address: config.rpc_addr,
+            address: config.rpc.addr,
             source,
         })?;
         // Even with rpc.tls off, because dynamic configuration can turn it on.
@@ -137,7 +137,7 @@ async fn open_admin(
     stop: &watch::Sender<bool>,
     tasks: &mut JoinSet<()>,
 ) -> Result<(SocketAddr, MountPoint), ServiceError> {
-    let address = config.admin_addr;
+    let address = config.admin.addr;
     let token = config.admin.token_file.as_deref().map(|path| {
         read_token(path).map_err(|source| ServiceError::File {
             setting: "admin.token_file",

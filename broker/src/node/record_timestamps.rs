@@ -42,7 +42,7 @@ impl TimestampCollector {
             }
             Some(broker)
                 if view.features >= FeatureLevel::CONSUMER_PROTOCOL
-                    && self.cluster.is_alive(leader) =>
+                    && self.cluster.liveness.is_alive(leader) =>
             {
                 self.query_remote(&broker.rpc, positions).await
             }
@@ -71,7 +71,7 @@ impl TimestampCollector {
             positions: positions.collect(),
         };
         let call = async {
-            let mut client = AdminClient::new(self.cluster.connector().open(address).await?);
+            let mut client = AdminClient::new(self.cluster.peers.connector().open(address).await?);
             anyhow::Ok(client.list_record_timestamps(request).await?.into_inner())
         };
         let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
@@ -105,7 +105,7 @@ impl TimestampSource for TimestampCollector {
         wanted.sort_by_key(|(_, position)| previous.contains_key(position));
         let mut by_leader: BTreeMap<i32, Vec<LogPosition>> = BTreeMap::new();
         for (_, position) in &wanted {
-            if let Some(leader) = self.cluster.leaders().get(&position.0, position.1) {
+            if let Some(leader) = self.cluster.leaders.get(&position.0, position.1) {
                 by_leader.entry(leader.node).or_default().push(*position);
             }
         }

@@ -4,7 +4,7 @@
 
 use super::disk::disk_options;
 use super::stored_config::initial_rpc_tls;
-use crate::cluster::{Card, Lineage, Rescue, RescueError};
+use crate::cluster::{Lineage, MembershipFile, Rescue, RescueError};
 use crate::config::start::{Config, TlsMode};
 use crate::peers::{Connector, Security};
 use crate::tls::Keeper;
@@ -68,7 +68,7 @@ async fn recover(
     let data_dir = config.node.data_dir.clone();
     // The card is read before the disk is opened: a directory that belongs to no broker stays as it
     // is.
-    let card = Card::read(&data_dir).map_err(RescueError::from)?;
+    let card = MembershipFile::read(&data_dir).map_err(RescueError::from)?;
     if card.is_none() {
         return Err(RescueError::NoCard(data_dir.display().to_string()).into());
     }

@@ -54,7 +54,7 @@ pub struct ResourcesError {
 /// # Errors
 /// If the file cannot be read, or could never be applied.
 pub fn load_resources(config: &Config) -> Result<Option<Resources>, ResourcesError> {
-    let Some(path) = config.written.resources.file() else {
+    let Some(path) = config.resources.file.as_deref() else {
         return Ok(None);
     };
     let error = |reason: String| ResourcesError {
@@ -201,7 +201,7 @@ impl Applier {
     async fn create_user(&self, name: &str, password: &[u8]) -> anyhow::Result<()> {
         let (user, password) = (name.to_owned(), password.to_vec());
         let credentials = spawn_blocking(move || scram_credentials(&user, &password)).await??;
-        self.cluster.alter_users(credentials).await?;
+        self.cluster.access.alter_users(credentials).await?;
         let requester = Requester {
             principal: &Principal::broker_service(SERVICE),
             peer: (Ipv4Addr::LOCALHOST, 0).into(),
@@ -226,7 +226,11 @@ impl Applier {
         for warning in &plan.warnings {
             warn!("resources.file: skipped {warning}");
         }
-        let recorded = self.cluster.propose(Command::ResourcesApplied {}).await;
+        let recorded = self
+            .cluster
+            .metadata
+            .propose(Command::ResourcesApplied {})
+            .await;
         match recorded.context("its completion was not recorded")? {
             Answer::Refused(why) => bail!("its completion was not recorded: {why}"),
             _ => Ok(()),

@@ -9,7 +9,7 @@
 //! Not here: what it gives up and how it comes back (`cluster::membership::rejoin`).
 
 use super::StartError;
-use crate::cluster::{self, Surpassed};
+use crate::cluster::{self, MetadataSuperseded};
 use std::ffi::OsString;
 use std::fmt;
 use std::future::Future;
@@ -70,7 +70,7 @@ pub(super) async fn unless_surpassed<T>(
     start: impl Future<Output = Result<T, StartError>>,
 ) -> Result<T, StartError> {
     let started = start.await;
-    if let Err(StartError::Cluster(cluster::StartError::Surpassed(surpassed))) = &started {
+    if let Err(StartError::Cluster(cluster::ClusterStartError::Surpassed(surpassed))) = &started {
         let why = exec(*surpassed).await;
         error!("{why}");
     }
@@ -78,7 +78,7 @@ pub(super) async fn unless_surpassed<T>(
 }
 
 /// Restarts the process. Returns only if that fails, with the reason why the process must end.
-pub(super) async fn exec(surpassed: Surpassed) -> String {
+pub(super) async fn exec(surpassed: MetadataSuperseded) -> String {
     let restarts = std::env::var(RESTARTS_VARIABLE).ok();
     let restarts = restarts.as_deref().and_then(Restarts::parse);
     let (next, pause) = next(restarts, surpassed.theirs);

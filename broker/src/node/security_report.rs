@@ -24,7 +24,7 @@ pub(super) fn security_reporter(
         Some(services) => api::BrokerSecurity {
             node_id: services.cluster.node_id(),
             ports: ports(&services, &bound),
-            acls: match services.settings.now().config.auth.acls {
+            acls: match services.settings.snapshot().config.auth.acls {
                 Acls::Off => "off",
                 Acls::Log => "log",
                 Acls::On => "on",
@@ -49,7 +49,7 @@ fn tls(mode: TlsMode) -> String {
 }
 
 fn ports(services: &Services, bound: &Bound) -> Vec<api::Port> {
-    let now = services.settings.now();
+    let now = services.settings.snapshot();
     let config = &now.config;
     let kafka = bound.kafka.iter().zip(&config.kafka.listeners);
     let zookeeper = bound.zookeeper.iter().zip(&config.zookeeper.listener);

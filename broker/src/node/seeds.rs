@@ -4,7 +4,7 @@
 //! list must mean the same brokers to everybody who reads it. A broker that has been a member must
 //! not look like one that waits for a cluster.
 
-use crate::cluster::{BrokerSpec, Card};
+use crate::cluster::{BrokerSpec, MembershipFile};
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use std::path::Path;
 /// may count on it before it says which cluster that is.
 pub(super) fn as_told(broker: &BrokerSpec, data_dir: &Path) -> Vec<String> {
     // A card that cannot be read ends the start a little later, and says why.
-    match Card::read(data_dir) {
+    match MembershipFile::read(data_dir) {
         Ok(None) => to_others(&broker.seeds, &broker.rpc_addr),
         Ok(Some(_)) | Err(_) => Vec::new(),
     }

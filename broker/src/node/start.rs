@@ -50,7 +50,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     // Request handling, by the dynamic configuration.
     let stopping = watch::channel(false).0;
     let api = kafka::services(&member, &coordinators, &ports.bound, stopping.subscribe());
-    let current = &member.settings.now().config;
+    let current = &member.settings.snapshot().config;
     for (bound, listener) in ports.bound.listeners_mut().zip(current.listeners()) {
         bound.terms = listener.terms.clone();
     }

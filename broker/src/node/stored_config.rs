@@ -4,7 +4,7 @@
 //! metadata log. Unlike a separate file, that replica is also current after an older build has run on the disk.
 
 use crate::cluster::{BUILD, METADATA_TOPIC, Metadata};
-use crate::config::live::Now;
+use crate::config::live::ConfigSnapshot;
 use crate::config::start::{Config, TlsMode};
 use crate::peers::disk_id;
 use crate::raft::replay_local;
@@ -50,6 +50,6 @@ fn stored_rpc_tls(config: &Config, disk: &Disk) -> io::Result<TlsMode> {
     }
     let state = view.borrow().clone();
     let node = state.node_of(disk_id(disk.identity().id));
-    let (resolved, _) = Now::resolve(config, node, state.settings.clone());
+    let (resolved, _) = ConfigSnapshot::resolve(config, node, state.settings.clone());
     Ok(resolved.config.rpc.tls)
 }

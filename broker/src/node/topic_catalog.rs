@@ -2,7 +2,7 @@
 
 use crate::access::{Asker, Operation, Resource};
 use crate::cluster::ClusterState;
-use crate::config::live::Now;
+use crate::config::live::ConfigSnapshot;
 use crate::config::start::Acls;
 use crate::consumer_groups::{Requester, TopicCatalog};
 use logd_proto::Uuid;
@@ -11,13 +11,13 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct ClusterCatalog {
     pub view: Arc<ClusterState>,
-    pub settings: Arc<Now>,
+    pub settings: Arc<ConfigSnapshot>,
 }
 
 impl TopicCatalog for ClusterCatalog {
     /// Dynamic settings, such as the super users, take effect shortly after the metadata has them.
     fn version(&self) -> u64 {
-        2 * self.view.applied + u64::from(self.settings.said == self.view.settings)
+        2 * self.view.applied + u64::from(self.settings.overrides == self.view.settings)
     }
 
     fn topic(&self, name: &str) -> Option<(Uuid, i32)> {

@@ -2,10 +2,10 @@
 
 use super::member::Member;
 use super::{Bound, now_ms};
-use crate::cluster::{BrokerSpec, Claims, SpecOf, Topic};
+use crate::cluster::{BrokerSpec, ClaimQueue, SpecOf, Topic};
 use crate::config::address::join_host_port;
 use crate::config::start::Config;
-use crate::partition::Spec;
+use crate::partition::PartitionSpec;
 use crate::raft::Timers;
 use logd_storage::Disk;
 use std::collections::BTreeMap;
@@ -28,10 +28,10 @@ pub(super) fn broker_spec(config: &Config, disk: &Disk, bound: &Bound) -> Broker
 
 /// Where others reach this broker: an advertised port 0 means the port that was bound.
 pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
-    if let (None, Some(host)) = (&config.rpc_advertise, &bound.rpc_host) {
+    if let (None, Some(host)) = (&config.rpc.advertise, &bound.rpc_host) {
         return join_host_port(host, bound.rpc.port());
     }
-    match &config.rpc_advertise {
+    match &config.rpc.advertise {
         Some((host, 0)) => join_host_port(host, bound.rpc.port()),
         Some((host, port)) => join_host_port(host, *port),
         None => bound.rpc.to_string(),
@@ -39,42 +39,35 @@ pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
 }
 
 /// How a replica of a topic's partition is opened here.
-pub(super) fn partition_spec(member: &Member, claims: &Arc<Claims>) -> SpecOf {
-    let (links, hearing) = (member.links.clone(), member.hearing.clone());
+pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecOf {
+    let links = member.links.clone();
+    let detector = Arc::new(member.peers.detector().clone());
     // Uploads stop at twice the reserve, so only a replica that catches up gets this far.
     let (disk, reserve) = (member.disk.clone(), member.config.storage.reserve_bytes);
     let headroom = Arc::new(move || disk.space().free_bytes >= reserve.saturating_add(reserve / 2));
     let mut object_links = links.clone();
     object_links.exchange = object_links.exchange.with_headroom(headroom);
-    let heard = hearing.clone();
-    let heard_by: crate::partition::HeardBy = Arc::new(move |disk| heard.is_heard_by(disk));
-    let heard = hearing.clone();
-    let heard_lately_by: crate::partition::HeardBy =
-        Arc::new(move |disk| heard.was_heard_lately_by(disk));
-    let lapses: crate::partition::Lapses = Arc::new(move || hearing.lapses());
     let settings = member.settings.clone();
     let now = settings.clone();
     let producer_expiration_ms: crate::partition::Expiration =
-        Arc::new(move || now.now().config.kafka.producer_id_expiration_ms);
+        Arc::new(move || now.snapshot().config.kafka.producer_id_expiration_ms);
     let (cluster, claims) = (member.cluster.clone(), claims.clone());
     let brokers = cluster.clone();
     let node_of = Arc::new(move |disk| brokers.view().node_of(disk));
-    Arc::new(move |topic: &Topic, index: i32| Spec {
+    Arc::new(move |topic: &Topic, index: i32| PartitionSpec {
         topic_id: topic.id,
         topic: topic.name.clone(),
         index,
         replica: cluster.disk(),
         node_of: node_of.clone(),
-        founders: topic.founders(&cluster.view(), index),
+        initial_voters: topic.founders(&cluster.view(), index),
         floor: 0,
         generation: topic.generation(index),
         begins: topic.recoveries.get(&index).map_or(0, |r| r.term),
         epochs_after: topic.epochs_after,
         internal: topic.internal && topic.name != crate::partition::OBJECT_DATA_TOPIC,
-        founds: topic.founder(&cluster.view(), index) == Some(cluster.disk()),
-        heard_by: heard_by.clone(),
-        heard_lately_by: heard_lately_by.clone(),
-        lapses: lapses.clone(),
+        bootstraps: topic.founder(&cluster.view(), index) == Some(cluster.disk()),
+        leases: detector.clone(),
         timers: Timers::None,
         links: match topic.internal && topic.name == crate::partition::OBJECT_DATA_TOPIC {
             true => object_links.clone(),
@@ -82,9 +75,9 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<Claims>) -> SpecOf {
         },
         on_role: {
             let (claims, id) = (claims.clone(), topic.id);
-            Arc::new(move |_| claims.due(id, index))
+            Arc::new(move |_| claims.push(id, index))
         },
-        config: Arc::new(topic.config.over(&settings.now().topics)),
+        config: Arc::new(topic.config.over(&settings.snapshot().topics)),
         producer_expiration_ms: producer_expiration_ms.clone(),
         clock: Arc::new(now_ms),
     })

@@ -7,16 +7,16 @@ use tonic::Status;
 
 impl Ready {
     pub(super) async fn plan_load_rebalance(&self) -> Result<api::LoadRebalanceResponse, Status> {
-        let rebalance = self.cluster.plan_load_rebalance().await;
+        let rebalance = self.cluster.balancer.plan_load_rebalance().await;
         let rebalance = rebalance.map_err(|e| status::load_plan(&e))?;
         let moves = rebalance.plan.moves.iter().map(|m| (m, String::new()));
         Ok(response(&rebalance, planned(&rebalance.state, moves)))
     }
 
     pub(super) async fn run_load_rebalance(&self) -> Result<api::LoadRebalanceResponse, Status> {
-        let rebalance = self.cluster.plan_load_rebalance().await;
+        let rebalance = self.cluster.balancer.plan_load_rebalance().await;
         let rebalance = rebalance.map_err(|e| status::load_plan(&e))?;
-        let results = self.cluster.start_load_rebalance(&rebalance).await;
+        let results = self.cluster.balancer.start_load_rebalance(&rebalance).await;
         let results = results.map_err(|e| status::load_plan(&e))?;
         let moves = results.iter().map(|(m, r)| (m, status::refusal(r)));
         Ok(response(&rebalance, planned(&rebalance.state, moves)))
@@ -26,7 +26,7 @@ impl Ready {
         &self,
         request: api::DescribeBalancerRequest,
     ) -> Result<api::DescribeBalancerResponse, Status> {
-        if let Some(status) = self.cluster.balancer_status() {
+        if let Some(status) = self.cluster.controller.balancer_status() {
             return Ok(api::DescribeBalancerResponse {
                 controller: self.cluster.node_id(),
                 state: status.state.name().into(),
@@ -36,7 +36,11 @@ impl Ready {
         }
         let unavailable = || Status::unavailable("no controller reports the balancer's status");
         let view = self.cluster.view();
-        let controller = self.cluster.controller().filter(|_| !request.forwarded);
+        let controller = self
+            .cluster
+            .metadata
+            .controller_id()
+            .filter(|_| !request.forwarded);
         let controller = controller.and_then(|node| view.brokers.get(&node));
         let rpc = &controller.ok_or_else(unavailable)?.rpc;
         let forwarded = self.ask(rpc, |mut client| async move {

@@ -45,7 +45,7 @@ impl Ready {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let asked = async {
-            let channel = self.cluster.connector().open(rpc).await.ok()?;
+            let channel = self.cluster.peers.connector().open(rpc).await.ok()?;
             let client = AdminClient::new(channel).max_decoding_message_size(64 << 20);
             let answer = call(client).await.ok()?;
             Some(answer.into_inner())
@@ -87,7 +87,11 @@ impl Ready {
 
     fn failed_here(&self) -> Vec<api::FailedReplica> {
         let (view, node_id) = (self.cluster.view(), self.cluster.node_id());
-        let stalled = self.registry.all().into_iter().filter(|p| p.is_stalled());
+        let stalled = self
+            .registry
+            .all()
+            .into_iter()
+            .filter(|p| p.writer().is_stalled());
         let stalled =
             stalled.map(|p| (p.topic_id(), p.index(), api::FailedReplica::STALLED.into()));
         let failed = self.registry.in_trouble().into_iter().chain(stalled);
@@ -106,7 +110,7 @@ impl Ready {
         if broker.id == self.cluster.node_id() {
             return Some(self.describe_broker());
         }
-        if !self.cluster.is_alive(broker.id) {
+        if !self.cluster.liveness.is_alive(broker.id) {
             return None;
         }
         self.ask(&broker.rpc, |mut client| async move {
@@ -117,14 +121,14 @@ impl Ready {
 
     pub(super) async fn describe_cluster(&self) -> api::DescribeClusterResponse {
         let view = self.cluster.view();
-        let quorum = self.cluster.quorum().await.ok();
+        let quorum = self.cluster.metadata.quorum().await.ok();
         let asked = view.brokers.values().map(|b| self.ask_with_clock(b));
         let said = join_all(asked).await;
         let brokers = view.brokers.values().zip(said);
         let brokers = brokers.map(|(b, said)| self.broker(&view, b, said, quorum.as_ref()));
         api::DescribeClusterResponse {
             cluster_id: self.cluster.cluster_id().to_owned(),
-            controller: self.cluster.controller(),
+            controller: self.cluster.metadata.controller_id(),
             metadata_term: quorum.as_ref().map_or(0, |q| q.term),
             metadata_committed: quorum.as_ref().map_or(view.applied, |q| q.committed),
             brokers: brokers.collect(),
@@ -132,8 +136,8 @@ impl Ready {
             partitions: view.partitions() as u32,
             moving: view.moving().count() as u32,
             feature_level: view.features.number(),
-            feature_level_max: self.cluster.feature_level_max(),
-            metadata_generation: self.cluster.lineage().generation,
+            feature_level_max: self.cluster.controller.feature_level_max(),
+            metadata_generation: self.cluster.metadata.lineage().generation,
         }
     }
 
@@ -163,7 +167,7 @@ impl Ready {
             rpc_address: broker.rpc.clone(),
             listeners: listeners.collect(),
             duty: duty(view, broker.id),
-            alive: self.cluster.is_alive(broker.id),
+            alive: self.cluster.liveness.is_alive(broker.id),
             version: said.as_ref().map_or(String::new(), |s| s.version.clone()),
             metadata_role: quorum.map_or("", |q| role(q, member, broker.id)).to_owned(),
             metadata_lag: behind.map(|(q, applied)| q.committed.saturating_sub(applied)),
@@ -178,12 +182,12 @@ impl Ready {
 
     fn led_by(&self, view: &ClusterState, node: i32) -> usize {
         // An offline partition keeps the claim of its last leader.
-        if !self.cluster.is_alive(node) {
+        if !self.cluster.liveness.is_alive(node) {
             return 0;
         }
         let partitions = view.topics.values().flat_map(|t| {
             let indexes = 0..t.partitions.len() as i32;
-            indexes.map(|index| self.cluster.leaders().get(&t.id, index))
+            indexes.map(|index| self.cluster.leaders.get(&t.id, index))
         });
         partitions.flatten().filter(|c| c.node == node).count()
     }
@@ -194,10 +198,14 @@ impl Ready {
         let said = join_all(asked).await.into_iter().flatten();
         let failed: Vec<_> = said.flat_map(|s| s.failed).collect();
         let dead = view.brokers.keys().copied();
-        let dead_brokers: Vec<i32> = dead.filter(|n| !self.cluster.is_alive(*n)).collect();
+        let dead_brokers: Vec<i32> = dead
+            .filter(|n| !self.cluster.liveness.is_alive(*n))
+            .collect();
         let slow = view.brokers.keys().copied();
         let slow_disks: Vec<i32> = slow
-            .filter(|n| self.cluster.is_alive(*n) && self.cluster.disk_is_slow(*n))
+            .filter(|n| {
+                self.cluster.liveness.is_alive(*n) && self.cluster.liveness.disk_is_slow(*n)
+            })
             .collect();
         let (mut under_replicated, mut leaderless) = (Vec::new(), Vec::new());
         // Clients show only the first few names.
@@ -209,7 +217,7 @@ impl Ready {
                     topic: topic.name.clone(),
                     partition: index,
                 };
-                let Some(claim) = self.cluster.led(&topic.id, index) else {
+                let Some(claim) = self.cluster.leadership.live_claim(&topic.id, index) else {
                     leaderless.push(name);
                     continue;
                 };
@@ -218,8 +226,8 @@ impl Ready {
                 }
             }
         }
-        let metadata_leaderless = self.cluster.may_decide().is_err();
-        let metadata_voters_missing = self.cluster.missing_metadata_voters() as u32;
+        let metadata_leaderless = self.cluster.recovery.check_metadata_quorum().is_err();
+        let metadata_voters_missing = self.cluster.controller.missing_metadata_voters() as u32;
         let metadata = !metadata_leaderless && metadata_voters_missing == 0;
         let whole = under_replicated.is_empty() && leaderless.is_empty() && failed.is_empty();
         let well = whole && dead_brokers.is_empty() && slow_disks.is_empty();

@@ -16,7 +16,7 @@ impl Ready {
             if !request.topic.is_empty() && request.topic != partition.topic() {
                 continue;
             }
-            let offline_reason = match self.cluster.failover_status(&view, &partition) {
+            let offline_reason = match self.cluster.failover.failover_status(&view, &partition) {
                 None => continue,
                 Some(FailoverStatus::SingleCopy) => None,
                 Some(FailoverStatus::Offline(reason)) => Some(reason),
@@ -28,7 +28,8 @@ impl Ready {
                 offline_reason,
             });
         }
-        let is_asked = |node| !request.local && node != node_id && self.cluster.is_alive(node);
+        let is_asked =
+            |node| !request.local && node != node_id && self.cluster.liveness.is_alive(node);
         let others = view.brokers.values().filter(|broker| is_asked(broker.id));
         let responses = others.map(|broker| {
             let (topic, local) = (request.topic.clone(), true);

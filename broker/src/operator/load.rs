@@ -6,10 +6,10 @@ use logd_proto::rpc::admin as api;
 
 impl Ready {
     pub(super) fn describe_load(&self) -> api::DescribeLoadResponse {
-        let (view, loads) = (self.cluster.view(), self.cluster.loads());
+        let (view, loads) = (self.cluster.view(), self.cluster.load.loads());
         let brokers = view.brokers.keys().map(|&node_id| api::BrokerLoadEntry {
             node_id,
-            alive: self.cluster.is_alive(node_id),
+            alive: self.cluster.liveness.is_alive(node_id),
             load: loads.report(node_id).map(sample),
         });
         api::DescribeLoadResponse {

@@ -101,7 +101,7 @@ impl OperatorService {
         self.authorizer
             .authorize_caller(caller, OperatorPermission::Alter, &audited)?;
         let node = request.into_inner().node_id;
-        let set = ready.cluster.set_duty(node, duty).await;
+        let set = ready.cluster.brokers.set_duty(node, duty).await;
         set.map_err(|e| status::duty(&e))?;
         Ok(Response::new(api::Done {}))
     }
@@ -254,8 +254,20 @@ impl Admin for OperatorService {
             wanted.partition,
         );
         let handed = match wanted.to {
-            Some(to) => ready.cluster.transfer(&topic.id, index, to).await,
-            None => ready.cluster.elect_preferred(&topic.id, index).await,
+            Some(to) => {
+                ready
+                    .cluster
+                    .leadership
+                    .transfer(&topic.id, index, to)
+                    .await
+            }
+            None => {
+                ready
+                    .cluster
+                    .leadership
+                    .elect_preferred(&topic.id, index)
+                    .await
+            }
         };
         handed.map_err(|e| status::elect(&e))?;
         Ok(Response::new(api::Done {}))
@@ -270,6 +282,7 @@ impl Admin for OperatorService {
         let unknown = || Status::not_found(format!("there is no topic {:?}", wanted.topic));
         let topic = view.topic(&wanted.topic).ok_or_else(unknown)?;
         let results = cluster
+            .reassignments
             .alter_replication_factor(&view, topic, wanted.replication_factor, wanted.dry_run)
             .await
             .map_err(|e| status::replication_factor(&e))?;
@@ -290,7 +303,12 @@ impl Admin for OperatorService {
             partition: wanted.partition,
             target: Some(wanted.replicas).filter(|r| !r.is_empty()),
         }];
-        for result in ready.cluster.move_partitions(moves, true).await {
+        for result in ready
+            .cluster
+            .reassignments
+            .move_partitions(moves, true)
+            .await
+        {
             result.map_err(|e| status::moved(&e))?;
         }
         Ok(Response::new(api::Done {}))
@@ -301,7 +319,10 @@ impl Admin for OperatorService {
         request: Request<api::RebalanceRequest>,
     ) -> Answer<api::RebalanceResponse> {
         let ready = self.ready_for(&request, OperatorPermission::Describe)?;
-        let (view, moves) = (ready.cluster.view(), ready.cluster.plan_rebalance().await);
+        let (view, moves) = (
+            ready.cluster.view(),
+            ready.cluster.reassignments.plan_rebalance().await,
+        );
         let moves = moves.map_err(|e| Status::unavailable(format!("planning stopped: {e}")))?;
         let moves = moves.iter().map(|m| (m, String::new()));
         Ok(Response::new(planned(&view, moves)))
@@ -313,7 +334,7 @@ impl Admin for OperatorService {
     ) -> Answer<api::RebalanceResponse> {
         let ready = self.ready_for(&request, OperatorPermission::Alter)?;
         let view = ready.cluster.view();
-        let results = ready.cluster.run_rebalance().await;
+        let results = ready.cluster.reassignments.run_rebalance().await;
         let results = results.map_err(|e| Status::unavailable(format!("planning stopped: {e}")))?;
         let moves = results.iter().map(|(m, r)| (m, status::refusal(r)));
         Ok(Response::new(planned(&view, moves)))
@@ -325,7 +346,7 @@ impl Admin for OperatorService {
     ) -> Answer<api::RebalanceResponse> {
         let ready = self.ready_for(&request, OperatorPermission::Alter)?;
         let view = ready.cluster.view();
-        let results = ready.cluster.cancel_moves().await;
+        let results = ready.cluster.reassignments.cancel_moves().await;
         let moves = results.iter().map(|(m, r)| (m, status::refusal(r)));
         Ok(Response::new(planned(&view, moves)))
     }
@@ -372,7 +393,10 @@ impl Admin for OperatorService {
         let ready = self.ready_for(&request, OperatorPermission::Describe)?;
         let wanted = request.into_inner();
         let topic = ready.partition(&wanted.topic, wanted.partition)?;
-        let held = ready.cluster.replica_here(&topic.id, wanted.partition);
+        let held = ready
+            .cluster
+            .recovery
+            .local_replica(&topic.id, wanted.partition);
         Ok(Response::new(recover::told(held)))
     }
 
@@ -389,7 +413,7 @@ impl Admin for OperatorService {
         let ready = self.ready_for(&request, OperatorPermission::SuperUser)?;
         let api::TrustBrokerRequest { node_id, identity } = request.into_inner();
         let identity = Some(identity).filter(|name| !name.is_empty());
-        let trusted = ready.cluster.trust(node_id, identity).await;
+        let trusted = ready.cluster.brokers.trust(node_id, identity).await;
         trusted.map_err(|e| status::trust(&e))?;
         Ok(Response::new(api::Done {}))
     }

@@ -41,7 +41,7 @@ impl Ready {
                 led_here: true,
             };
             async move {
-                if !self.cluster.is_alive(b.id) {
+                if !self.cluster.liveness.is_alive(b.id) {
                     return (b.id, None);
                 }
                 let answer = self.ask(&b.rpc, |mut client| async move {
@@ -99,7 +99,10 @@ impl Ready {
         let mut by_leader: BTreeMap<i32, (Vec<u32>, Vec<api::LogPosition>)> = BTreeMap::new();
         for (index, at) in (0..).zip(positions) {
             let id = <[u8; 16]>::try_from(&at.topic_id[..]).map(Uuid::from_bytes);
-            if let Some(leader) = id.ok().and_then(|id| self.cluster.led(&id, at.partition)) {
+            if let Some(leader) = id
+                .ok()
+                .and_then(|id| self.cluster.leadership.live_claim(&id, at.partition))
+            {
                 let (indexes, positions) = by_leader.entry(leader.node).or_default();
                 indexes.push(index);
                 positions.push(at);
@@ -133,7 +136,7 @@ impl Ready {
     /// A partition as this broker knows it; with lags and its end if it leads.
     fn describe(&self, view: &ClusterState, topic: &Topic, index: i32) -> api::Partition {
         let node = |disk: &u64| view.node_of(*disk).unwrap_or(-1);
-        let claim = self.cluster.leaders().get(&topic.id, index);
+        let claim = self.cluster.leaders.get(&topic.id, index);
         let mut shown = api::Partition {
             topic: topic.name.clone(),
             partition: index,
@@ -152,7 +155,7 @@ impl Ready {
         }
         let here = self.registry.get(&topic.id, index);
         if let Some(partition) = here.filter(|p| p.leadership().serving) {
-            let members = partition.members();
+            let members = partition.raft().members();
             let all = members.voters.iter().chain(&members.learners);
             let me = self.cluster.disk();
             let lag = |disk: &u64| if *disk == me { 0 } else { members.lag(*disk) };

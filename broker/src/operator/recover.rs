@@ -65,7 +65,10 @@ impl Ready {
         let view = self.cluster.view();
         let asked = view.brokers.values().map(|broker| async {
             if broker.id == self.cluster.node_id() {
-                return (broker.id, Some(self.cluster.replica_here(&topic.id, index)));
+                return (
+                    broker.id,
+                    Some(self.cluster.recovery.local_replica(&topic.id, index)),
+                );
             }
             let question = api::DescribeReplicaRequest {
                 topic: topic.name.clone(),
@@ -84,7 +87,7 @@ impl Ready {
         for (node, answer) in join_all(asked).await {
             match answer {
                 Some(held) => heard.held.push(held),
-                None if self.cluster.is_alive(node) => heard.silent.push(node),
+                None if self.cluster.liveness.is_alive(node) => heard.silent.push(node),
                 None => heard.away.push(node),
             }
         }
@@ -102,12 +105,15 @@ impl Ready {
             return Err(Status::invalid_argument(why));
         }
         let index = wanted.partition;
-        let may_decide = self.cluster.may_decide();
+        let may_decide = self.cluster.recovery.check_metadata_quorum();
         may_decide.map_err(|e| status::recovered(&e))?;
         let heard = self.replicas(topic, index).await;
         let choice = decide_recovery(&heard.held, &heard.silent, wanted.from);
         let choice = choice.map_err(|e| status::recovery(&e))?;
-        let target = self.cluster.recovery_target(topic, index, choice.node);
+        let target = self
+            .cluster
+            .recovery
+            .recovery_target(topic, index, choice.node);
         let mut answer = api::RecoverPartitionResponse {
             survivor: choice.node,
             target: target.clone(),
@@ -119,7 +125,11 @@ impl Ready {
         if wanted.dry_run {
             return Ok(answer);
         }
-        let decided = self.cluster.recover(topic, index, choice, target).await;
+        let decided = self
+            .cluster
+            .recovery
+            .recover(topic, index, choice, target)
+            .await;
         let decided = decided.map_err(|e| status::recovered(&e))?;
         (answer.generation, answer.led) = (decided.generation, decided.led);
         Ok(answer)

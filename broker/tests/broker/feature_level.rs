@@ -7,13 +7,17 @@ use crate::common::PATIENCE;
 use crate::common::members::{place, until};
 use futures_util::future::BoxFuture;
 use logd::cluster::{
-    self, Answer, BUILD, BrokerLoad, BrokerSpec, Cluster, Command, FeatureLevel, Identity, Leaders,
-    PeerRequests, Refusal, StartError, Surroundings, Vetting,
+    self, Answer, BUILD, BrokerContext, BrokerIdentity, BrokerLoad, BrokerSpec, Cluster,
+    ClusterStartError, Command, FeatureLevel, LeaderTable, PeerRequestRouter, Refusal,
+    StaleDiskCheck,
 };
-use logd::config::live::Keeper;
-use logd::config::start::{Config, Raw};
+use logd::config::live::ConfigPublisher;
+use logd::config::start::{Config, RawConfig};
 use logd::partition::Registry;
-use logd::peers::{Address, Hearing, Household, Peers, RpcListener, Served, Standing};
+use logd::peers::{
+    FailureDetector, PeerAddress, PeerRequestHandler, PeerServerContext, PeerState, Peers,
+    RpcListener,
+};
 use logd::raft::{DiskId, Exchange, Links, Throttle};
 use logd_proto::rpc::peer::broker_client::BrokerClient;
 use logd_proto::rpc::peer::envelope::Body;
@@ -86,7 +90,11 @@ fn close(disk: Disk, runtime: Runtime) {
 
 impl Broker {
     /// A start of this build; what keeps it from being a member for good.
-    fn start(home: &Home, build: FeatureLevel, seeds: &[SocketAddr]) -> Result<Self, StartError> {
+    fn start(
+        home: &Home,
+        build: FeatureLevel,
+        seeds: &[SocketAddr],
+    ) -> Result<Self, ClusterStartError> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()
@@ -107,7 +115,7 @@ impl Broker {
     }
 
     fn stop(self) {
-        self.runtime.block_on(self.cluster.close());
+        self.runtime.block_on(self.cluster.metadata.close());
         drop(self.cluster);
         close(self.disk, self.runtime);
     }
@@ -120,7 +128,9 @@ impl Broker {
     fn raise_to(&self, level: FeatureLevel) -> Answer {
         let starts = BTreeMap::new();
         let command = Command::RaiseFeatureLevel { level, starts };
-        let answer = self.runtime.block_on(self.cluster.propose(command));
+        let answer = self
+            .runtime
+            .block_on(self.cluster.metadata.propose(command));
         answer.expect("an answer")
     }
 }
@@ -131,50 +141,51 @@ async fn come(
     build: FeatureLevel,
     seeds: &[SocketAddr],
     disk: &Disk,
-) -> Result<Arc<Cluster>, StartError> {
+) -> Result<Arc<Cluster>, ClusterStartError> {
     let data_dir = home.data.path().to_owned();
     let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
-    let (own, leaders) = (disk.identity(), Arc::new(Leaders::default()));
-    let vetting = Vetting::new(disk.clone(), data_dir.clone());
+    let (own, leaders) = (disk.identity(), Arc::new(LeaderTable::default()));
+    let stale_disk_check = StaleDiskCheck::new(disk.clone(), data_dir.clone());
     let (id, start) = (own.id, own.start);
-    let identity = Identity::new(build, id, start, seeds.clone());
-    let requests = PeerRequests::new(identity.clone(), leaders.clone(), vetting.clone());
-    let hearing = Hearing::default();
-    let heard = hearing.clone();
+    let identity = BrokerIdentity::new(build, id, start, seeds.clone());
+    let requests =
+        PeerRequestRouter::new(identity.clone(), leaders.clone(), stale_disk_check.clone());
+    let detector = FailureDetector::default();
+    let heard = detector.clone();
     let exchange = Exchange::new(
-        Arc::new(move |disk| heard.hears(disk)),
+        Arc::new(move |disk| heard.has_heartbeat_from(disk)),
         {
-            let vetting = vetting.clone();
-            Arc::new(move || vetting.is_done())
+            let stale_disk_check = stale_disk_check.clone();
+            Arc::new(move || stale_disk_check.is_done())
         },
         Arc::new(|| true),
     );
-    let served = Served {
-        household: requests.clone(),
-        hearing: hearing.clone(),
+    let served = PeerServerContext {
+        handler: requests.clone(),
+        detector: detector.clone(),
         exchange: exchange.clone(),
     };
     let rpc = RpcListener::bind(home.rpc).await.expect("its port");
     tokio::spawn(rpc.serve(served, Routes::default(), std::future::pending()));
-    let peers = Peers::new(requests.clone(), hearing);
+    let peers = Peers::new(requests.clone(), detector);
     let links = Links {
         transport: Arc::new(peers.clone()),
         exchange,
         throttle: Throttle::new(0),
     };
     let registry = Arc::new(Registry::default());
-    let config = Config::try_from(Raw::default()).expect("settings");
-    let around = Surroundings {
+    let config = Config::try_from(RawConfig::default()).expect("settings");
+    let around = BrokerContext {
         disk: disk.clone(),
         data_dir: data_dir.clone(),
         registry: registry.clone(),
         reconciled: watch::channel(0).1,
         identity,
         leaders,
-        vetting,
+        stale_disk_check,
         peers,
         links,
-        settings: Keeper::new(config).1,
+        settings: ConfigPublisher::new(config).1,
     };
     let spec = BrokerSpec {
         start,
@@ -184,10 +195,11 @@ async fn come(
         seeds,
         listeners: BTreeMap::new(),
     };
-    let cluster = cluster::start(spec, around, &requests, &watch::Sender::default()).await?;
-    tokio::spawn(cluster::follow_brokers(cluster.clone(), data_dir));
-    tokio::spawn(cluster::keep_metadata_members(cluster.clone()));
-    tokio::spawn(cluster::tell_acknowledged(cluster.clone(), registry));
+    let cluster =
+        cluster::start_cluster(spec, around, &requests, &watch::Sender::default()).await?;
+    let mut tasks = tokio::task::JoinSet::new();
+    cluster.spawn_metadata_tasks(&mut tasks);
+    tasks.detach_all();
     Ok(cluster)
 }
 
@@ -209,7 +221,7 @@ fn found_by(builds: &[FeatureLevel], homes: &[Home], seeds: &[SocketAddr]) -> Ve
     until("all vote", || {
         let quorums = brokers
             .iter()
-            .map(|b| b.runtime.block_on(b.cluster.quorum()));
+            .map(|b| b.runtime.block_on(b.cluster.metadata.quorum()));
         let mut quorums = quorums.flatten();
         quorums.any(|q| q.members.iter().filter(|m| m.votes).count() == homes.len())
     });
@@ -217,7 +229,7 @@ fn found_by(builds: &[FeatureLevel], homes: &[Home], seeds: &[SocketAddr]) -> Ve
 }
 
 /// Everything a broker's start can say, as its operator reads it.
-fn refusal(started: Result<Broker, StartError>) -> String {
+fn refusal(started: Result<Broker, ClusterStartError>) -> String {
     match started {
         Err(error) => error.to_string(),
         Ok(broker) => panic!(
@@ -322,13 +334,13 @@ fn heartbeats_and_gossip_work_across_an_upgrade() {
         ..BrokerLoad::default()
     });
     let spread = |broker: &Broker| {
-        let spreading = cluster::spread_load(broker.cluster.clone(), load.subscribe());
+        let spreading = broker.cluster.load.clone().spread_load(load.subscribe());
         broker.runtime.spawn(spreading);
     };
     // Publishes a sample, and counts the loads that all brokers together know.
     let known = |brokers: &[Broker]| {
         load.send_modify(|_| {});
-        let views = brokers.iter().map(|b| b.cluster.loads());
+        let views = brokers.iter().map(|b| b.cluster.load.loads());
         let counts = views.map(|view| (1..=3).filter_map(|node| view.current(node)).count());
         counts.sum::<usize>()
     };
@@ -337,7 +349,7 @@ fn heartbeats_and_gossip_work_across_an_upgrade() {
         let heard_of = |at: &Broker| {
             let disks = brokers.iter().map(|b| b.cluster.disk());
             disks
-                .filter(|disk| at.cluster.hearing().is_heard_elsewhere(*disk))
+                .filter(|disk| at.cluster.peers.detector().is_reachable_indirectly(*disk))
                 .count()
         };
         brokers.iter().all(|at| heard_of(at) == 3)
@@ -350,14 +362,14 @@ fn heartbeats_and_gossip_work_across_an_upgrade() {
     until("the change of the list arrives", || {
         brokers
             .iter()
-            .all(|b| !b.cluster.hearing().is_heard_elsewhere(disk))
+            .all(|b| !b.cluster.peers.detector().is_reachable_indirectly(disk))
     });
     brokers.push(Broker::start(&homes[2], BUILD, &seeds).expect("a start"));
     spread(&brokers[2]);
     until("all know every load", || known(&brokers) == 9);
     load.send_modify(|load| load.disk_free_bytes = 1_001);
     until("an implausible load is unknown", || {
-        let views = brokers.iter().map(|b| b.cluster.loads());
+        let views = brokers.iter().map(|b| b.cluster.load.loads());
         views
             .into_iter()
             .all(|view| view == cluster::LoadView::default())
@@ -368,7 +380,7 @@ fn heartbeats_and_gossip_work_across_an_upgrade() {
 /// A broker of this cluster and build, as far as it says.
 struct Caller(rpc::Identity);
 
-impl Household for Caller {
+impl PeerRequestHandler for Caller {
     fn identity(&self) -> rpc::Identity {
         self.0.clone()
     }
@@ -377,13 +389,13 @@ impl Household for Caller {
         0
     }
 
-    fn vouch(&self, _: &[String], _: DiskId, _: Option<&str>) -> Result<(), String> {
+    fn check_certificate(&self, _: &[String], _: DiskId, _: Option<&str>) -> Result<(), String> {
         Ok(())
     }
 
-    fn known_of_us(&self, _: u64) {}
+    fn on_known_start(&self, _: u64) {}
 
-    fn surpassed_by(&self, _: u32) {}
+    fn on_newer_generation(&self, _: u32) {}
 
     fn join(&self, _: rpc::JoinRequest, _: bool) -> BoxFuture<'static, rpc::JoinResponse> {
         Box::pin(std::future::ready(rpc::JoinResponse::default()))
@@ -397,23 +409,23 @@ impl Household for Caller {
         Box::pin(std::future::ready(rpc::ProposeResponse::default()))
     }
 
-    fn leaders(&self, _: rpc::Leaders) {}
+    fn on_claims(&self, _: rpc::Leaders) {}
 
-    fn outlooks(&self, _: rpc::Orphans) -> rpc::Outlooks {
+    fn pre_vote(&self, _: rpc::Orphans) -> rpc::Outlooks {
         rpc::Outlooks::default()
     }
 
-    fn acknowledged(&self, _: DiskId, _: rpc::Acknowledged) -> BoxFuture<'static, ()> {
+    fn on_acknowledged(&self, _: DiskId, _: rpc::Acknowledged) -> BoxFuture<'static, ()> {
         Box::pin(std::future::ready(()))
     }
 
-    fn asked(&self, _: Body) -> Option<BoxFuture<'static, Body>> {
+    fn handle(&self, _: Body) -> Option<BoxFuture<'static, Body>> {
         None
     }
 }
 
 /// What comes of a connection to this broker from one whose build understands so much, of a cluster at a level.
-async fn connected(to: &Cluster, rpc: String, build: u32, level: u32) -> Standing {
+async fn connected(to: &Cluster, rpc: String, build: u32, level: u32) -> PeerState {
     let caller = Caller(rpc::Identity {
         cluster_id: to.cluster_id().to_owned(),
         protocol_version: 1,
@@ -423,11 +435,11 @@ async fn connected(to: &Cluster, rpc: String, build: u32, level: u32) -> Standin
         start: 1,
         ..rpc::Identity::default()
     });
-    let peers = Peers::new(Arc::new(caller), Hearing::default());
+    let peers = Peers::new(Arc::new(caller), FailureDetector::default());
     let node_id = to.node_id();
-    peers.set(&BTreeMap::from([(to.disk(), Address { node_id, rpc })]));
-    let mut standings = peers.standings();
-    let known = standings.wait_for(|all| all.get(&to.disk()) != Some(&Standing::Unknown));
+    peers.set(&BTreeMap::from([(to.disk(), PeerAddress { node_id, rpc })]));
+    let mut standings = peers.detector().subscribe();
+    let known = standings.wait_for(|all| all.get(&to.disk()) != Some(&PeerState::Unknown));
     let known = tokio::time::timeout(PATIENCE, known).await;
     let known = known.expect("an end").expect("a link");
     known[&to.disk()].clone()
@@ -460,9 +472,9 @@ fn whoever_is_below_the_others_level_is_not_connected_to() {
     let connected = |build, level| {
         let standing = connected(&cluster, rpc.clone(), build, level);
         match broker.runtime.block_on(standing) {
-            Standing::Dead { why } => Err(why),
-            Standing::Alive { features, .. } => Ok(features),
-            Standing::Unknown => panic!("nothing came of it"),
+            PeerState::Dead { why } => Err(why),
+            PeerState::Alive { features, .. } => Ok(features),
+            PeerState::Unknown => panic!("nothing came of it"),
         }
     };
     assert_eq!(connected(build, build), Ok(build));

@@ -4,7 +4,7 @@ use crate::common::PATIENCE;
 use crate::common::members::until_seen;
 use crate::common::pki::{Pki, tls};
 use crate::secure_files::is_served;
-use logd::config::start::{Config, Raw};
+use logd::config::start::{Config, RawConfig};
 use logd::node::{Node, check_certificates};
 use logd_client::Tls;
 use logd_proto::pem;
@@ -95,7 +95,7 @@ impl Deployment {
             {more_for_outside}
             "#
         );
-        Config::try_from(toml::from_str::<Raw>(&text).expect("TOML")).expect("settings")
+        Config::try_from(toml::from_str::<RawConfig>(&text).expect("TOML")).expect("settings")
     }
 
     /// A client that trusts all brokers, so that only its own certificate decides.

@@ -5,7 +5,7 @@ use crate::common::pki::{ADMIN, Pki, connect};
 use crate::common::requests::{SET, alter_or_try, ask};
 use crate::common::{PATIENCE, exchange};
 use crate::secure_cluster::{code, operator, seeds, set};
-use logd::config::live::{Applies, TABLE};
+use logd::config::live::{Applies, SETTINGS};
 use logd_proto::api::encode_request;
 use logd_proto::message;
 use logd_proto::messages::{DescribeConfigsRequest, MetadataRequest, describe_configs_request};
@@ -102,7 +102,7 @@ async fn every_dynamic_setting_survives_a_restart() {
         broker.wait();
         let admin = pki.user(ADMIN);
         let before = effective(&admin, &broker).await;
-        let dynamic = TABLE.iter().filter(|row| row.applies == Applies::AtOnce);
+        let dynamic = SETTINGS.iter().filter(|row| row.applies == Applies::AtOnce);
         let wanted: Vec<_> = dynamic
             .map(|row| (row.name, other_value(row.key, &before[row.name])))
             .collect();

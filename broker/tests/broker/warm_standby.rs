@@ -201,7 +201,7 @@ impl Broker {
     }
 
     async fn operator(&self) -> AdminClient<Channel> {
-        let address = self.config.rpc_addr;
+        let address = self.config.rpc.addr;
         let connected = AdminClient::connect(format!("http://{address}")).await;
         connected.expect("it accepts")
     }

@@ -20,7 +20,7 @@ use logd::cluster::{
     self, BUILD, Command, ElectionTask, METADATA_TOPIC, Metadata, Step, Told, View,
     handle_pre_vote, partition_step,
 };
-use logd::partition::{CompactionSettings, Partition, Registry, Spec, keep_compacted};
+use logd::partition::{CompactionSettings, Partition, PartitionSpec, Registry, keep_compacted};
 use logd::raft::{self, Exchange, Group, GroupSpec, Proposal, ProposeError, Timers, unstamped};
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
@@ -263,18 +263,20 @@ impl Broker {
         Ok(())
     }
 
-    fn catalog_specs(&self, up: &Up) -> Vec<Spec> {
+    fn catalog_specs(&self, up: &Up) -> Vec<PartitionSpec> {
         let topics = self.catalog.iter().flat_map(|catalog| &catalog.topics);
         let mut specs = Vec::new();
         for (name, topic) in topics.filter(|(_, topic)| topic.id.to_bytes() != TOPIC) {
-            specs.extend((0..topic.partitions.unsigned_abs()).map(|partition| Spec {
-                topic_id: topic.id,
-                topic: name.clone(),
-                internal: topic.internal,
-                floor: 0,
-                config: topic_config(if topic.internal { COMPACTED } else { RETAINED }),
-                ..self.spec(up, partition)
-            }));
+            specs.extend(
+                (0..topic.partitions.unsigned_abs()).map(|partition| PartitionSpec {
+                    topic_id: topic.id,
+                    topic: name.clone(),
+                    internal: topic.internal,
+                    floor: 0,
+                    config: topic_config(if topic.internal { COMPACTED } else { RETAINED }),
+                    ..self.spec(up, partition)
+                }),
+            );
         }
         specs
     }
@@ -310,23 +312,21 @@ impl Broker {
         }
     }
 
-    fn spec(&self, up: &Up, partition: u32) -> Spec {
+    fn spec(&self, up: &Up, partition: u32) -> PartitionSpec {
         let clock = self.clock.clone();
-        let (detector, lapses) = (up.links.detector.clone(), up.links.detector.clone());
-        let lately = up.links.detector.clone();
         let founds = FOUNDERS[partition as usize % FOUNDERS.len()] == self.replica();
-        Spec {
+        PartitionSpec {
             topic_id: Uuid::from_bytes(TOPIC),
             topic: "t".into(),
             index: partition as i32,
             replica: self.replica(),
             node_of: Arc::new(|disk| FOUNDERS.contains(&disk).then_some(disk as i32)),
-            founders: if self.has_moved {
+            initial_voters: if self.has_moved {
                 BTreeSet::new()
             } else {
                 FOUNDERS.into()
             },
-            founds: founds && !self.has_moved,
+            bootstraps: founds && !self.has_moved,
             internal: false,
             epochs_after: 0,
             floor: self.notes.lock().get(&partition).map_or(0, |n| n.floor),
@@ -336,9 +336,7 @@ impl Broker {
             } else {
                 0
             },
-            heard_by: Arc::new(move |disk| detector.has_lease_from(disk)),
-            heard_lately_by: Arc::new(move |disk| lately.had_recent_lease_from(disk)),
-            lapses: Arc::new(move || lapses.lease_expiries()),
+            leases: Arc::new(up.links.detector.clone()),
             timers: Timers::None,
             links: self.links(up),
             on_role: Arc::new(|_| {}),
@@ -425,7 +423,7 @@ impl Broker {
         let registry = up.registry.clone();
         let closing = async {
             for partition in registry.all() {
-                partition.close().await;
+                partition.raft().close().await;
             }
             if let Some((group, _)) = &groups.metadata {
                 group.close().await;
@@ -515,7 +513,9 @@ impl Up {
                     if partition.leadership().serving {
                         let detector = self.links.detector.clone();
                         tokio::spawn(async move {
-                            partition.hand_over(|d| detector.has_lease_from(d)).await
+                            partition
+                                .transfer_leadership(&[], |d| detector.has_lease_from(d))
+                                .await
                         });
                     }
                 }
@@ -523,7 +523,7 @@ impl Up {
             Inbound::Move(wanted) => {
                 let there = |disk| self.links.detector.has_lease_from(disk);
                 for partition in self.registry.all() {
-                    let members = partition.members();
+                    let members = partition.raft().members();
                     let step = partition_step(&members, &wanted, self.links.disk, there);
                     if let Some(step) = step.filter(|_| partition.leadership().serving) {
                         tokio::spawn(take(partition, step));
@@ -636,10 +636,14 @@ impl Up {
 /// What fails is asked for again.
 pub async fn take(partition: Arc<Partition>, step: Step) -> Result<(), ProposeError> {
     match step {
-        Step::AddLearner(disk) => partition.add_learner(disk).await,
+        Step::AddLearner(disk) => partition.raft().add_learner(disk).await,
         Step::SetVoters(voters) => partition.set_voters(voters).await,
-        Step::RemoveLearner(disk) => partition.remove_learner(disk).await,
-        Step::HandOver(heir) => partition.hand_over(|disk| disk == heir).await,
+        Step::RemoveLearner(disk) => partition.raft().remove_learner(disk).await,
+        Step::HandOver(heir) => {
+            partition
+                .transfer_leadership(&[], |disk| disk == heir)
+                .await
+        }
     }
 }
 

@@ -4,8 +4,8 @@ use crate::services::{AnyResponse, ServiceCall};
 use futures_util::future::BoxFuture;
 use logd::cluster::{Answer, Command};
 use logd::partition::{
-    AppendError, Appended, Client, Ending, InTransaction, Leadership, NotPart, Partition,
-    ReadError, ReadOutcome, ReadRequest, ValidBatch,
+    AppendError, Appended, Leadership, MarkerRequest, Partition, PartitionVerifier,
+    ProducerConnection, ReadError, ReadOutcome, ReadRequest, ValidBatch, VerificationError,
 };
 use logd::raft::ProposeError;
 use parking_lot::Mutex;
@@ -49,9 +49,9 @@ impl Coordinator {
     }
 
     /// What lets a batch of this epoch in. Some answers are slow: the transaction may be over when they come.
-    fn lets_in(&self, partition: u32, epoch: i16) -> InTransaction {
+    fn lets_in(&self, partition: u32, epoch: i16) -> PartitionVerifier {
         let known = self.0.clone();
-        let ask = move || -> BoxFuture<'static, Result<u64, NotPart>> {
+        let ask = move || -> BoxFuture<'static, Result<u64, VerificationError>> {
             let mut known = known.lock();
             let is_open = known.open == Some(epoch);
             if is_open {
@@ -60,12 +60,14 @@ impl Coordinator {
             let slow = Duration::from_millis(epoch as u64 % 4 * 50);
             Box::pin(async move {
                 tokio::time::sleep(slow).await;
-                is_open.then_some(epoch as u64).ok_or(NotPart::NotAdded)
+                is_open
+                    .then_some(epoch as u64)
+                    .ok_or(VerificationError::NotAdded)
             })
         };
-        InTransaction {
-            ask: Arc::new(ask),
-            new_epochs: true,
+        PartitionVerifier {
+            verify: Arc::new(ask),
+            bumps_epoch: true,
         }
     }
 }
@@ -84,7 +86,7 @@ pub enum Ask {
     },
     End {
         partition: u32,
-        ending: Ending,
+        ending: MarkerRequest,
     },
     Service(ServiceCall),
     Read {
@@ -117,7 +119,7 @@ pub fn describe_ask(ask: &Ask) -> String {
     match ask {
         Ask::End { partition, ending } => format!(
             "p{partition}: end {}/{}, commits: {}",
-            ending.producer_id, ending.round, ending.commits
+            ending.producer_id, ending.transaction_number, ending.commits
         ),
         Ask::Write {
             partition, batch, ..
@@ -159,28 +161,34 @@ pub enum Reply {
 /// Carries out what was asked of a partition.
 pub async fn serve(partition: Arc<Partition>, ask: Ask) -> Reply {
     match ask {
-        Ask::Produce { batch, .. } => Reply::Appended(match partition.append(batch).await {
-            Ok(appending) => appending.await,
-            Err(refused) => Err(refused),
-        }),
+        Ask::Produce { batch, .. } => {
+            Reply::Appended(match partition.writer().append(batch).await {
+                Ok(appending) => appending.await,
+                Err(refused) => Err(refused),
+            })
+        }
         Ask::Write {
             partition: index,
             batch,
             coordinator,
         } => {
             let transaction = coordinator.lets_in(index, batch.header.producer_epoch);
-            let client = Client {
+            let client = ProducerConnection {
                 connection: ([127, 0, 0, 1], batch.header.producer_id as u16).into(),
                 waits_for_all: false,
             };
-            let written = partition.append_from(batch, client, Some(transaction));
+            let written = partition
+                .writer()
+                .append_from(batch, Some(client), Some(transaction));
             Reply::Appended(match written.await {
                 Ok(appending) => appending.await,
                 Err(refused) => Err(refused),
             })
         }
-        Ask::End { ending, .. } => Reply::Ended(partition.end_transaction(ending, None).await),
-        Ask::Read { request, .. } => Reply::Read(partition.read(request).await),
+        Ask::End { ending, .. } => {
+            Reply::Ended(partition.writer().end_transaction(ending, None).await)
+        }
+        Ask::Read { request, .. } => Reply::Read(partition.reader().read(request).await),
         Ask::Leadership { .. } => Reply::Leadership(partition.leadership()),
         Ask::Propose(_) | Ask::Raise | Ask::Service(_) => Reply::NotOpen,
     }

@@ -12,7 +12,7 @@ use logd::cluster::{
     Answer, BUILD, BrokerInfo, ClusterState, Command, Failover, FailoverHost, Metadata, TopicId,
     TwoReplicaFailoverTask, View, monitor_controller, partition_step, replica_statuses,
 };
-use logd::partition::{Partition, Registry, Spec};
+use logd::partition::{Partition, PartitionSpec, Registry};
 use logd::peers::{FailureDetector, PeerState, PeerStates};
 use logd::raft::{DiskId, Group, ProposeError};
 use logd_proto::rpc::peer::envelope::Body;
@@ -114,7 +114,7 @@ impl SimFailoverHost {
         self.commit_eventually(command).await;
     }
 
-    async fn create_topics(&self, specs: &[Spec]) {
+    async fn create_topics(&self, specs: &[PartitionSpec]) {
         for topic in specs.chunk_by(|a, b| a.topic_id == b.topic_id) {
             let id = topic[0].topic_id;
             if self.view.borrow().topics.contains_key(&id) {
@@ -135,13 +135,13 @@ impl SimFailoverHost {
     }
 
     /// Completes a replica's spec from the metadata, as the reconciler does.
-    fn assign(&self, spec: Spec) -> (Spec, Option<Failover>) {
+    fn assign(&self, spec: PartitionSpec) -> (PartitionSpec, Option<Failover>) {
         let (state, changes) = (self.view.borrow(), self.leader_changes.clone());
         let topic = &state.topics[&spec.topic_id];
         let failover = state.failovers.get(&spec.topic_id, spec.index);
-        let spec = Spec {
-            founders: topic.founders(&state, spec.index),
-            founds: topic.founder(&state, spec.index) == Some(self.disk()),
+        let spec = PartitionSpec {
+            initial_voters: topic.founders(&state, spec.index),
+            bootstraps: topic.founder(&state, spec.index) == Some(self.disk()),
             on_role: Arc::new(move |_| changes.send_replace(())),
             ..spec
         };
@@ -154,7 +154,12 @@ impl SimFailoverHost {
             let is_alive = |disk| peer_states.get(&disk).is_some_and(PeerState::is_alive);
             let mut steps = Vec::new();
             for partition in self.registry.all() {
-                let step = partition_step(&partition.members(), &DATA_DISKS, self.disk(), is_alive);
+                let step = partition_step(
+                    &partition.raft().members(),
+                    &DATA_DISKS,
+                    self.disk(),
+                    is_alive,
+                );
                 if let Some(step) = step.filter(|_| partition.leadership().serving) {
                     steps.push(timeout(STEP_TIMEOUT, take(partition, step)));
                 }
@@ -238,7 +243,7 @@ pub async fn respond(host: Option<Arc<SimFailoverHost>>, request: Body) -> Body 
 pub fn run(
     up: &Up,
     controller: Controller,
-    specs: Vec<Spec>,
+    specs: Vec<PartitionSpec>,
 ) -> impl Future<Output = ()> + Send + use<> {
     let (links, registry) = (up.links.clone(), up.registry.clone());
     let (groups, disk) = (up.groups.clone(), up.disk.clone());
@@ -276,11 +281,16 @@ pub fn run(
 }
 
 /// Opens a replica that cannot fail over.
-pub fn open_replica(up: &Up, spec: Spec) -> impl Future<Output = ()> + Send + use<> {
+pub fn open_replica(up: &Up, spec: PartitionSpec) -> impl Future<Output = ()> + Send + use<> {
     open(up.disk.clone(), up.registry.clone(), spec, None)
 }
 
-async fn open(disk: Disk, registry: Arc<Registry>, mut spec: Spec, failover: Option<Failover>) {
+async fn open(
+    disk: Disk,
+    registry: Arc<Registry>,
+    mut spec: PartitionSpec,
+    failover: Option<Failover>,
+) {
     let key = LogKey {
         topic: spec.topic_id.to_bytes(),
         partition: spec.index.unsigned_abs(),

@@ -125,7 +125,7 @@ impl World {
         let notes = self.brokers[broker].notes.clone();
         notes.lock().retain(|partition, note| {
             let replica = self.brokers[broker].partition(*partition);
-            let is_whole = replica.is_some_and(|r| note.replaced && r.is_whole_again());
+            let is_whole = replica.is_some_and(|r| note.replaced && r.is_rebuilt());
             if is_whole {
                 self.trace
                     .say(format_args!("-- p{partition} is whole again on {broker}"));

@@ -176,7 +176,9 @@ fn a_group_coordinator_releases_its_requests_and_their_commits_overtake_no_later
     let target = cluster.0.brokers[old].replica();
     let transfer = move |broker: Arc<Services>| async move {
         let partition = broker.partition(OFFSETS_TOPIC, 0).expect("a replica");
-        partition.hand_over(move |disk| disk == target).await
+        partition
+            .transfer_leadership(&[], move |disk| disk == target)
+            .await
     };
     assert_eq!(cluster.call(new, transfer), Ok(()));
     cluster.advance(1_000);

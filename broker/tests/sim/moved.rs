@@ -62,7 +62,7 @@ impl Day {
         }
         let seen = |b: &crate::broker::Broker| {
             let all = (0..PARTITIONS).flat_map(|p| b.partition(p));
-            all.map(|r| (r.leadership(), r.outlook(), r.members()))
+            all.map(|r| (r.leadership(), r.outlook(), r.raft().members()))
                 .collect::<Vec<_>>()
         };
         let seen: Vec<_> = self.world.brokers.iter().map(seen).collect();
@@ -80,7 +80,7 @@ impl Day {
             .flat_map(|b| b.partition(partition));
         let mut leaders = replicas.filter(|r| r.leadership().serving);
         leaders.any(|r| {
-            let now = r.members();
+            let now = r.raft().members();
             let all = now.voters.len() == wanted.len() && now.learners.is_empty();
             all && !now.changing && wanted.iter().all(|disk| now.voters.contains(disk))
         })
@@ -90,7 +90,7 @@ impl Day {
     fn let_go(&mut self, left: Left) {
         for partition in 0..PARTITIONS {
             let newest = self.world.brokers[self.newest].partition(partition);
-            let settled_at = newest.expect("it is open").members().settled_at();
+            let settled_at = newest.expect("it is open").raft().members().settled_at();
             match left {
                 Left::Everything => {}
                 Left::ANote => self

@@ -96,7 +96,8 @@ fn a_leader_deposed_by_a_higher_term_is_replaced_within_a_second() {
         let (term, _) = leader(&world, 1).expect("a leader");
         let replica = world.brokers[0].partition(1).expect("an open replica");
         let up = world.brokers[0].up.as_ref().expect("a running broker");
-        up.runtime.spawn(async move { replica.take_over().await });
+        up.runtime
+            .spawn(async move { replica.raft().take_over().await });
         advance(&mut world, 500);
         world.net.heal();
         let mut leaderless_ms = 0;

@@ -66,7 +66,7 @@ fn leads_alone(world: &World, partition: u32) -> bool {
         return false;
     };
     let only = BTreeSet::from([FOUNDERS[SURVIVOR]]);
-    replica.leadership().serving && replica.members().voters == only
+    replica.leadership().serving && replica.raft().members().voters == only
 }
 
 /// The term in which one of the others leads what was the group.

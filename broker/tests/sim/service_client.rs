@@ -10,7 +10,8 @@ use logd::consumer_groups::{
 };
 use logd::coordinators::Producer;
 use logd::partition::{
-    self, AppendError, InTransaction, NotPart, ReadFrom, ReadOutcome, ReadRequest, ValidBatch,
+    self, AppendError, PartitionVerifier, ReadFrom, ReadOutcome, ReadRequest, ValidBatch,
+    VerificationError,
 };
 use logd::transactions::{
     AddPartitions, EndTransaction, InitProducer, Name, TxnError, VerifyPartition,
@@ -158,30 +159,34 @@ impl ServiceClient<'_> {
     /// False if the transaction must be aborted.
     pub async fn produce(&mut self, producer: Producer, index: i32, batch: ValidBatch) -> bool {
         let verify = self.verification(producer, self.topic.clone(), index);
-        let client = partition::Client {
+        let client = partition::ProducerConnection {
             connection: ([127, 0, 0, 1], self.number as u16).into(),
             waits_for_all: false,
         };
         self.call(("Produce", index), move |broker| async move {
             let partition = broker.partition(&verify.topic, index)?;
-            let transaction = InTransaction {
-                new_epochs: verify.adds,
-                ask: Arc::new(move || {
+            let transaction = PartitionVerifier {
+                bumps_epoch: verify.adds,
+                verify: Arc::new(move || {
                     let (broker, verify) = (broker.clone(), verify.clone());
                     Box::pin(async move { broker.transactions.verify_partition(&verify).await })
                 }),
             };
             let appended = async {
                 partition
-                    .append_from(batch, client, Some(transaction))
+                    .writer()
+                    .append_from(batch, Some(client), Some(transaction))
                     .await?
                     .await
             };
             match appended.await {
                 Ok(_) => Some(true),
-                Err(AppendError::NotPart(NotPart::Away | NotPart::StillEnds)) => None,
+                Err(AppendError::Unverified(
+                    VerificationError::CoordinatorUnavailable
+                    | VerificationError::ConcurrentTransaction,
+                )) => None,
                 Err(
-                    AppendError::NotPart(_)
+                    AppendError::Unverified(_)
                     | AppendError::InvalidProducerEpoch { .. }
                     | AppendError::OutOfOrderSequence { .. },
                 ) => Some(false),
@@ -253,7 +258,10 @@ impl ServiceClient<'_> {
                 .epoch;
             let round = match broker.transactions.verify_partition(&verify).await {
                 Ok(round) => round,
-                Err(NotPart::Away | NotPart::StillEnds) => return None,
+                Err(
+                    VerificationError::CoordinatorUnavailable
+                    | VerificationError::ConcurrentTransaction,
+                ) => return None,
                 Err(_) => return Some(false),
             };
             let submitted = broker.groups.stage(
@@ -305,7 +313,12 @@ impl ServiceClient<'_> {
             committed_only: true,
         };
         self.call(("Fetch", index), move |broker| async move {
-            let read = broker.partition(&topic, index)?.read(request).await.ok();
+            let read = broker
+                .partition(&topic, index)?
+                .reader()
+                .read(request)
+                .await
+                .ok();
             read.filter(|read| read.offsets.last_stable == read.offsets.high_watermark)
         })
         .await

@@ -11,7 +11,7 @@ use crate::net::BROKERS;
 use crate::world::World;
 use crate::{BAD_DAYS_MS, PARTITIONS, each_seed, number};
 use logd::partition::{
-    AppendError, Ending, ReadError, ReadFrom, ReadOutcome, ReadRequest, ServedBy, ValidBatch,
+    AppendError, MarkerRequest, ReadError, ReadFrom, ReadOutcome, ReadRequest, ServedBy, ValidBatch,
 };
 use logd_proto::record_batch::{BatchBuilder, BatchHeader, Records};
 use std::collections::{BTreeMap, HashSet};
@@ -144,14 +144,14 @@ impl Teller {
         }
     }
 
-    pub fn ending(&self, commits: bool) -> Ending {
-        Ending {
+    pub fn ending(&self, commits: bool) -> MarkerRequest {
+        MarkerRequest {
             producer_id: self.id(),
             epoch: self.epoch + 1,
-            raises_epoch: true,
+            bumps_epoch: true,
             commits,
             coordinator_epoch: 1,
-            round: self.epoch as u64,
+            transaction_number: self.epoch as u64,
             first_offset: None,
             timestamp: 0,
         }

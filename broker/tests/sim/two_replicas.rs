@@ -111,7 +111,7 @@ impl World {
             };
             let mut replicas = (0..PARTITIONS).flat_map(|p| self.brokers[broker].partition(p));
             let is_promoting =
-                replicas.any(|r| r.leadership().serving && r.electorates().len() > 1);
+                replicas.any(|r| r.leadership().serving && r.raft().electorates().len() > 1);
             let was_promoting = std::mem::replace(&mut seen.promoting[broker], is_promoting);
             let victim = if seen.record_grants(broker, &state) {
                 broker
@@ -141,7 +141,7 @@ impl World {
                 let (Some(replica), Some(state)) = (replica, self.metadata_of(broker)) else {
                     return Some(format!("p{index} is not open on broker {broker}"));
                 };
-                let (voters, pairing) = (replica.electorates(), replica.pairing());
+                let (voters, pairing) = (replica.raft().electorates(), replica.pairing());
                 let is_open = state.failovers.is_open(&replica.topic_id(), index as i32);
                 if is_open || voters != [BTreeSet::from(DATA_DISKS)] || pairing != Pairing::Paired {
                     return Some(format!(
@@ -235,7 +235,7 @@ fn a_vote_request_that_a_fence_overtakes_elects_nobody() {
             kind: Some(Kind::Vote(request)),
             ..GroupMessage::default()
         });
-        replica.fence().await.expect("a fence");
+        replica.raft().fence().await.expect("a fence");
         overtaken.await
     });
     world.step_until(|_| answer.is_finished());
@@ -252,7 +252,7 @@ fn a_promotion_completes_after_its_leader_restarts_in_joint_consensus() {
     let mut world = idle_pair();
     let voter_sets = |world: &World, broker: usize| {
         let replica = world.brokers[broker].partition(0);
-        replica.map_or_else(Vec::new, |replica| replica.electorates())
+        replica.map_or_else(Vec::new, |replica| replica.raft().electorates())
     };
     world.brokers[1].paused_until = u64::MAX;
     world.step_until(|world| voter_sets(world, 0) == [BTreeSet::from([DATA_DISKS[0]])]);

@@ -105,7 +105,7 @@ impl World {
         ) else {
             return Ok(());
         };
-        if let Some(why) = replica.failure() {
+        if let Some(why) = replica.raft().failure() {
             return Err(format!("p{partition} ended on broker {broker}: {why}"));
         }
         let (leadership, offsets) = (replica.leadership(), replica.offsets());

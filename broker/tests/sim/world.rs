@@ -529,7 +529,7 @@ impl World {
         };
         self.acknowledged_at[*partition as usize] = self.now;
         let replica = self.brokers[broker].partition(*partition);
-        let is_alone = replica.as_ref().is_some_and(|p| p.is_alone());
+        let is_alone = replica.as_ref().is_some_and(|p| p.raft().is_alone());
         let term = replica.map_or(0, |p| i64::from(p.leadership().epoch));
         let header = &batch.header;
         // Of a duplicate it only says where it has long been.

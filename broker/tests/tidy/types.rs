@@ -7,9 +7,6 @@ use std::collections::BTreeMap;
 /// Functions in inherent `impl` blocks, except those for tests.
 const METHODS_MAX: usize = 50;
 
-/// Types that have yet to be divided. Add none.
-const EXEMPT: &[&str] = &["Cluster", "Partition"];
-
 /// The identifier after `keyword`, if the line declares such an item.
 fn declared<'a>(line: &'a str, keyword: &str) -> Option<&'a str> {
     let is_modifier =
@@ -64,9 +61,6 @@ fn violations(files: &BTreeMap<Module, String>, is_folder: impl Fn(&str) -> bool
     let (mut wrong, mut totals) = (Vec::new(), BTreeMap::<_, usize>::new());
     for (module, text) in files.iter().filter(|(module, _)| !is_test(module)) {
         for (name, methods) in inherent_impls(text) {
-            if EXEMPT.contains(&&*name) {
-                continue;
-            }
             let defines = |line| declared(line, "struct").or(declared(line, "enum")) == Some(&name);
             // Names repeat, so the file itself and its imports come first. A macro's type counts as the file's own.
             let mut candidates = [module]

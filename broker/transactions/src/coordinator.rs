@@ -19,7 +19,7 @@ use logd_coordinator::{
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use logd_replication::cluster::FeatureLevel;
-use logd_replication::partition::NotPart;
+use logd_replication::partition::VerificationError;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -211,7 +211,10 @@ impl TransactionCoordinator {
     ///
     /// # Errors
     /// If the partition does not belong to the transaction, or no coordinator responds in time.
-    pub async fn verify_partition(&self, request: &VerifyPartition) -> Result<u64, NotPart> {
+    pub async fn verify_partition(
+        &self,
+        request: &VerifyPartition,
+    ) -> Result<u64, VerificationError> {
         let deadline = Instant::now() + VERIFY_TIMEOUT;
         verdict(self.service.call(&request.id, request, deadline).await)
     }

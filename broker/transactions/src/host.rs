@@ -34,14 +34,14 @@ impl TransactionHost for ClusterHost {
     }
 
     fn leader_changes(&self) -> watch::Receiver<()> {
-        self.cluster.leaders().watch()
+        self.cluster.leaders.watch()
     }
 
     fn has_metadata_leader(&self) -> bool {
-        self.cluster.may_decide().is_ok()
+        self.cluster.recovery.check_metadata_quorum().is_ok()
     }
 
     fn allocate_producer_id(&self) -> BoxFuture<'_, Option<i64>> {
-        Box::pin(async { self.cluster.next_producer_id().await.ok() })
+        Box::pin(async { self.cluster.producer_ids.next_producer_id().await.ok() })
     }
 }

@@ -14,7 +14,7 @@ use logd_groups::OFFSETS_TOPIC;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
-use logd_replication::partition::{AppendError, Clock, Ending, Partition};
+use logd_replication::partition::{AppendError, Clock, MarkerRequest, Partition};
 use logd_replication::raft::DiskId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -112,13 +112,13 @@ impl MarkerWriter {
 
     /// Serves a coordinator's request for partitions that this broker leads.
     pub async fn write_requested(&self, request: &rpc::EndTransaction) -> Vec<bool> {
-        let marker = Ending {
+        let marker = MarkerRequest {
             producer_id: request.producer_id,
             epoch: i16::try_from(request.producer_epoch).unwrap_or(-1),
-            raises_epoch: request.raises_epoch,
+            bumps_epoch: request.raises_epoch,
             commits: request.commits,
             coordinator_epoch: request.coordinator_epoch,
-            round: request.round,
+            transaction_number: request.round,
             first_offset: None,
             timestamp: (self.clock)(),
         };
@@ -139,7 +139,12 @@ impl MarkerWriter {
     }
 
     /// Ends a transaction in a partition that this broker leads in `term`. False if it must be retried.
-    pub async fn write_local(&self, replica: &Arc<Partition>, marker: Ending, term: u64) -> bool {
+    pub async fn write_local(
+        &self,
+        replica: &Arc<Partition>,
+        marker: MarkerRequest,
+        term: u64,
+    ) -> bool {
         let leadership = replica.leadership();
         if leadership.term != term {
             return false;
@@ -151,7 +156,7 @@ impl MarkerWriter {
                 .end_transaction(partition, marker, Some(leadership.epoch));
             return matches!(timeout(WRITE_TIMEOUT, written).await, Ok(Ok(())));
         }
-        match replica.end_transaction(marker, Some(term)).await {
+        match replica.writer().end_transaction(marker, Some(term)).await {
             Ok(()) => true,
             // The open transaction is a later one.
             Err(why @ AppendError::InvalidProducerEpoch { .. }) => {

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use logd_base::metrics;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{AskProducer, ProducerSought};
-use logd_replication::partition::{Ending, Open, Partition};
+use logd_replication::partition::{MarkerRequest, OpenTransaction, Partition};
 use logd_replication::raft::DiskId;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -95,15 +95,19 @@ fn found(answers: &[&ProducerSought], partitions: usize) -> SearchResult {
 
 /// How a transaction is aborted, if it is still open. Its end may have come while all ids were looked at, and groups would
 /// take this for the end of the next one: they do not know where a transaction began.
-fn abort_marker(partition: &Partition, open: &Open, now_ms: i64) -> Option<Ending> {
+fn abort_marker(
+    partition: &Partition,
+    open: &OpenTransaction,
+    now_ms: i64,
+) -> Option<MarkerRequest> {
     let is_open = partition.first_open().as_ref() == Some(open);
-    is_open.then(|| Ending {
+    is_open.then(|| MarkerRequest {
         producer_id: open.producer_id,
         epoch: open.epoch,
-        raises_epoch: false,
+        bumps_epoch: false,
         commits: false,
         coordinator_epoch: open.coordinator_epoch.max(0),
-        round: 0,
+        transaction_number: 0,
         first_offset: Some(open.first_offset),
         timestamp: now_ms,
     })
@@ -123,7 +127,7 @@ impl TransactionCoordinator {
                 let key: OpenTxnKey = (topic, index, open.producer_id, open.first_offset);
                 Some((key, partition, open))
             });
-            let mut open: Vec<(OpenTxnKey, Arc<Partition>, Open)> = open.collect();
+            let mut open: Vec<(OpenTxnKey, Arc<Partition>, OpenTransaction)> = open.collect();
             let all: Vec<OpenTxnKey> = open.iter().map(|(key, ..)| *key).collect();
             let now = Instant::now();
             let lasted = tracked.update(now, &all);
@@ -179,7 +183,7 @@ impl TransactionCoordinator {
         responses
     }
 
-    async fn abort(&self, partition: &Arc<Partition>, open: &Open) {
+    async fn abort(&self, partition: &Arc<Partition>, open: &OpenTransaction) {
         let Some(ending) = abort_marker(partition, open, (self.markers.clock)()) else {
             return;
         };
@@ -222,7 +226,10 @@ mod tests {
         let mut looked_for = None;
         for bytes in [offsets(), marker, offsets()] {
             let header = BatchHeader::parse(&bytes).unwrap();
-            let appending = partition.append(ValidBatch { bytes, header }).await;
+            let appending = partition
+                .writer()
+                .append(ValidBatch { bytes, header })
+                .await;
             appending.unwrap().await.unwrap();
             let first = *looked_for.get_or_insert_with(|| partition.first_open().unwrap());
             let ending = abort_marker(&partition, &first, 0);

@@ -9,7 +9,7 @@ use logd_coordinator::{
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use logd_proto::rpc::v1::transaction::Refused;
-use logd_replication::partition::NotPart;
+use logd_replication::partition::VerificationError;
 
 #[derive(Debug, Clone)]
 pub struct VerifyPartition {
@@ -86,11 +86,15 @@ impl PeerCodec<Self, Verified> for VerifyPartition {
         let mut message = rpc::Transaction::default();
         match verdict(response) {
             Ok(round) => message.round = round,
-            Err(NotPart::OtherProducer) => message.set_refused(Refused::OtherProducer),
-            Err(NotPart::Fenced) => message.set_refused(Refused::Fenced),
-            Err(NotPart::NotAdded) => message.set_refused(Refused::NotAdded),
-            Err(NotPart::StillEnds) => message.set_refused(Refused::StillEnds),
-            Err(NotPart::Away) => message.set_refused(Refused::Away),
+            Err(VerificationError::ProducerIdMismatch) => {
+                message.set_refused(Refused::OtherProducer)
+            }
+            Err(VerificationError::Fenced) => message.set_refused(Refused::Fenced),
+            Err(VerificationError::NotAdded) => message.set_refused(Refused::NotAdded),
+            Err(VerificationError::ConcurrentTransaction) => {
+                message.set_refused(Refused::StillEnds)
+            }
+            Err(VerificationError::CoordinatorUnavailable) => message.set_refused(Refused::Away),
         }
         Body::Transaction(message)
     }
@@ -111,17 +115,23 @@ impl PeerCodec<Self, Verified> for VerifyPartition {
 }
 
 /// What the coordinator's response means for the partition.
-pub(super) fn verdict(response: Result<Verified, CoordinatorError>) -> Result<u64, NotPart> {
+pub(super) fn verdict(
+    response: Result<Verified, CoordinatorError>,
+) -> Result<u64, VerificationError> {
     response
-        .map_err(|_| NotPart::Away)?
+        .map_err(|_| VerificationError::CoordinatorUnavailable)?
         .map_err(|error| match error {
-            TxnError::ProducerIdMismatch | TxnError::NotFound => NotPart::OtherProducer,
-            TxnError::Fenced => NotPart::Fenced,
+            TxnError::ProducerIdMismatch | TxnError::NotFound => {
+                VerificationError::ProducerIdMismatch
+            }
+            TxnError::Fenced => VerificationError::Fenced,
             TxnError::NotAdded
             | TxnError::InvalidState
             | TxnError::TooLarge
-            | TxnError::InvalidTimeout => NotPart::NotAdded,
-            TxnError::ConcurrentTransactions => NotPart::StillEnds,
-            TxnError::NotAvailable | TxnError::NotCoordinator | TxnError::Loading => NotPart::Away,
+            | TxnError::InvalidTimeout => VerificationError::NotAdded,
+            TxnError::ConcurrentTransactions => VerificationError::ConcurrentTransaction,
+            TxnError::NotAvailable | TxnError::NotCoordinator | TxnError::Loading => {
+                VerificationError::CoordinatorUnavailable
+            }
         })
 }

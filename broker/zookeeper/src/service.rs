@@ -7,7 +7,7 @@ use crate::server::{
     Access, Authenticator, LocalTree, Port, PortParts, Router, serve_relayed, tree_limits,
 };
 use crate::tree::{Leader, TreeService, TreeSettings};
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_base::metrics::{self, ZooKeeperTree};
 use logd_coordinator::RegistrationError;
 use logd_network::{Handshaker, Listener, ProtocolQuotas};
@@ -51,7 +51,7 @@ impl OptionalService for ZooKeeperService {
     ) -> Result<(), RegistrationError> {
         let live = broker.settings.clone();
         let settings = TreeSettings {
-            limits: Arc::new(move || tree_limits(&live.now().config)),
+            limits: Arc::new(move || tree_limits(&live.snapshot().config)),
             clock: broker.clock.clone(),
             wall_clock: Arc::new(now_ms),
         };
@@ -102,14 +102,18 @@ impl OptionalService for ZooKeeperService {
 }
 
 /// Exports no series unless the port is open or the tree exists.
-fn sample(settings: Live, tree: Arc<TreeService>, port: Option<Arc<Port>>) -> metrics::Sampling {
+fn sample(
+    settings: DynamicConfig,
+    tree: Arc<TreeService>,
+    port: Option<Arc<Port>>,
+) -> metrics::Sampling {
     metrics::on_scrape(move || {
         match &port {
             Some(port) => metrics::set_zookeeper_traffic(port.traffic()),
             None if tree.topic().is_none() => return,
             None => {}
         }
-        let (stats, limits) = (tree.stats(), tree_limits(&settings.now().config));
+        let (stats, limits) = (tree.stats(), tree_limits(&settings.snapshot().config));
         metrics::set_zookeeper_tree(ZooKeeperTree {
             is_leader: tree.leader() == Leader::Local,
             sessions: stats.sessions,

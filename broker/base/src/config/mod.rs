@@ -15,6 +15,5 @@ mod sections;
 mod setting;
 pub mod start;
 pub mod topic;
-mod transitional;
 pub mod units;
 mod unused;

@@ -2,7 +2,7 @@
 
 use crate::{Account, BackendError, Gateway, ObjectPage, ObjectQuery, Reply};
 use logd_base::access::{Asker, Kind, Operation, Principal, Resource};
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{ClientCertificates, Config};
 use logd_base::login::PasswordVerifier;
 use logd_base::tls::Subject;
@@ -23,7 +23,7 @@ pub(super) const LISTENER: &str = "logd:console";
 /// The parts of the broker that the console uses.
 pub struct ConsoleParts {
     pub cluster: Arc<Cluster>,
-    pub settings: Live,
+    pub settings: DynamicConfig,
     pub authorizer: Arc<Authorizer>,
     pub passwords: Arc<PasswordVerifier>,
     pub operator: Arc<dyn OperatorApi>,
@@ -84,7 +84,7 @@ impl Account for ConsoleAccount {
     }
 
     fn is_valid(&self) -> bool {
-        let settings = self.parts.settings.now();
+        let settings = self.parts.settings.snapshot();
         let config = &settings.config;
         match &self.credential {
             // Beyond loopback, anonymous access needs `node.insecure` here as on every other port.
@@ -242,7 +242,7 @@ pub(super) fn without_s3<T>() -> Reply<'static, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_base::config::start::Raw;
+    use logd_base::config::start::RawConfig;
 
     #[test]
     fn certificates_log_in_only_if_a_listener_trusts_the_admin_ports_ca() {
@@ -259,7 +259,7 @@ mod tests {
                 addr = '127.0.0.1:9092'
                 {of_listener}"
             );
-            let config = Config::try_from(toml::from_str::<Raw>(&text).unwrap()).unwrap();
+            let config = Config::try_from(toml::from_str::<RawConfig>(&text).unwrap()).unwrap();
             assert_eq!(accepts_certificates(&config), expected, "{of_listener}");
         }
     }

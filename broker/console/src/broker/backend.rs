@@ -59,7 +59,7 @@ impl Backend for BrokerBackend {
     fn features(&self) -> Features {
         Features {
             tree: self.parts.tree.is_some(),
-            buckets: self.parts.settings.now().config.s3.listener.is_some(),
+            buckets: self.parts.settings.snapshot().config.s3.listener.is_some(),
         }
     }
 
@@ -78,7 +78,7 @@ impl Backend for BrokerBackend {
     }
 
     fn accepts_passwords(&self) -> bool {
-        !password_mechanisms(&self.parts.settings.now().config).is_empty()
+        !password_mechanisms(&self.parts.settings.snapshot().config).is_empty()
     }
 
     fn log_in(
@@ -160,9 +160,13 @@ impl Backend for BrokerBackend {
     fn totals(&self) -> Option<Totals> {
         let cluster = &self.parts.cluster;
         // An isolated broker takes the others for dead, and would chart its own load as the cluster's.
-        cluster.may_decide().ok()?;
-        let (view, loads, mut totals) = (cluster.view(), cluster.loads(), Totals::default());
-        for &node in view.brokers.keys().filter(|node| cluster.is_alive(**node)) {
+        cluster.recovery.check_metadata_quorum().ok()?;
+        let (view, loads, mut totals) = (cluster.view(), cluster.load.loads(), Totals::default());
+        for &node in view
+            .brokers
+            .keys()
+            .filter(|node| cluster.liveness.is_alive(**node))
+        {
             let load = &loads.report(node).filter(|r| !r.is_stale())?.load;
             totals.bytes_in_per_second += load.bytes_in_per_second;
             totals.bytes_out_per_second += load.bytes_out_per_second;

@@ -54,7 +54,7 @@ impl ConsoleAuthenticator {
             shortened(&user)
         );
         log_rejected(peer, LISTENER, &reason);
-        let usual = self.parts.settings.now().config.auth.failure_delay;
+        let usual = self.parts.settings.snapshot().config.auth.failure_delay;
         let delay = self.failures.lock().note(peer.ip(), usual, Instant::now());
         tokio::time::sleep(delay).await;
         Err(BackendError::Denied(
@@ -63,7 +63,7 @@ impl ConsoleAuthenticator {
     }
 
     pub fn by_certificate(&self, certificate: &[u8], peer: SocketAddr) -> LoginResult {
-        let settings = self.parts.settings.now();
+        let settings = self.parts.settings.snapshot();
         let with_owner = |subject| Some((certificate_owner(&settings.config, &subject)?, subject));
         let Some((owner, subject)) = subject(certificate).and_then(with_owner) else {
             metrics::logged_in(BY_CERTIFICATE, false);
@@ -88,7 +88,7 @@ impl ConsoleAuthenticator {
         peer: SocketAddr,
     ) -> Result<Option<Credential>, BackendError> {
         let users = self.parts.cluster.view().users.clone();
-        let mechanisms = password_mechanisms(&self.parts.settings.now().config);
+        let mechanisms = password_mechanisms(&self.parts.settings.snapshot().config);
         let passwords = &self.parts.passwords;
         let checked = passwords.verify(&users, user, password.as_bytes(), &mechanisms, peer.ip());
         match checked.await {

@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_network::http::{Client, MountedSite};
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const CONNECTIONS_MIN: usize = 64;
 
 pub struct ConsoleSite {
     console: Arc<Console>,
-    settings: Live,
+    settings: DynamicConfig,
     connections: usize,
     /// Half of the port's connections. The others are idle, so a new connection never cuts off a probe or a scrape.
     requests: Arc<Semaphore>,
@@ -38,7 +38,7 @@ impl ConsoleSite {
     /// If the system provides no threads or no random numbers.
     pub fn start(parts: ConsoleParts) -> io::Result<Self> {
         let live = parts.settings.clone();
-        let config = &live.now().config;
+        let config = &live.snapshot().config;
         let settings = Settings {
             path_prefix: config.console.path_prefix.clone(),
             allowed_hosts: config.console.allowed_hosts.clone(),
@@ -91,7 +91,7 @@ impl MountedSite for ConsoleSite {
     }
 
     fn wants_certificates(&self) -> bool {
-        accepts_certificates(&self.settings.now().config)
+        accepts_certificates(&self.settings.snapshot().config)
     }
 
     fn respond(&self, request: Request, client: &Client) -> BoxFuture<'static, Response> {

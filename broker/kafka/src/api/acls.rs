@@ -203,7 +203,7 @@ async fn alter(services: &Services, add: Vec<Acl>, remove: Vec<Acl>) -> Result<(
     if add.is_empty() && remove.is_empty() {
         return Ok(());
     }
-    let done = services.cluster.alter_acls(add, remove).await;
+    let done = services.cluster.access.alter_acls(add, remove).await;
     done.map_err(|error| (errors::alter_access(&error), error.to_string()))
 }
 

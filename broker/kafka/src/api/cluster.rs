@@ -37,7 +37,10 @@ pub fn describe(
     }
     let cluster = &services.cluster;
     let brokers = brokers(&cluster.view(), &context.listener);
-    let controller = cluster.controller().unwrap_or(cluster.node_id());
+    let controller = cluster
+        .metadata
+        .controller_id()
+        .unwrap_or(cluster.node_id());
     let controller_id = listed_controller(services, controller, &brokers);
     let known = brokers.into_iter().map(|b| {
         message!(DescribeClusterBroker {
@@ -45,7 +48,7 @@ pub fn describe(
             host: b.host,
             port: b.port,
             rack: b.rack,
-            is_fenced: !cluster.is_alive(b.node_id),
+            is_fenced: !cluster.liveness.is_alive(b.node_id),
         })
     });
     message!(DescribeClusterResponse {

@@ -120,7 +120,13 @@ async fn one(services: &Services, kind: i8, topic: &str, index: i32) -> Result<(
     let known = state.topic(topic).ok_or(ElectError::UnknownPartition)?;
     known.target(index).ok_or(ElectError::UnknownPartition)?;
     match kind {
-        PREFERRED => services.cluster.elect_preferred(&known.id, index).await,
+        PREFERRED => {
+            services
+                .cluster
+                .leadership
+                .elect_preferred(&known.id, index)
+                .await
+        }
         UNCLEAN if services.leadership(&known.id, index).is_some() => Err(ElectError::NotNeeded),
         UNCLEAN => Err(ElectError::Unclean),
         other => Err(ElectError::UnknownType(other)),

@@ -11,7 +11,7 @@ use logd_replication::cluster::{
     CreateTopicError, DeleteTopicError, DutyError, ElectError, MoveError, MoveRefusal,
     UnregisterError,
 };
-use logd_replication::partition::{AppendError, DeleteRecordsError, NotPart, ReadError};
+use logd_replication::partition::{AppendError, DeleteRecordsError, ReadError, VerificationError};
 
 /// Versions from which clients of an API know a code.
 const OFFSET_NOT_AVAILABLE_SINCE: i16 = 5;
@@ -93,20 +93,25 @@ pub fn append(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::NotLeader { .. } => ErrorCode::NotLeaderOrFollower,
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
-        AppendError::InvalidProducerEpoch { .. } | AppendError::NotPart(NotPart::Fenced) => {
-            ErrorCode::InvalidProducerEpoch
+        AppendError::InvalidProducerEpoch { .. }
+        | AppendError::Unverified(VerificationError::Fenced) => ErrorCode::InvalidProducerEpoch,
+        AppendError::Unverified(VerificationError::ProducerIdMismatch) => {
+            ErrorCode::InvalidProducerIdMapping
         }
-        AppendError::NotPart(NotPart::OtherProducer) => ErrorCode::InvalidProducerIdMapping,
-        AppendError::NotPart(NotPart::NotAdded) => ErrorCode::TransactionAbortable,
-        AppendError::NotPart(NotPart::StillEnds) => ErrorCode::ConcurrentTransactions,
+        AppendError::Unverified(VerificationError::NotAdded) => ErrorCode::TransactionAbortable,
+        AppendError::Unverified(VerificationError::ConcurrentTransaction) => {
+            ErrorCode::ConcurrentTransactions
+        }
         AppendError::OutsideTransaction { .. } => ErrorCode::InvalidTxnState,
         AppendError::OutdatedCoordinator { .. } => ErrorCode::TransactionCoordinatorFenced,
         // On this code clients send a batch again, and it says that the batch is not in the log.
-        AppendError::Behind { .. }
+        AppendError::RetryInOrder { .. }
         | AppendError::Overloaded
         | AppendError::TooFewReplicas { .. }
         | AppendError::SingleCopyForbidden
-        | AppendError::NotPart(NotPart::Away) => ErrorCode::NotEnoughReplicas,
+        | AppendError::Unverified(VerificationError::CoordinatorUnavailable) => {
+            ErrorCode::NotEnoughReplicas
+        }
         AppendError::WrittenByTooFew { .. } => ErrorCode::NotEnoughReplicasAfterAppend,
         // Retriable, and what Kafka's own log layer answers when a disk refuses a write.
         AppendError::DiskFull | AppendError::Stopped(_) => ErrorCode::KafkaStorageError,
@@ -121,7 +126,11 @@ pub fn read(error: &ReadError) -> ErrorCode {
         ReadError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
         ReadError::UnknownLeaderEpoch { .. } => ErrorCode::UnknownLeaderEpoch,
         ReadError::TimedOut => ErrorCode::RequestTimedOut,
-        ReadError::Storage(_) => ErrorCode::KafkaStorageError,
+        ReadError::Storage(_)
+        | ReadError::CorruptBatch(_)
+        | ReadError::CorruptRecords { .. }
+        | ReadError::MissingBatch { .. }
+        | ReadError::Interrupted => ErrorCode::KafkaStorageError,
     }
 }
 

@@ -165,7 +165,7 @@ async fn rise(cluster: &Cluster, level: FeatureLevel, patience: Duration) -> Res
         changes: BTreeMap::from([held_at]),
     };
     let failed = |why: String| (ErrorCode::FeatureUpdateFailed, why);
-    let set = cluster.alter_brokers(None, alteration, false).await;
+    let set = cluster.configs.alter_brokers(None, alteration, false).await;
     set.map_err(|error| failed(error.to_string()))?;
     let mut view = cluster.watch();
     let risen = view.wait_for(|state| state.features >= level);

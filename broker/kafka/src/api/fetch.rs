@@ -59,7 +59,7 @@ impl<'a> Reader<'a> {
     fn of(services: &'a Services, context: &'a Context, request: &'a FetchRequest) -> Self {
         // A client that names no rack was never sent to a follower: if it asks one, its metadata is
         // old.
-        let settings = services.settings.now();
+        let settings = services.settings.snapshot();
         let kafka = &settings.config.kafka;
         let near = kafka.replica_selector == ReplicaSelector::Rack
             && context.version >= RACK_SINCE
@@ -300,8 +300,12 @@ async fn read_all(reader: &Reader<'_>, wanted: &[Wanted], previous: Pass) -> Pas
             continue;
         }
         let found = allowed.and_then(|()| find(services, context, want));
-        pass.high_watermarks
-            .push(found.as_ref().ok().map(|partition| partition.progress()));
+        pass.high_watermarks.push(
+            found
+                .as_ref()
+                .ok()
+                .map(|partition| partition.watch_high_watermark()),
+        );
         let mut response = match found {
             Ok(partition) => read_one(reader, &partition, &want.partition, left, &mut pass).await,
             Err(code) => FetchPartitionResponse::failed(want.partition.partition, code),
@@ -348,7 +352,7 @@ async fn read_one(
             .map_or(ReadFrom::Leader, |_| ReadFrom::AnyReplica),
         committed_only: reader.committed_only,
     };
-    let outcome = match partition.read(request).await {
+    let outcome = match partition.reader().read(request).await {
         Ok(outcome) => outcome,
         Err(error) => return read_failed(wanted.partition, &error),
     };
@@ -365,7 +369,7 @@ async fn read_one(
         });
     }
     if nearer.is_some() {
-        partition.expect_follower_reads();
+        partition.raft().expect_follower_reads();
         metrics::fetch_sent_nearer();
     }
     FetchPartitionResponse {
@@ -394,19 +398,19 @@ impl Services {
         let view = self.cluster.view();
         let own = view.brokers.get(&self.cluster.node_id());
         let (topic, index) = (partition.topic_id(), partition.index());
-        let claim = self.cluster.leaders().get(&topic, index)?;
-        let members = partition.members();
+        let claim = self.cluster.leaders.get(&topic, index)?;
+        let members = partition.raft().members();
         let followers = members.matched.iter().filter_map(|(disk, matched)| {
             let node = view.node_of(*disk)?;
             let broker = view.brokers.get(&node)?;
             // The follower must have the listener that the client uses.
             broker.listeners.get(listener)?;
-            let heard = self.cluster.hearing().is_heard_by(*disk);
+            let heard = self.cluster.peers.detector().has_lease_from(*disk);
             Some(nearby::Follower {
                 node,
                 rack: broker.rack.as_deref(),
                 in_sync: heard && claim.in_sync.contains(disk),
-                end_offset: partition.end_of_entry(*matched)?,
+                end_offset: partition.reader().end_of_entry(*matched)?,
                 lag: members.lag(*disk),
             })
         });

@@ -102,7 +102,13 @@ async fn locate(
     let leadership = services.leadership_for_clients(&topic.id, index);
     let leader = leadership
         .and_then(|l| l.leader)
-        .filter(|_| services.may_be_led(&topic.id, index, &services.cluster.away()))
+        .filter(|_| {
+            services.may_be_led(
+                &topic.id,
+                index,
+                &services.cluster.liveness.unreachable_brokers(),
+            )
+        })
         .ok_or_else(unavailable)?;
     let state = services.cluster.view();
     let broker = state.brokers.get(&leader).ok_or_else(unavailable)?;

@@ -43,9 +43,12 @@ async fn find(
     wanted: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
     let partition = services.partition_by_name(topic, wanted.partition)?;
-    let current = partition.check_epoch(wanted.current_leader_epoch).await;
+    let current = partition
+        .reader()
+        .check_epoch(wanted.current_leader_epoch)
+        .await;
     current.map_err(|error| errors::read(&error))?;
-    let end = partition.epoch_end(wanted.leader_epoch);
+    let end = partition.reader().epoch_end(wanted.leader_epoch);
     Ok((end.epoch, end.end_offset))
 }
 

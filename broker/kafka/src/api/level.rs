@@ -20,7 +20,7 @@ pub(super) fn require(services: &Services, level: FeatureLevel) -> Result<(), (E
     let Err(why) = services.cluster.view().require_level(level) else {
         return Ok(());
     };
-    let held_at = services.cluster.feature_level_max();
+    let held_at = services.cluster.controller.feature_level_max();
     let is_held = held_at != 0 && FeatureLevel::new(held_at) < level;
     let code = match why.older.is_empty() && !is_held {
         true => ErrorCode::CoordinatorNotAvailable,

@@ -113,7 +113,7 @@ fn respond(
 
 /// The partition, if this broker leads it in the epoch that the client knows.
 async fn check_led(partition: Arc<Partition>, epoch: i32) -> Result<Arc<Partition>, ErrorCode> {
-    match partition.check_epoch(epoch).await {
+    match partition.reader().check_epoch(epoch).await {
         Ok(()) => Ok(partition),
         // A new leader that does not know yet what is committed: the client asks it again.
         Err(ReadError::NotLeader { .. }) if partition.outlook().leads => {
@@ -160,7 +160,11 @@ async fn look_up(
         ms if ms >= 0 => TimeQuery::At(ms),
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
-    let found = partition.offset_for_time(query).await.map_err(code)?;
+    let found = partition
+        .reader()
+        .offset_for_time(query)
+        .await
+        .map_err(code)?;
     // Who reads only what is decided would not get there yet.
     let found = found.filter(|at| !committed_only || at.offset < offsets.last_stable);
     Ok(found.unwrap_or(NOTHING))

@@ -37,7 +37,7 @@ pub async fn answer(
         None => true,
         Some(topics) => topics.is_empty() && context.version < NULL_MEANS_ALL,
     };
-    let away = services.cluster.away();
+    let away = services.cluster.liveness.unreachable_brokers();
     let mut topics = Vec::new();
     if all {
         let state = services.cluster.view();
@@ -100,7 +100,7 @@ pub fn listed_controller(
         return controller;
     }
     let listed = brokers.iter().map(|b| b.node_id);
-    let stand_in = listed.min_by_key(|node| !cluster.is_alive(*node));
+    let stand_in = listed.min_by_key(|node| !cluster.liveness.is_alive(*node));
     stand_in.unwrap_or(-1)
 }
 
@@ -189,7 +189,7 @@ fn one(
     if let Some(topic) = state.topic(&name) {
         return Found::Answer(describe(services, topic, away));
     }
-    let auto_create = allow_create && services.settings.now().config.topics.auto_create;
+    let auto_create = allow_create && services.settings.snapshot().config.topics.auto_create;
     if !auto_create {
         let code = if is_legal(&name) {
             ErrorCode::UnknownTopicOrPartition
@@ -214,7 +214,7 @@ async fn create(
 ) -> Vec<MetadataResponseTopic> {
     let new = |name: &StrBytes| match services.readable_spec(name) {
         // A Metadata request for a coordinator's topic must not create it with other settings.
-        Some(spec) => spec.new_topic(&services.settings.now().config),
+        Some(spec) => spec.new_topic(&services.settings.snapshot().config),
         None => NewTopic {
             name: name.to_string(),
             ..NewTopic::default()
@@ -222,9 +222,11 @@ async fn create(
     };
     let admit = |partitions| services.mutation_quota(context).admit(partitions);
     let wanted = names.iter().map(new).collect();
-    let creating = services
-        .cluster
-        .create_topics_within(&admit, wanted, false, SERVE_DEADLINE);
+    let creating =
+        services
+            .cluster
+            .topics
+            .create_topics_within(&admit, wanted, false, SERVE_DEADLINE);
     // While nobody leads the metadata, this takes longer than any client waits.
     let created = tokio::time::timeout(AUTO_CREATE_DEADLINE, creating).await;
     let mut created = created.unwrap_or_default().into_iter();

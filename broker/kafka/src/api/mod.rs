@@ -49,7 +49,7 @@ pub use repacking::Repacking;
 pub use request_time::RequestTimer;
 
 use logd_base::access::Principal;
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_base::config::topic::Described;
 use logd_network::Throttles;
 use logd_network::authorizer::Authorizer;
@@ -141,7 +141,7 @@ pub struct Services {
     pub authorizer: Arc<Authorizer>,
     pub throttles: Throttles,
     /// The settings that requests depend on, read anew for each request.
-    pub settings: Live,
+    pub settings: DynamicConfig,
     pub identity: Identity,
     /// Milliseconds since the epoch.
     pub now_ms: fn() -> i64,
@@ -272,7 +272,7 @@ impl Services {
         let own = self.partitions.get(topic, index).map(|p| p.leadership());
         let view = self.cluster.view();
         let epochs_after = view.topic_by_id(topic).map_or(0, |t| t.epochs_after);
-        let claim = self.cluster.leaders().get(topic, index);
+        let claim = self.cluster.leaders.get(topic, index);
         let claim = claim.map(|c| Leadership {
             leader: Some(c.node),
             expected: None,
@@ -301,12 +301,13 @@ impl Services {
     fn leadership_for_clients(&self, topic: &Uuid, index: i32) -> Option<Leadership> {
         let known = self.leadership(topic, index)?;
         let own = self.partitions.get(topic, index);
-        let lost =
-            own.filter(|own| known.leader == Some(self.cluster.node_id()) && !own.can_lead());
+        let lost = own
+            .filter(|own| known.leader == Some(self.cluster.node_id()) && !own.lease().can_lead());
         Some(lost.map_or(known, |own| {
             Leadership {
                 leader: self
                     .cluster
+                    .leadership
                     .possible_successor(&own, std::time::SystemTime::now()),
                 expected: None,
                 serving: false,
@@ -322,7 +323,7 @@ impl Services {
         if away.is_empty() && !view.failovers.is_open(topic, index) {
             return true;
         }
-        let claim = self.cluster.leaders().get(topic, index);
+        let claim = self.cluster.leaders.get(topic, index);
         claim.is_none_or(|c| {
             !c.is_superseded(&view, topic, index) && c.may_be_led(&view, |n| !away.contains(&n))
         })
@@ -331,7 +332,10 @@ impl Services {
     /// The replicas that keep up with `leader`, by the rule that the broker's health uses. If this
     /// broker has no claim from that leader, only the leader itself is known to keep up.
     fn in_sync(&self, topic: &Uuid, index: i32, replicas: &[i32], leader: Option<i32>) -> Vec<i32> {
-        let (view, claim) = (self.cluster.view(), self.cluster.led(topic, index));
+        let (view, claim) = (
+            self.cluster.view(),
+            self.cluster.leadership.live_claim(topic, index),
+        );
         let kept_by = |node| claim.as_ref().is_some_and(|c| c.is_kept_by(&view, &[node]));
         let keeps_up = |node: &i32| leader == Some(*node) || kept_by(*node);
         replicas.iter().copied().filter(keeps_up).collect()

@@ -25,6 +25,7 @@ pub async fn create(
     let quota = services.mutation_quota(&context);
     let created = services
         .cluster
+        .topics
         .create_partitions(&|n| quota.admit(n), wanted, request.validate_only, deadline)
         .await;
     let mut created = created.into_iter();

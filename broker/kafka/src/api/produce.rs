@@ -22,7 +22,7 @@ use logd_proto::record_batch::BatchHeader;
 use logd_proto::{ErrorCode, StrBytes};
 use logd_replication::cluster::{ClusterState, Topic};
 use logd_replication::partition::{
-    AppendError, Appended, Appending, Client, InTransaction, Partition,
+    AppendError, Appended, Partition, PartitionVerifier, PendingAppend, ProducerConnection,
 };
 use logd_transactions::VerifyPartition;
 use std::sync::Arc;
@@ -243,13 +243,16 @@ async fn queue(
         let why = why.to_string();
         return Err(ProduceError::new(ErrorCode::MessageTooLarge, &why));
     }
-    let client = Client {
+    let client = ProducerConnection {
         connection: context.peer,
         waits_for_all: for_all,
     };
     let transaction = of_transaction(services, transactional_id, &batch.header)?;
     let transaction = transaction.map(|of| in_transaction(services, &partition, of, version));
-    let appending = partition.append_from(batch, client, transaction).await;
+    let appending = partition
+        .writer()
+        .append_from(batch, Some(client), transaction)
+        .await;
     let appending = appending.map_err(|error| ProduceError::append_failed(&error, version))?;
     let queued_at = Instant::now();
     metrics::produce_stage(Stage::Queue, queued_at - checked);
@@ -305,7 +308,7 @@ fn in_transaction(
     partition: &Partition,
     (id, producer): (&StrBytes, Producer),
     version: i16,
-) -> InTransaction {
+) -> PartitionVerifier {
     let adds = version >= ADDS_SINCE;
     let verify = Arc::new(VerifyPartition {
         id: (&**id).into(),
@@ -315,12 +318,12 @@ fn in_transaction(
         adds,
     });
     let transactions = services.transactions.clone();
-    InTransaction {
-        ask: Arc::new(move || {
+    PartitionVerifier {
+        verify: Arc::new(move || {
             let (transactions, verify) = (transactions.clone(), verify.clone());
             Box::pin(async move { transactions.verify_partition(&verify).await })
         }),
-        new_epochs: adds,
+        bumps_epoch: adds,
     }
 }
 
@@ -332,7 +335,7 @@ struct PendingBatch {
     records: u64,
     bytes: u64,
     partition: Arc<Partition>,
-    appending: Appending,
+    appending: PendingAppend,
     /// The client waits for as many replicas as the topic wants.
     for_all: bool,
 }
@@ -361,7 +364,10 @@ impl PendingBatch {
             self.partition.traffic().produced(self.records, self.bytes);
         }
         if self.for_all {
-            self.partition.synced(appended.base_offset).await?;
+            self.partition
+                .writer()
+                .wait_for_min_isr(appended.base_offset)
+                .await?;
         }
         Ok(appended)
     }

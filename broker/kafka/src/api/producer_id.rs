@@ -36,7 +36,7 @@ pub async fn answer(
     }
     // After some errors a producer asks again with its old id. It gets a new one, so that its
     // batches cannot be mistaken for part of the old id's sequence.
-    match services.cluster.next_producer_id().await {
+    match services.cluster.producer_ids.next_producer_id().await {
         Ok(producer_id) => message!(InitProducerIdResponse {
             producer_id,
             producer_epoch: 0

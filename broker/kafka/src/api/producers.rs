@@ -7,7 +7,7 @@ use logd_proto::messages::describe_producers_response::{
 };
 use logd_proto::messages::{DescribeProducersRequest, DescribeProducersResponse};
 use logd_proto::{ErrorCode, message};
-use logd_replication::partition::{ActiveProducer, Writer};
+use logd_replication::partition::{ActiveProducer, ProducerTransaction};
 use std::sync::Arc;
 
 /// No transaction is open.
@@ -42,9 +42,9 @@ async fn active(
     services: &Services,
     topic: &str,
     index: i32,
-) -> Result<Vec<(ActiveProducer, Writer)>, ErrorCode> {
+) -> Result<Vec<(ActiveProducer, ProducerTransaction)>, ErrorCode> {
     let partition = services.partition_by_name(topic, index)?;
-    match partition.is_current().await {
+    match partition.lease().confirm().await {
         true => Ok(partition.active_producers()),
         false => Err(ErrorCode::NotLeaderOrFollower),
     }
@@ -52,13 +52,13 @@ async fn active(
 
 fn partition(
     index: i32,
-    found: Result<Vec<(ActiveProducer, Writer)>, ErrorCode>,
+    found: Result<Vec<(ActiveProducer, ProducerTransaction)>, ErrorCode>,
 ) -> PartitionResponse {
     let (code, active) = match found {
         Ok(active) => (ErrorCode::None, active),
         Err(code) => (code, Vec::new()),
     };
-    let row = |(p, writer): (ActiveProducer, Writer)| {
+    let row = |(p, writer): (ActiveProducer, ProducerTransaction)| {
         message!(ProducerState {
             producer_id: p.id,
             producer_epoch: i32::from(p.epoch),

@@ -33,7 +33,7 @@ pub async fn describe(
             error_message: why.filter(|_| more),
         });
     }
-    let quorum = services.cluster.quorum().await;
+    let quorum = services.cluster.metadata.quorum().await;
     let view = services.cluster.view();
     let topics = request.topics.iter().map(|t| topic(t, &quorum, more));
     let members = quorum.iter().flat_map(|q| &q.members).filter(|_| more);

@@ -177,7 +177,7 @@ pub async fn alter(
     let done = match good.is_empty() || request.validate_only {
         true => Ok(()),
         false => {
-            let done = services.cluster.alter_quotas(good.clone()).await;
+            let done = services.cluster.access.alter_quotas(good.clone()).await;
             if done.is_ok() {
                 for change in &good {
                     context.audit_change(&told(change));

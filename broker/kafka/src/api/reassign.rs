@@ -49,7 +49,11 @@ pub async fn alter(
         })
         .collect();
     let keys: Vec<_> = moves.iter().map(|m| (m.topic.0, m.partition)).collect();
-    let results = services.cluster.move_partitions(moves, other_width).await;
+    let results = services
+        .cluster
+        .reassignments
+        .move_partitions(moves, other_width)
+        .await;
     let results: Results = keys.into_iter().zip(results).collect();
     let responses = request.topics.iter().map(|topic| {
         let id = id(&topic.name);

@@ -74,7 +74,7 @@ impl Services {
         let port = ServicePort::of_topic(name)?;
         let (local, section) = (self.cluster.node_id(), port.kind());
         let running = |broker| Reservation::Running { broker, section };
-        if port.is_open(&self.settings.now().config) {
+        if port.is_open(&self.settings.snapshot().config) {
             return Some(running(local));
         }
         let view = self.cluster.view();
@@ -92,7 +92,7 @@ impl Services {
     /// `None` if the broker does not say.
     async fn has_port(&self, broker: i32, address: &str, port: ServicePort) -> Option<bool> {
         let call = Box::pin(async {
-            let channel = self.cluster.connector().open(address).await.ok()?;
+            let channel = self.cluster.peers.connector().open(address).await.ok()?;
             let mut client =
                 AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
             let response = client.describe_security(DescribeSecurityRequest { here: true });

@@ -137,7 +137,7 @@ fn describe_topic(
     topic: &Topic,
     indexes: Range<usize>,
 ) -> DescribeTopicPartitionsResponseTopic {
-    let away = services.cluster.away();
+    let away = services.cluster.liveness.unreachable_brokers();
     let partitions = indexes.map(|index| partition(services, topic, index as i32, &away));
     message!(DescribeTopicPartitionsResponseTopic {
         name: Some(topic.name.as_str().into()),

@@ -51,10 +51,11 @@ pub async fn create(
     let quota = services.mutation_quota(&context);
     let created = services
         .cluster
+        .topics
         .create_topics_within(&|n| quota.admit(n), wanted, request.validate_only, deadline)
         .await;
     let mut created = created.into_iter();
-    let defaults = services.settings.now().topics.clone();
+    let defaults = services.settings.snapshot().topics.clone();
     let topics = names.into_iter().filter_map(|(allowed, name)| {
         if let Err((code, why)) = allowed {
             return Some(not_created(name, code, why));
@@ -214,6 +215,7 @@ async fn delete_one(
     }
     let result = services
         .cluster
+        .topics
         .delete_topics(vec![topic.id])
         .await
         .into_iter()
@@ -243,7 +245,7 @@ fn find_deletable(
     context: &Context,
     wanted: &DeleteTopicState,
 ) -> Result<Arc<Topic>, (ErrorCode, &'static str)> {
-    if !services.settings.now().config.topics.delete_enable {
+    if !services.settings.snapshot().config.topics.delete_enable {
         let code = match context.version >= KNOWS_DELETION_DISABLED {
             true => ErrorCode::TopicDeletionDisabled,
             false => ErrorCode::InvalidRequest,

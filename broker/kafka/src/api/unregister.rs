@@ -22,7 +22,8 @@ pub async fn unregister(
             error_message,
         });
     }
-    let done: Result<(), UnregisterError> = services.cluster.unregister(request.broker_id).await;
+    let done: Result<(), UnregisterError> =
+        services.cluster.brokers.unregister(request.broker_id).await;
     let (code, why) = match done {
         Ok(()) => {
             context.audit_change(&format!("removed broker {}", request.broker_id));

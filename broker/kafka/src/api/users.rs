@@ -111,7 +111,7 @@ pub async fn alter(
     let good: Vec<UserChange> = asked.values().flatten().cloned().collect();
     let done = match good.is_empty() {
         true => Ok(()),
-        false => services.cluster.alter_users(good.clone()).await,
+        false => services.cluster.access.alter_users(good.clone()).await,
     };
     if done.is_ok() {
         for change in &good {
@@ -142,7 +142,7 @@ pub async fn alter(
 
 /// Who could set a super user's password could do everything.
 fn guarded(services: &Services, context: &Context, mut asked: Changes) -> Changes {
-    let now = services.settings.now();
+    let now = services.settings.snapshot();
     let super_users = &now.config.auth.policy.super_users;
     if super_users.is_empty() || services.is_super_user(context) {
         return asked;

@@ -3,7 +3,7 @@
 use super::connection::Connection;
 use crate::api::{Answer, Answering, Api, Context, Handler};
 use logd_base::access::Principal;
-use logd_base::config::start::Terms;
+use logd_base::config::start::ListenerSecurity;
 use logd_base::login::{Admission, Authenticator};
 use logd_network::{ConnectionLimits, ListenerSettings, SharedLimits};
 use logd_proto::api::served::Request;
@@ -30,7 +30,7 @@ impl InternalListener {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         let admission = Admission {
-            terms: Terms::OPEN,
+            terms: ListenerSecurity::OPEN,
             ..Admission::clone(&settings.admission.borrow())
         };
         Self {
@@ -78,7 +78,7 @@ struct InternalApi(Api);
 
 impl Handler for InternalApi {
     async fn take(&self, context: Context, request: Request) -> Answering {
-        if context.principal.is_anonymous() && self.0.0.settings.now().config.is_secured() {
+        if context.principal.is_anonymous() && self.0.0.settings.snapshot().config.is_secured() {
             return Box::pin(std::future::ready(Answer::Close));
         }
         self.0.take(context, request).await

@@ -3,7 +3,7 @@
 use super::connection::Connection;
 use crate::api::{Answer, Answering, Context, Handler};
 use logd_base::access::CertificateRules;
-use logd_base::config::start::Terms;
+use logd_base::config::start::ListenerSecurity;
 use logd_base::login::{Admission, Authenticator};
 use logd_network::{ConnectionLimits, ConnectionTimeouts, FREE_BYTES, SharedLimits};
 use logd_proto::api::encode_request;
@@ -108,7 +108,7 @@ fn connect_within(bounds: ConnectionLimits, limits: SharedLimits) -> Client {
     let handler = Arc::new(ManualHandler::default());
     let (stop, stopping) = watch::channel(false);
     let open = Arc::new(Admission {
-        terms: Terms::OPEN,
+        terms: ListenerSecurity::OPEN,
         frame_bytes_max: 1 << 16,
         failure_delay: Duration::ZERO,
         certificate_rules: CertificateRules::parse("DEFAULT").expect("a rule"),

@@ -14,7 +14,7 @@ use logd_base::access::{
     AUDIT, Asker, Decision, Kind, Namespace, Operation, Policy, Principal, Resource, Rules, Why,
     shortened,
 };
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::Acls;
 use logd_base::metrics;
 use logd_replication::cluster::View;
@@ -67,12 +67,12 @@ impl<'a> Requester<'a> {
 #[derive(Debug)]
 pub struct Authorizer {
     metadata: View,
-    settings: Live,
+    settings: DynamicConfig,
     denials: RecentDenials,
 }
 
 impl Authorizer {
-    pub fn new(metadata: View, settings: Live) -> Self {
+    pub fn new(metadata: View, settings: DynamicConfig) -> Self {
         Self {
             metadata,
             settings,
@@ -87,12 +87,12 @@ impl Authorizer {
 
     /// The current value of `auth.acls`.
     pub fn mode(&self) -> Acls {
-        self.settings.now().config.auth.acls
+        self.settings.snapshot().config.auth.acls
     }
 
     /// Whether the principal is listed in `auth.super_users`, whatever the mode.
     pub fn is_super_user(&self, principal: &Principal) -> bool {
-        let settings = self.settings.now();
+        let settings = self.settings.snapshot();
         settings.config.auth.policy.is_super_user(principal)
     }
 
@@ -239,7 +239,7 @@ impl Authorizer {
     fn with_rules<T>(&self, decide: impl FnOnce(&Rules, &Policy) -> T) -> T {
         // A clone, because a borrow would block metadata updates.
         let metadata = self.metadata.borrow().clone();
-        decide(&metadata.acls, &self.settings.now().config.auth.policy)
+        decide(&metadata.acls, &self.settings.snapshot().config.auth.policy)
     }
 
     /// `why` is `None` if the operation is reserved for super users.

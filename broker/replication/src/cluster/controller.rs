@@ -21,7 +21,7 @@ use super::reassignment::rebalance;
 use super::reassignment::voters::{
     Step, leave_joint, metadata_voters, missing_metadata_voters, next_step, spread_over_racks,
 };
-use crate::config::live::Live;
+use crate::config::live::DynamicConfig;
 use crate::metrics;
 use crate::partition::Registry;
 use crate::peers::{FailureDetector, PeerState};
@@ -52,7 +52,7 @@ pub struct Controller {
     pub(super) leaders: Arc<LeaderTable>,
     pub(super) detector: FailureDetector,
     pub(super) registry: Arc<Registry>,
-    pub(super) settings: Live,
+    pub(super) settings: DynamicConfig,
     pub(super) balancer_status: Mutex<Option<BalancerStatus>>,
     /// The certificate names of peers that are not bound to one yet.
     pub(super) unbound_certificates: Mutex<BTreeMap<DiskId, String>>,
@@ -163,7 +163,7 @@ impl Controller {
 
     /// What operators allow; 0 if they set nothing.
     pub fn feature_level_max(&self) -> u32 {
-        self.settings.now().config.node.feature_level_max
+        self.settings.snapshot().config.node.feature_level_max
     }
 
     /// How far the feature level may rise: as far as this build understands it, and its operators allow.
@@ -352,7 +352,7 @@ impl Controller {
             });
         }
         // Measuring and planning can take seconds.
-        if !self.metadata.is_controller() || !self.settings.now().config.balance.enable {
+        if !self.metadata.is_controller() || !self.settings.snapshot().config.balance.enable {
             return Err(LoadPlanError::Outdated);
         }
         if let Some(problem) = self.health_problem(&self.metadata.view()) {

@@ -28,7 +28,7 @@ use super::producer_ids::ProducerIdAllocator;
 use super::reassignment::moves::ReassignmentTask;
 use super::replicas::acknowledged::AcknowledgedPositions;
 use super::replicas::reconcile::{ReplicaReconciler, SpecOf};
-use crate::config::live::Live;
+use crate::config::live::DynamicConfig;
 use crate::partition::Registry;
 use crate::peers::Peers;
 use crate::raft::DiskId;
@@ -60,7 +60,7 @@ pub struct Cluster {
     pub brokers: Arc<BrokerAdmin>,
     pub(super) acknowledged: Arc<AcknowledgedPositions>,
     pub(super) registry: Arc<Registry>,
-    settings: Live,
+    settings: DynamicConfig,
 }
 
 impl std::fmt::Debug for Cluster {

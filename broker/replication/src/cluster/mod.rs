@@ -27,7 +27,6 @@ mod producer_ids;
 mod reassignment;
 mod replicas;
 mod start;
-mod transitional;
 
 pub use admin::access::{AccessAdmin, AlterAccessError};
 pub use admin::add_partitions::{CreatePartitionsError, NewPartitions};
@@ -97,4 +96,3 @@ pub use reassignment::voters::{Step, partition_step};
 pub use replicas::reconcile::{Action, ReplicaReconciler, SpecOf, diff};
 pub use replicas::stale_disk::StaleDiskCheck;
 pub use start::start_cluster;
-pub use transitional::*;

@@ -1,6 +1,19 @@
 //! Why a batch was not appended, or is not known to be.
 
-use super::joining::NotPart;
+/// Why a batch does not belong to a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum VerificationError {
+    #[error("the producer's transactional id has another producer id, or is not known any more")]
+    ProducerIdMismatch,
+    #[error("another producer with the same transactional id has taken over")]
+    Fenced,
+    #[error("the partition does not belong to the producer's transaction, or that is over")]
+    NotAdded,
+    #[error("the producer's previous transaction is still completing; try again")]
+    ConcurrentTransaction,
+    #[error("the transaction's coordinator does not answer; try again")]
+    CoordinatorUnavailable,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
@@ -18,14 +31,13 @@ pub enum AppendError {
         found: i16,
         current: i16,
     },
-    /// Both are -1 for a client that does not number its batches.
+    /// Both are -1 for a non-idempotent producer.
     #[error("{}a batch{} that comes before this one was refused; send both again",
         if *.producer_id < 0 { String::new() } else { format!("producer {producer_id}: ") },
         if *.missing < 0 { String::new() } else { format!(" (sequence {missing})") })]
-    Behind { producer_id: i64, missing: i32 },
-    /// Of a batch in a transaction.
+    RetryInOrder { producer_id: i64, missing: i32 },
     #[error("{0}")]
-    NotPart(#[from] NotPart),
+    Unverified(#[from] VerificationError),
     #[error("producer {producer_id} has a transaction open, and the batch belongs to none")]
     OutsideTransaction { producer_id: i64 },
     #[error("transaction coordinator epoch {found} is fenced, the current one is {current}")]
@@ -53,21 +65,23 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// The same batch may be taken when it is sent again.
-    pub(super) fn sends_back(&self) -> bool {
+    pub(super) fn is_retriable(&self) -> bool {
         match self {
             AppendError::NotLeader { .. }
-            | AppendError::Behind { .. }
+            | AppendError::RetryInOrder { .. }
             | AppendError::TooFewReplicas { .. }
             | AppendError::SingleCopyForbidden
             | AppendError::DiskFull
             | AppendError::Overloaded
             | AppendError::Unknown
-            | AppendError::NotPart(NotPart::StillEnds | NotPart::Away)
+            | AppendError::Unverified(
+                VerificationError::ConcurrentTransaction
+                | VerificationError::CoordinatorUnavailable,
+            )
             | AppendError::Stopped(_) => true,
             AppendError::OutOfOrderSequence { .. }
             | AppendError::InvalidProducerEpoch { .. }
-            | AppendError::NotPart(_)
+            | AppendError::Unverified(_)
             | AppendError::OutsideTransaction { .. }
             | AppendError::OutdatedCoordinator { .. }
             | AppendError::WrittenByTooFew { .. } => false,

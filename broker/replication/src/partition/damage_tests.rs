@@ -1,6 +1,6 @@
 //! The broker's own readers, on a segment that changes while the broker runs.
 
-use super::tests::{fate, valid};
+use super::tests::{produce, valid};
 use super::{Partition, TimeQuery};
 use crate::test_support::open;
 use logd_proto::record_batch::{BatchBuilder, HEADER_BYTES};
@@ -15,13 +15,13 @@ async fn with_segment() -> (TempDir, Arc<Partition>, PathBuf) {
     let (dir, partition) = open().await;
     let mut batch = BatchBuilder::new();
     batch.push(5, None, Some(b"value"), &[]).unwrap();
-    fate(&partition, valid(batch.build().unwrap()))
+    produce(&partition, valid(batch.build().unwrap()))
         .await
         .unwrap();
-    let last = partition.log.bounds().last.unwrap().index;
-    partition.log.roll();
+    let last = partition.replica.log.bounds().last.unwrap().index;
+    partition.replica.log.roll();
     let copied = async {
-        while partition.log.is_in_memory(last) {
+        while partition.replica.log.is_in_memory(last) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -42,8 +42,12 @@ async fn damage_fails_a_read_and_fences_the_log() {
         for is_lookup in [false, true] {
             let (_dir, partition, segment) = with_segment().await;
             let is_readable = async || match is_lookup {
-                true => partition.offset_for_time(TimeQuery::At(0)).await.is_ok(),
-                false => partition.read_local(0..1, 1).await.is_ok(),
+                true => partition
+                    .reader()
+                    .offset_for_time(TimeQuery::At(0))
+                    .await
+                    .is_ok(),
+                false => partition.reader().read_local(0..1, 1).await.is_ok(),
             };
             assert!(is_readable().await);
             let file = std::fs::File::options().write(true).open(segment).unwrap();

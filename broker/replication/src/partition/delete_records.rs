@@ -33,14 +33,17 @@ impl Partition {
     /// If this replica does not lead, the offset is not committed, the topic keeps its records for
     /// good, or the outcome is unknown.
     pub async fn delete_records(&self, offset: i64) -> Result<i64, DeleteRecordsError> {
-        if !self.is_current().await {
-            return Err(self.leads_not());
+        let not_leader = || DeleteRecordsError::NotLeader {
+            leader: self.leadership().leader,
+        };
+        if !self.lease.confirm().await {
+            return Err(not_leader());
         }
-        let config = self.config();
+        let config = self.replica.config();
         if config.is_compacted() && !config.deletes() {
             return Err(DeleteRecordsError::KeptByPolicy);
         }
-        let now = self.offsets();
+        let now = self.replica.offsets();
         let high_watermark = now.high_watermark;
         let start = match offset {
             HIGH_WATERMARK => high_watermark,
@@ -53,33 +56,23 @@ impl Partition {
             });
         }
         if start > now.log_start {
-            let moved = self.move_log_start(start).await;
-            moved.map_err(|e| self.not_deleted(e))?;
+            let moved = self.replica.move_log_start(start).await;
+            moved.map_err(|error| match error {
+                ProposeError::NotLeader { .. } => not_leader(),
+                ProposeError::LeaseExpired
+                | ProposeError::Unknown
+                | ProposeError::ChangeRefused(_) => DeleteRecordsError::Unknown,
+                ProposeError::Stopped(why) => DeleteRecordsError::Stopped(why),
+            })?;
             // At debug level only: some applications delete what they have read every few seconds.
             debug!(
-                topic = self.topic,
-                partition = self.index,
+                topic = self.replica.topic,
+                partition = self.replica.index,
                 log_start = start,
                 "records deleted"
             );
         }
-        Ok(self.offsets().log_start)
-    }
-
-    fn leads_not(&self) -> DeleteRecordsError {
-        DeleteRecordsError::NotLeader {
-            leader: self.leadership().leader,
-        }
-    }
-
-    fn not_deleted(&self, error: ProposeError) -> DeleteRecordsError {
-        match error {
-            ProposeError::NotLeader { .. } => self.leads_not(),
-            ProposeError::LeaseExpired | ProposeError::Unknown | ProposeError::ChangeRefused(_) => {
-                DeleteRecordsError::Unknown
-            }
-            ProposeError::Stopped(why) => DeleteRecordsError::Stopped(why),
-        }
+        Ok(self.replica.offsets().log_start)
     }
 }
 
@@ -99,7 +92,13 @@ mod tests {
             let mut batch = BatchBuilder::new();
             batch.push(5, None, Some(b"value"), &[]).unwrap();
             let batch = valid(batch.build().unwrap());
-            partition.append(batch).await.unwrap().await.unwrap();
+            partition
+                .writer()
+                .append(batch)
+                .await
+                .unwrap()
+                .await
+                .unwrap();
         }
         (dir, partition)
     }
@@ -119,15 +118,15 @@ mod tests {
     async fn trap_30_the_log_begins_where_it_was_told_and_never_earlier_again() {
         let (_dir, partition) = with_records(5).await;
         assert_eq!(partition.delete_records(3).await, Ok(3));
-        let below = partition.read(at(2)).await.unwrap_err();
+        let below = partition.reader().read(at(2)).await.unwrap_err();
         assert!(
             matches!(below, ReadError::OffsetOutOfRange { .. }),
             "{below}"
         );
-        assert!(partition.read(at(3)).await.is_ok());
+        assert!(partition.reader().read(at(3)).await.is_ok());
         assert_eq!(partition.delete_records(1).await, Ok(3), "gone already");
         assert_eq!(partition.delete_records(-1).await, Ok(5));
-        assert_eq!(partition.read(at(5)).await.unwrap().bytes, 0);
+        assert_eq!(partition.reader().read(at(5)).await.unwrap().bytes, 0);
     }
 
     #[tokio::test]

@@ -1,7 +1,11 @@
-//! The leader's lease. Only a majority's answers to the broker's heartbeats renew it, so it does not depend on writes.
+//! The leader's lease. Only a majority's responses to the broker's heartbeats renew it, so it does not depend on writes.
 
-use super::Partition;
+use super::replica::LocalReplica;
+use crate::raft::DiskId;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 /// How long a read waits for a majority to confirm the leader.
 const CONFIRM_WAIT: Duration = Duration::from_secs(1);
@@ -9,69 +13,146 @@ const CONFIRM_WAIT: Duration = Duration::from_secs(1);
 /// How long a confirmation may take. One that comes too late for its read serves the next.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Partition {
-    /// Whether a majority of the voters has answered a recent heartbeat.
-    pub fn reaches_majority(&self) -> bool {
-        let heard = |voter| voter == self.replica || (self.heard_by)(voter);
-        self.group.has_majority(heard)
+/// How long a write waits for this replica to win its election and start serving.
+const ELECTION_WAIT: Duration = Duration::from_millis(500);
+
+/// How long a write waits for a late heartbeat, and how often it checks.
+const RENEWAL_WAIT: Duration = Duration::from_secs(1);
+const RENEWAL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The leases that other brokers grant this one by responding to its heartbeats.
+pub trait PeerLeases: Send + Sync {
+    /// Whether the peer has responded so recently that it votes for no other leader.
+    fn is_granted(&self, peer: DiskId) -> bool;
+
+    /// Whether the peer's lease is valid or has only just expired: a peer that is merely busy renews it soon.
+    fn was_granted_recently(&self, peer: DiskId) -> bool;
+
+    /// A counter that rises whenever a lease is renewed after it had expired. The peer may have voted in between.
+    fn expirations(&self) -> u64;
+}
+
+#[derive(Clone)]
+pub struct LeaderLease {
+    replica: Arc<LocalReplica>,
+    peers: Arc<dyn PeerLeases>,
+    /// The term and the count of expirations at which a majority last confirmed this leader.
+    confirmed: Arc<Mutex<Option<(u64, u64)>>>,
+}
+
+impl LeaderLease {
+    pub(super) fn new(replica: Arc<LocalReplica>, peers: Arc<dyn PeerLeases>) -> Self {
+        Self {
+            replica,
+            peers,
+            confirmed: Arc::default(),
+        }
     }
 
-    /// True if we lead as far as we know, and a majority has heard us a moment ago.
-    pub fn is_heard(&self) -> bool {
-        self.group.is_serving() && self.reaches_majority()
+    /// Whether a member is this replica, or responds to its heartbeats.
+    pub(super) fn reaches(&self, member: DiskId) -> bool {
+        member == self.replica.id || self.peers.is_granted(member)
+    }
+
+    pub fn reaches_majority(&self) -> bool {
+        self.replica.raft.has_majority(|voter| self.reaches(voter))
+    }
+
+    /// Whether this replica serves and reaches a majority. That is enough for a write, whose commit proves the leadership.
+    pub fn is_active(&self) -> bool {
+        self.replica.raft.is_serving() && self.reaches_majority()
     }
 
     /// Whether clients should stay at this replica: it leads or is about to, and its majority is at most late.
     pub fn can_lead(&self) -> bool {
-        let role = self.group.role();
-        let lately = |voter| voter == self.replica || (self.heard_lately_by)(voter);
-        [role.leader, role.expected].contains(&Some(self.replica))
-            && self.group.has_majority(lately)
-    }
-
-    /// True if we lead and nobody else can have been elected: a majority was asked in this term, and has
-    /// heard us without a break since.
-    pub async fn is_current(&self) -> bool {
-        self.is_confirmed_within(CONFIRM_WAIT).await
-    }
-
-    /// Whether this replica leads in `epoch` and no other leader can have been elected. It waits for a late heartbeat
-    /// and a slow majority: a coordinator's clients lose more by leaving than by waiting.
-    pub async fn holds_lease(&self, epoch: i32) -> bool {
-        let in_epoch = || self.leadership().epoch == epoch;
-        in_epoch()
-            && self.lead().await.is_ok()
-            && self.is_confirmed_within(CONFIRM_TIMEOUT).await
-            && in_epoch()
-    }
-
-    async fn is_confirmed_within(&self, wait: Duration) -> bool {
-        if self.is_alone() {
-            return self.group.is_serving();
-        }
-        // Read before a majority is asked: a lapse during the question makes the next caller ask again.
-        let now = (self.epoch_of(self.group.role().term), (self.lapses)());
-        if !self.is_heard() || self.is_transferring() {
-            return false;
-        }
-        if *self.confirmed.lock() == Some(now) {
-            return true;
-        }
-        let asked = self.group.confirm_leadership(CONFIRM_TIMEOUT);
-        let confirmed = self.confirmed.clone();
-        let confirming =
-            tokio::spawn(async move { asked.await.map(|()| *confirmed.lock() = Some(now)) });
-        let outcome = tokio::time::timeout(wait, confirming).await;
-        matches!(outcome, Ok(Ok(Ok(()))))
-            && self.is_heard()
-            && self.leadership().epoch == now.0
-            && !self.is_transferring()
+        let (me, role) = (self.replica.id, self.replica.raft.role());
+        let is_recent = |voter| voter == me || self.peers.was_granted_recently(voter);
+        [role.leader, role.expected].contains(&Some(me))
+            && self.replica.raft.has_majority(is_recent)
     }
 
     /// Whether this leader has begun a leadership transfer. That ends its lease: the target is
     /// elected without waiting for the lease to expire.
     pub fn is_transferring(&self) -> bool {
-        let role = self.group.role();
-        role.serving && role.expected.is_some_and(|next| next != self.replica)
+        let role = self.replica.raft.role();
+        role.serving && role.expected.is_some_and(|next| next != self.replica.id)
+    }
+
+    /// The term to write in. Waits briefly for an election or a late heartbeat: otherwise clients would look for another
+    /// leader, and their batches could be reordered.
+    pub(super) async fn write_term(&self) -> Option<u64> {
+        if let Some(term) = self.active_term() {
+            return Some(term);
+        }
+        // Boxed, to keep the future of every batch small.
+        Box::pin(async {
+            drop(timeout(ELECTION_WAIT, self.wait_for_election()).await);
+            drop(timeout(RENEWAL_WAIT, self.wait_for_renewal()).await);
+        })
+        .await;
+        self.active_term()
+    }
+
+    fn active_term(&self) -> Option<u64> {
+        let role = self.replica.raft.role();
+        (role.serving && self.reaches_majority()).then_some(role.term)
+    }
+
+    /// Waits while this replica is expected to lead, but does not serve yet.
+    async fn wait_for_election(&self) {
+        let mut changes = self.replica.raft.role_changes();
+        loop {
+            changes.mark_unchanged();
+            let role = self.replica.raft.role();
+            let is_next = role.expected == Some(self.replica.id);
+            if role.serving || !is_next || changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// This wait ends for all partitions at once, so a connection pays for it only once.
+    async fn wait_for_renewal(&self) {
+        while self.replica.raft.is_serving() && !self.reaches_majority() && self.can_lead() {
+            sleep(RENEWAL_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether this replica leads and no other can have been elected, which a read requires: a majority confirmed it in this
+    /// term, and no lease has expired since. Asks the majority again if necessary.
+    pub async fn confirm(&self) -> bool {
+        self.confirm_within(CONFIRM_WAIT).await
+    }
+
+    /// As [`Self::confirm`], for one leader epoch. It waits for a late heartbeat and a slow majority: a coordinator's clients
+    /// lose more by leaving than by waiting.
+    pub async fn confirm_epoch(&self, epoch: i32) -> bool {
+        let in_epoch = || self.replica.epoch_of(self.replica.raft.role().term) == epoch;
+        in_epoch()
+            && self.write_term().await.is_some()
+            && self.confirm_within(CONFIRM_TIMEOUT).await
+            && in_epoch()
+    }
+
+    async fn confirm_within(&self, wait: Duration) -> bool {
+        let raft = &self.replica.raft;
+        if raft.is_alone() {
+            return raft.is_serving();
+        }
+        // Read before the majority is asked: an expiration during the round trip makes the next caller ask again.
+        let now = (raft.role().term, self.peers.expirations());
+        if !self.is_active() || self.is_transferring() {
+            return false;
+        }
+        if *self.confirmed.lock() == Some(now) {
+            return true;
+        }
+        let asked = raft.confirm_leadership(CONFIRM_TIMEOUT);
+        let confirmed = self.confirmed.clone();
+        let confirming =
+            tokio::spawn(async move { asked.await.map(|()| *confirmed.lock() = Some(now)) });
+        matches!(timeout(wait, confirming).await, Ok(Ok(Ok(()))))
+            && self.active_term() == Some(now.0)
+            && !self.is_transferring()
     }
 }

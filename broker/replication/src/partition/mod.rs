@@ -1,179 +1,114 @@
-//! A partition as its users see it: append, read, look up, wait.
+//! A partition's replica on this broker.
 //!
-//! Promise: an append resolves with an offset only when its batch is durable on a majority and
-//! applied; a read never returns what is not committed. Appends by one caller keep their order.
-//! Not here: topics' names in requests, error codes, and how entries become durable.
+//! | Type | Responsibility |
+//! |---|---|
+//! | [`Partition`] | Opens the parts below; bootstrap, leadership transfer and health |
+//! | [`LogWriter`] | Appends in order, and responds when a batch is durable on a majority and applied |
+//! | `ProducerSequencer` | Decides whether a batch is next, a duplicate, too early or invalid |
+//! | [`LogReader`] | Fetches and offset lookups, of committed records only |
+//! | [`LeaderLease`] | Whether this replica may act as the leader |
+//! | [`LogCleaner`] | Compaction |
+//! | [`PartitionState`] | The Raft state machine |
 
-mod admission;
-mod append;
 mod append_error;
-mod batches;
-mod committed;
 mod compaction;
 mod cursor;
-#[cfg(test)]
-mod damage_tests;
 mod delete_records;
-mod ending;
-mod fates;
-mod fenced;
-mod in_sync;
-mod joining;
-#[cfg(test)]
-mod joining_tests;
 mod lease;
-mod line;
-mod lookup;
-mod marker_index;
-#[cfg(test)]
-mod ordering_tests;
 mod pairing;
-mod producers;
+mod producer;
 mod read;
 mod registry;
 mod replica;
 mod retention;
-mod rounds;
 mod scrub;
-mod sent_back;
-mod single_copy;
-mod stall;
-mod takeover_grace;
+mod state;
+mod timestamps;
+mod write;
+mod write_meter;
+
+#[cfg(test)]
+mod damage_tests;
+#[cfg(test)]
+mod ordering_tests;
 #[cfg(test)]
 mod tests;
-mod timestamps;
-mod transactions;
 #[cfg(test)]
 mod transactions_tests;
 #[cfg(test)]
 mod trio_tests;
-mod unnumbered;
-mod write_activity;
-mod write_meter;
+#[cfg(test)]
+mod verification_tests;
 
-pub use append::{AppendError, Appended, Appending, Client, ValidBatch};
-pub use batches::RecordBatches;
+pub use append_error::{AppendError, VerificationError};
 pub use compaction::{
-    GarbageError, GarbageSurvey, IsGarbage, Settings as CompactionSettings, keep as keep_compacted,
+    GarbageError, GarbageSurvey, IsGarbage, LogCleaner, Settings as CompactionSettings,
+    keep as keep_compacted,
 };
 pub use cursor::{ReplayCursor, ReplayCursors, StandbyState};
 pub use delete_records::DeleteRecordsError;
-pub use ending::{Decision, Ending, decide as decide_ending};
-pub use fenced::WriteClass;
-pub use joining::{Ask, InTransaction, NotPart};
-pub use lookup::{TimeOffset, TimeQuery};
+pub use lease::{LeaderLease, PeerLeases};
 pub use pairing::Pairing;
-pub use producers::ActiveProducer;
-pub use read::{ReadError, ReadFrom, ReadOutcome, ReadRequest, ServedBy};
+pub use producer::{
+    ActiveProducer, MarkerDecision, MarkerRequest, ProducerTransaction, TransactionTracker,
+};
+pub use read::{
+    EpochEnd, LogReader, ReadError, ReadFrom, ReadOutcome, ReadRequest, RecordBatches, ServedBy,
+    TimeOffset, TimeQuery,
+};
 pub use registry::Registry;
-pub use replica::{Clock, Expiration, Open};
+pub use replica::{Leadership, LogOffsets, NodeOf, epoch_of};
 pub use retention::keep as keep_retention;
-pub use rounds::Rounds;
 pub use scrub::keep as keep_scrubbed;
-pub use stall::WriteProgress;
+pub use state::{Clock, Expiration, OpenTransaction, PartitionState};
 pub use timestamps::{LogPosition, record_timestamps};
-pub use transactions::Writer;
+pub use write::{
+    Appended, LogWriter, PartitionVerifier, PendingAppend, ProducerConnection, ValidBatch,
+    WriteClass, WriteProgress,
+};
 pub use write_meter::{WriteMeter, WriteRate};
 
 use crate::config::topic::{TopicConfig, TopicDefaults};
 use crate::metrics::{self, TopicTraffic};
 use crate::raft::{
-    DiskId, Group, GroupSpec, Links, Members, OnRole, OpenError, Outlook, ProposeError, Role,
-    Timers,
+    DiskId, Group, GroupSpec, Links, OnRole, OpenError, Outlook, ProposeError, Timers,
 };
-use append::Queue;
 use bytes::Bytes;
-use line::Lines;
 use logd_proto::Uuid;
 use logd_proto::record_batch::{HEADER_BYTES, patched_header};
 use logd_storage::{Disk, Log, LogKey};
-use marker_index::MarkerIndex;
-use parking_lot::RwLock;
-use replica::{Progress, Replica};
-use sent_back::SentBack;
+use parking_lot::{Mutex, RwLock};
+use producer::ProducerSequencer;
+use replica::LocalReplica;
+use state::CommitProgress;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use takeover_grace::TakeoverGrace;
-use tokio::sync::{Mutex, watch};
-use unnumbered::Unnumbered;
-use write_activity::WriteActivity;
-
-/// Who leads, in Kafka's terms.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Leadership {
-    /// The leader's node id, if known.
-    pub leader: Option<i32>,
-    /// Who will lead next, as far as can be foreseen.
-    pub expected: Option<i32>,
-    pub term: u64,
-    /// What clients are told of the term.
-    pub epoch: i32,
-    /// We lead, and everything committed before us is applied.
-    pub serving: bool,
-}
-
-impl Leadership {
-    /// The leader and the leader epoch that the broker `me` reports to clients.
-    ///
-    /// During a transfer the old leader names its successor, with the next epoch: a transfer always ends the term. With
-    /// the current epoch, clients would alternate between this response and those of other brokers, and librdkafka can
-    /// then keep fetching from the old leader for good.
-    pub fn announced(&self, me: i32) -> (Option<i32>, i32) {
-        match self.expected {
-            Some(next) if self.leader == Some(me) && next != me => {
-                (Some(next), self.epoch.saturating_add(1))
-            }
-            expected => (self.leader.or(expected), self.epoch),
-        }
-    }
-}
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use write::WriteActivity;
 
 /// The one internal topic that holds users' data, which must not fill a follower's disk reserve.
 pub const OBJECT_DATA_TOPIC: &str = "__object_data";
 
-/// How long a leader that hands over waits for what is in flight.
-const SETTLE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
+/// How long a leadership transfer waits for the in-flight batches.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The offsets that clients see.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Offsets {
-    pub log_start: i64,
-    /// First offset that is not committed.
-    pub high_watermark: i64,
-    /// First offset of an open transaction, or the high watermark.
-    pub last_stable: i64,
-    pub log_end: i64,
-}
-
-/// Where an epoch ends (KIP-101).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EpochEnd {
-    pub epoch: i32,
-    pub end_offset: i64,
-}
-
-/// Rises whenever a voter may have voted for another leader without our knowing.
-pub type Lapses = Arc<dyn Fn() -> u64 + Send + Sync>;
-
-/// Which broker a disk belongs to, if any.
-pub type NodeOf = Arc<dyn Fn(DiskId) -> Option<i32> + Send + Sync>;
-
-/// Whether a disk's broker has heard this one a moment ago, and so votes for no other leader.
-pub type HeardBy = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
+/// How long a leader that has resigned stays out of the election. Its log is the longest, so it would win again.
+const ABSTENTION: Duration = Duration::from_secs(3);
 
 /// What opening a partition needs.
-pub struct Spec {
+pub struct PartitionSpec {
     pub topic_id: Uuid,
     pub topic: String,
     pub index: i32,
     pub replica: DiskId,
     /// Which broker a disk belongs to.
     pub node_of: NodeOf,
-    /// The group's first voters.
-    pub founders: BTreeSet<DiskId>,
-    /// Whether it is this replica that founds the group.
-    pub founds: bool,
+    pub initial_voters: BTreeSet<DiskId>,
+    /// Whether this replica bootstraps the group.
+    pub bootstraps: bool,
     /// The replica votes once it holds this index again: it acknowledged it before it was damaged. 0 for none.
     pub floor: u64,
     /// How often the partition was recovered by force.
@@ -184,12 +119,7 @@ pub struct Spec {
     pub epochs_after: i32,
     /// The broker's own records, which a full disk must still take.
     pub internal: bool,
-    /// Whether a voter has heard this broker a moment ago.
-    pub heard_by: HeardBy,
-    /// Whether a voter has heard it a little earlier: a broker that is only busy is heard again
-    /// soon.
-    pub heard_lately_by: HeardBy,
-    pub lapses: Lapses,
+    pub leases: Arc<dyn PeerLeases>,
     pub timers: Timers,
     pub links: Links,
     pub on_role: OnRole,
@@ -201,44 +131,22 @@ pub struct Spec {
 
 pub struct Partition {
     topic_id: Uuid,
-    topic: String,
-    index: i32,
-    replica: DiskId,
-    founders: BTreeSet<DiskId>,
-    floor: AtomicU64,
+    initial_voters: BTreeSet<DiskId>,
     generation: u32,
-    epochs_after: i32,
-    node_of: NodeOf,
-    heard_by: HeardBy,
-    heard_lately_by: HeardBy,
-    lapses: Lapses,
-    /// The term and the count of lapses at which a majority last confirmed this leader.
-    confirmed: Arc<parking_lot::Mutex<Option<(i32, u64)>>>,
-    activity: Arc<WriteActivity>,
-    config: RwLock<Arc<TopicConfig>>,
-    /// Caps `min.insync.replicas`; `usize::MAX` until the metadata has supplied it.
-    replication_factor: AtomicUsize,
-    disk: Disk,
-    log: Log,
-    group: Group<Replica>,
-    progress: Arc<Progress>,
-    queue: Arc<Mutex<Queue>>,
-    lines: Arc<Lines>,
-    sent_back: SentBack,
-    takeover_grace: Arc<TakeoverGrace>,
-    pairing: parking_lot::Mutex<Pairing>,
-    single_copy_forbidden: AtomicBool,
-    unnumbered: Unnumbered,
-    marker_index: parking_lot::Mutex<MarkerIndex>,
-    rounds: parking_lot::Mutex<Rounds>,
+    replica: Arc<LocalReplica>,
+    lease: LeaderLease,
+    reader: Arc<LogReader>,
+    writer: Arc<LogWriter>,
+    pairing: Mutex<Pairing>,
+    resigned_at: Mutex<Option<Instant>>,
     traffic: Arc<TopicTraffic>,
 }
 
 impl std::fmt::Debug for Partition {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Partition")
-            .field("topic", &self.topic)
-            .field("index", &self.index)
+            .field("topic", &self.topic())
+            .field("index", &self.index())
             .field("leadership", &self.leadership())
             .finish()
     }
@@ -249,28 +157,18 @@ impl Partition {
     ///
     /// # Errors
     /// If its files are fenced, or its group does not start.
-    pub async fn open(spec: Spec, disk: Disk, log: Log) -> Result<Arc<Self>, OpenError> {
+    pub async fn open(spec: PartitionSpec, disk: Disk, log: Log) -> Result<Arc<Self>, OpenError> {
         log.set_options(spec.config.log_options());
-        let lines = Lines::new();
-        let progress = Progress::new(lines.clone());
-        let (woken, told) = (lines.clone(), spec.on_role);
-        let replica = Replica::new(
-            log.clone(),
-            progress.clone(),
-            spec.clock,
-            spec.producer_expiration_ms,
-        );
-        let epochs_after = spec.epochs_after;
-        let takeover_grace = Arc::new(TakeoverGrace::new(log.bounds().end_offset));
-        let observer = takeover_grace.clone();
+        let progress = CommitProgress::new();
+        let sequencer = Arc::new(Mutex::new(ProducerSequencer::new(log.bounds().end_offset)));
         let activity = Arc::new(WriteActivity::new(spec.topic_id, spec.index));
-        let active = activity.clone();
+        let observers = (sequencer.clone(), progress.clone(), activity.clone());
         let group = GroupSpec {
             name: format!("{}-{}", spec.topic, spec.index),
             replica: spec.replica,
-            founders: (spec.founds && spec.floor == 0).then(|| spec.founders.clone()),
+            founders: (spec.bootstraps && spec.floor == 0).then(|| spec.initial_voters.clone()),
             stamp: Arc::new(move |batch, base_offset, term| {
-                stamp_batch(batch, base_offset, epoch_of(term, epochs_after))
+                stamp_batch(batch, base_offset, epoch_of(term, spec.epochs_after))
             }),
             timers: spec.timers,
             floor: spec.floor,
@@ -279,45 +177,66 @@ impl Partition {
             client_data: !spec.internal,
             links: spec.links,
             on_role: Arc::new(move |role| {
-                observer.observe(spec.replica, role, tokio::time::Instant::now());
-                told(role);
-                woken.wake();
-                active.mark();
+                let ((sequencer, progress, activity), now) = (&observers, Instant::now());
+                sequencer.lock().on_role_change(spec.replica, role, now);
+                (spec.on_role)(role);
+                progress.recheck.notify_waiters();
+                activity.mark();
             }),
         };
-        let group = Group::open(group, log.clone(), replica).await?;
-        Ok(Arc::new(Self {
-            traffic: metrics::topic_traffic(&spec.topic),
-            topic_id: spec.topic_id,
+        let expiration = spec.producer_expiration_ms;
+        let state = PartitionState::new(log.clone(), progress.clone(), spec.clock, expiration);
+        let replica = Arc::new(LocalReplica {
+            raft: Group::open(group, log.clone(), state).await?,
             topic: spec.topic,
             index: spec.index,
-            replica: spec.replica,
-            founders: spec.founders,
+            id: spec.replica,
             floor: AtomicU64::new(spec.floor),
-            generation: spec.generation,
-            epochs_after,
+            epochs_after: spec.epochs_after,
             node_of: spec.node_of,
-            heard_by: spec.heard_by,
-            heard_lately_by: spec.heard_lately_by,
-            lapses: spec.lapses,
-            confirmed: Arc::default(),
-            activity,
             config: RwLock::new(spec.config),
-            replication_factor: AtomicUsize::new(usize::MAX),
             disk,
             log,
-            group,
             progress,
-            queue: Arc::default(),
-            lines,
-            sent_back: SentBack::default(),
-            takeover_grace,
-            pairing: parking_lot::Mutex::default(),
-            single_copy_forbidden: AtomicBool::new(false),
-            unnumbered: Unnumbered::default(),
-            marker_index: parking_lot::Mutex::default(),
-            rounds: parking_lot::Mutex::default(),
+        });
+        let lease = LeaderLease::new(replica.clone(), spec.leases);
+        Ok(Arc::new(Self {
+            topic_id: spec.topic_id,
+            initial_voters: spec.initial_voters,
+            generation: spec.generation,
+            reader: LogReader::new(replica.clone(), lease.clone()),
+            writer: LogWriter::new(replica.clone(), lease.clone(), sequencer, activity),
+            pairing: Mutex::default(),
+            resigned_at: Mutex::default(),
+            traffic: metrics::topic_traffic(&replica.topic),
+            replica,
+            lease,
         }))
+    }
+
+    pub fn writer(&self) -> &Arc<LogWriter> {
+        &self.writer
+    }
+
+    pub fn reader(&self) -> &LogReader {
+        &self.reader
+    }
+
+    pub fn lease(&self) -> &LeaderLease {
+        &self.lease
+    }
+
+    pub fn cleaner(&self) -> LogCleaner {
+        LogCleaner {
+            replica: self.replica.clone(),
+            lease: self.lease.clone(),
+            reader: self.reader.clone(),
+        }
+    }
+
+    /// The Raft group. Use the partition's method where both have one: changes of the leader or the voters must pause appends.
+    pub fn raft(&self) -> &Group<PartitionState> {
+        &self.replica.raft
     }
 
     pub fn topic_id(&self) -> Uuid {
@@ -325,15 +244,19 @@ impl Partition {
     }
 
     pub fn topic(&self) -> &str {
-        &self.topic
+        &self.replica.topic
     }
 
     pub fn index(&self) -> i32 {
-        self.index
+        self.replica.index
+    }
+
+    pub fn key(&self) -> LogKey {
+        self.replica.log.key()
     }
 
     pub fn config(&self) -> Arc<TopicConfig> {
-        self.config.read().clone()
+        self.replica.config()
     }
 
     /// Applies the topic's own settings, and the broker's defaults for the others. False if nothing
@@ -343,236 +266,26 @@ impl Partition {
         let other = !now.asks_as(wanted) || now.defaults() != defaults;
         if other {
             let next = Arc::new(wanted.over(defaults));
-            self.log.set_options(next.log_options());
-            *self.config.write() = next;
+            self.replica.log.set_options(next.log_options());
+            *self.replica.config.write() = next;
         }
         other
     }
 
-    fn epoch_of(&self, term: u64) -> i32 {
-        epoch_of(term, self.epochs_after)
+    pub fn offsets(&self) -> LogOffsets {
+        self.replica.offsets()
     }
 
-    pub fn leadership(&self) -> Leadership {
-        let Role {
-            term,
-            leader,
-            expected,
-            serving,
-        } = self.group.role();
-        Leadership {
-            leader: leader.and_then(|l| (self.node_of)(l)),
-            expected: expected.and_then(|l| (self.node_of)(l)),
-            term,
-            epoch: self.epoch_of(term),
-            serving,
-        }
+    pub fn watch_high_watermark(&self) -> watch::Receiver<i64> {
+        self.replica.progress.watch()
     }
 
-    /// The group's members, and how far followers are if this replica leads.
-    pub fn members(&self) -> Members {
-        self.group.members()
-    }
-
-    /// Adds a learner: a disk that is written to, but does not vote.
-    ///
-    /// # Errors
-    /// If this replica does not lead, or another change is under way.
-    pub async fn add_learner(&self, disk: DiskId) -> Result<(), ProposeError> {
-        self.group.add_learner(disk).await
-    }
-
-    /// Makes these disks the voters.
-    ///
-    /// # Errors
-    /// As [`Partition::add_learner`].
-    pub async fn set_voters(&self, voters: BTreeSet<DiskId>) -> Result<(), ProposeError> {
-        let _no_transfer_meanwhile = self.queue.lock().await;
-        // openraft refuses proposals until a majority of the new voters has responded in this term. One that it
-        // refused just before would leave a gap before the producer's next batch.
-        let matched = self.members().matched;
-        let has_responded = |v: &&DiskId| **v == self.replica || matched.get(v) > Some(&0);
-        if 2 * voters.iter().filter(has_responded).count() <= voters.len() {
-            let why = "no majority of the new voters has responded to this leader";
-            return Err(ProposeError::ChangeRefused(why.into()));
-        }
-        self.group.set_voters(voters).await
-    }
-
-    /// Removes a learner: it is not written to any more.
-    ///
-    /// # Errors
-    /// As [`Partition::add_learner`].
-    pub async fn remove_learner(&self, disk: DiskId) -> Result<(), ProposeError> {
-        self.group.remove_learner(disk).await
-    }
-
-    /// What this replica can say about the group's leadership. One whose standby is loading reports
-    /// itself as fresh, so that a failover prefers any other replica with an equally long log.
-    pub fn outlook(&self) -> Outlook {
-        let mut outlook = self.group.outlook();
-        outlook.fresh |= self.standby_state() == StandbyState::Loading;
-        outlook
-    }
-
-    /// A disk does not lead any more: it has restarted, or says so itself.
-    pub fn abandoned_by(&self, leader: DiskId) {
-        self.group.abandoned_by(leader);
-    }
-
-    /// A disk says itself that it leads a term: it restarted and was elected before we noticed
-    /// either.
-    pub fn leads_after_all(&self, leader: DiskId, term: u64) {
-        self.group.leads_after_all(leader, term);
-    }
-
-    /// True if this replica is the group's only voter.
-    pub fn is_alone(&self) -> bool {
-        self.group.is_alone()
-    }
-
-    /// True if this disk is one of the group's first voters, and nobody has written to it yet.
-    pub fn may_found(&self) -> bool {
-        let bounds = self.log.bounds();
-        self.floor.load(Ordering::Acquire) == 0
-            && self.founders.contains(&self.replica)
-            && bounds.last.is_none()
-            && bounds.purged.is_none()
-    }
-
-    /// True if files of this replica are damaged.
-    pub fn is_damaged(&self) -> bool {
-        self.log.fenced().is_some()
-    }
-
-    /// True if it was refilled after damage, and holds everything that it had acknowledged.
-    pub fn is_whole_again(&self) -> bool {
-        self.floor.load(Ordering::Acquire) > 0 && self.group.may_vote()
-    }
-
-    /// Notes that this replica has acknowledged an index: it votes only while it holds it.
-    pub fn raise_floor(&self, index: u64) {
-        self.floor.fetch_max(index, Ordering::AcqRel);
-        self.group.raise_floor(index);
-    }
-
-    /// True while it lacks what it had acknowledged before it was damaged.
-    pub fn misses_entries(&self) -> bool {
-        self.floor.load(Ordering::Acquire) > 0 && !self.group.may_vote()
-    }
-
-    /// Lets every member hear from this leader.
-    ///
-    /// # Errors
-    /// If the group has stopped.
-    pub async fn hail(&self) -> Result<(), ProposeError> {
-        self.group.hail().await
-    }
-
-    /// How often the partition had been recovered by force when this replica was opened.
-    pub fn generation(&self) -> u32 {
-        self.generation
-    }
-
-    /// The voters; two sets while they change: an election takes a majority of each.
-    pub fn electorates(&self) -> Vec<BTreeSet<DiskId>> {
-        self.group.electorates()
-    }
-
-    /// The voters that the group is founded with.
-    pub fn founders(&self) -> &BTreeSet<DiskId> {
-        &self.founders
-    }
-
-    pub fn key(&self) -> LogKey {
-        self.log.key()
-    }
-
-    /// Founds the group in place of its founder, which is gone.
-    ///
-    /// # Errors
-    /// If it is founded already, or the group has stopped.
-    pub async fn found_late(&self) -> Result<(), ProposeError> {
-        self.group.found_late(self.founders.clone()).await
-    }
-
-    /// Asks for the votes of a group that has no leader any more.
-    ///
-    /// # Errors
-    /// If somebody was elected meanwhile, or the group has stopped.
-    pub async fn take_over(&self) -> Result<(), ProposeError> {
-        self.group.take_over().await
-    }
-
-    /// Hands leadership to the most up-to-date voter of those that pass. Batches in flight are
-    /// committed first, and new ones wait meanwhile, so no client sees a failure.
-    ///
-    /// # Errors
-    /// If there is none, or it does not take over.
-    pub async fn hand_over(&self, passes: impl Fn(DiskId) -> bool) -> Result<(), ProposeError> {
-        self.hand_over_in_order(&[], passes).await
-    }
-
-    /// As [`Partition::hand_over`], preferring the earliest of `order` among voters with equal logs.
-    ///
-    /// # Errors
-    /// As [`Partition::hand_over`].
-    pub async fn hand_over_in_order(
-        &self,
-        order: &[DiskId],
-        passes: impl Fn(DiskId) -> bool,
-    ) -> Result<(), ProposeError> {
-        let _nobody_appends = self.queue.lock().await;
-        self.settled(SETTLE_PATIENCE).await;
-        match self.group.heir_in_order(order, passes).await {
-            Some(heir) => self.group.hand_over(heir).await,
-            None => Err(ProposeError::ChangeRefused(
-                "no other voter is reachable, in sync and has free disk space".into(),
-            )),
-        }
-    }
-
-    /// Waits until everything that the log holds now is committed; false if that takes longer.
-    pub async fn settled(&self, patience: std::time::Duration) -> bool {
+    /// Waits until everything that the log holds now is committed; false on timeout.
+    pub async fn wait_until_committed(&self, timeout: Duration) -> bool {
         let end = self.offsets().log_end;
-        let mut progress = self.progress();
-        let there = progress.wait_for(|high_watermark| *high_watermark >= end);
-        matches!(tokio::time::timeout(patience, there).await, Ok(Ok(_)))
-    }
-
-    /// Waits until somebody leads, as far as is known here.
-    pub async fn led(&self) {
-        let mut changes = self.leadership_changes();
-        loop {
-            changes.mark_unchanged();
-            if self.outlook().leader.is_some() || changes.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Wakes whenever [`Partition::leadership`] may have changed.
-    pub fn leadership_changes(&self) -> watch::Receiver<()> {
-        self.group.role_changes()
-    }
-
-    pub fn offsets(&self) -> Offsets {
-        // Read in this order: none of them can then be seen ahead of the next.
-        let log_start = self.progress.log_start();
-        let high_watermark = self.progress.high_watermark();
-        let first_open = self.progress.first_open().max(log_start);
-        let log_end = self.log.bounds().end_offset.max(high_watermark);
-        Offsets {
-            log_start,
-            high_watermark,
-            last_stable: high_watermark.min(first_open),
-            log_end,
-        }
-    }
-
-    /// The high watermark, to wait on: it is published by the commit itself.
-    pub fn progress(&self) -> watch::Receiver<i64> {
-        self.progress.watch()
+        let mut high_watermark = self.watch_high_watermark();
+        let committed = high_watermark.wait_for(|offset| *offset >= end);
+        matches!(tokio::time::timeout(timeout, committed).await, Ok(Ok(_)))
     }
 
     /// Counts what clients move in and out of the topic.
@@ -581,61 +294,187 @@ impl Partition {
     }
 
     pub fn write_meter(&self) -> &WriteMeter {
-        &self.progress.write_meter
+        &self.replica.progress.write_meter
     }
 
     pub fn size_bytes(&self) -> u64 {
-        self.log.size_bytes()
+        self.replica.log.size_bytes()
     }
 
     /// The idempotent producers that have written lately, by id, and their transactions.
-    pub fn active_producers(&self) -> Vec<(ActiveProducer, Writer)> {
-        self.group.with_owner(Replica::active)
+    pub fn active_producers(&self) -> Vec<(ActiveProducer, ProducerTransaction)> {
+        self.raft().with_owner(PartitionState::active)
     }
 
-    /// The open transaction at which readers of committed data stand.
-    pub fn first_open(&self) -> Option<Open> {
-        match self.progress.first_open() {
+    /// The open transaction that holds back the last stable offset.
+    pub fn first_open(&self) -> Option<OpenTransaction> {
+        match self.replica.progress.first_open() {
             i64::MAX => None,
-            _ => self.group.with_owner(Replica::first_open),
+            _ => self.raft().with_owner(PartitionState::first_open),
         }
     }
 
     pub fn producers(&self) -> usize {
-        self.group.with_owner(|r| r.producers().len())
+        self.raft().with_owner(|r| r.producers().len())
     }
 
-    /// Why the partition stopped for good, if it did.
-    pub fn failure(&self) -> Option<String> {
-        self.group.failure()
+    pub fn cursors(&self) -> &ReplayCursors {
+        &self.replica.progress.cursors
     }
 
-    /// Why the partition cannot be written, and perhaps not read, until somebody repairs it: its
-    /// group has ended, or its files are damaged and no other replica can refill them.
-    pub fn trouble(&self) -> Option<String> {
-        let damage = || self.log.fenced().filter(|_| self.is_alone());
-        let ended = self.failure();
-        ended.or_else(|| damage().map(|damage| damage.to_string()))
-    }
-
-    /// Waits until this replica serves.
-    ///
-    /// # Errors
-    /// When the deadline passes first.
-    pub async fn serving(&self, deadline: std::time::Duration) -> Result<(), ProposeError> {
-        self.group.serving(deadline).await.map(drop)
-    }
-
-    pub async fn close(&self) {
-        self.group.close().await;
+    pub fn standby_state(&self) -> StandbyState {
+        self.cursors().standby_state(|| self.offsets().log_end)
     }
 }
 
-/// Kafka's leader epoch is the Raft term, counted from where the epochs of the topic begin. Terms grow by one per election:
-/// 2^31 of them do not happen.
-pub fn epoch_of(term: u64, epochs_after: i32) -> i32 {
-    let term = i32::try_from(term).unwrap_or(i32::MAX);
-    term.saturating_add(epochs_after)
+/// Leadership and membership.
+impl Partition {
+    pub fn leadership(&self) -> Leadership {
+        self.replica.leadership()
+    }
+
+    /// What this replica can say about the group's leadership. One whose standby is loading reports
+    /// itself as fresh, so that a failover prefers any other replica with an equally long log.
+    pub fn outlook(&self) -> Outlook {
+        let mut outlook = self.raft().outlook();
+        outlook.fresh |= self.standby_state() == StandbyState::Loading;
+        outlook
+    }
+
+    pub async fn wait_for_leader(&self) {
+        let mut changes = self.raft().role_changes();
+        loop {
+            changes.mark_unchanged();
+            if self.outlook().leader.is_some() || changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    pub fn initial_voters(&self) -> &BTreeSet<DiskId> {
+        &self.initial_voters
+    }
+
+    /// Whether this replica is an initial voter that has never held an entry.
+    pub fn may_bootstrap(&self) -> bool {
+        let bounds = self.replica.log.bounds();
+        self.replica.floor() == 0
+            && self.initial_voters.contains(&self.replica.id)
+            && bounds.last.is_none()
+            && bounds.purged.is_none()
+    }
+
+    /// Bootstraps the group in place of the replica that should have, which is down.
+    ///
+    /// # Errors
+    /// If the group is initialized already, or has stopped.
+    pub async fn bootstrap(&self) -> Result<(), ProposeError> {
+        self.raft().found_late(self.initial_voters.clone()).await
+    }
+
+    /// # Errors
+    /// If this replica does not lead, or another membership change is under way.
+    pub async fn set_voters(&self, voters: BTreeSet<DiskId>) -> Result<(), ProposeError> {
+        let _no_transfer_meanwhile = self.writer.lock_appends().await;
+        // openraft refuses proposals until a majority of the new voters has responded in this term. One that it
+        // refused just before would leave a gap before the producer's next batch.
+        let matched = self.raft().members().matched;
+        let has_responded = |v: &&DiskId| **v == self.replica.id || matched.get(v) > Some(&0);
+        if 2 * voters.iter().filter(has_responded).count() <= voters.len() {
+            let why = "no majority of the new voters has responded to this leader";
+            return Err(ProposeError::ChangeRefused(why.into()));
+        }
+        self.raft().set_voters(voters).await
+    }
+
+    /// Transfers the leadership to the eligible voter with the longest log; among equals, to the first in `preferred`.
+    /// In-flight batches are committed first, and new ones wait meanwhile, so no client sees a failure.
+    ///
+    /// # Errors
+    /// If no voter is eligible, or it is not elected.
+    pub async fn transfer_leadership(
+        &self,
+        preferred: &[DiskId],
+        is_eligible: impl Fn(DiskId) -> bool,
+    ) -> Result<(), ProposeError> {
+        let _no_appends_meanwhile = self.writer.lock_appends().await;
+        self.wait_until_committed(DRAIN_TIMEOUT).await;
+        match self.raft().heir_in_order(preferred, is_eligible).await {
+            Some(transferee) => self.raft().hand_over(transferee).await,
+            None => Err(ProposeError::ChangeRefused(
+                "no other voter is reachable, in sync and has free disk space".into(),
+            )),
+        }
+    }
+
+    /// The eligible voter with the least lag, if the eligible voters are a majority.
+    pub fn successor(&self, is_eligible: impl Fn(DiskId) -> bool) -> Option<DiskId> {
+        self.raft().has_majority(&is_eligible).then_some(())?;
+        let members = self.raft().members();
+        let eligible = members.voters.iter().copied().filter(|v| is_eligible(*v));
+        eligible.min_by_key(|voter| members.lag(*voter))
+    }
+
+    /// Gives up the leadership at once, and leaves the election to the other voters.
+    pub fn resign(&self, successor: DiskId) {
+        *self.resigned_at.lock() = Some(Instant::now());
+        self.raft().resign(successor);
+    }
+
+    pub fn has_just_resigned(&self) -> bool {
+        let resigned_at = *self.resigned_at.lock();
+        resigned_at.is_some_and(|at| at.elapsed() < ABSTENTION)
+    }
+}
+
+/// Damage and recovery.
+impl Partition {
+    pub fn is_damaged(&self) -> bool {
+        self.replica.log.fenced().is_some()
+    }
+
+    /// Why the partition cannot be written, and perhaps not read, until an operator repairs it: its
+    /// group has stopped, or its files are damaged and no other replica can rebuild them.
+    pub fn offline_reason(&self) -> Option<String> {
+        let damage = || self.replica.log.fenced().filter(|_| self.raft().is_alone());
+        let stopped = self.raft().failure();
+        stopped.or_else(|| damage().map(|damage| damage.to_string()))
+    }
+
+    /// Records that this replica once acknowledged `index`: it votes only while it holds that entry.
+    pub fn raise_floor(&self, index: u64) {
+        self.replica.floor.fetch_max(index, Ordering::AcqRel);
+        self.raft().raise_floor(index);
+    }
+
+    /// Whether the durable log is as long as this replica is known to have acknowledged.
+    pub fn has_reached_floor(&self) -> bool {
+        let durable = self.replica.log.bounds().durable.map_or(0, |id| id.index);
+        durable >= self.replica.floor()
+    }
+
+    /// Whether this replica lost acknowledged entries, and may not vote yet.
+    pub fn misses_entries(&self) -> bool {
+        self.replica.misses_entries()
+    }
+
+    /// Whether this replica lost acknowledged entries, and has them all again.
+    pub fn is_rebuilt(&self) -> bool {
+        self.replica.floor() > 0 && self.raft().may_vote()
+    }
+
+    /// How often the partition had been recovered by force when this replica was opened.
+    pub fn generation(&self) -> u32 {
+        self.generation
+    }
+
+    pub fn pairing(&self) -> Pairing {
+        *self.pairing.lock()
+    }
+
+    pub fn set_pairing(&self, pairing: Pairing) {
+        *self.pairing.lock() = pairing;
+    }
 }
 
 /// Patches base offset and leader epoch into a copy of the header; both lie outside the batch's CRC,

@@ -62,24 +62,32 @@ fn produce(
         .push(0, None, Some(&sequence.to_be_bytes()), &[])
         .unwrap();
     let number = Ok(producer.transaction + 1);
-    let verified = rng.pick(&[number, number, number, Err(NotPart::Away)]);
+    let verified = rng.pick(&[
+        number,
+        number,
+        number,
+        Err(VerificationError::CoordinatorUnavailable),
+    ]);
     let delay = Duration::from_millis(rng.pick(&[1, 1, 35, 95]));
-    let verification = is_transactional.then(|| InTransaction {
-        new_epochs: id == 3,
-        ask: Arc::new(move || {
+    let verification = is_transactional.then(|| PartitionVerifier {
+        bumps_epoch: id == 3,
+        verify: Arc::new(move || {
             Box::pin(async move {
                 sleep(delay).await;
                 verified
             })
         }),
     });
-    let client = Client {
+    let client = ProducerConnection {
         connection: ([127, 0, 0, 1], 9).into(),
         waits_for_all: true,
     };
     let batch = valid(batch.build().unwrap());
     let response = tokio::spawn(async move {
-        let pending = partition.append_from(batch, client, verification).await?;
+        let pending = partition
+            .writer()
+            .append_from(batch, Some(client), verification)
+            .await?;
         pending.await.map(Some)
     });
     ((id, epoch, sequence), response)
@@ -96,17 +104,23 @@ fn end_transaction(
     if id == 3 && !is_retry {
         (producer.epoch, producer.next_sequence) = (producer.epoch + 1, 0);
     }
-    let marker = Ending {
+    let marker = MarkerRequest {
         producer_id: id,
         epoch: producer.epoch,
-        raises_epoch: id == 3,
+        bumps_epoch: id == 3,
         commits: true,
         coordinator_epoch: rng.pick(&[1, 2, 2]),
-        round: producer.transaction,
+        transaction_number: producer.transaction,
         first_offset: None,
         timestamp: 0,
     };
-    let written = async move { partition.end_transaction(marker, None).await.map(|()| None) };
+    let written = async move {
+        partition
+            .writer()
+            .end_transaction(marker, None)
+            .await
+            .map(|()| None)
+    };
     ((id, producer.epoch, -1), tokio::spawn(written))
 }
 
@@ -120,7 +134,7 @@ async fn history(seed: u64) -> Vec<(BatchId, Response)> {
     for _ in 0..60 {
         let id = rng.pick(&ids);
         let (id, producer) = (id as i64, &mut producers[id]);
-        partition.forbid_single_copy(rng.below(15) == 0);
+        partition.writer().forbid_single_copy(rng.below(15) == 0);
         match rng.below(40) {
             0..=7 => while disk.pump() {},
             8..=11 if id >= 2 => {
@@ -128,15 +142,19 @@ async fn history(seed: u64) -> Vec<(BatchId, Response)> {
             }
             12 => (producer.epoch, producer.next_sequence) = (producer.epoch + 1, 0),
             13 | 14 => producer.next_sequence = (producer.next_sequence - 3).max(0),
-            15 => partition.abort_writes(),
+            15 => partition.writer().abort_writes(),
             16 => requests.pop().iter().for_each(|(_, task)| task.abort()),
             17 => sleep(Duration::from_secs(rng.pick(&[1, 31, 61]))).await,
             18 => {
                 let pump = super::tests::pumping(&disk);
                 sleep(Duration::from_millis(23)).await;
-                partition.group.hand_over(2).await.unwrap_err();
-                partition.take_over().await.unwrap();
-                partition.serving(Duration::from_secs(9)).await.unwrap();
+                partition.raft().hand_over(2).await.unwrap_err();
+                partition.raft().take_over().await.unwrap();
+                partition
+                    .raft()
+                    .serving(Duration::from_secs(9))
+                    .await
+                    .unwrap();
                 pump.abort();
             }
             _ => requests.push(produce(partition.clone(), id, producer, &mut rng)),
@@ -148,7 +166,7 @@ async fn history(seed: u64) -> Vec<(BatchId, Response)> {
     for (batch, task) in requests {
         responses.push((batch, task.await.unwrap()));
     }
-    partition.close().await;
+    partition.raft().close().await;
     pump.abort();
     responses
 }
@@ -176,12 +194,12 @@ fn kind(response: &Response) -> &'static str {
         Ok(None) => "marker",
         Ok(Some(appended)) if appended.duplicate_of.is_some() => "duplicate",
         Ok(Some(_)) => "appended",
-        Err(AppendError::Behind { .. }) => "retry in order",
+        Err(AppendError::RetryInOrder { .. }) => "retry in order",
         Err(AppendError::OutOfOrderSequence { .. }) => "out of order",
         Err(AppendError::InvalidProducerEpoch { .. }) => "fenced producer",
         Err(AppendError::OutdatedCoordinator { .. }) => "fenced coordinator",
         Err(AppendError::OutsideTransaction { .. }) => "outside transaction",
-        Err(AppendError::NotPart(NotPart::NotAdded)) => "transaction ended",
+        Err(AppendError::Unverified(VerificationError::NotAdded)) => "transaction ended",
         Err(_) => "retriable",
     }
 }

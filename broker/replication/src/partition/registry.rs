@@ -1,9 +1,8 @@
 //! The partitions that this broker holds. One owner adds and removes them: the cluster's reconciler.
 
 use super::Partition;
-use super::append::sequence_of;
-use super::producers::Sequence;
-use super::write_activity::ActivePartitions;
+use super::producer::{BatchSequence, BatchSource};
+use super::write::ActivePartitions;
 use logd_proto::Uuid;
 use logd_proto::record_batch::BatchHeader;
 use parking_lot::{Mutex, RwLock};
@@ -24,7 +23,7 @@ const EARLY_BATCHES_MAX: usize = 256;
 #[derive(Debug)]
 struct EarlyBatch {
     key: (Uuid, i32),
-    sequence: Sequence,
+    source: BatchSource,
     refused_at: Instant,
 }
 
@@ -82,7 +81,7 @@ impl Registry {
     /// Partitions that belong here but cannot serve until somebody repairs them, and why.
     pub fn in_trouble(&self) -> Vec<(Uuid, i32, String)> {
         let open = self.all().into_iter();
-        let open = open.filter_map(|p| Some((p.topic_id(), p.index(), p.trouble()?)));
+        let open = open.filter_map(|p| Some((p.topic_id(), p.index(), p.offline_reason()?)));
         let mut all: Vec<_> = open.collect();
         let failed = self.failed.read();
         let unopened = failed.iter();
@@ -93,12 +92,13 @@ impl Registry {
     /// Notes a batch that found no open replica. If one opens just then, it would otherwise take the producer's next
     /// batch for its first, and refuse this one for good.
     pub fn note_early_batch(&self, topic: Uuid, index: i32, header: &BatchHeader) {
-        let Some(sequence) = sequence_of(header) else {
+        let Some(source) = BatchSequence::of(header).map(BatchSource::Idempotent) else {
             return;
         };
         let (mut early, refused_at) = (self.early_batches.lock(), Instant::now());
         if let Some(opened) = self.get(&topic, index) {
-            return opened.sent_back.note(&sequence, refused_at);
+            let mut sequencer = opened.writer.sequencer.lock();
+            return sequencer.on_rejected(source, refused_at);
         }
         if early.len() == EARLY_BATCHES_MAX {
             early.pop_front();
@@ -106,7 +106,7 @@ impl Registry {
         let key = (topic, index);
         early.push_back(EarlyBatch {
             key,
-            sequence,
+            source,
             refused_at,
         });
     }
@@ -116,12 +116,13 @@ impl Registry {
         self.failed.write().remove(&key);
         let mut early = self.early_batches.lock();
         for batch in early.iter().filter(|batch| batch.key == key) {
-            partition.sent_back.note(&batch.sequence, batch.refused_at);
+            let mut sequencer = partition.writer.sequencer.lock();
+            sequencer.on_rejected(batch.source, batch.refused_at);
         }
         self.by_key.write().insert(key, partition.clone());
         early.retain(|batch| batch.key != key);
         drop(early);
-        partition.activity.report_to(self.active.clone());
+        partition.writer.activity.report_to(self.active.clone());
         self.changed.send_replace(());
     }
 
@@ -159,14 +160,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_batch_does_not_overtake_one_that_came_before_the_replica_was_open() {
-        use crate::partition::tests::{fate, numbered};
+        use crate::partition::tests::{numbered, produce};
         let (registry, (_dir, partition)) =
             (Registry::default(), crate::test_support::open().await);
         registry.note_early_batch(partition.topic_id(), 0, &numbered(9, 0).header);
         registry.insert(partition.clone());
-        assert!(fate(&partition, numbered(9, 1)).await.is_err());
+        assert!(produce(&partition, numbered(9, 1)).await.is_err());
         for first in [0, 1] {
-            let appended = fate(&partition, numbered(9, first)).await;
+            let appended = produce(&partition, numbered(9, first)).await;
             assert_eq!(appended.unwrap().base_offset, i64::from(first));
         }
     }

@@ -29,7 +29,7 @@ pub async fn keep(registry: Arc<Registry>, mut bytes_per_second: watch::Receiver
 }
 
 async fn scrub(partition: &Arc<Partition>, rate: &mut watch::Receiver<u64>) {
-    for segment in partition.log.base_segments() {
+    for segment in partition.replica.log.base_segments() {
         let mut from = Some(0);
         while let Some(row) = from {
             let reading = segment.clone();
@@ -46,7 +46,7 @@ async fn scrub(partition: &Arc<Partition>, rate: &mut watch::Receiver<u64>) {
             }
         }
     }
-    let mut next = partition.log.bounds().first_index;
+    let mut next = partition.replica.log.bounds().first_index;
     loop {
         let reading = partition.clone();
         let read = tokio::task::spawn_blocking(move || read_piece(&reading, next)).await;
@@ -99,7 +99,7 @@ fn read_below(segment: &BaseSegment, from: u64) -> Result<(Option<u64>, usize), 
 
 /// Reads one piece of sealed entries. Returns the index after it, and its size; `None` at the end.
 fn read_piece(partition: &Partition, from: u64) -> Result<Option<(u64, usize)>, ReadError> {
-    let log = &partition.log;
+    let log = &partition.replica.log;
     let from = from.max(log.bounds().first_index);
     let end = log.bounds().last.map_or(0, |last| last.index + 1);
     if from >= end || log.is_in_memory(from) {

@@ -1,7 +1,6 @@
 //! Tests of a partition by its public methods, over a real disk in a temporary folder.
 
-use super::append::Sender;
-use super::producers::Sequence;
+use super::producer::{BatchSequence, BatchSource, SequenceRequest};
 use super::*;
 use crate::raft::{ProposeError, Refusal};
 use crate::test_support::{disk_options, open, open_at, open_on, opened_on};
@@ -13,7 +12,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn valid(bytes: Bytes) -> ValidBatch {
     let header = BatchHeader::parse(&bytes).unwrap();
@@ -27,22 +26,30 @@ pub(super) fn numbered(producer: i64, first: i32) -> ValidBatch {
 }
 
 /// Looks at a future once, as a connection's task does when it is woken.
-async fn glance(future: &mut (impl Future + Unpin)) -> bool {
+async fn poll_once(future: &mut (impl Future + Unpin)) -> bool {
     poll_fn(|cx| Poll::Ready(Pin::new(&mut *future).poll(cx).is_ready())).await
 }
 
-async fn landed(appending: Appending) -> Result<Appended, AppendError> {
-    tokio::time::timeout(PATIENCE, appending)
+async fn outcome(appending: PendingAppend) -> Result<Appended, AppendError> {
+    tokio::time::timeout(TIMEOUT, appending)
         .await
-        .expect("a batch's fate is known in time")
+        .expect("a batch's produce is known in time")
 }
 
 /// A batch in flight, and the way to refuse it.
-async fn fly(partition: &Partition, ghost: Sequence) -> Refusal {
+async fn fake_in_flight(partition: &Partition, ghost: BatchSequence) -> Refusal {
     let refusal = Refusal::default();
-    let mut queue = partition.queue.lock().await;
-    partition.judge(&mut queue, partition.leadership(), &ghost);
-    queue.flights.took_off(ghost, refusal.clone());
+    let request = SequenceRequest {
+        sequence: ghost,
+        verification: None,
+        ticket: None,
+    };
+    let term = partition.leadership().term;
+    let _lock = partition.writer.lock_appends().await;
+    partition.writer.with_sequencer(|sequencer, committed| {
+        sequencer.check(&request, term, committed, Instant::now());
+        sequencer.on_proposed(ghost, refusal.clone());
+    });
     refusal
 }
 
@@ -50,28 +57,28 @@ async fn fly(partition: &Partition, ghost: Sequence) -> Refusal {
 async fn a_batch_that_waits_for_its_turn_does_not_stop_the_connection_that_holds_it() {
     let (_dir, partition) = open().await;
     // Producer 9 has a batch in flight, so a batch after a gap waits.
-    fly(&partition, Sequence::new(9, 0, 0, 1)).await;
-    let mut waiting = partition.append(numbered(9, 5)).await.unwrap();
-    assert!(!glance(&mut waiting).await, "it waits");
+    fake_in_flight(&partition, BatchSequence::new(9, 0, 0, 1)).await;
+    let mut waiting = partition.writer().append(numbered(9, 5)).await.unwrap();
+    assert!(!poll_once(&mut waiting).await, "it waits");
 
     // A commit wakes it while somebody else holds the queue, so it waits for the queue.
-    let queue = partition.queue.lock().await;
+    let queue = partition.writer.lock_appends().await;
     let batch = numbered(10, 0);
     let proposal = crate::raft::Proposal::data(batch.bytes, 1, 5);
     partition
-        .group
+        .raft()
         .propose(proposal)
         .await
         .unwrap()
         .await
         .unwrap();
-    assert!(!glance(&mut waiting).await, "it still waits");
+    assert!(!poll_once(&mut waiting).await, "it still waits");
 
     // Its connection hands the next request over, and polls nothing else until that is queued.
     drop(queue);
-    let next = tokio::time::timeout(PATIENCE, partition.append(numbered(11, 0))).await;
+    let next = tokio::time::timeout(TIMEOUT, partition.writer().append(numbered(11, 0))).await;
     let next = next.expect("a future that nobody polls does not hold the queue");
-    assert_eq!(landed(next.unwrap()).await.unwrap().base_offset, 1);
+    assert_eq!(outcome(next.unwrap()).await.unwrap().base_offset, 1);
 }
 
 /// A leader that hands over takes no more records, so it must not stay what it is.
@@ -82,8 +89,8 @@ async fn a_leader_whose_heir_never_comes_steps_down_though_its_log_has_just_grow
     let batch = numbered(9, 0);
     let proposal = crate::raft::Proposal::data(batch.bytes, 1, 5);
     // It is queued, and not written yet.
-    let _pending = partition.group.propose(proposal).await.unwrap();
-    let handed = tokio::time::timeout(PATIENCE, partition.group.hand_over(2)).await;
+    let _pending = partition.raft().propose(proposal).await.unwrap();
+    let handed = tokio::time::timeout(TIMEOUT, partition.raft().hand_over(2)).await;
     assert!(
         matches!(handed, Ok(Err(ProposeError::ChangeRefused(_)))),
         "{handed:?}"
@@ -95,9 +102,9 @@ async fn a_leader_whose_heir_never_comes_steps_down_though_its_log_has_just_grow
 #[tokio::test]
 async fn a_duplicate_of_what_is_in_the_air_is_answered_with_where_that_lands() {
     let (_dir, partition) = open().await;
-    let first = partition.append(numbered(9, 0)).await.unwrap();
-    let again = partition.append(numbered(9, 0)).await.unwrap();
-    let (first, again) = (landed(first).await.unwrap(), landed(again).await.unwrap());
+    let first = partition.writer().append(numbered(9, 0)).await.unwrap();
+    let again = partition.writer().append(numbered(9, 0)).await.unwrap();
+    let (first, again) = (outcome(first).await.unwrap(), outcome(again).await.unwrap());
     assert_eq!((first.base_offset, first.duplicate_of), (0, None));
     assert_eq!((again.base_offset, again.duplicate_of), (0, Some(5)));
     assert_eq!(partition.offsets().high_watermark, 1);
@@ -106,24 +113,24 @@ async fn a_duplicate_of_what_is_in_the_air_is_answered_with_where_that_lands() {
 #[tokio::test]
 async fn a_gap_is_refused_only_once_nothing_flies_before_it() {
     let (_dir, partition) = open().await;
-    let first = partition.append(numbered(9, 0)).await.unwrap();
-    let gap = fate(&partition, numbered(9, 7)).await;
+    let first = partition.writer().append(numbered(9, 0)).await.unwrap();
+    let gap = produce(&partition, numbered(9, 7)).await;
     let expected = AppendError::OutOfOrderSequence {
         producer_id: 9,
         found: 7,
         expected: 1,
     };
     assert_eq!(gap.unwrap_err(), expected);
-    assert_eq!(landed(first).await.unwrap().base_offset, 0);
+    assert_eq!(outcome(first).await.unwrap().base_offset, 0);
 }
 
 /// The outcome of a batch, whether it is refused at once or later.
-pub(super) async fn fate(
+pub(super) async fn produce(
     partition: &Arc<Partition>,
     batch: ValidBatch,
 ) -> Result<Appended, AppendError> {
-    match partition.append(batch).await {
-        Ok(appending) => landed(appending).await,
+    match partition.writer().append(batch).await {
+        Ok(appending) => outcome(appending).await,
         Err(refused) => Err(refused),
     }
 }
@@ -132,24 +139,30 @@ pub(super) async fn fate(
 #[tokio::test]
 async fn what_comes_behind_a_batch_that_was_refused_is_sent_back_and_not_called_a_gap() {
     let (_dir, partition) = open().await;
-    fate(&partition, numbered(9, 0)).await.unwrap();
+    produce(&partition, numbered(9, 0)).await.unwrap();
     let refused = AppendError::NotLeader {
         leader: None,
         epoch: 1,
     };
-    partition.note_refusal(Sender::Numbered(Sequence::new(9, 0, 1, 1)), &refused);
+    partition.writer.on_failed(
+        BatchSource::Idempotent(BatchSequence::new(9, 0, 1, 1)),
+        &refused,
+    );
     for behind in [2, 3] {
-        let expected = AppendError::Behind {
+        let expected = AppendError::RetryInOrder {
             producer_id: 9,
             missing: 1,
         };
-        assert_eq!(fate(&partition, numbered(9, behind)).await, Err(expected));
+        assert_eq!(
+            produce(&partition, numbered(9, behind)).await,
+            Err(expected)
+        );
     }
     for again in 1..4 {
-        let there = fate(&partition, numbered(9, again)).await.unwrap();
+        let there = produce(&partition, numbered(9, again)).await.unwrap();
         assert_eq!(there.base_offset, i64::from(again));
     }
-    let gap = fate(&partition, numbered(9, 7)).await;
+    let gap = produce(&partition, numbered(9, 7)).await;
     assert!(matches!(
         gap,
         Err(AppendError::OutOfOrderSequence { expected: 4, .. })
@@ -159,26 +172,26 @@ async fn what_comes_behind_a_batch_that_was_refused_is_sent_back_and_not_called_
 #[tokio::test]
 async fn what_stands_behind_a_batch_that_was_given_up_is_sent_back_and_not_called_a_gap() {
     let (_dir, partition) = open().await;
-    fate(&partition, numbered(9, 0)).await.unwrap();
-    let refusal = fly(&partition, Sequence::new(9, 0, 1, 1)).await;
-    let mut given_up = partition.append(numbered(9, 1)).await.unwrap();
-    let mut behind = partition.append(numbered(9, 2)).await.unwrap();
+    produce(&partition, numbered(9, 0)).await.unwrap();
+    let refusal = fake_in_flight(&partition, BatchSequence::new(9, 0, 1, 1)).await;
+    let mut given_up = partition.writer().append(numbered(9, 1)).await.unwrap();
+    let mut behind = partition.writer().append(numbered(9, 2)).await.unwrap();
     for waiting in [&mut given_up, &mut behind] {
         assert!(
-            !glance(waiting).await,
+            !poll_once(waiting).await,
             "the batch in flight may still be committed"
         );
     }
     drop(given_up);
     refusal.set();
-    partition.lines.wake();
-    let expected = AppendError::Behind {
+    partition.writer.wake_deferred();
+    let expected = AppendError::RetryInOrder {
         producer_id: 9,
         missing: 1,
     };
-    assert_eq!(landed(behind).await, Err(expected));
+    assert_eq!(outcome(behind).await, Err(expected));
     for again in [1, 2] {
-        let there = fate(&partition, numbered(9, again)).await.unwrap();
+        let there = produce(&partition, numbered(9, again)).await.unwrap();
         assert_eq!(there.base_offset, i64::from(again));
     }
 }
@@ -186,17 +199,17 @@ async fn what_stands_behind_a_batch_that_was_given_up_is_sent_back_and_not_calle
 #[tokio::test]
 async fn a_batch_behind_one_that_was_just_refused_is_sent_back_and_not_called_a_gap() {
     let (_dir, partition) = open().await;
-    fate(&partition, numbered(9, 0)).await.unwrap();
-    let refusal = fly(&partition, Sequence::new(9, 0, 1, 1)).await;
+    produce(&partition, numbered(9, 0)).await.unwrap();
+    let refusal = fake_in_flight(&partition, BatchSequence::new(9, 0, 1, 1)).await;
     // Nobody has looked at the answer yet.
     refusal.set();
-    let expected = AppendError::Behind {
+    let expected = AppendError::RetryInOrder {
         producer_id: 9,
         missing: 1,
     };
-    assert_eq!(fate(&partition, numbered(9, 2)).await, Err(expected));
+    assert_eq!(produce(&partition, numbered(9, 2)).await, Err(expected));
     for again in [1, 2] {
-        let there = fate(&partition, numbered(9, again)).await.unwrap();
+        let there = produce(&partition, numbered(9, again)).await.unwrap();
         assert_eq!(there.base_offset, i64::from(again));
     }
 }
@@ -205,35 +218,35 @@ async fn a_batch_behind_one_that_was_just_refused_is_sent_back_and_not_called_a_
 #[tokio::test]
 async fn batches_that_are_sent_again_are_judged_in_the_order_they_come() {
     let (_dir, partition) = open().await;
-    let first = partition.append(numbered(9, 0)).await.unwrap();
-    landed(first).await.unwrap();
-    let refusal = fly(&partition, Sequence::new(9, 0, 1, 1)).await;
+    let first = partition.writer().append(numbered(9, 0)).await.unwrap();
+    outcome(first).await.unwrap();
+    let refusal = fake_in_flight(&partition, BatchSequence::new(9, 0, 1, 1)).await;
     let mut again = Vec::new();
     for first in 1..4 {
-        again.push(partition.append(numbered(9, first)).await.unwrap());
+        again.push(partition.writer().append(numbered(9, first)).await.unwrap());
     }
     for waiting in &mut again {
         assert!(
-            !glance(waiting).await,
+            !poll_once(waiting).await,
             "the batch in flight may still be committed"
         );
     }
     refusal.set();
-    partition.lines.wake();
+    partition.writer.wake_deferred();
     for (waiting, offset) in again.into_iter().zip(1..) {
-        assert_eq!(landed(waiting).await.unwrap().base_offset, offset);
+        assert_eq!(outcome(waiting).await.unwrap().base_offset, offset);
     }
 }
 
 #[tokio::test]
 async fn a_caller_that_gives_up_before_its_batch_is_queued_leaves_no_flight_behind() {
     let (_dir, partition) = open().await;
-    let queue = partition.queue.lock().await;
-    let mut given_up = Box::pin(partition.append(numbered(9, 0)));
-    assert!(!glance(&mut given_up).await, "it waits for the queue");
+    let queue = partition.writer.lock_appends().await;
+    let mut given_up = Box::pin(partition.writer().append(numbered(9, 0)));
+    assert!(!poll_once(&mut given_up).await, "it waits for the queue");
     drop((given_up, queue));
-    let retried = partition.append(numbered(9, 0)).await.unwrap();
-    assert_eq!(landed(retried).await.unwrap().duplicate_of, None);
+    let retried = partition.writer().append(numbered(9, 0)).await.unwrap();
+    assert_eq!(outcome(retried).await.unwrap().duplicate_of, None);
 }
 
 #[tokio::test]
@@ -242,11 +255,11 @@ async fn a_producer_that_fell_silent_is_forgotten_while_others_go_on() {
     let clock = now.clone();
     let clock = move || clock.load(std::sync::atomic::Ordering::Relaxed);
     let (_dir, partition) = open_at(Arc::new(clock)).await;
-    landed(partition.append(numbered(9, 0)).await.unwrap())
+    outcome(partition.writer().append(numbered(9, 0)).await.unwrap())
         .await
         .unwrap();
     now.store(1_000, std::sync::atomic::Ordering::Relaxed);
-    landed(partition.append(numbered(10, 0)).await.unwrap())
+    outcome(partition.writer().append(numbered(10, 0)).await.unwrap())
         .await
         .unwrap();
     assert_eq!(partition.producers(), 1, "only the one that is heard of");
@@ -258,7 +271,7 @@ async fn the_raft_core_refuses_a_proposal_for_another_term() {
     let term = partition.leadership().term;
     let propose = async |term| {
         let proposal = crate::raft::Proposal::data(numbered(9, 0).bytes, 1, 5);
-        let pending = partition.group.propose_in_term(proposal, term).await?;
+        let pending = partition.raft().propose_in_term(proposal, term).await?;
         pending.await.map(|outcome| outcome.base_offset)
     };
     for other in [term - 1, term + 1] {
@@ -279,9 +292,9 @@ async fn a_disk_that_is_nearly_full_refuses_clients_and_takes_what_is_internal()
     };
     let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
     let partition = open_on(disk, Arc::new(|| 0)).await;
-    let refused = partition.append(numbered(9, 0)).await.unwrap_err();
+    let refused = partition.writer().append(numbered(9, 0)).await.unwrap_err();
     assert_eq!(refused, AppendError::DiskFull);
-    let taken = partition.append_in_epoch(
+    let taken = partition.writer().append_in_epoch(
         partition.leadership().epoch,
         numbered(9, 0),
         WriteClass::Essential,
@@ -296,13 +309,13 @@ async fn a_replica_that_is_alone_says_so_and_leads_as_soon_as_it_is_opened_again
     let options = disk_options();
     let disk = Disk::open(Arc::new(RealFs), dir.path(), options.clone(), &|_| {}).unwrap();
     let founded = open_on(disk.clone(), Arc::new(|| 0)).await;
-    founded.close().await;
+    founded.raft().close().await;
     drop(founded);
     disk.close().unwrap();
     let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
     let again = opened_on(disk, Arc::new(|| 0)).await;
-    assert!(again.is_alone());
-    again.serving(PATIENCE).await.unwrap();
+    assert!(again.raft().is_alone());
+    again.raft().serving(TIMEOUT).await.unwrap();
 }
 
 #[tokio::test]
@@ -320,13 +333,13 @@ async fn nothing_is_acknowledged_after_a_write_that_failed() {
     let partition = open_on(disk, Arc::new(|| 0)).await;
     fs.inject(Fault::PowerAfter(1));
     for first in 0..3 {
-        let fate = match partition.append(numbered(9, first)).await {
-            Ok(appending) => landed(appending).await,
+        let produce = match partition.writer().append(numbered(9, first)).await {
+            Ok(appending) => outcome(appending).await,
             Err(refused) => Err(refused),
         };
-        assert!(fate.is_err(), "{fate:?}");
+        assert!(produce.is_err(), "{produce:?}");
     }
-    let why = tokio::time::timeout(PATIENCE, told).await.unwrap().unwrap();
+    let why = tokio::time::timeout(TIMEOUT, told).await.unwrap().unwrap();
     assert!(!why.is_empty(), "the process is told to stop");
     assert_eq!(partition.offsets().high_watermark, 0);
 }
@@ -358,13 +371,13 @@ pub(super) fn working_disk() -> (Disk, tokio::task::JoinHandle<()>) {
 async fn what_is_proposed_seldom_is_waited_for_until_its_deadline_and_may_happen_later() {
     let (disk, works) = working_disk();
     let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
-    landed(partition.append(numbered(9, 0)).await.unwrap())
+    outcome(partition.writer().append(numbered(9, 0)).await.unwrap())
         .await
         .unwrap();
     works.abort();
     // The disk hangs: nothing becomes durable, and nothing fails.
     let begun = tokio::time::Instant::now();
-    let moved = tokio::time::timeout(6 * PATIENCE, partition.move_log_start(1)).await;
+    let moved = tokio::time::timeout(6 * TIMEOUT, partition.replica.move_log_start(1)).await;
     let refused = moved
         .expect("it is not waited for without end")
         .unwrap_err();
@@ -373,7 +386,7 @@ async fn what_is_proposed_seldom_is_waited_for_until_its_deadline_and_may_happen
     assert_eq!(partition.offsets().log_start, 0);
     let _works = pumping(&disk);
     while partition.offsets().log_start < 1 {
-        assert!(begun.elapsed() < 6 * PATIENCE, "what was proposed is lost");
+        assert!(begun.elapsed() < 6 * TIMEOUT, "what was proposed is lost");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
@@ -396,31 +409,35 @@ async fn open_simulated(fs: &SimFs) -> Arc<Partition> {
 async fn producers_are_known_after_power_goes_right_behind_a_purge() {
     let fs = SimFs::new(5);
     let partition = open_simulated(&fs).await;
-    let first = partition.append(numbered(9, 0)).await.unwrap();
-    assert_eq!(landed(first).await.unwrap().base_offset, 0);
-    partition.log.roll();
-    let second = partition.append(numbered(10, 0)).await.unwrap();
-    assert_eq!(landed(second).await.unwrap().base_offset, 1);
-    partition.progress.clean_up_to(1);
+    let first = partition.writer().append(numbered(9, 0)).await.unwrap();
+    assert_eq!(outcome(first).await.unwrap().base_offset, 0);
+    partition.replica.log.roll();
+    let second = partition.writer().append(numbered(10, 0)).await.unwrap();
+    assert_eq!(outcome(second).await.unwrap().base_offset, 1);
+    partition.replica.progress.clean_up_to(1);
     let moved = async {
-        while partition.log.base_segments().is_empty() {
-            partition.group.compact().await.unwrap();
+        while partition.replica.log.base_segments().is_empty() {
+            partition.raft().compact().await.unwrap();
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, moved).await.unwrap();
+    tokio::time::timeout(TIMEOUT, moved).await.unwrap();
     // When this batch is durable, so is the purge before it.
-    let third = partition.append(numbered(11, 0)).await.unwrap();
-    landed(third).await.unwrap();
-    partition.close().await;
+    let third = partition.writer().append(numbered(11, 0)).await.unwrap();
+    outcome(third).await.unwrap();
+    partition.raft().close().await;
     drop(partition);
     fs.reboot();
 
     let partition = open_simulated(&fs).await;
-    assert_eq!(partition.log.base_segments().len(), 1);
+    assert_eq!(partition.replica.log.base_segments().len(), 1);
     for (producer, offset) in [(9, 0), (10, 1), (11, 2)] {
-        let again = partition.append(numbered(producer, 0)).await.unwrap();
-        let again = landed(again).await.unwrap();
+        let again = partition
+            .writer()
+            .append(numbered(producer, 0))
+            .await
+            .unwrap();
+        let again = outcome(again).await.unwrap();
         assert_eq!((again.base_offset, again.duplicate_of), (offset, Some(5)));
     }
 }

@@ -14,7 +14,7 @@ use std::sync::atomic::AtomicI64;
 pub(super) const PLAIN: i64 = -1;
 
 pub(super) async fn write(partition: &Arc<Partition>, batch: Bytes) -> i64 {
-    let appending = partition.append(valid(batch)).await.unwrap();
+    let appending = partition.writer().append(valid(batch)).await.unwrap();
     appending.await.unwrap().base_offset
 }
 
@@ -65,7 +65,7 @@ async fn read(partition: &Partition, offset: i64, max_bytes: usize) -> ReadOutco
         from: ReadFrom::Leader,
         committed_only: true,
     };
-    partition.read(request).await.unwrap()
+    partition.reader().read(request).await.unwrap()
 }
 
 /// What a client makes of an answer, by the rules of Kafka's: the numbers from an offset on, and where it reads next.
@@ -163,7 +163,7 @@ async fn a_transaction_that_is_open_is_open_after_a_restart() {
     let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
     records(&partition, PLAIN, -1, &[1]).await;
     let began = records(&partition, 7, 0, &[2]).await;
-    partition.close().await;
+    partition.raft().close().await;
     drop(partition);
     disk.close().unwrap();
     let partition = open_on(open(), Arc::new(|| 0)).await;
@@ -338,7 +338,7 @@ async fn a_far_end_of_a_transaction_is_looked_for_bit_by_bit() {
     let mut appending = Vec::new();
     for _ in 0..2_000 {
         let batch = valid(like_a_marker());
-        appending.push(partition.append(batch).await.unwrap());
+        appending.push(partition.writer().append(batch).await.unwrap());
     }
     for appending in appending {
         appending.await.unwrap();
@@ -347,7 +347,11 @@ async fn a_far_end_of_a_transaction_is_looked_for_bit_by_bit() {
     let limit = partition.offsets().high_watermark;
 
     let producers = HashSet::from([7]);
-    let find = |budget| partition.find_markers(&producers, next..limit, budget);
+    let find = |budget| {
+        partition
+            .reader()
+            .find_markers(&producers, next..limit, budget)
+    };
     assert_eq!(
         find(500).await.unwrap().commits(7),
         None,
@@ -362,7 +366,7 @@ async fn a_far_end_of_a_transaction_is_looked_for_bit_by_bit() {
 }
 
 fn scanned_batches(partition: &Partition) -> usize {
-    partition.marker_index.lock().scanned_batches
+    partition.reader.marker_index.lock().scanned_batches
 }
 
 /// Appends commit markers of 50 producers that have no records.
@@ -374,7 +378,7 @@ async fn unrelated_markers(partition: &Arc<Partition>, count: i64) {
     let mut appending = Vec::new();
     for n in 0..count {
         let batch = valid(marker.batch((1_000 + n % 50, 0), 0).unwrap());
-        appending.push(partition.append(batch).await.unwrap());
+        appending.push(partition.writer().append(batch).await.unwrap());
     }
     for appending in appending {
         appending.await.unwrap();
@@ -393,7 +397,7 @@ async fn distant_readers_of_many_long_transactions_scan_each_batch_at_most_once(
             records(&partition, id.into(), round as i32, &[id]).await;
         }
         unrelated_markers(&partition, 4_500).await;
-        partition.log.roll();
+        partition.replica.log.roll();
         for id in 0..PRODUCERS {
             end(&partition, id.into(), commits(round, id)).await;
         }
@@ -442,12 +446,12 @@ async fn who_ends_transactions_behind_a_part_of_the_log_does_not_count_there() {
             end(&partition, other, !commits).await;
         }
     }
-    let aborted = partition.aborted_between(0, to, 3).await.unwrap();
+    let aborted = partition.reader().aborted_between(0, to, 3).await.unwrap();
     let aborted = aborted.expect("there are few");
     assert_eq!(
         [(7, 0), (8, 1), (9, 2)].map(|(id, offset)| aborted.has(id, offset)),
         [true, false, true]
     );
-    let too_many = partition.aborted_between(0, to, 1).await.unwrap();
+    let too_many = partition.reader().aborted_between(0, to, 1).await.unwrap();
     assert!(too_many.is_none());
 }

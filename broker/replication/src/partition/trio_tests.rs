@@ -1,6 +1,6 @@
 //! Tests of a partition with three replicas.
 
-use super::tests::{fate, numbered, valid};
+use super::tests::{numbered, produce, valid};
 use super::transactions_tests::{PLAIN, end, read_all, records};
 use super::*;
 use crate::raft::Proposal;
@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
@@ -23,11 +23,12 @@ impl Trio {
     async fn append_for(&self, all: bool, value: &[u8]) -> Result<i64, AppendError> {
         let appending = self
             .leader
-            .append_from(batch(value), client(all), None)
+            .writer()
+            .append_from(batch(value), Some(client(all)), None)
             .await?;
-        let landed = timeout(PATIENCE, appending).await;
-        landed
-            .expect("its fate is known in time")
+        let outcome = timeout(TIMEOUT, appending).await;
+        outcome
+            .expect("its produce is known in time")
             .map(|a| a.base_offset)
     }
 }
@@ -38,7 +39,7 @@ async fn until(what: &str, so: impl Fn() -> bool) {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    timeout(PATIENCE, looking).await.expect(what);
+    timeout(TIMEOUT, looking).await.expect(what);
 }
 
 fn batch(value: &[u8]) -> ValidBatch {
@@ -47,8 +48,8 @@ fn batch(value: &[u8]) -> ValidBatch {
     valid(batch.build().unwrap())
 }
 
-fn client(waits_for_all: bool) -> Client {
-    Client {
+fn client(waits_for_all: bool) -> ProducerConnection {
+    ProducerConnection {
         connection: SocketAddr::from(([127, 0, 0, 1], 1)),
         waits_for_all,
     }
@@ -84,15 +85,25 @@ async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
     let trio = Trio::open().await;
     trio.wants_in_sync("3");
     assert_eq!(trio.append_for(true, b"one").await, Ok(0));
-    assert_eq!(timeout(PATIENCE, trio.leader.synced(0)).await, Ok(Ok(())));
+    assert_eq!(
+        timeout(TIMEOUT, trio.leader.writer().wait_for_min_isr(0)).await,
+        Ok(Ok(()))
+    );
 
     // A majority has it; the third is there, and slow.
     trio.wires.cut.write().insert(3);
     assert_eq!(trio.append(b"two").await, Ok(1));
-    let early = timeout(Duration::from_millis(100), trio.leader.synced(1)).await;
+    let early = timeout(
+        Duration::from_millis(100),
+        trio.leader.writer().wait_for_min_isr(1),
+    )
+    .await;
     assert!(early.is_err(), "{early:?}");
     trio.wires.cut.write().clear();
-    assert_eq!(timeout(PATIENCE, trio.leader.synced(1)).await, Ok(Ok(())));
+    assert_eq!(
+        timeout(TIMEOUT, trio.leader.writer().wait_for_min_isr(1)).await,
+        Ok(Ok(()))
+    );
 
     // It goes while a batch is on its way.
     trio.wires.cut.write().insert(3);
@@ -100,7 +111,7 @@ async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
     trio.wires.silent.write().insert(3);
     let (wanted, there) = (3, 2);
     let written = AppendError::WrittenByTooFew { wanted, there };
-    assert_eq!(trio.leader.synced(2).await, Err(written));
+    assert_eq!(trio.leader.writer().wait_for_min_isr(2).await, Err(written));
     let too_few = AppendError::TooFewReplicas { wanted, there };
     assert_eq!(trio.append_for(true, b"four").await, Err(too_few));
     assert_eq!(trio.append(b"four").await, Ok(3), "it waits for a majority");
@@ -111,21 +122,24 @@ async fn min_insync_replicas_is_capped_at_the_assigned_replicas_and_not_at_the_l
     let trio = Trio::open().await;
     let too_few = |wanted, there| Err(AppendError::TooFewReplicas { wanted, there });
     trio.wants_in_sync("5");
-    trio.leader.set_replication_factor(3);
+    trio.leader.writer().set_replication_factor(3);
     assert_eq!(trio.append_for(true, b"one").await, Ok(0));
-    assert_eq!(timeout(PATIENCE, trio.leader.synced(0)).await, Ok(Ok(())));
-
-    trio.leader.set_replication_factor(4);
     assert_eq!(
-        trio.leader.check_in_sync(),
+        timeout(TIMEOUT, trio.leader.writer().wait_for_min_isr(0)).await,
+        Ok(Ok(()))
+    );
+
+    trio.leader.writer().set_replication_factor(4);
+    assert_eq!(
+        trio.leader.writer.check_replicas(true),
         too_few(4, 3),
         "an assigned replica does not vote"
     );
     trio.wires.silent.write().insert(3);
     for assigned in [3, 1] {
-        trio.leader.set_replication_factor(assigned);
+        trio.leader.writer().set_replication_factor(assigned);
         assert_eq!(
-            trio.leader.check_in_sync(),
+            trio.leader.writer.check_replicas(true),
             too_few(3, 2),
             "a voter is down"
         );
@@ -139,9 +153,9 @@ async fn who_waits_goes_by_what_the_topic_wants_now() {
     trio.wires.cut.write().insert(3);
     assert_eq!(trio.append(b"one").await, Ok(0));
     let leader = trio.leader.clone();
-    let waits = tokio::spawn(async move { leader.synced(0).await });
+    let waits = tokio::spawn(async move { leader.writer().wait_for_min_isr(0).await });
     trio.wants_in_sync("2");
-    let synced = timeout(PATIENCE, waits).await.expect("it ends");
+    let synced = timeout(TIMEOUT, waits).await.expect("it ends");
     assert_eq!(synced.unwrap(), Ok(()));
 }
 
@@ -151,11 +165,14 @@ async fn a_transaction_that_is_open_goes_on_under_the_next_leader() {
     let began = records(&trio.leader, 7, 0, &[1]).await;
     records(&trio.leader, PLAIN, -1, &[2]).await;
     let (_, next) = &trio.others[0];
-    timeout(PATIENCE, trio.leader.hand_over(|disk| disk == 2))
-        .await
-        .expect("it is soon over")
-        .expect("it is taken");
-    next.serving(PATIENCE).await.unwrap();
+    timeout(
+        TIMEOUT,
+        trio.leader.transfer_leadership(&[], |disk| disk == 2),
+    )
+    .await
+    .expect("it is soon over")
+    .expect("it is taken");
+    next.raft().serving(TIMEOUT).await.unwrap();
     assert_eq!(next.offsets().last_stable, began);
     assert_eq!(read_all(next, 0, 1).await, (vec![], began));
     end(next, 7, false).await;
@@ -169,17 +186,17 @@ async fn committed_readers_go_on_though_a_recovered_replica_had_only_a_part() {
     trio.wires.cut.write().insert(3);
     records(leader, 7, 0, &[1]).await;
     let start = end(leader, 7, true).await + 1;
-    leader.log.roll();
+    leader.replica.log.roll();
     records(leader, PLAIN, -1, &[2]).await;
     records(leader, PLAIN, -1, &[3]).await;
     assert_eq!(leader.delete_records(start).await, Ok(start));
     let compacting = async {
-        while leader.log.bounds().purged.is_none() {
-            leader.group.compact().await.unwrap();
+        while leader.replica.log.bounds().purged.is_none() {
+            leader.raft().compact().await.unwrap();
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    timeout(PATIENCE, compacting).await.expect("the log is cut");
+    timeout(TIMEOUT, compacting).await.expect("the log is cut");
     // It gets the snapshot, and not the records that come behind it.
     trio.wires.full.write().insert(3);
     trio.wires.cut.write().clear();
@@ -187,11 +204,11 @@ async fn committed_readers_go_on_though_a_recovered_replica_had_only_a_part() {
     until("it has a snapshot", has_snapshot).await;
     trio.wires.cut.write().insert(3);
 
-    behind.close().await;
-    let forced = crate::raft::force_alone(&behind.log, 3, 1_000).await;
+    behind.raft().close().await;
+    let forced = crate::raft::force_alone(&behind.replica.log, 3, 1_000).await;
     forced.expect("its log can be written");
-    let alone = open_on(behind.disk.clone(), 3, &trio.wires).await;
-    alone.serving(PATIENCE).await.unwrap();
+    let alone = open_on(behind.replica.disk.clone(), 3, &trio.wires).await;
+    alone.raft().serving(TIMEOUT).await.unwrap();
     records(&alone, PLAIN, -1, &[4]).await;
     assert_eq!(read_all(&alone, start, 1).await, (vec![4], start + 1));
 }
@@ -208,22 +225,32 @@ async fn what_an_unnumbered_producer_had_sent_behind_a_refused_batch_does_not_ov
     };
     // So that no time passes between them.
     tokio::time::pause();
-    partition.note_refusal(one.sender(Some(client.connection)), &refused);
-    let behind = partition.append_from(two.clone(), client, None).await.err();
+    partition
+        .writer
+        .on_failed(one.source(Some(client.connection)), &refused);
+    let behind = partition
+        .writer()
+        .append_from(two.clone(), Some(client), None)
+        .await
+        .err();
     tokio::time::resume();
     let behind = behind.expect("it would be before the first");
-    assert!(matches!(behind, AppendError::Behind { .. }), "{behind}");
+    assert!(
+        matches!(behind, AppendError::RetryInOrder { .. }),
+        "{behind}"
+    );
     assert!(
         behind.to_string().starts_with("a batch that comes before"),
         "{behind}"
     );
     for (offset, batch) in [one, two].into_iter().enumerate() {
-        let landed = partition
-            .append_from(batch, client, None)
+        let outcome = partition
+            .writer()
+            .append_from(batch, Some(client), None)
             .await
             .unwrap()
             .await;
-        assert_eq!(landed.unwrap().base_offset, offset as i64);
+        assert_eq!(outcome.unwrap().base_offset, offset as i64);
     }
 }
 
@@ -239,12 +266,12 @@ async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
     // Also if a record comes behind it.
     trio.wires.cut.write().extend([2, 3]);
     let start = Bytes::copy_from_slice(&2_i64.to_be_bytes());
-    let start = Proposal::control(replica::LOG_START, start);
-    let deleted = trio.leader.group.propose(start).await.unwrap();
+    let start = Proposal::control(state::LOG_START, start);
+    let deleted = trio.leader.raft().propose(start).await.unwrap();
     let record = Proposal::data(batch(b"value").bytes, 1, 5);
-    let mut record = trio.leader.group.propose(record).await.unwrap();
+    let mut record = trio.leader.raft().propose(record).await.unwrap();
     trio.wires.cut.write().clear();
-    timeout(PATIENCE, deleted)
+    timeout(TIMEOUT, deleted)
         .await
         .expect("it is committed")
         .unwrap();
@@ -252,35 +279,44 @@ async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
     let early = timeout(Duration::from_millis(300), &mut record).await;
     assert!(early.is_err(), "there is no room for it: {early:?}");
     trio.wires.full.write().clear();
-    let taken = timeout(PATIENCE, record).await.expect("there is room");
+    let taken = timeout(TIMEOUT, record).await.expect("there is room");
     assert_eq!(taken.unwrap().base_offset, 3);
 
-    until("it has them all", || trio.leader.members().lag(2) == 0).await;
+    until("it has them all", || {
+        trio.leader.raft().members().lag(2) == 0
+    })
+    .await;
     *trio.wires.full.write() = BTreeSet::from([1, 2, 3]);
-    let handed = trio.leader.hand_over(|disk| disk == 2).await;
+    let handed = trio.leader.transfer_leadership(&[], |disk| disk == 2).await;
     handed.expect("it is taken");
-    trio.others[0].1.serving(PATIENCE).await.unwrap();
+    trio.others[0].1.raft().serving(TIMEOUT).await.unwrap();
 }
 
 /// The previous leader got batch 1 of producer 9 and batch 0 of producer 8, and committed neither.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_asks_for_a_retry_when_a_batch_overtakes_one_that_the_previous_leader_lost() {
     let trio = Trio::open().await;
-    fate(&trio.leader, numbered(9, 0)).await.unwrap();
-    until("it has them all", || trio.leader.members().lag(2) == 0).await;
-    trio.leader.hand_over(|disk| disk == 2).await.unwrap();
+    produce(&trio.leader, numbered(9, 0)).await.unwrap();
+    until("it has them all", || {
+        trio.leader.raft().members().lag(2) == 0
+    })
+    .await;
+    trio.leader
+        .transfer_leadership(&[], |disk| disk == 2)
+        .await
+        .unwrap();
     let leader = &trio.others[0].1;
-    leader.serving(PATIENCE).await.unwrap();
+    leader.raft().serving(TIMEOUT).await.unwrap();
     let mut offsets = Vec::new();
     for (producer_id, missing) in [(9, 1), (8, 0)] {
-        let early = fate(leader, numbered(producer_id, missing + 1)).await;
-        let retry = AppendError::Behind {
+        let early = produce(leader, numbered(producer_id, missing + 1)).await;
+        let retry = AppendError::RetryInOrder {
             producer_id,
             missing,
         };
         assert_eq!(early, Err(retry));
         for first in [missing, missing + 1] {
-            let appended = fate(leader, numbered(producer_id, first)).await;
+            let appended = produce(leader, numbered(producer_id, first)).await;
             offsets.push(appended.unwrap().base_offset);
         }
     }
@@ -307,12 +343,12 @@ async fn a_full_follower_that_lacks_records_is_not_made_the_leader() {
     wires.full.write().insert(3);
     assert_eq!(trio.append(b"value").await, Ok(0));
     let until_refused = async {
-        while leader.group.heir(|disk| disk == 3).await.is_some() {
+        while leader.raft().heir(|disk| disk == 3).await.is_some() {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    timeout(PATIENCE, until_refused).await.expect("it is full");
-    let handed = leader.hand_over(|disk| disk == 3).await;
+    timeout(TIMEOUT, until_refused).await.expect("it is full");
+    let handed = leader.transfer_leadership(&[], |disk| disk == 3).await;
     let refused = handed.expect_err("it could not take over").to_string();
     assert!(refused.contains("free disk space"), "{refused}");
     assert_eq!(trio.append(b"value").await, Ok(1));
@@ -328,16 +364,23 @@ async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
     // It does not know yet, and has taken this one when it hears of it.
     let mut taken = BatchBuilder::new().producer(7, 0, 0).transactional();
     taken.push(5, None, Some(b"value"), &[]).unwrap();
-    let taken = leader.append(valid(taken.build().unwrap())).await.unwrap();
-    until("it is told", || leader.group.lacks_room()).await;
+    let taken = leader
+        .writer()
+        .append(valid(taken.build().unwrap()))
+        .await
+        .unwrap();
+    until("it is told", || leader.raft().lacks_room()).await;
     assert_eq!(trio.append(b"value").await, Err(AppendError::DiskFull));
     let marker = Marker {
         commits: true,
         coordinator_epoch: 3,
     };
     let marker = valid(marker.batch((7, 0), 0).unwrap());
-    let marker = leader.append_in_epoch(leader.leadership().epoch, marker, WriteClass::Essential);
-    let ended = timeout(PATIENCE, marker).await.expect("it is committed");
+    let marker =
+        leader
+            .writer()
+            .append_in_epoch(leader.leadership().epoch, marker, WriteClass::Essential);
+    let ended = timeout(TIMEOUT, marker).await.expect("it is committed");
     assert_eq!(ended, Ok(2));
     assert_eq!(taken.await.map(|there| there.base_offset), Ok(1));
     assert_eq!(leader.offsets().last_stable, 3);
@@ -347,7 +390,7 @@ async fn a_leader_with_full_followers_takes_no_records_and_transactions_end() {
     let exchange = wires.exchanges.read()[&1].clone();
     let has_room = || {
         exchange.keeps_up(2);
-        !leader.group.lacks_room()
+        !leader.raft().lacks_room()
     };
     until("there is room", has_room).await;
     assert_eq!(trio.append(b"value").await, Ok(3));
@@ -358,17 +401,17 @@ async fn the_lease_ends_when_a_leadership_transfer_begins() {
     let trio = Trio::open().await;
     let epoch = trio.leader.leadership().epoch;
     let confirmed = async {
-        while !trio.leader.holds_lease(epoch).await {
+        while !trio.leader.lease().confirm_epoch(epoch).await {
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    timeout(PATIENCE, confirmed).await.expect("a lease");
+    timeout(TIMEOUT, confirmed).await.expect("a lease");
     // The old leader does not learn of the election.
     trio.wires.cut.write().insert(1);
-    assert!(trio.leader.group.hand_over(2).now_or_never().is_none());
-    assert!(!trio.leader.holds_lease(epoch).await);
+    assert!(trio.leader.raft().hand_over(2).now_or_never().is_none());
+    assert!(!trio.leader.lease().confirm_epoch(epoch).await);
     assert!(
-        trio.leader.check_epoch(-1).await.is_err(),
+        trio.leader.reader().check_epoch(-1).await.is_err(),
         "nor are fetches served"
     );
 }
@@ -376,13 +419,13 @@ async fn the_lease_ends_when_a_leadership_transfer_begins() {
 #[tokio::test]
 async fn a_leader_takes_a_batch_after_any_time_without_appends() {
     let trio = Trio::open().await;
-    let first = fate(&trio.leader, numbered(9, 0)).await.unwrap();
+    let first = produce(&trio.leader, numbered(9, 0)).await.unwrap();
     for (pauses, seconds) in [(30, 1), (1, 40 * 24 * 3_600)] {
         for _ in 0..pauses {
             tokio::time::pause();
             tokio::time::advance(Duration::from_secs(seconds)).await;
             tokio::time::resume();
-            let duplicate = fate(&trio.leader, numbered(9, 0)).await.unwrap();
+            let duplicate = produce(&trio.leader, numbered(9, 0)).await.unwrap();
             assert_eq!(duplicate.base_offset, first.base_offset);
         }
         assert!(trio.append(b"new").await.is_ok());
@@ -394,12 +437,23 @@ async fn a_leader_takes_a_batch_after_any_time_without_appends() {
 async fn a_batch_is_not_appended_in_a_later_term_than_it_was_checked_in() {
     let trio = Trio::open().await;
     let (checked, other) = (trio.leader.leadership(), &trio.others[0].1);
-    trio.leader.hand_over(|disk| disk == 2).await.unwrap();
-    other.serving(PATIENCE).await.unwrap();
-    until("it has them all", || other.members().lag(1) == 0).await;
-    other.hand_over(|disk| disk == 1).await.unwrap();
-    trio.leader.serving(PATIENCE).await.unwrap();
-    let pending = trio.leader.propose(batch(b"late"), checked).await.unwrap();
+    trio.leader
+        .transfer_leadership(&[], |disk| disk == 2)
+        .await
+        .unwrap();
+    other.raft().serving(TIMEOUT).await.unwrap();
+    until("it has them all", || other.raft().members().lag(1) == 0).await;
+    other
+        .transfer_leadership(&[], |disk| disk == 1)
+        .await
+        .unwrap();
+    trio.leader.raft().serving(TIMEOUT).await.unwrap();
+    let pending = trio
+        .leader
+        .writer
+        .propose(batch(b"late").proposal(), checked.term)
+        .await
+        .unwrap();
     let refusal = pending.refusal();
     assert!(pending.await.is_err() && refusal.is_certain());
     assert_eq!(trio.leader.offsets().log_end, 0);
@@ -408,7 +462,7 @@ async fn a_batch_is_not_appended_in_a_later_term_than_it_was_checked_in() {
 #[tokio::test]
 async fn a_voter_that_has_not_responded_is_not_made_essential() {
     let trio = Trio::open().await;
-    trio.leader.add_learner(4).await.unwrap();
+    trio.leader.raft().add_learner(4).await.unwrap();
     let refused = trio.leader.set_voters([1, 4].into()).await;
     assert!(matches!(refused, Err(ProposeError::ChangeRefused(_))));
     assert_eq!(trio.append(b"value").await, Ok(0));
@@ -418,11 +472,11 @@ async fn a_voter_that_has_not_responded_is_not_made_essential() {
 async fn aborted_writes_say_whether_they_were_proposed() {
     let trio = Trio::open().await;
     trio.wires.cut.write().extend([2, 3]);
-    let proposed = trio.leader.append(batch(b"first")).await.unwrap();
-    let transfer = trio.leader.queue.lock().await;
-    let mut queued = Box::pin(trio.leader.append(batch(b"second")));
+    let proposed = trio.leader.writer().append(batch(b"first")).await.unwrap();
+    let transfer = trio.leader.writer.lock_appends().await;
+    let mut queued = Box::pin(trio.leader.writer().append(batch(b"second")));
     assert!((&mut queued).now_or_never().is_none());
-    trio.leader.abort_writes();
+    trio.leader.writer().abort_writes();
     assert_eq!(proposed.await, Err(AppendError::Unknown));
     assert!(matches!(queued.await, Err(AppendError::NotLeader { .. })));
     drop(transfer);
@@ -434,12 +488,12 @@ async fn aborted_writes_say_whether_they_were_proposed() {
 #[tokio::test]
 async fn a_committed_batch_that_nobody_has_looked_at_is_no_waiting_write() {
     let trio = Trio::open().await;
-    let _unpolled = trio.leader.append(batch(b"value")).await.unwrap();
+    let _unpolled = trio.leader.writer().append(batch(b"value")).await.unwrap();
     until("it is committed", || {
         trio.leader.offsets().high_watermark == 1
     })
     .await;
-    assert!(!trio.leader.take_write_progress().is_waiting);
+    assert!(!trio.leader.writer().take_write_progress().is_waiting);
 }
 
 #[tokio::test]
@@ -449,7 +503,8 @@ async fn a_coordinator_keeps_its_lease_over_a_slow_network() {
     tokio::time::pause();
     assert!(
         trio.leader
-            .holds_lease(trio.leader.leadership().epoch)
+            .lease()
+            .confirm_epoch(trio.leader.leadership().epoch)
             .await
     );
 }
@@ -459,7 +514,7 @@ async fn a_confirmation_that_is_too_late_for_one_read_serves_the_next() {
     let trio = Trio::open().await;
     *trio.wires.latency.write() = Some(Duration::from_secs(3));
     tokio::time::pause();
-    assert!(!trio.leader.is_current().await);
+    assert!(!trio.leader.lease().confirm().await);
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(trio.leader.is_current().await);
+    assert!(trio.leader.lease().confirm().await);
 }

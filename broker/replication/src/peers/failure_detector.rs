@@ -11,6 +11,7 @@
 //! that majority last confirmed it. All times are this machine's monotonic time, which runs on while the
 //! process is paused.
 
+use crate::partition::PeerLeases;
 use crate::raft::DiskId;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -311,6 +312,20 @@ impl FailureDetector {
     pub fn had_recent_lease_from(&self, disk: DiskId) -> bool {
         let acknowledged = self.peers.read().get(&disk).and_then(|t| t.acknowledged);
         acknowledged.is_some_and(|at| at.elapsed() < HEARTBEAT_TIMEOUT + LATE_ACK_GRACE)
+    }
+}
+
+impl PeerLeases for FailureDetector {
+    fn is_granted(&self, peer: DiskId) -> bool {
+        self.has_lease_from(peer)
+    }
+
+    fn was_granted_recently(&self, peer: DiskId) -> bool {
+        self.had_recent_lease_from(peer)
+    }
+
+    fn expirations(&self) -> u64 {
+        self.lease_expiries()
     }
 }
 

@@ -60,11 +60,11 @@ impl RpcListener {
     /// If the transport fails as a whole.
     pub fn serve(
         self,
-        context: impl Into<PeerServerContext>,
+        context: PeerServerContext,
         others: Routes,
         stop: impl Future<Output = ()> + Send,
     ) -> impl Future<Output = Result<(), tonic::transport::Error>> + Send {
-        let serving = self.accept(context.into(), others);
+        let serving = self.accept(context, others);
         // A graceful end would wait for streams that never end by themselves.
         async {
             tokio::select! {

@@ -17,7 +17,6 @@ mod link;
 mod listener;
 mod reachable;
 mod server;
-mod transitional;
 mod tunnel;
 mod tunnel_service;
 
@@ -32,7 +31,6 @@ pub use failure_detector::{
 };
 pub use incoming::{Caller, Certified};
 pub use listener::RpcListener;
-pub use transitional::*;
 pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
 pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
 

@@ -58,9 +58,9 @@ impl TunnelAcceptor {
     }
 
     /// Adds the gRPC service to `routes`.
-    pub fn add_to(&self, routes: Routes, context: impl Into<PeerServerContext>) -> Routes {
+    pub fn add_to(&self, routes: Routes, context: PeerServerContext) -> Routes {
         let service = TunnelService {
-            peers: BrokerService::new(context.into()),
+            peers: BrokerService::new(context),
             acceptor: self.clone(),
         };
         routes.add_service(TunnelServer::new(service).max_decoding_message_size(SEGMENT_BYTES_MAX))

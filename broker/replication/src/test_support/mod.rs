@@ -5,7 +5,7 @@
 pub mod trio;
 
 use crate::config::topic::TopicConfig;
-use crate::partition::{Clock, Partition, Spec};
+use crate::partition::{Clock, Partition, PartitionSpec};
 use crate::raft::{Links, Timers};
 use logd_proto::Uuid;
 use logd_storage::vfs::{RealFs, SimFs};
@@ -55,7 +55,7 @@ pub async fn open_at(clock: Clock) -> (tempfile::TempDir, Arc<Partition>) {
 
 pub async fn open_on(disk: Disk, clock: Clock) -> Arc<Partition> {
     let partition = opened_on(disk, clock).await;
-    partition.serving(TIMEOUT).await.unwrap();
+    partition.raft().serving(TIMEOUT).await.unwrap();
     partition
 }
 
@@ -67,22 +67,20 @@ pub async fn opened_on(disk: Disk, clock: Clock) -> Arc<Partition> {
         partition: 0,
     };
     let log = disk.open_log(key, config.log_options()).unwrap();
-    let spec = Spec {
+    let spec = PartitionSpec {
         topic_id: Uuid::from_bytes([7; 16]),
         topic: "t".into(),
         index: 0,
         replica: 1,
         node_of: Arc::new(|disk| i32::try_from(disk).ok()),
-        founders: BTreeSet::from([1]),
-        founds: true,
+        initial_voters: BTreeSet::from([1]),
+        bootstraps: true,
         floor: 0,
         generation: 0,
         begins: 0,
         epochs_after: 0,
         internal: false,
-        heard_by: Arc::new(|_| false),
-        heard_lately_by: Arc::new(|_| false),
-        lapses: Arc::new(|| 0),
+        leases: Arc::new(trio::Wires::default()),
         timers: Timers::None,
         links: Links {
             transport: Arc::new(crate::raft::Alone),

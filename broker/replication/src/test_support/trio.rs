@@ -3,7 +3,7 @@
 
 use super::{TIMEOUT, disk_options};
 use crate::config::topic::{TopicConfig, TopicDefaults};
-use crate::partition::{Partition, Spec};
+use crate::partition::{Partition, PartitionSpec, PeerLeases};
 use crate::raft::{CallError, DiskId, Exchange, Links, Throttle, Timers, Transport};
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
@@ -36,8 +36,16 @@ pub struct Wires {
     pub latency: RwLock<Option<Duration>>,
 }
 
-impl Wires {
-    fn hears(&self, disk: DiskId) -> bool {
+impl PeerLeases for Wires {
+    fn was_granted_recently(&self, disk: DiskId) -> bool {
+        !self.silent.read().contains(&disk)
+    }
+
+    fn expirations(&self) -> u64 {
+        0
+    }
+
+    fn is_granted(&self, disk: DiskId) -> bool {
         let doubts = &self.doubts;
         let doubted = doubts.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| {
             left.checked_sub(1)
@@ -107,23 +115,20 @@ pub async fn open_on(disk: Disk, replica: DiskId, wires: &Arc<Wires>) -> Arc<Par
         !headroom.without_headroom.read().contains(&replica)
     }));
     wires.exchanges.write().insert(replica, exchange.clone());
-    let (heard, lately) = (wires.clone(), wires.clone());
-    let spec = Spec {
+    let spec = PartitionSpec {
         topic_id: Uuid::from_bytes([7; 16]),
         topic: "t".into(),
         index: 0,
         replica,
         node_of: Arc::new(|disk| i32::try_from(disk).ok()),
-        founders: BTreeSet::from([1, 2, 3]),
-        founds: replica == 1,
+        initial_voters: BTreeSet::from([1, 2, 3]),
+        bootstraps: replica == 1,
         floor: 0,
         generation: 0,
         begins: 0,
         epochs_after: 0,
         internal: false,
-        heard_by: Arc::new(move |disk| heard.hears(disk)),
-        heard_lately_by: Arc::new(move |disk| !lately.silent.read().contains(&disk)),
-        lapses: Arc::new(|| 0),
+        leases: wires.clone(),
         timers: Timers::None,
         links: Links {
             transport: Arc::new(Line(wires.clone())),
@@ -143,7 +148,7 @@ impl Trio {
         let wires = Arc::<Wires>::default();
         let others = vec![open(2, &wires).await, open(3, &wires).await];
         let (dir, leader) = open(1, &wires).await;
-        leader.serving(TIMEOUT).await.unwrap();
+        leader.raft().serving(TIMEOUT).await.unwrap();
         Self {
             leader,
             wires,

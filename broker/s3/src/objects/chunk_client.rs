@@ -227,7 +227,7 @@ impl ChunkClient {
         let live = nodes
             .into_iter()
             .flatten()
-            .filter(|node| self.cluster.is_alive(**node));
+            .filter(|node| self.cluster.liveness.is_alive(**node));
         live.filter_map(|node| Some(state.brokers.get(node)?.replica))
             .collect()
     }
@@ -275,7 +275,7 @@ impl ChunkClient {
     fn dialer(&self, to: DiskId) -> Arc<TunnelDialer> {
         let mut dialers = self.dialers.lock();
         if !dialers.contains_key(&to) {
-            let standings = self.peers.standings();
+            let standings = self.peers.detector().subscribe();
             dialers.retain(|peer, _| standings.borrow().contains_key(peer));
         }
         let new = || {

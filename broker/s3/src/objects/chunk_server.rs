@@ -75,7 +75,9 @@ async fn append(partition: &Partition, bytes: Bytes) -> ChunkResponse {
         Err(error) => return ChunkResponse::failed(error),
     };
     let epoch = partition.leadership().epoch;
-    let appended = partition.append_in_epoch(epoch, batch, WriteClass::UserData);
+    let appended = partition
+        .writer()
+        .append_in_epoch(epoch, batch, WriteClass::UserData);
     match appended.await {
         Ok(offset) => ChunkResponse {
             epoch,
@@ -92,13 +94,13 @@ async fn append(partition: &Partition, bytes: Bytes) -> ChunkResponse {
 /// A committed chunk never changes, so any replica that has it may serve it.
 async fn read(partition: &Partition, offset: i64) -> Result<Bytes, String> {
     let is_committed = || offset < partition.offsets().high_watermark;
-    if !is_committed() && !partition.is_current().await {
+    if !is_committed() && !partition.lease().confirm().await {
         return Err("the replica is behind, and does not lead".into());
     }
     if !is_committed() {
         return Ok(Bytes::new());
     }
-    let batches = partition.read_local(offset..offset + 1, 1).await;
+    let batches = partition.reader().read_local(offset..offset + 1, 1).await;
     let first = batches.map_err(|error| error.to_string())?.next();
     let first = first.transpose().map_err(|error| error.to_string())?;
     Ok(first.map(|(_, batch)| batch).unwrap_or_default())

@@ -6,7 +6,7 @@ use super::chunk_server::ChunkServer;
 use super::index_client::IndexClient;
 use super::topics::{self, DATA, INDEX_TOPIC};
 use crate::index::Position;
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_base::metrics;
 use logd_proto::Uuid;
 use logd_replication::cluster::{ClusterState, View};
@@ -77,7 +77,7 @@ pub struct Collector {
     pub index: IndexClient,
     pub local: ChunkServer,
     pub metadata: View,
-    pub settings: Live,
+    pub settings: DynamicConfig,
     pub wall_clock: Clock,
     pub garbage_bytes: Arc<AtomicU64>,
 }
@@ -114,7 +114,7 @@ impl Collector {
     }
 
     fn delay(&self) -> Duration {
-        self.settings.now().config.s3.garbage_delay
+        self.settings.snapshot().config.s3.garbage_delay
     }
 
     /// A rewrite can take minutes, so a forced recovery of the index interrupts it.
@@ -139,7 +139,10 @@ impl Collector {
 
     /// Asks the index what is garbage now, and removes what has been garbage for the whole delay.
     async fn collect(&self, replica: &Arc<Partition>, history: &mut History) -> anyhow::Result<()> {
-        let survey = replica.survey_garbage(history.answers.latest()).await?;
+        let survey = replica
+            .cleaner()
+            .survey_garbage(history.answers.latest())
+            .await?;
         history.garbage_bytes = survey.garbage_bytes();
         let Some((epoch, offset)) = survey.end else {
             return Ok(());
@@ -152,13 +155,14 @@ impl Collector {
         if let Some(is_garbage) = due.filter(|_| history.garbage_bytes > 0) {
             let rate = self
                 .settings
-                .now()
+                .snapshot()
                 .config
                 .storage
                 .compaction_bytes_per_second;
             let held_after_ms = (self.wall_clock)() - 2 * delay.as_millis() as i64;
             let on_freed = metrics::object_bytes_reclaimed;
             replica
+                .cleaner()
                 .remove_garbage(is_garbage, held_after_ms, rate, on_freed)
                 .await?;
         }

@@ -54,9 +54,9 @@ impl ClusterObjectStore {
         tasks: &mut JoinSet<()>,
     ) -> Result<Self, RegistrationError> {
         let (settings, disk) = (broker.settings.clone(), broker.disk.clone());
-        let has_listener = settings.now().config.s3.listener.is_some();
+        let has_listener = settings.snapshot().config.s3.listener.is_some();
         let context = move || {
-            let s3 = &settings.now().config.s3;
+            let s3 = &settings.snapshot().config.s3;
             let upload_expiry_ms = s3.upload_expiry.map(|expiry| expiry.as_millis() as i64);
             Context {
                 now_ms: now_ms(),

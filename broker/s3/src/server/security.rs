@@ -5,8 +5,8 @@ use crate::store::StoreError;
 use logd_base::access::{
     AccessKeyError, AccessKeys, CONSUMED, MasterSecret, Namespace, Operation, PRODUCED, Principal,
 };
-use logd_base::config::live::Live;
-use logd_base::config::start::Terms;
+use logd_base::config::live::DynamicConfig;
+use logd_base::config::start::ListenerSecurity;
 use logd_base::metrics::S3Metrics;
 use logd_network::authorizer::{self, Authorizer};
 use logd_network::http::Client;
@@ -23,7 +23,7 @@ pub const LISTENER: &str = "s3";
 
 pub struct SecurityParts {
     pub authorizer: Arc<Authorizer>,
-    pub settings: Live,
+    pub settings: DynamicConfig,
     pub master_secret: MasterSecret,
     /// Shared with the other listeners.
     pub limits: SharedLimits,
@@ -49,10 +49,10 @@ impl S3Security {
         self.metadata.borrow().access_keys.clone()
     }
 
-    pub fn terms(&self) -> Terms {
-        let settings = self.parts.settings.now();
+    pub fn terms(&self) -> ListenerSecurity {
+        let settings = self.parts.settings.snapshot();
         let listener = settings.config.s3.listener.as_ref();
-        listener.map_or(Terms::OPEN, |listener| listener.terms.clone())
+        listener.map_or(ListenerSecurity::OPEN, |listener| listener.terms.clone())
     }
 
     pub fn check_master_secret(&self) -> Result<(), AccessKeyError> {

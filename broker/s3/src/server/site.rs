@@ -115,7 +115,7 @@ impl Site for S3Site {
     }
 
     fn limits(&self) -> SiteLimits {
-        let settings = self.security.parts.settings.now();
+        let settings = self.security.parts.settings.snapshot();
         let limits = &settings.config.limits;
         SiteLimits {
             connections: CONNECTIONS_MAX,

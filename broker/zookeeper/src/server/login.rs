@@ -6,7 +6,7 @@
 use super::credentials::{Credentials, PasswordLogin, Proof};
 use crate::tree::digest_id;
 use logd_base::access::{AUDIT, Principal, shortened};
-use logd_base::config::start::{ClientCertificates, SaslMechanism, Terms, TlsMode};
+use logd_base::config::start::{ClientCertificates, ListenerSecurity, SaslMechanism, TlsMode};
 use logd_base::login::{Admission, Failures, PasswordError};
 use logd_base::metrics;
 use logd_base::tls::{Stream, subject};
@@ -296,7 +296,7 @@ impl ClientLogin {
     }
 }
 
-fn proof_without_certificate(terms: &Terms, encrypted: bool) -> Proof {
+fn proof_without_certificate(terms: &ListenerSecurity, encrypted: bool) -> Proof {
     match (
         encrypted && !terms.password_mechanisms().is_empty(),
         terms.required,
@@ -309,7 +309,11 @@ fn proof_without_certificate(terms: &Terms, encrypted: bool) -> Proof {
 }
 
 /// Whether a connection may have a session under these terms. The error is the reason for the audit log.
-fn check_admission(terms: &Terms, encrypted: bool, proof: &Proof) -> Result<(), &'static str> {
+fn check_admission(
+    terms: &ListenerSecurity,
+    encrypted: bool,
+    proof: &Proof,
+) -> Result<(), &'static str> {
     if !encrypted && terms.tls == TlsMode::On {
         return Err("this port requires TLS");
     }
@@ -340,8 +344,8 @@ mod tests {
     use logd_base::config::start::SaslMechanism;
     use logd_proto::scram::Mechanism;
 
-    fn secured() -> Terms {
-        Terms {
+    fn secured() -> ListenerSecurity {
+        ListenerSecurity {
             tls: TlsMode::Optional,
             client_certificates: ClientCertificates::Requested,
             mechanisms: vec![SaslMechanism::Scram(Mechanism::Sha512)],
@@ -360,7 +364,7 @@ mod tests {
         );
         let plaintext = proof_without_certificate(&terms, false);
         assert!(check_admission(&terms, false, &plaintext).is_err());
-        let optional = Terms {
+        let optional = ListenerSecurity {
             required: false,
             ..terms
         };
@@ -382,7 +386,7 @@ mod tests {
             (SaslMechanism::Plain, false, Proof::Impossible),
             (SaslMechanism::OAuthBearer, true, Proof::Impossible),
         ] {
-            let terms = Terms {
+            let terms = ListenerSecurity {
                 mechanisms: vec![mechanism],
                 cleartext_without_tls: true,
                 ..secured()
@@ -401,7 +405,7 @@ mod tests {
             digest: String::new(),
             metadata_index: 0,
         });
-        let admitted = |change: fn(&mut Terms)| {
+        let admitted = |change: fn(&mut ListenerSecurity)| {
             let mut terms = secured();
             change(&mut terms);
             [&certificate, &password, &Proof::PasswordOptional]

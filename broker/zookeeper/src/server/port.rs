@@ -7,7 +7,7 @@ use super::router::Router;
 use super::traffic::Traffic;
 use crate::tree::{self, Leader};
 use bytes::Bytes;
-use logd_base::config::live::Live;
+use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{Config, TlsMode};
 use logd_base::metrics::{self, ZooKeeperTraffic};
 use logd_network::{ConnectionLimits, ProtocolQuotas, SharedLimits};
@@ -26,7 +26,7 @@ pub struct PortParts {
     /// Shared with the Kafka listeners.
     pub limits: SharedLimits,
     pub connection_limits: watch::Receiver<ConnectionLimits>,
-    pub settings: Live,
+    pub settings: DynamicConfig,
     pub quotas: ProtocolQuotas,
 }
 
@@ -64,7 +64,13 @@ impl Port {
 
     /// The setting applies once every broker can receive a larger request from a relay.
     pub(super) fn request_bytes_max(&self) -> usize {
-        let configured = self.parts.settings.now().config.zookeeper.max_request_bytes;
+        let configured = self
+            .parts
+            .settings
+            .snapshot()
+            .config
+            .zookeeper
+            .max_request_bytes;
         let is_supported =
             || self.parts.router.cluster.view().features >= FeatureLevel::LARGE_TREE_REQUESTS;
         match configured > REQUEST_BYTES_MAX && is_supported() {
@@ -95,7 +101,7 @@ impl Port {
     }
 
     fn conf(&self) -> String {
-        let config = &self.parts.settings.now().config;
+        let config = &self.parts.settings.snapshot().config;
         let listener = config.zookeeper.listener.as_ref();
         commands::conf(
             self.parts.number,
@@ -137,13 +143,13 @@ impl Port {
     fn quorum(&self) -> Option<Quorum> {
         let router = &self.parts.router;
         let (cluster, view) = (&router.cluster, router.cluster.view());
-        let claim = cluster.leaders().get(&router.local.tree.topic()?.id, 0)?;
+        let claim = cluster.leaders.get(&router.local.tree.topic()?.id, 0)?;
         let mut quorum = Quorum {
             voters: claim.voters.len() as u64,
             ..Quorum::default()
         };
         for broker in view.data_brokers() {
-            if broker.id != cluster.node_id() && cluster.is_alive(broker.id) {
+            if broker.id != cluster.node_id() && cluster.liveness.is_alive(broker.id) {
                 quorum.learners += 1;
                 quorum.synced_followers += u64::from(claim.in_sync.contains(&broker.replica));
                 quorum.synced_observers += u64::from(!claim.voters.contains(&broker.replica));

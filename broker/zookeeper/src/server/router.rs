@@ -111,7 +111,10 @@ impl Router {
     }
 
     async fn follow_leader(&self) {
-        let (mut claims, mut standings) = (self.cluster.leaders().watch(), self.peers.standings());
+        let (mut claims, mut standings) = (
+            self.cluster.leaders.watch(),
+            self.peers.detector().subscribe(),
+        );
         loop {
             let now = self.local.tree.leader();
             self.leader

@@ -22,5 +22,3 @@ pub use check::{check, list_here};
 pub use merge::{SettingError, name_of};
 pub use overrides::ConfigOverrides;
 pub use snapshot::{ConfigPublisher, ConfigSnapshot, DynamicConfig};
-
-pub use super::transitional::{Keeper, Live, Now, Row, Said, TABLE};

@@ -18,7 +18,6 @@ pub struct ConfigSnapshot {
     pub topics: TopicDefaults,
     /// The overrides of every broker, this one included.
     pub overrides: Arc<ConfigOverrides>,
-    pub said: Arc<ConfigOverrides>, // transitional
     /// The per-broker and cluster-wide overrides that are valid on this broker.
     pub(super) one: BTreeMap<String, String>,
     pub(super) all: BTreeMap<String, String>,
@@ -47,7 +46,6 @@ impl ConfigSnapshot {
         raw.limits.max_connections = changed.limits.max_connections;
         changed.rpc.learner_bytes_per_second =
             throttled::limit(changed.rpc.learner_bytes_per_second, &overrides, node);
-        changed.rpc_learner_bytes_per_second = changed.rpc.learner_bytes_per_second; // transitional
         one.retain(|name, _| !rejected.contains_key(name));
         all.retain(|name, _| !rejected.contains_key(name));
         let is_set = |name| one.contains_key(name) || all.contains_key(name);
@@ -61,7 +59,6 @@ impl ConfigSnapshot {
         let snapshot = Self {
             config: changed,
             topics,
-            said: overrides.clone(), // transitional
             overrides,
             one,
             all,

@@ -41,5 +41,3 @@ pub use origin::{LoadError, Origin};
 pub use ranges::range_of;
 pub use resolve::Config;
 pub use security::NO_AUTH_METHOD;
-
-pub use super::transitional::{Balance, Loaded, NOBODY_IS_ASKED, Raw, Terms, Topics, load_all};

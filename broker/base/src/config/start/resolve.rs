@@ -49,13 +49,6 @@ pub struct Config {
     pub written: RawConfig,
     /// The cap on `limits.max_connections` that follows from the limit of open files.
     pub connections_room: usize,
-    pub admin_addr: SocketAddr,                 // transitional
-    pub rpc_addr: SocketAddr,                   // transitional
-    pub rpc_advertise: Option<(String, u16)>,   // transitional
-    pub rpc_learner_bytes_per_second: u64,      // transitional
-    pub log_format: super::LogFormat,           // transitional
-    pub log_level: String,                      // transitional
-    pub audit_file: Option<std::path::PathBuf>, // transitional
 }
 
 /// The ports of a broker. Their addresses are looked up only at startup.
@@ -126,10 +119,6 @@ impl Config {
         let in_flight_is_set =
             raw.limits.requests_in_flight != RawLimits::default().requests_in_flight;
         Ok(Self {
-            admin_addr: ports.admin,                    // transitional
-            rpc_addr: ports.rpc.addr,                   // transitional
-            rpc_advertise: ports.rpc.advertise.clone(), // transitional
-            rpc_learner_bytes_per_second: ports.rpc.learner_bytes_per_second, // transitional
             node: NodeConfig::resolve(&raw.node)?,
             kafka: KafkaConfig::resolve(&raw.kafka, ports.kafka)?,
             topics: raw.topics.clone(),
@@ -152,9 +141,6 @@ impl Config {
             storage: StorageConfig::resolve(&raw.storage, usize::MAX)?,
             limits: LimitsConfig::resolve(&raw.limits, in_flight_is_set)?,
             log: LogConfig::resolve(&raw.log)?,
-            log_format: LogConfig::resolve(&raw.log)?.format, // transitional
-            log_level: LogConfig::resolve(&raw.log)?.level,   // transitional
-            audit_file: LogConfig::resolve(&raw.log)?.audit_file, // transitional
             warnings: Vec::new(),
             notes: Vec::new(),
             written: started.clone(),

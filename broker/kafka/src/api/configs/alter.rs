@@ -251,16 +251,22 @@ async fn alter(
                 private_topics::check_settings(&wanted.name, keys, wanted.replace)
                     .map_err(AlterTopicError::InvalidConfig)?;
             }
-            let done = cluster.alter_topic(&wanted.name, alteration, validate_only);
+            let done = cluster
+                .configs
+                .alter_topic(&wanted.name, alteration, validate_only);
             Ok(done.await?)
         }
         BROKER => {
             let broker = broker_named(&wanted.name).map_err(AlterConfigsError::NoBroker)?;
-            let done = cluster.alter_brokers(broker, alteration, validate_only);
+            let done = cluster
+                .configs
+                .alter_brokers(broker, alteration, validate_only);
             Ok(done.await?)
         }
         GROUP => {
-            let done = cluster.alter_group(&wanted.name, alteration, validate_only);
+            let done = cluster
+                .configs
+                .alter_group(&wanted.name, alteration, validate_only);
             Ok(done.await?)
         }
         other => Err(AlterConfigsError::UnknownType(other)),

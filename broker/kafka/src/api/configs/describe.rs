@@ -103,17 +103,17 @@ fn find(services: &Services, kind: i8, name: &str) -> Result<Vec<Described>, Des
             let view = services.cluster.view();
             let topic = view.topic(name);
             let topic = topic.ok_or(DescribeConfigsError::UnknownTopic)?;
-            let here = topic.config.over(&services.settings.now().topics);
+            let here = topic.config.over(&services.settings.snapshot().topics);
             Ok(here.described())
         }
         BROKER => match broker_named(name) {
             Ok(None) => Ok(services
                 .settings
-                .now()
-                .described_for_all(services.cluster.size())),
+                .snapshot()
+                .described_for_all(services.cluster.topics.size())),
             Ok(Some(id)) if id == me => {
-                let now = services.settings.now();
-                Ok(now.described(&services.identity.described, services.cluster.size()))
+                let now = services.settings.snapshot();
+                Ok(now.described(&services.identity.described, services.cluster.topics.size()))
             }
             Ok(Some(_)) | Err(_) => Err(DescribeConfigsError::OtherBroker {
                 asked: name.to_owned(),
@@ -129,7 +129,7 @@ fn find(services: &Services, kind: i8, name: &str) -> Result<Vec<Described>, Des
             let set = view.groups.get(name).unwrap_or(&nothing);
             Ok(group_config::described(
                 set,
-                &services.settings.now().config.group.consumer,
+                &services.settings.snapshot().config.group.consumer,
             ))
         }
         other => Err(DescribeConfigsError::UnknownType(other)),

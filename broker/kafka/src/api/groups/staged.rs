@@ -18,7 +18,7 @@ use logd_proto::messages::{
     OffsetCommitRequest, OffsetCommitResponse, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use logd_proto::{ErrorCode, message};
-use logd_replication::partition::NotPart;
+use logd_replication::partition::VerificationError;
 use logd_transactions::VerifyPartition;
 
 /// From this version on topics are named by their ids, and a missing group and a stale member epoch have their own error
@@ -137,7 +137,9 @@ pub(in crate::api) async fn commit(
     };
     let verdicts = outcome(services.groups.stage(group, staged).await).await;
     let verdicts = match verdicts {
-        Err(Refusal::TransactionOver) => return Err(Refused::Transaction(NotPart::NotAdded)),
+        Err(Refusal::TransactionOver) => {
+            return Err(Refused::Transaction(VerificationError::NotAdded));
+        }
         Err(Refusal::NotFound | Refusal::StaleMemberEpoch) if version < TOPIC_IDS_SINCE => {
             Err(Refusal::IllegalGeneration)
         }
@@ -150,5 +152,5 @@ pub(in crate::api) async fn commit(
 #[derive(Debug, Clone, Copy)]
 pub(in crate::api) enum Refused {
     Group(ErrorCode),
-    Transaction(NotPart),
+    Transaction(VerificationError),
 }

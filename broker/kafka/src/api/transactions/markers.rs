@@ -11,7 +11,7 @@ use logd_proto::messages::write_txn_markers_response::{
 };
 use logd_proto::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use logd_proto::{ErrorCode, message};
-use logd_replication::partition::Ending;
+use logd_replication::partition::MarkerRequest;
 use std::sync::Arc;
 
 pub async fn write_markers(
@@ -35,13 +35,13 @@ async fn one(
     marker: WritableTxnMarker,
     refused: Option<ErrorCode>,
 ) -> WritableTxnMarkerResult {
-    let ending = Ending {
+    let ending = MarkerRequest {
         producer_id: marker.producer_id,
         epoch: marker.producer_epoch,
-        raises_epoch: false,
+        bumps_epoch: false,
         commits: marker.transaction_result,
         coordinator_epoch: marker.coordinator_epoch,
-        round: 0,
+        transaction_number: 0,
         first_offset: None,
         timestamp: (services.now_ms)(),
     };
@@ -70,7 +70,7 @@ async fn one(
     })
 }
 
-async fn end(services: &Services, topic: &str, index: i32, ending: Ending) -> ErrorCode {
+async fn end(services: &Services, topic: &str, index: i32, ending: MarkerRequest) -> ErrorCode {
     if services.names_private_topic(topic) {
         return ErrorCode::InvalidTopic;
     }
@@ -85,6 +85,6 @@ async fn end(services: &Services, topic: &str, index: i32, ending: Ending) -> Er
             Err(_) => ErrorCode::NotLeaderOrFollower,
         };
     }
-    let ended = partition.end_transaction(ending, None).await;
+    let ended = partition.writer().end_transaction(ending, None).await;
     ended.map_or_else(|error| errors::append(&error), |()| ErrorCode::None)
 }

@@ -11,7 +11,7 @@ use logd_proto::messages::{
     TxnOffsetCommitResponse,
 };
 use logd_proto::{ErrorCode, message};
-use logd_replication::partition::NotPart;
+use logd_replication::partition::VerificationError;
 use logd_transactions::{AddPartitions, Partitions};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -78,15 +78,17 @@ pub async fn commit_offsets(
     }
 }
 
-fn not_part(why: NotPart, version: i16) -> ErrorCode {
+fn not_part(why: VerificationError, version: i16) -> ErrorCode {
     match why {
-        NotPart::OtherProducer => ErrorCode::InvalidProducerIdMapping,
-        NotPart::Fenced => ErrorCode::InvalidProducerEpoch,
-        NotPart::NotAdded if version < ABORTABLE_SINCE => ErrorCode::InvalidTxnState,
-        NotPart::NotAdded => ErrorCode::TransactionAbortable,
-        NotPart::StillEnds if version >= ADDS_SINCE => ErrorCode::ConcurrentTransactions,
+        VerificationError::ProducerIdMismatch => ErrorCode::InvalidProducerIdMapping,
+        VerificationError::Fenced => ErrorCode::InvalidProducerEpoch,
+        VerificationError::NotAdded if version < ABORTABLE_SINCE => ErrorCode::InvalidTxnState,
+        VerificationError::NotAdded => ErrorCode::TransactionAbortable,
+        VerificationError::ConcurrentTransaction if version >= ADDS_SINCE => {
+            ErrorCode::ConcurrentTransactions
+        }
         // Older clients ask again on this.
-        NotPart::StillEnds => ErrorCode::CoordinatorLoadInProgress,
-        NotPart::Away => ErrorCode::CoordinatorNotAvailable,
+        VerificationError::ConcurrentTransaction => ErrorCode::CoordinatorLoadInProgress,
+        VerificationError::CoordinatorUnavailable => ErrorCode::CoordinatorNotAvailable,
     }
 }

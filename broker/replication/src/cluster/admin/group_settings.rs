@@ -91,7 +91,11 @@ impl ConfigAdmin {
         validate_only: bool,
     ) -> BoxFuture<'a, Result<(), AlterGroupError>> {
         Box::pin(async move {
-            let wanted = checked(group, wanted, &self.settings.now().config.group.consumer)?;
+            let wanted = checked(
+                group,
+                wanted,
+                &self.settings.snapshot().config.group.consumer,
+            )?;
             if altered_group_config(&self.metadata.view().groups, &wanted).is_none() {
                 return Err(AlterGroupError::TooManyGroups);
             }

@@ -9,7 +9,7 @@ use crate::cluster::liveness::BrokerLiveness;
 use crate::cluster::metadata::command::{Answer, Command, Move, MoveRefusal, TopicId};
 use crate::cluster::metadata_client::MetadataClient;
 use crate::cluster::reassignment::rebalance;
-use crate::config::live::Live;
+use crate::config::live::DynamicConfig;
 use crate::partition::Registry;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub struct ReassignmentAdmin {
     pub(in crate::cluster) leadership: Arc<LeadershipManager>,
     pub(in crate::cluster) leaders: Arc<LeaderTable>,
     pub(in crate::cluster) registry: Arc<Registry>,
-    pub(in crate::cluster) settings: Live,
+    pub(in crate::cluster) settings: DynamicConfig,
     /// Held while any plan is computed, so that requests cannot occupy more than one core.
     pub(in crate::cluster) planning: Arc<tokio::sync::Mutex<()>>,
 }
@@ -127,7 +127,11 @@ impl ReassignmentAdmin {
             let planning = self.planning.clone().lock_owned().await;
             let (state, replication) = (
                 self.metadata.view(),
-                self.settings.now().config.topics.default_replication_factor,
+                self.settings
+                    .snapshot()
+                    .config
+                    .topics
+                    .default_replication_factor,
             );
             let nodes = state.brokers.keys().copied();
             let fit: Vec<i32> = nodes

@@ -131,7 +131,7 @@ impl ReassignmentAdmin {
             let wanted = factor as usize;
             let min_insync_replicas = topic
                 .config
-                .over(&self.settings.now().topics)
+                .over(&self.settings.snapshot().topics)
                 .min_insync_replicas();
             let shrinks = topic.partitions.iter().any(|r| r.len() > wanted);
             if shrinks && i64::from(factor) < min_insync_replicas {

@@ -17,7 +17,7 @@ use crate::cluster::metadata::features::MIN_INSYNC;
 use crate::cluster::metadata::level::AboveLevel;
 use crate::cluster::metadata::state::ClusterState;
 use crate::cluster::metadata_client::QUORUM_TIMEOUT;
-use crate::config::live::{self as settings, Said, SettingError};
+use crate::config::live::{self as settings, ConfigOverrides, SettingError};
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,7 +50,7 @@ const RPC_TLS: &str = "logd.rpc.tls";
 /// The same change, with the names that settings are stored under, and the values that its lists
 /// start from.
 fn named(
-    said: &Arc<Said>,
+    said: &Arc<ConfigOverrides>,
     broker: Option<i32>,
     wanted: Alteration,
 ) -> Result<BrokerAlteration, SettingError> {
@@ -152,7 +152,7 @@ impl ConfigAdmin {
         after.set(wanted.broker, altered_broker_config(&view.settings, wanted));
         let keys = wanted.alteration.changes.keys();
         let named: BTreeSet<String> = keys.cloned().collect();
-        let kept = settings::check(&self.settings.now(), wanted.broker, &named, &after)?;
+        let kept = settings::check(&self.settings.snapshot(), wanted.broker, &named, &after)?;
         // All brokers must have the same value of this one.
         match wanted.broker.is_some() && kept.contains_key(MIN_INSYNC) {
             true => Err(AlterBrokerError::OfAllOnly),
@@ -186,9 +186,9 @@ impl ConfigAdmin {
     }
 
     fn is_broker_config_applied(&self) -> bool {
-        let now = self.settings.now();
+        let now = self.settings.snapshot();
         let mut here = self.registry.all().into_iter();
-        *now.said == *self.metadata.view().settings
+        *now.overrides == *self.metadata.view().settings
             && here.all(|p| *p.config().defaults() == now.topics)
     }
 

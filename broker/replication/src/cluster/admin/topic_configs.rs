@@ -8,7 +8,7 @@
 use crate::cluster::metadata::command::{Alteration, Answer, Command, Refusal, TopicId};
 use crate::cluster::metadata::configs::{AlterTopicError, altered_topic_config};
 use crate::cluster::metadata_client::MetadataClient;
-use crate::config::live::Live;
+use crate::config::live::DynamicConfig;
 use crate::config::topic as topic_config;
 use crate::partition::Registry;
 use futures_util::future::BoxFuture;
@@ -38,7 +38,7 @@ pub(super) fn tell_unused<'a>(topic: &str, names: impl IntoIterator<Item = &'a S
 pub struct ConfigAdmin {
     pub(in crate::cluster) metadata: Arc<MetadataClient>,
     pub(in crate::cluster) registry: Arc<Registry>,
-    pub(in crate::cluster) settings: Live,
+    pub(in crate::cluster) settings: DynamicConfig,
     /// Counts the reconciler's rounds.
     pub(in crate::cluster) reconciled: watch::Receiver<u64>,
 }
@@ -65,11 +65,13 @@ impl ConfigAdmin {
             // Values that contradicted each other before do not block other changes.
             if topic
                 .config
-                .over(&self.settings.now().topics)
+                .over(&self.settings.snapshot().topics)
                 .check_together()
                 .is_ok()
             {
-                config.over(&self.settings.now().topics).check_together()?;
+                config
+                    .over(&self.settings.snapshot().topics)
+                    .check_together()?;
             }
             let command = Command::AlterConfig {
                 topic: TopicId(topic.id),

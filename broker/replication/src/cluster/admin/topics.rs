@@ -15,7 +15,7 @@ use crate::cluster::metadata::level::{AboveLevel, FeatureLevel};
 use crate::cluster::metadata::placement::{PlacementError, USUAL_REPLICATION, place};
 use crate::cluster::metadata::state::ClusterState;
 use crate::cluster::metadata_client::MetadataClient;
-use crate::config::live::Live;
+use crate::config::live::DynamicConfig;
 use crate::config::replication::ClusterSize;
 use crate::config::topic::{SINGLE_COPY, TopicConfig};
 use crate::partition::{Registry, epoch_of};
@@ -358,7 +358,7 @@ pub struct TopicAdmin {
     pub(in crate::cluster) load: Arc<LoadMonitor>,
     pub(in crate::cluster) leaders: Arc<LeaderTable>,
     pub(in crate::cluster) registry: Arc<Registry>,
-    pub(in crate::cluster) settings: Live,
+    pub(in crate::cluster) settings: DynamicConfig,
     /// Counts the reconciler's rounds.
     pub(in crate::cluster) reconciled: watch::Receiver<u64>,
 }
@@ -366,7 +366,7 @@ pub struct TopicAdmin {
 impl TopicAdmin {
     pub fn size(&self) -> ClusterSize {
         let state = self.metadata.view();
-        let seeds = self.settings.now().config.node.seeds.len();
+        let seeds = self.settings.snapshot().config.node.seeds.len();
         cluster_size(&state, seeds)
     }
 
@@ -425,7 +425,7 @@ impl TopicAdmin {
     ) -> Result<CreatedTopic, CreateTopicError> {
         let state = self.metadata.view();
         if topic.internal && topic.assignments.is_empty() {
-            let settings = self.settings.now();
+            let settings = self.settings.snapshot();
             let raised = self
                 .size()
                 .raised_factor(&settings.config.topics, &topic.name);
@@ -438,12 +438,12 @@ impl TopicAdmin {
             &|node| self.liveness.is_healthy(node),
             &self.load.headroom(&state),
         )?;
-        if self.settings.now().config.topics.single_copy {
+        if self.settings.snapshot().config.topics.single_copy {
             permit_single_copy(&state, &mut record, &mut created)?;
         }
         created
             .config
-            .over(&self.settings.now().topics)
+            .over(&self.settings.snapshot().topics)
             .check_together()
             .map_err(|e| CreateTopicError::InvalidConfig(e.to_string()))?;
         if created.partitions > *budget {
@@ -530,7 +530,7 @@ impl TopicAdmin {
 
     /// How many partitions and replicas a topic gets if its creator does not say.
     fn defaults(&self) -> (i32, i16) {
-        let now = self.settings.now();
+        let now = self.settings.snapshot();
         let topics = &now.config.topics;
         (topics.default_partitions, topics.default_replication_factor)
     }

@@ -7,7 +7,7 @@ use crate::cluster::liveness::BrokerLiveness;
 use crate::cluster::metadata::command::BrokerInfo;
 use crate::cluster::metadata::state::ClusterState;
 use crate::cluster::metadata_client::MetadataClient;
-use crate::config::live::Live;
+use crate::config::live::DynamicConfig;
 use crate::partition::Registry;
 use crate::peers::Peers;
 use bytes::Bytes;
@@ -32,7 +32,7 @@ pub struct LoadBalancer {
     pub(in crate::cluster) peers: Peers,
     pub(in crate::cluster) registry: Arc<Registry>,
     pub(in crate::cluster) storage: Disk,
-    pub(in crate::cluster) settings: Live,
+    pub(in crate::cluster) settings: DynamicConfig,
     /// Held while any plan is computed, so that requests cannot occupy more than one core.
     pub(in crate::cluster) planning: Arc<tokio::sync::Mutex<()>>,
 }

@@ -4,7 +4,7 @@
 //! interval before its first plan.
 
 use crate::cluster::metadata::state::ClusterState;
-use crate::config::start::Balance;
+use crate::config::start::BalanceConfig;
 use crate::metrics::BalancerState;
 use logd_proto::Uuid;
 use std::collections::HashMap;
@@ -39,7 +39,7 @@ pub enum Decision {
 
 pub struct Observation<'a> {
     pub state: &'a Arc<ClusterState>,
-    pub settings: &'a Balance,
+    pub settings: &'a BalanceConfig,
     pub is_controller: bool,
     /// Why the cluster is not healthy, if it is not. Called only when the answer matters.
     pub problem: &'a dyn Fn() -> Option<String>,
@@ -154,7 +154,7 @@ mod tests {
     struct Fixture {
         policy: Policy,
         state: Arc<ClusterState>,
-        settings: Balance,
+        settings: BalanceConfig,
         is_controller: bool,
         problem: Option<String>,
         start: Instant,
@@ -165,11 +165,11 @@ mod tests {
             Self {
                 policy: Policy::default(),
                 state: Arc::new(cluster(&[1, 2])),
-                settings: Balance {
+                settings: BalanceConfig {
                     enable: true,
                     interval_ms: 10_000,
                     cooldown_ms: 100_000,
-                    ..Balance::default()
+                    ..BalanceConfig::default()
                 },
                 is_controller: true,
                 problem: None,
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn it_is_disabled_by_default() {
         let mut fixture = Fixture::new();
-        fixture.settings = Balance::default();
+        fixture.settings = BalanceConfig::default();
         assert_eq!(fixture.holds(0).state, BalancerState::Disabled);
         assert_eq!(fixture.holds(99_999).state, BalancerState::Disabled);
     }

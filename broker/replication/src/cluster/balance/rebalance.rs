@@ -47,7 +47,7 @@ impl LoadBalancer {
             let is_offline = self.leaders.get(&topic, index).is_none();
             is_offline || replicas.iter().any(is_down) || is_pinned(topic, index)
         })?;
-        let percent = self.settings.now().config.balance.tolerance_percent;
+        let percent = self.settings.snapshot().config.balance.tolerance_percent;
         let limits = PlanLimits {
             tolerance: f64::from(percent) / 100.0,
             max_moves,

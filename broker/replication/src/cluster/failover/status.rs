@@ -24,20 +24,20 @@ pub(super) fn action_of(
     is_suspect: &dyn Fn(DiskId) -> bool,
 ) -> Action {
     // Read before the log, which a leader can extend only after changing the vote.
-    let promised_term = partition.promised_term();
+    let promised_term = partition.raft().promised_term();
     let outlook = partition.outlook();
-    let is_broken = partition.is_damaged() || partition.failure().is_some();
+    let is_broken = partition.is_damaged() || partition.raft().failure().is_some();
     let replica = ReplicaState {
         disk: host.disk(),
         term: outlook.term,
         promised_term,
         last: outlook.last,
-        voter_sets: &partition.electorates(),
+        voter_sets: &partition.raft().electorates(),
         leads: outlook.leads,
         serving: partition.leadership().serving,
         intact: !is_broken && partition.has_reached_floor(),
         pairing: partition.pairing(),
-        holds: &|entry| partition.holds(entry),
+        holds: &|entry| partition.raft().holds(entry),
     };
     let (index, generation) = (partition.index(), partition.generation());
     let cluster = ClusterFacts {
@@ -66,7 +66,7 @@ pub fn replica_statuses(
             let before = partition.leadership();
             let outlook = partition.outlook();
             let is_unchanged = before.serving && before.term == partition.leadership().term;
-            (outlook, is_unchanged && partition.is_heard())
+            (outlook, is_unchanged && partition.lease().is_active())
         };
         let hears_leader = outlook
             .leader
@@ -103,7 +103,7 @@ impl TwoReplicaFailover {
         (state.failovers.is_open(&topic, index)
             || state.topic_by_id(&topic).is_some_and(is_permitted))
             && partition.leadership().serving
-            && partition.is_alone()
+            && partition.raft().is_alone()
     }
 
     /// `None` if there is nothing to report.

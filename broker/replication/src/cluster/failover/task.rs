@@ -177,7 +177,8 @@ impl TwoReplicaFailoverTask {
             let is_unreachable =
                 connectivity.unreachable.contains(&disk) && partition.leadership().serving;
             // A leader that reaches its follower keeps two copies, even if the follower cannot connect to it.
-            let is_lost = (is_silent || is_replaced || is_unreachable) && !partition.is_heard();
+            let is_lost =
+                (is_silent || is_replaced || is_unreachable) && !partition.lease().is_active();
             is_lost || is_silent && detector.disk_is_stalled(disk)
         };
         let controller = connectivity.has_controller;
@@ -220,7 +221,7 @@ impl TwoReplicaFailoverTask {
         fenced.retain(|(partition, fence)| {
             let may = may_request(disk, fence, |partner| detector.has_heartbeat_from(partner));
             if !may {
-                partition.unfence();
+                partition.raft().unfence();
             }
             may
         });
@@ -318,10 +319,10 @@ async fn fence_all(partitions: &[Arc<Partition>]) -> Vec<(Arc<Partition>, Fence)
 }
 
 async fn fence_one(partition: Arc<Partition>) -> Option<(Arc<Partition>, Fence)> {
-    if let Ok(Ok(fence)) = timeout(DISK_TIMEOUT, partition.fence()).await {
+    if let Ok(Ok(fence)) = timeout(DISK_TIMEOUT, partition.raft().fence()).await {
         return Some((partition, fence));
     }
-    partition.unfence();
+    partition.raft().unfence();
     None
 }
 
@@ -339,7 +340,7 @@ async fn settle_one(
         .in_generation(&topic, index, partition.generation());
     let mut left_behind = None;
     if failover.is_some_and(|failover| is_granted(disk, fence, &failover)) {
-        match timeout(DISK_TIMEOUT, partition.continue_alone(fence)).await {
+        match timeout(DISK_TIMEOUT, partition.raft().continue_alone(fence)).await {
             Ok(Ok(())) => left_behind = partner(disk, &fence.voter_sets),
             outcome => warn!(
                 topic = partition.topic(),
@@ -349,7 +350,7 @@ async fn settle_one(
             ),
         }
     }
-    partition.unfence();
+    partition.raft().unfence();
     left_behind
 }
 
@@ -359,7 +360,7 @@ fn require_last_failover(state: &ClusterState, partition: &Partition) {
         .failovers
         .in_generation(&topic, index, partition.generation())
     {
-        partition.require_term(failover.term);
+        partition.raft().require_term(failover.term);
     }
 }
 
@@ -374,7 +375,7 @@ fn end_of(state: &ClusterState, topic: &Topic, partition: &Partition) -> Option<
     }
     let disk_of = |node: &i32| state.brokers.get(node).map(|broker| broker.replica);
     let assigned: Option<BTreeSet<DiskId>> = topic.target(index)?.iter().map(disk_of).collect();
-    let members = partition.members();
+    let members = partition.raft().members();
     let settled_at = members.settled_at().checked_sub(1)?;
     (members.voters == assigned?).then_some(FailoverEnd {
         topic: TopicId(topic.id),

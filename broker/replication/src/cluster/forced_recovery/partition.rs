@@ -13,7 +13,7 @@ use crate::cluster::metadata::state::Topic;
 use crate::cluster::metadata_client::MetadataClient;
 use crate::cluster::reassignment::rebalance;
 use crate::cluster::replicas::generations;
-use crate::config::live::Live;
+use crate::config::live::DynamicConfig;
 use crate::partition::Registry;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
@@ -56,7 +56,7 @@ pub struct PartitionRecovery {
     pub(in crate::cluster) registry: Arc<Registry>,
     pub(in crate::cluster) storage: Disk,
     pub(in crate::cluster) data_dir: PathBuf,
-    pub(in crate::cluster) settings: Live,
+    pub(in crate::cluster) settings: DynamicConfig,
 }
 
 impl PartitionRecovery {
@@ -83,9 +83,9 @@ impl PartitionRecovery {
             held.generation = partition.generation();
             held.high_watermark = Some(partition.offsets().high_watermark);
             held.term = outlook.term;
-            held.leads = partition.is_heard();
+            held.leads = partition.lease().is_active();
             held.votes = outlook.votes && held.damage.is_none();
-            held.electorates = partition.electorates();
+            held.electorates = partition.raft().electorates();
             return held;
         }
         match generations::noted(&self.data_dir, key) {
@@ -104,7 +104,11 @@ impl PartitionRecovery {
             index,
             survivor,
             &alive,
-            self.settings.now().config.topics.default_replication_factor,
+            self.settings
+                .snapshot()
+                .config
+                .topics
+                .default_replication_factor,
         )
     }
 

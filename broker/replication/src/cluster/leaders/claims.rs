@@ -64,7 +64,7 @@ impl LeadershipManager {
             return;
         }
         let me = self.metadata.disk();
-        let members = partition.members();
+        let members = partition.raft().members();
         let is_in_sync = |r: &u64| {
             let alive = peer_states.get(r).is_some_and(PeerState::is_alive);
             *r == me

@@ -105,7 +105,7 @@ pub async fn monitor_slow_disk(
             let led: Vec<_> = registry
                 .all()
                 .into_iter()
-                .filter(|p| p.outlook().leads && !p.is_alone())
+                .filter(|p| p.outlook().leads && !p.raft().is_alone())
                 .collect();
             futures_util::stream::iter(led)
                 .for_each_concurrent(CONCURRENT_TRANSFERS_MAX, |partition| {
@@ -113,7 +113,7 @@ pub async fn monitor_slow_disk(
                     async move {
                         // There may be no broker that can take over; the next round tries again.
                         let _ = partition
-                            .hand_over_in_order(&order, |disk| {
+                            .transfer_leadership(&order, |disk| {
                                 TransferReason::Degraded.accepts(detector.health(disk))
                             })
                             .await;

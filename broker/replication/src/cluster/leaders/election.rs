@@ -80,17 +80,17 @@ pub fn handle_pre_vote(
             Ordering::Equal => {}
         }
         // A broker that asks does not lead, whatever was known before.
-        partition.abandoned_by(request.disk);
+        partition.raft().abandoned_by(request.disk);
         let outlook = partition.outlook();
         if outlook.leads {
             // A leader that reaches no majority must not prevent the election of its successor.
-            if !partition.reaches_majority() {
+            if !partition.lease().reaches_majority() {
                 return None;
             }
             // The member does not know that we lead, or lacks entries that we think it has. A
             // message from us mends both.
             tokio::spawn(async move {
-                if let Err(error) = partition.hail().await {
+                if let Err(error) = partition.raft().hail().await {
                     debug!(%error, "cannot notify a follower of the new leader");
                 }
             });
@@ -104,7 +104,7 @@ pub fn handle_pre_vote(
             .leader
             .is_some_and(|leader| detector.has_heartbeat_from(leader));
         if !led {
-            let is_unfit = partition.misses_entries() || partition.failure().is_some();
+            let is_unfit = partition.misses_entries() || partition.raft().failure().is_some();
             if !may_vote || is_unfit || abstains(&partition, detector) {
                 return None;
             }
@@ -116,7 +116,7 @@ pub fn handle_pre_vote(
             index: outlook.last.1,
         });
         Some(rpc::Outlook {
-            votes: may_vote && (outlook.votes || partition.may_found()),
+            votes: may_vote && (outlook.votes || partition.may_bootstrap()),
             led,
             term: outlook.term,
             last,
@@ -241,7 +241,7 @@ impl ElectionTask {
                     start, "a peer has restarted; the partitions that it led need an election"
                 );
                 for partition in self.registry.all() {
-                    partition.abandoned_by(*disk);
+                    partition.raft().abandoned_by(*disk);
                 }
             }
         }
@@ -264,8 +264,8 @@ impl ElectionTask {
             .filter(|r| {
                 let lost = !r.own.leads && !r.own.leader.is_some_and(alive);
                 // A leader whose Raft group has stopped informs the others by its pre-vote request.
-                let ended = || r.partition.failure().is_some();
-                let concerned = r.own.votes || r.partition.may_found() || ended();
+                let ended = || r.partition.raft().failure().is_some();
+                let concerned = r.own.votes || r.partition.may_bootstrap() || ended();
                 (lost && concerned) || r.partition.misses_entries()
             })
             .collect()
@@ -306,7 +306,7 @@ impl ElectionTask {
             });
             // This counts only if the disk was elected in that term: then it says itself that it leads.
             for (disk, response) in responses.iter().filter(|(_, response)| response.led) {
-                partition.leads_after_all(*disk, response.term);
+                partition.raft().leads_after_all(*disk, response.term);
             }
             let detector = self.host.detector();
             let round = PreVoteRound {
@@ -328,9 +328,9 @@ impl LeaderlessReplica {
     fn electorate(&self, detector: &FailureDetector) -> Electorate {
         match &self.partition {
             partition if abstains(partition, detector) => Electorate::Ineligible,
-            partition if self.own.votes => Electorate::Voters(partition.electorates()),
-            partition if partition.may_found() => {
-                Electorate::Bootstrap(partition.founders().clone())
+            partition if self.own.votes => Electorate::Voters(partition.raft().electorates()),
+            partition if partition.may_bootstrap() => {
+                Electorate::Bootstrap(partition.initial_voters().clone())
             }
             _ => Electorate::Ineligible,
         }
@@ -399,8 +399,8 @@ async fn campaign(replica: LeaderlessReplica, permits: Arc<Semaphore>) {
         return;
     }
     let done = match own.votes {
-        true => partition.take_over().await,
-        false => partition.found_late().await,
+        true => partition.raft().take_over().await,
+        false => partition.bootstrap().await,
     };
     if let Err(error) = done {
         debug!(topic = partition.topic(), partition = partition.index(), %error, "no election yet");

@@ -39,7 +39,7 @@ impl LeadershipManager {
     /// Another voter that may have been elected without this broker's knowledge. The choice rotates, because the
     /// voter may be down.
     pub fn possible_successor(&self, partition: &Partition, now: SystemTime) -> Option<i32> {
-        let (view, voters) = (self.metadata.view(), partition.members().voters);
+        let (view, voters) = (self.metadata.view(), partition.raft().members().voters);
         let others = voters
             .into_iter()
             .filter(|disk| *disk != self.metadata.disk());

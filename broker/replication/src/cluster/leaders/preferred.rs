@@ -57,7 +57,7 @@ impl LeadershipManager {
                 let transferee = preferred_transferee(
                     &state,
                     topic.target(p.index())?,
-                    || p.members(),
+                    || p.raft().members(),
                     is_eligible,
                 )?;
                 Some((transferee, p))

@@ -33,9 +33,9 @@ pub async fn monitor_stalled_writes(host: Arc<dyn ElectionHost>, registry: Arc<R
                     disk != me && TransferReason::Degraded.accepts(detector.health(disk))
                 })
             };
-            let progress = partition.take_write_progress();
+            let progress = partition.writer().take_write_progress();
             let decision = stalls.observe(key, &progress, || successor().is_some(), now);
-            partition.set_stalled(decision.is_stalled);
+            partition.writer().set_stalled(decision.is_stalled);
             if decision.resign
                 && let Some(successor) = successor()
             {
@@ -48,7 +48,7 @@ pub async fn monitor_stalled_writes(host: Arc<dyn ElectionHost>, registry: Arc<R
                 host.leaderless_reported().notify_one();
             }
             if decision.abort_writes {
-                partition.abort_writes();
+                partition.writer().abort_writes();
             }
         }
     }

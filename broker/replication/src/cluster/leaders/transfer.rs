@@ -158,7 +158,7 @@ impl LeadershipManager {
         partition: &Partition,
         target: DiskId,
     ) -> Result<(), ProposeError> {
-        let last_index = partition.members().last_index;
+        let last_index = partition.raft().members().last_index;
         if self.is_loading_standby(partition, target).await {
             return Err(ProposeError::ChangeRefused(format!(
                 "replica {target} is still loading the partition into memory; \
@@ -168,7 +168,8 @@ impl LeadershipManager {
         let ready = async {
             // Not `serving`: a leader that was just elected can transfer before it serves.
             while partition.leadership().leader == Some(self.metadata.node_id()) {
-                let caught_up = partition.members().matched.get(&target) >= Some(&last_index);
+                let caught_up =
+                    partition.raft().members().matched.get(&target) >= Some(&last_index);
                 if caught_up && self.is_connected_both_ways(target).await {
                     break;
                 }
@@ -181,7 +182,9 @@ impl LeadershipManager {
                  the leader is unchanged, try again when the replica is in sync"
             ))
         })?;
-        partition.hand_over(|disk| disk == target).await
+        partition
+            .transfer_leadership(&[], |disk| disk == target)
+            .await
     }
 
     /// Transfers the leadership of `partition` to a voter that `is_eligible`, if possible to one that
@@ -194,7 +197,7 @@ impl LeadershipManager {
         partition: &Partition,
         is_eligible: impl Fn(DiskId) -> bool,
     ) -> Result<(), ProposeError> {
-        let mut voters: Vec<DiskId> = partition.members().voters.into_iter().collect();
+        let mut voters: Vec<DiskId> = partition.raft().members().voters.into_iter().collect();
         voters.retain(|disk| *disk != self.metadata.disk() && is_eligible(*disk));
         let checks = voters.iter().map(|disk| async move {
             let is_loading = self.is_loading_standby(partition, *disk).await;
@@ -207,10 +210,10 @@ impl LeadershipManager {
         }
         let is_preferred = |disk| is_eligible(disk) && !avoided.contains(&disk);
         let order = self.preference(partition);
-        match partition.hand_over_in_order(&order, is_preferred).await {
+        match partition.transfer_leadership(&order, is_preferred).await {
             // A slow start is better than a failover.
             Err(ProposeError::ChangeRefused(_)) if !avoided.is_empty() => {
-                partition.hand_over_in_order(&order, is_eligible).await
+                partition.transfer_leadership(&order, is_eligible).await
             }
             outcome => outcome,
         }
@@ -238,7 +241,7 @@ impl LeadershipManager {
                 .registry
                 .all()
                 .into_iter()
-                .filter(|p| p.leadership().serving && p.members().voters.len() > 1)
+                .filter(|p| p.leadership().serving && p.raft().members().voters.len() > 1)
                 .collect();
             let all = async {
                 let handed = futures_util::stream::iter(led.clone())

@@ -3,7 +3,7 @@
 use crate::cluster::identity::BrokerIdentity;
 use crate::cluster::leaders::table::LeaderTable;
 use crate::cluster::replicas::stale_disk::StaleDiskCheck;
-use crate::config::live::Live;
+use crate::config::live::DynamicConfig;
 use crate::partition::Registry;
 use crate::peers::Peers;
 use crate::raft::Links;
@@ -37,5 +37,5 @@ pub struct BrokerContext {
     pub stale_disk_check: Arc<StaleDiskCheck>,
     pub peers: Peers,
     pub links: Links,
-    pub settings: Live,
+    pub settings: DynamicConfig,
 }

@@ -74,7 +74,7 @@ pub(in crate::cluster) async fn open_metadata(
     let id = match mode.membership_file() {
         Some(membership) => membership.cluster_id.clone(),
         None => {
-            let held_at = context.settings.now().config.node.feature_level_max;
+            let held_at = context.settings.snapshot().config.node.feature_level_max;
             let is_held = (1..FeatureLevel::CLIENT_RELAY.number()).contains(&held_at);
             let is_current = !is_held && older.is_some_and(BTreeSet::is_empty);
             ensure_cluster_id(&group, &view, cluster_id::generate(is_current)).await?

@@ -9,7 +9,7 @@ use super::command::{
 use super::features::{MIN_INSYNC, fewest};
 use super::level::{AboveLevel, FeatureLevel};
 use super::state::{ClusterState, GroupSettings, Topic};
-use crate::config::live::Said;
+use crate::config::live::ConfigOverrides;
 use crate::config::topic::{self as topic_config, Kind, TopicConfig};
 use logd_proto::Uuid;
 use std::collections::BTreeMap;
@@ -113,7 +113,7 @@ pub(super) fn alter_brokers(state: &mut ClusterState, wanted: &BrokerAlteration)
 
 /// The settings after the change.
 pub(in crate::cluster) fn altered_broker_config(
-    said: &Said,
+    said: &ConfigOverrides,
     wanted: &BrokerAlteration,
 ) -> BTreeMap<String, String> {
     let mut values = match wanted.alteration.replace {

@@ -5,7 +5,7 @@
 //! Not here: which topics permit it (`single_copy`), and what replicas do (`cluster::failover`).
 
 use super::command::{FailoverEnd, FailoverRequest, PartitionFence, TopicId};
-use crate::partition::Spec;
+use crate::partition::PartitionSpec;
 use crate::raft::DiskId;
 use logd_proto::Uuid;
 use logd_storage::Log;
@@ -35,7 +35,7 @@ impl Failover {
     }
 
     /// Keeps a replica that is about to open from voting or leading with a log from before this failover or its end.
-    pub fn restrict(&self, spec: &mut Spec, log: &Log) {
+    pub fn restrict(&self, spec: &mut PartitionSpec, log: &Log) {
         if spec.generation != self.generation {
             return;
         }

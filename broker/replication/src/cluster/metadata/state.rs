@@ -11,7 +11,7 @@ use super::command::{
 use super::failovers::Failovers;
 use super::level::FeatureLevel;
 use crate::access::{AccessKeys, Acl, Quotas, Rules, Users};
-use crate::config::live::Said;
+use crate::config::live::ConfigOverrides;
 use crate::config::topic::TopicConfig;
 use logd_proto::Uuid;
 use serde::{Deserialize, Serialize};
@@ -65,7 +65,7 @@ pub struct ClusterState {
     pub removed: BTreeSet<u64>,
     pub topics: BTreeMap<Uuid, Arc<Topic>>,
     /// Settings of brokers that were changed while they ran.
-    pub settings: Arc<Said>,
+    pub settings: Arc<ConfigOverrides>,
     /// Settings of groups.
     pub groups: Arc<GroupSettings>,
     pub acls: Arc<Rules>,
@@ -114,8 +114,8 @@ struct Saved {
     certificates: BTreeMap<i32, String>,
     #[serde(default)]
     removed: BTreeSet<u64>,
-    #[serde(default, skip_serializing_if = "Said::is_empty")]
-    settings: Said,
+    #[serde(default, skip_serializing_if = "ConfigOverrides::is_empty")]
+    settings: ConfigOverrides,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     groups: GroupSettings,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

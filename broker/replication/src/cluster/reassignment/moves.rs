@@ -107,8 +107,9 @@ impl ReassignmentTask {
             };
             if failed.get(&key) == Some(&leadership.epoch) {
                 // After a failed transfer, any live voter will do.
-                let transferee =
-                    least_lagging_voter(&partition.members(), |disk| disk != me && alive(disk));
+                let transferee = least_lagging_voter(&partition.raft().members(), |disk| {
+                    disk != me && alive(disk)
+                });
                 steps.extend(
                     transferee
                         .map(Step::HandOver)
@@ -120,7 +121,7 @@ impl ReassignmentTask {
             let Some(wanted) = wanted_disks(state, target) else {
                 continue;
             };
-            let now = partition.members();
+            let now = partition.raft().members();
             if is_there(&now, &wanted) {
                 if topic.moves.contains_key(&key.1) {
                     over.push(Move {
@@ -178,7 +179,9 @@ impl ReassignmentTask {
                 Err(error) => {
                     debug!(topic = name, partition = index, step = ?due.step, %error, "replica membership change postponed");
                     let leadership = due.partition.leadership();
-                    if matches!(due.step, Step::HandOver(_)) && due.partition.is_transferring() {
+                    if matches!(due.step, Step::HandOver(_))
+                        && due.partition.lease().is_transferring()
+                    {
                         warn!(topic = name, partition = index, %error, "leadership transfer failed; trying the other replicas");
                         failed.insert((topic, index), leadership.epoch);
                     }
@@ -204,9 +207,9 @@ async fn take(leadership: &LeadershipManager, due: &Due) -> Result<(), ProposeEr
     let partition = &due.partition;
     let step = async {
         match due.step.clone() {
-            Step::AddLearner(disk) => partition.add_learner(disk).await,
+            Step::AddLearner(disk) => partition.raft().add_learner(disk).await,
             Step::SetVoters(voters) => partition.set_voters(voters).await,
-            Step::RemoveLearner(disk) => partition.remove_learner(disk).await,
+            Step::RemoveLearner(disk) => partition.raft().remove_learner(disk).await,
             Step::HandOver(transferee) => {
                 leadership.transfer_when_ready(partition, transferee).await
             }

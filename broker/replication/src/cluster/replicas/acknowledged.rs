@@ -91,7 +91,7 @@ impl AcknowledgedPositions {
             .filter(|p| p.outlook().leads);
         let mut groups: Vec<_> = led
             .filter_map(|p| {
-                let index = *p.members().matched.get(&disk)?;
+                let index = *p.raft().members().matched.get(&disk)?;
                 Some(entry(p.topic_id().as_bytes(), p.index() as u32, index))
             })
             .collect();

@@ -41,11 +41,15 @@ impl<'a> Configurer<'a> {
             return;
         };
         let is_alone = target.len() > 1 && self.state.failovers.is_open(&topic.id, index);
-        partition.forbid_single_copy(is_alone && !self.state.accepts_single_copy(topic));
+        partition
+            .writer()
+            .forbid_single_copy(is_alone && !self.state.accepts_single_copy(topic));
         let original = topic.moves.get(&index).map(Vec::len);
         let recovered = topic.recoveries.contains_key(&index);
         let replication_factor = replication_factor(target.len(), original, recovered);
-        let reassigned = partition.set_replication_factor(replication_factor);
+        let reassigned = partition
+            .writer()
+            .set_replication_factor(replication_factor);
         let min_insync_replicas = partition.config().min_insync_replicas();
         let capped = !topic.internal && min_insync_replicas > replication_factor as i64;
         if capped && (reconfigured || reassigned) && self.warned.insert(topic.id) {

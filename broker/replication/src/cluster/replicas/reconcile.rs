@@ -21,8 +21,8 @@ use crate::cluster::metadata::command::{Command, TopicId};
 use crate::cluster::metadata::failovers::Failover;
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use crate::cluster::metadata_client::MetadataClient;
-use crate::config::live::Live;
-use crate::partition::{Partition, Registry, Spec};
+use crate::config::live::DynamicConfig;
+use crate::partition::{Partition, PartitionSpec, Registry};
 use crate::peers::FailureDetector;
 use crate::raft::{DiskId, Outlook};
 use futures_util::future::BoxFuture;
@@ -122,7 +122,7 @@ pub fn diff(
 }
 
 /// What a partition of a topic needs to open on this broker.
-pub type SpecOf = Arc<dyn Fn(&Topic, i32) -> Spec + Send + Sync>;
+pub type SpecOf = Arc<dyn Fn(&Topic, i32) -> PartitionSpec + Send + Sync>;
 
 /// Opens and deletes replicas as the metadata says. The registry's only writer.
 pub struct ReplicaReconciler {
@@ -133,7 +133,7 @@ pub struct ReplicaReconciler {
     pub(in crate::cluster) registry: Arc<Registry>,
     pub(in crate::cluster) storage: Disk,
     pub(in crate::cluster) data_dir: PathBuf,
-    pub(in crate::cluster) settings: Live,
+    pub(in crate::cluster) settings: DynamicConfig,
     pub(in crate::cluster) spec: SpecOf,
     pub(in crate::cluster) claims: Arc<ClaimQueue>,
     /// Counts the completed rounds.
@@ -164,7 +164,7 @@ impl ReplicaReconciler {
     /// Closes groups whose core has ended; the difference then opens them again.
     async fn drop_failed(&self) {
         for partition in self.registry.all() {
-            if let Some(why) = partition.failure() {
+            if let Some(why) = partition.raft().failure() {
                 error!(
                     topic = partition.topic(),
                     partition = partition.index(),
@@ -173,7 +173,7 @@ impl ReplicaReconciler {
                 );
                 self.registry
                     .remove(&partition.topic_id(), partition.index());
-                partition.close().await;
+                partition.raft().close().await;
             }
         }
     }
@@ -196,7 +196,7 @@ impl ReplicaReconciler {
                     "a replica is closed: its partition was recovered by force"
                 );
                 self.registry.remove(&id, index);
-                partition.close().await;
+                partition.raft().close().await;
             }
         }
     }
@@ -222,16 +222,18 @@ impl ReplicaReconciler {
     /// One whose leader is gone stays: it may be the last that has what was acknowledged.
     async fn heal(&self) {
         for partition in self.registry.all() {
-            if partition.is_whole_again() {
+            if partition.is_rebuilt() {
                 heal::end(&self.data_dir, partition.key());
             }
-            if !partition.is_damaged() || partition.is_alone() {
+            if !partition.is_damaged() || partition.raft().is_alone() {
                 continue;
             }
             let detector = &self.detector;
             let handed = if partition.outlook().leads {
                 partition
-                    .hand_over(|disk| TransferReason::CorruptReplica.accepts(detector.health(disk)))
+                    .transfer_leadership(&[], |disk| {
+                        TransferReason::CorruptReplica.accepts(detector.health(disk))
+                    })
                     .await
             } else {
                 Ok(())
@@ -242,7 +244,7 @@ impl ReplicaReconciler {
             });
             if let (Ok(()), true) = (handed, led_elsewhere) {
                 self.registry.remove(&topic, index);
-                partition.close().await;
+                partition.raft().close().await;
                 self.begin_healing(partition.key());
             }
         }
@@ -295,7 +297,7 @@ impl ReplicaReconciler {
             self.close_outdated(state).await;
             self.heal().await;
             let all = self.registry.all();
-            let settings = self.settings.now();
+            let settings = self.settings.snapshot();
             let mut configurer = Configurer::new(state, &settings.topics);
             all.iter().for_each(|partition| configurer.apply(partition));
             let held = all.iter().map(|p| (p.topic_id(), p.index())).collect();
@@ -354,7 +356,7 @@ impl ReplicaReconciler {
                 disk: self.metadata.disk(),
                 generation: p.generation(),
                 term: p.leadership().term,
-                named_at: p.members().named_at,
+                named_at: p.raft().members().named_at,
             };
             let claim = self.leaders.get(&p.topic_id(), p.index());
             let_go(own, claim.as_ref())
@@ -400,7 +402,7 @@ impl ReplicaReconciler {
 
     async fn delete(&self, topic: Uuid, index: i32, why: Why) -> bool {
         if let Some(partition) = self.registry.remove(&topic, index) {
-            partition.close().await;
+            partition.raft().close().await;
         }
         let key = LogKey {
             topic: topic.to_bytes(),
@@ -488,7 +490,7 @@ struct Unopened {
 }
 
 async fn open(
-    spec: Spec,
+    spec: PartitionSpec,
     disk: Disk,
     data_dir: PathBuf,
     replica: generations::Replica,
@@ -498,7 +500,7 @@ async fn open(
     let options = spec.config.log_options();
     let opened = match generations::bring(data_dir, disk.clone(), options, replica).await {
         Ok(Some(Ready { log, floor, era })) => {
-            let mut spec = Spec {
+            let mut spec = PartitionSpec {
                 floor,
                 generation: era.generation,
                 begins: era.begins,

@@ -26,7 +26,7 @@ async fn dirty_partition() -> (tempfile::TempDir, Arc<Partition>) {
     for (sequence, numbers) in [(0, [0, 4]), (2, [8, 12])] {
         records(&partition, 7, sequence, &numbers).await;
         end(&partition, 7, true).await;
-        partition.log.roll();
+        partition.replica.log.roll();
     }
     assert_eq!(records(&partition, PLAIN, -1, &[1]).await, DIRT.to);
     (dir, partition)
@@ -37,8 +37,9 @@ async fn compaction_succeeds_after_delete_records() {
     for (start, left) in [(1, &[12, 1][..]), (3, &[12, 1]), (6, &[1]), (7, &[])] {
         let (_dir, partition) = dirty_partition().await;
         partition.delete_records(start).await.unwrap();
-        partition.move_snapshot(DIRT.to).await.unwrap();
+        partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
         partition
+            .cleaner()
             .compact(DIRT, SETTINGS, 0, &|| true)
             .await
             .unwrap();
@@ -56,8 +57,13 @@ async fn compaction_stays_below_a_replay_cursor_and_delete_records_clears_it() {
     let compacted = [("cleanup.policy".to_owned(), "compact,delete".to_owned())].into();
     let compacted = TopicConfig::parse(&compacted).unwrap();
     partition.reconfigure(&compacted, &TopicDefaults::default());
-    let planned = || partition.dirt(WaitFor::Nobody, 0).map(|dirt| dirt.to);
-    partition.move_snapshot(DIRT.to).await.unwrap();
+    let planned = || {
+        partition
+            .cleaner()
+            .dirt(WaitFor::Nobody, 0)
+            .map(|dirt| dirt.to)
+    };
+    partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
     assert_eq!(planned(), Some(DIRT.to));
 
     let cursor = partition.cursors().open(false);
@@ -79,12 +85,22 @@ async fn compaction_stays_below_a_replay_cursor_and_delete_records_clears_it() {
 #[tokio::test]
 async fn deleting_a_segment_during_compaction_stops_the_run_without_failing_it() {
     let (_dir, partition) = dirty_partition().await;
-    partition.move_snapshot(DIRT.to).await.unwrap();
+    partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
     partition.delete_records(3).await.unwrap();
-    let delete_files = || partition.log.drop_below_floor(Box::new(|_| {})).is_ok();
-    let outcome = partition.compact(DIRT, SETTINGS, 0, &delete_files).await;
+    let delete_files = || {
+        partition
+            .replica
+            .log
+            .drop_below_floor(Box::new(|_| {}))
+            .is_ok()
+    };
+    let outcome = partition
+        .cleaner()
+        .compact(DIRT, SETTINGS, 0, &delete_files)
+        .await;
     assert!(matches!(outcome, Err(RunError::Stopped)), "{outcome:?}");
     partition
+        .cleaner()
         .compact(DIRT, SETTINGS, 0, &|| true)
         .await
         .unwrap();
@@ -95,8 +111,9 @@ async fn deleting_a_segment_during_compaction_stops_the_run_without_failing_it()
 async fn a_later_marker_is_not_taken_for_one_that_was_deleted_during_a_fetch() {
     let (_dir, partition) = dirty_partition().await;
     partition.delete_records(3).await.unwrap();
-    partition.move_snapshot(DIRT.to).await.unwrap();
+    partition.cleaner().move_snapshot(DIRT.to).await.unwrap();
     let lookup = partition
+        .reader()
         .find_markers(&HashSet::from([7]), 2..7, usize::MAX)
         .await;
     assert_eq!(lookup.unwrap().commits(7), None);

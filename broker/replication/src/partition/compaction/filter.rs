@@ -12,8 +12,8 @@
 //! that nobody needs the marker behind them. It stays for a while, like a tombstone: a reader may have its records already.
 //! Source: Kafka's `LogCleaner` and KIP-534.
 
-use super::super::fates::Aborted;
 use super::keys::{KeyHash, KeyHashing, KeyMap};
+use crate::partition::read::AbortedRanges;
 use bytes::Bytes;
 use logd_proto::record_batch::{
     BatchHeader, CompressionError, Marker, Passed, RecordsError, RetainError, Retained, Sieve,
@@ -34,7 +34,7 @@ pub struct Judge<'a> {
     pub mapped_to: i64,
     /// First offsets of the batches by which producers' retries are recognised.
     pub remembered: &'a HashSet<i64>,
-    pub aborted: &'a Aborted,
+    pub aborted: &'a AbortedRanges,
     /// Tombstones that had to stay until an earlier time go.
     pub now_ms: i64,
     /// Until when a tombstone has to stay that is met for the first time.
@@ -55,7 +55,7 @@ pub struct Left {
 }
 
 /// True if a batch's records are what readers get: not of an aborted transaction, and not for brokers.
-pub fn counts(header: &BatchHeader, aborted: &Aborted) -> bool {
+pub fn counts(header: &BatchHeader, aborted: &AbortedRanges) -> bool {
     let in_vain = || aborted.has(header.producer_id, header.base_offset);
     !(header.attributes.is_control() || header.attributes.is_transactional() && in_vain())
 }
@@ -202,7 +202,7 @@ mod tests {
         keys: KeyMap,
         mapped_to: i64,
         remembered: HashSet<i64>,
-        aborted: Aborted,
+        aborted: AbortedRanges,
         now_ms: i64,
     }
 
@@ -211,7 +211,7 @@ mod tests {
             keys: keys(of),
             mapped_to: 100,
             remembered: HashSet::new(),
-            aborted: Aborted::default(),
+            aborted: AbortedRanges::default(),
             now_ms: 0,
         }
     }
@@ -323,7 +323,7 @@ mod tests {
         assert_eq!(offsets(&left.bytes), [11]);
         let header = BatchHeader::parse(&left.bytes).unwrap();
         assert!(!header.attributes.is_transactional());
-        case.aborted = Aborted::of(9, (5, 20));
+        case.aborted = AbortedRanges::of(9, (5, 20));
         let left = case.left(&batch(transactional(), &given));
         assert_eq!((left.bytes, left.removed), (Bytes::new(), 2));
         case.remembered.insert(10);

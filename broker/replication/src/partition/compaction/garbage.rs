@@ -5,8 +5,7 @@
 //! has declared garbage.
 
 use super::run::{RunError, swap_durably};
-use super::{Pace, WaitFor};
-use crate::partition::Partition;
+use super::{LogCleaner, Pace, WaitFor};
 use crate::raft::{off_the_loop, off_the_loop_in_steps};
 use logd_storage::{BaseSegment, Kind, ReadError, RewriteError, Row, SegmentInfo};
 use std::ops::Range;
@@ -75,17 +74,17 @@ fn plan(segments: &[SegmentUsage], merged_bytes_max: u64) -> Vec<Range<usize>> {
     runs.into_iter().map(|(run, _)| run).collect()
 }
 
-impl Partition {
+impl LogCleaner {
     /// Reads only the segments' indexes.
     ///
     /// # Errors
     /// If an index cannot be read.
     pub async fn survey_garbage(
-        self: &Arc<Self>,
+        &self,
         is_garbage: IsGarbage,
     ) -> Result<GarbageSurvey, GarbageError> {
-        let partition = self.clone();
-        let survey = off_the_loop(move || partition.survey(&is_garbage)).await;
+        let cleaner = self.clone();
+        let survey = off_the_loop(move || cleaner.survey(&is_garbage)).await;
         let survey = survey.map_err(|_| RunError::Stopped)?;
         Ok(survey.map_err(RunError::Read)?)
     }
@@ -97,17 +96,17 @@ impl Partition {
     /// # Errors
     /// If a segment cannot be read or written. Earlier rewrites stay.
     pub async fn remove_garbage(
-        self: &Arc<Self>,
+        &self,
         is_garbage: IsGarbage,
         held_after_ms: i64,
         bytes_per_second: u64,
         on_freed: impl Fn(u64) + Send + 'static,
     ) -> Result<(), GarbageError> {
-        let partition = self.clone();
+        let cleaner = self.clone();
         let work = async move {
-            let segments = partition.rewritable(&is_garbage, held_after_ms)?;
-            let merged_bytes_max = match partition.disk.space().accepting {
-                true => u64::from(partition.config().log_options().segment_bytes) / 2,
+            let segments = cleaner.rewritable(&is_garbage, held_after_ms)?;
+            let merged_bytes_max = match cleaner.replica.disk.space().accepting {
+                true => u64::from(cleaner.replica.config().log_options().segment_bytes) / 2,
                 false => 0,
             };
             let runs = plan(&segments, merged_bytes_max);
@@ -115,12 +114,12 @@ impl Partition {
                 .iter()
                 .map(|run| segments[run.end - 1].info.next_offset);
             if let Some(end) = ends.max() {
-                partition.move_snapshot(end).await?;
+                cleaner.move_snapshot(end).await?;
             }
             let pace = Pace::new(bytes_per_second);
             for run in runs {
                 let run = &segments[run];
-                partition.rewrite_without(run, &is_garbage, &pace).await?;
+                cleaner.rewrite_without(run, &is_garbage, &pace).await?;
                 on_freed(run.iter().map(|usage| usage.garbage).sum());
             }
             Ok::<(), RunError>(())
@@ -130,27 +129,27 @@ impl Partition {
     }
 
     fn holds_garbage(&self, row: &Row, is_garbage: &IsGarbage) -> bool {
-        is_garbage(self.epoch_of(row.term), row.base_offset)
+        is_garbage(self.replica.epoch_of(row.term), row.base_offset)
     }
 
     /// Blocks on the disk.
     fn survey(&self, is_garbage: &IsGarbage) -> Result<GarbageSurvey, ReadError> {
         let mut survey = GarbageSurvey::default();
-        let committed = self.offsets().high_watermark;
-        for info in self.log.segments() {
+        let committed = self.replica.offsets().high_watermark;
+        for info in self.replica.log.segments() {
             if info.next_offset == info.base_offset {
                 continue;
             }
             let (mut from, to) = (info.base_offset, info.next_offset.min(committed));
             let mut garbage = 0;
             while from < to {
-                let rows = self.log.rows(from, to, ROWS_PER_READ)?;
+                let rows = self.replica.log.rows(from, to, ROWS_PER_READ)?;
                 from = rows.last().map_or(to, Row::end_offset);
                 for row in &rows {
                     if self.holds_garbage(row, is_garbage) {
                         garbage += u64::from(row.length);
                     }
-                    survey.end = Some((self.epoch_of(row.term), row.end_offset()));
+                    survey.end = Some((self.replica.epoch_of(row.term), row.end_offset()));
                 }
             }
             survey.segments.push(SegmentUsage { info, garbage });
@@ -170,18 +169,23 @@ impl Partition {
             .last()
             .is_some_and(|s| !s.info.sealed && s.is_wasteful())
         {
-            self.log.roll();
+            self.replica.log.roll();
             segments = self.survey(is_garbage)?.segments;
         }
-        let purged = self.log.bounds().purged.map_or(0, |entry| entry.index);
-        let members = self.group.members();
+        let purged = self
+            .replica
+            .log
+            .bounds()
+            .purged
+            .map_or(0, |entry| entry.index);
+        let members = self.replica.raft.members();
         let mut all = members.voters.iter().chain(&members.learners);
         // A follower does not know what an absent member has, and may be the next leader.
-        let replicated = match all.all(|disk| *disk == self.replica || (self.heard_by)(*disk)) {
+        let replicated = match all.all(|disk| self.lease.reaches(*disk)) {
             true => self.index_of_all(WaitFor::Live).max(purged),
             false => purged,
         };
-        let is_full = !self.disk.space().accepting;
+        let is_full = !self.replica.disk.space().accepting;
         let is_ready = |SegmentUsage { info, .. }: &SegmentUsage| {
             let limit = match is_full || info.max_timestamp <= held_after_ms {
                 true => members.applied,
@@ -199,7 +203,7 @@ impl Partition {
         is_garbage: &IsGarbage,
         pace: &Pace,
     ) -> Result<(), RunError> {
-        let base = self.log.base_segments();
+        let base = self.replica.log.base_segments();
         let find = |usage: &SegmentUsage| {
             let planned = (usage.info.base_offset, usage.info.last, usage.info.bytes);
             let mut infos = base.iter().map(BaseSegment::info);
@@ -209,7 +213,7 @@ impl Partition {
         // A snapshot from the leader may have replaced the segments since the survey.
         let group: Option<Vec<_>> = run.iter().map(find).collect();
         let group = group.ok_or(RewriteError::Changed)?;
-        let mut rewriter = self.log.rewriter(&group)?;
+        let mut rewriter = self.replica.log.rewriter(&group)?;
         for (segment, _) in group.iter().zip(run).filter(|(_, usage)| usage.live() > 0) {
             for entry in segment.entries()? {
                 let (row, batch) = entry?;

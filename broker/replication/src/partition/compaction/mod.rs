@@ -22,8 +22,10 @@ mod transactions_tests;
 
 pub use garbage::{GarbageError, GarbageSurvey, IsGarbage};
 
-use super::fates::Aborted;
-use super::replica::Clock;
+use super::lease::LeaderLease;
+use super::read::{AbortedRanges, LogReader};
+use super::replica::LocalReplica;
+use super::state::Clock;
 use super::{Partition, Registry};
 use crate::metrics;
 use crate::raft::off_the_loop_in_steps;
@@ -52,8 +54,8 @@ const ABORTED_BYTES: usize = 64;
 
 /// How long the snapshot may take to move past what is to be compacted, and how often that is
 /// checked.
-const SETTLE_PATIENCE: Duration = Duration::from_secs(10);
-const SETTLE_EVERY: Duration = Duration::from_millis(20);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The settings of compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,13 +139,13 @@ fn due(
     let keys: HashSet<Key> = all.iter().map(|p| key_of(p)).collect();
     waiting.retain(|key, _| keys.contains(key));
     let dirty = all.into_iter().filter_map(|partition| {
-        let own = partition.dirt(WaitFor::Nobody, now_ms)?;
+        let own = partition.cleaner().dirt(WaitFor::Nobody, now_ms)?;
         let key = key_of(&partition);
         if !own.due {
             waiting.remove(&key);
             return Some((partition, own));
         }
-        let of_all = partition.dirt(WaitFor::Live, now_ms);
+        let of_all = partition.cleaner().dirt(WaitFor::Live, now_ms);
         if of_all.is_some_and(|dirt| dirt.due) {
             waiting.remove(&key);
             return of_all.map(|dirt| (partition, dirt));
@@ -169,7 +171,7 @@ async fn compact(
     now_ms: i64,
 ) -> Result<Done, RunError> {
     metrics::compaction_begun();
-    partition.move_snapshot(dirt.to).await?;
+    partition.cleaner().move_snapshot(dirt.to).await?;
     let (registry, partition, settings) = (registry.clone(), partition.clone(), settings.clone());
     let work = async move {
         let begun_with = *settings.borrow();
@@ -178,41 +180,53 @@ async fn compact(
             let is_replayed = partition.cursors().compaction_limit() >= dirt.to;
             is_replayed && *settings.borrow() == begun_with && holds(&registry, &partition)
         };
-        partition.compact(dirt, begun_with, now_ms, &wanted).await
+        partition
+            .cleaner()
+            .compact(dirt, begun_with, now_ms, &wanted)
+            .await
     };
     let outcome = off_the_loop_in_steps(work).await;
     // A panic has been logged already.
     outcome.unwrap_or(Err(RunError::Stopped))
 }
 
-impl Partition {
+/// Rewrites the sealed segments of one replica.
+#[derive(Clone)]
+pub struct LogCleaner {
+    pub(super) replica: Arc<LocalReplica>,
+    pub(super) lease: LeaderLease,
+    pub(super) reader: Arc<LogReader>,
+}
+
+impl LogCleaner {
     /// What there is to compact, if the topic is compacted.
     fn dirt(&self, wait_for: WaitFor, now_ms: i64) -> Option<Dirt> {
-        let rules = self.config().compaction_rules()?;
+        let rules = self.replica.config().compaction_rules()?;
         let rules = plan::Rules {
             dirty_ratio_min: rules.dirty_ratio_min,
             lag_min_ms: rules.lag_min_ms,
             lag_max_ms: rules.lag_max_ms,
         };
-        let bounds = self.log.bounds();
+        let bounds = self.replica.log.bounds();
         let limits = plan::Limits {
             // What is open may still be aborted.
-            offset: (self.offsets().last_stable).min(self.cursors().compaction_limit()),
+            offset: (self.replica.offsets().last_stable)
+                .min(self.replica.progress.cursors.compaction_limit()),
             index: self
                 .index_of_all(wait_for)
                 .max(bounds.purged.map_or(0, |p| p.index)),
         };
-        plan::dirt(&self.log.segments(), &limits, &rules, now_ms)
+        plan::dirt(&self.replica.log.segments(), &limits, &rules, now_ms)
     }
 
     /// The last entry that is applied here and that every live member has. A dead one may have to
     /// copy files.
     fn index_of_all(&self, wait_for: WaitFor) -> u64 {
-        let members = self.group.members();
+        let members = self.replica.raft.members();
         if wait_for == WaitFor::Nobody {
             return members.applied;
         }
-        let alive = |disk: &&u64| **disk != self.replica && (self.heard_by)(**disk);
+        let alive = |disk: &&u64| **disk != self.replica.id && self.lease.reaches(**disk);
         let others = members.voters.iter().chain(&members.learners).filter(alive);
         let matched = others.filter_map(|disk| members.matched.get(disk));
         matched.copied().fold(members.applied, u64::min)
@@ -220,35 +234,44 @@ impl Partition {
 
     /// Moves the snapshot up to an offset that is the end of a segment, and waits until it is there.
     async fn move_snapshot(&self, upto: i64) -> Result<(), RunError> {
-        self.progress.clean_up_to(upto);
+        self.replica.progress.clean_up_to(upto);
         let settled = || {
-            let base = self.log.base_segments();
+            let base = self.replica.log.base_segments();
             // Segments below the log start offset are deleted when they leave the Raft log, and never reach the base.
             base.last().is_some_and(|s| s.info().next_offset >= upto)
-                || self.log.bounds().start_offset >= upto
+                || self.replica.log.bounds().start_offset >= upto
         };
         let moves = async {
             while !settled() {
-                let asked = self.group.compact().await;
+                let asked = self.replica.raft.compact().await;
                 asked.map_err(|e| RunError::Unsettled(e.to_string()))?;
-                tokio::time::sleep(SETTLE_EVERY).await;
+                tokio::time::sleep(SNAPSHOT_POLL_INTERVAL).await;
             }
             Ok(())
         };
-        let moved = tokio::time::timeout(SETTLE_PATIENCE, moves).await;
+        let moved = tokio::time::timeout(SNAPSHOT_TIMEOUT, moves).await;
         moved.unwrap_or_else(|_| {
-            let why = format!("not within {SETTLE_PATIENCE:?}: {}", self.group.cut());
+            let why = format!(
+                "not within {SNAPSHOT_TIMEOUT:?}: {}",
+                self.replica.raft.cut()
+            );
             Err(RunError::Unsettled(why))
         })
     }
 
     /// The aborted transactions of a dirty part, or of as much of it as fits into the memory for keys. The part ends with a
     /// segment.
-    async fn aborted_in(&self, dirt: &Dirt, map_bytes: usize) -> Result<(i64, Aborted), RunError> {
-        let segments = self.log.segments();
+    async fn aborted_in(
+        &self,
+        dirt: &Dirt,
+        map_bytes: usize,
+    ) -> Result<(i64, AbortedRanges), RunError> {
+        let segments = self.replica.log.segments();
         let mut to = dirt.to;
         loop {
-            let aborted = self.aborted_between(dirt.from, to, map_bytes / ABORTED_BYTES);
+            let aborted = self
+                .reader
+                .aborted_between(dirt.from, to, map_bytes / ABORTED_BYTES);
             let aborted = aborted.await;
             if let Some(aborted) = aborted.map_err(|e| RunError::Markers(e.to_string()))? {
                 return Ok((to, aborted));
@@ -272,7 +295,7 @@ impl Partition {
         now_ms: i64,
         wanted: Wanted<'_>,
     ) -> Result<Done, RunError> {
-        let start = self.log.bounds().start_offset;
+        let start = self.replica.log.bounds().start_offset;
         if start >= dirt.to {
             return Ok(Done::default());
         }
@@ -283,7 +306,7 @@ impl Partition {
         match self.compact_range(dirt, settings, now_ms, wanted).await {
             Err(RunError::Rewrite(RewriteError::Changed)) => Err(RunError::Stopped),
             Err(RunError::Read(ReadError::Moved { .. }) | RunError::Markers(_))
-                if self.log.bounds().start_offset > start =>
+                if self.replica.log.bounds().start_offset > start =>
             {
                 Err(RunError::Stopped)
             }
@@ -298,13 +321,13 @@ impl Partition {
         now_ms: i64,
         wanted: Wanted<'_>,
     ) -> Result<Done, RunError> {
-        let config = self.config();
+        let config = self.replica.config();
         let begun = Instant::now();
         let pace = Pace::new(settings.bytes_per_second);
         let (to, aborted) = self.aborted_in(&dirt, settings.map_bytes).await?;
         let pace = |bytes| -> BoxFuture<'_, bool> { Box::pin(pace.take(bytes, wanted)) };
         let task = Task {
-            log: &self.log,
+            log: &self.replica.log,
             from: dirt.from,
             to,
             segment_bytes: u64::from(config.log_options().segment_bytes),
@@ -312,7 +335,7 @@ impl Partition {
             hasher: KeyHasher(settings.hash_seeds),
             now_ms,
             horizon_ms: now_ms.saturating_add(config.delete_retention_ms()),
-            remembered: &|| self.group.with_owner(|r| r.producers().remembered()),
+            remembered: &|| self.replica.raft.with_owner(|r| r.producers().remembered()),
             aborted: &aborted,
             pace: &pace,
             wanted,
@@ -326,8 +349,8 @@ impl Partition {
             removed: done.removed,
         });
         info!(
-            topic = self.topic,
-            partition = self.index,
+            topic = self.replica.topic,
+            partition = self.replica.index,
             from = dirt.from,
             to,
             ?done,

@@ -6,10 +6,10 @@
 //! Blocks on the disk, and waits for the rate and for what it wrote to be durable: runs on a thread of its own.
 //! Not here: when it is time (`plan`), what of a batch stays (`filter`), files (storage).
 
-use super::super::fates::Aborted;
 use super::filter::{Judge, Left, counts};
 use super::keys::{Full, KeyHasher, KeyMap};
 use super::plan;
+use crate::partition::read::AbortedRanges;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::record_batch::{Part, RecordStream, RecordsError, RetainError};
@@ -54,7 +54,7 @@ pub struct Task<'a> {
     pub now_ms: i64,
     pub horizon_ms: i64,
     pub remembered: &'a (dyn Fn() -> HashSet<i64> + Send + Sync),
-    pub aborted: &'a Aborted,
+    pub aborted: &'a AbortedRanges,
     /// Called with a number of bytes before they are read or written. Waits as long as the rate
     /// says; false means stop.
     pub pace: &'a (dyn Fn(u64) -> BoxFuture<'a, bool> + Send + Sync),
@@ -261,7 +261,7 @@ fn take_keys(
     keys: &mut KeyMap,
     batch: &Bytes,
     from: i64,
-    aborted: &Aborted,
+    aborted: &AbortedRanges,
     wanted: &dyn Fn() -> bool,
 ) -> Result<Option<i64>, RecordsError> {
     let wanted = |_| wanted();

@@ -2,9 +2,9 @@
 //! happens, a reader from the start meets the last record of every key, no record that was never written, and
 //! each at its own offset.
 
-use super::super::fates::Aborted;
 use super::keys::KeyHasher;
 use super::run::{Done, RunError, Task};
+use crate::partition::read::AbortedRanges;
 use crate::test_support::disk_options;
 use bytes::Bytes;
 use logd_proto::record_batch::{
@@ -120,7 +120,7 @@ impl Written {
             now_ms: 0,
             horizon_ms: 1_000_000,
             remembered: &|| self.remembered(),
-            aborted: &Aborted::default(),
+            aborted: &AbortedRanges::default(),
             pace: &|_| Box::pin(std::future::ready(true)),
             wanted: &|| true,
         };

@@ -13,7 +13,7 @@ const DAY_MS: i64 = 86_400_000;
 
 /// Compacts all that was written, up to a new segment with one record in it.
 async fn compact(partition: &Arc<Partition>, now_ms: i64) {
-    partition.log.roll();
+    partition.replica.log.roll();
     let to = records(partition, PLAIN, -1, &[u32::MAX]).await;
     let dirt = Dirt {
         from: 0,
@@ -22,21 +22,24 @@ async fn compact(partition: &Arc<Partition>, now_ms: i64) {
         ratio: 1.0,
         due: true,
     };
-    partition.move_snapshot(to).await.unwrap();
+    partition.cleaner().move_snapshot(to).await.unwrap();
     let settings = Settings {
         every: Duration::ZERO,
         map_bytes: 1 << 20,
         bytes_per_second: 0,
         hash_seeds: [1, 2],
     };
-    let done = partition.compact(dirt, settings, now_ms, &|| true).await;
+    let done = partition
+        .cleaner()
+        .compact(dirt, settings, now_ms, &|| true)
+        .await;
     done.unwrap();
 }
 
 /// Batches that are there, whoever reads: all, and markers.
 async fn batches_of(partition: &Partition) -> (usize, usize) {
     let end = partition.offsets().high_watermark;
-    let (slices, _) = partition.slices(0, end, usize::MAX).await.unwrap();
+    let (slices, _) = partition.reader().slices(0, end, usize::MAX).await.unwrap();
     let all = batches(slices.concat().into());
     let headers: Vec<_> = all.map(|batch| batch.unwrap().0).collect();
     let markers = headers.iter().filter(|h| h.attributes.is_control());
@@ -48,7 +51,7 @@ async fn follow(steps: Vec<Step>) {
     let mut story = Story::default();
     for (n, step) in steps.into_iter().enumerate() {
         if n % 16 == 15 {
-            partition.log.roll();
+            partition.replica.log.roll();
         }
         story.go_on(&partition, step).await;
     }
@@ -127,7 +130,7 @@ async fn more_aborted_transactions_than_fit_into_memory_are_compacted_in_parts()
     let (_dir, partition) = open().await;
     for number in 0..40 {
         if number % 10 == 0 {
-            partition.log.roll();
+            partition.replica.log.roll();
         }
         records(&partition, 7, number, &[0]).await;
         end(&partition, 7, false).await;
@@ -140,7 +143,8 @@ async fn more_aborted_transactions_than_fit_into_memory_are_compacted_in_parts()
         ratio: 1.0,
         due: true,
     };
-    let room_for = |transactions| partition.aborted_in(&dirt, transactions * ABORTED_BYTES);
+    let cleaner = partition.cleaner();
+    let room_for = |transactions| cleaner.aborted_in(&dirt, transactions * ABORTED_BYTES);
     assert_eq!(room_for(41).await.unwrap().0, to);
     let (part, aborted) = room_for(25).await.unwrap();
     assert!(

@@ -153,7 +153,7 @@ impl Probe {
 mod tests {
     use std::net::SocketAddr;
 
-    use logd::config::start::{Config, Raw};
+    use logd::config::start::{Config, RawConfig};
     use logd::node::Node;
 
     use super::*;
@@ -177,7 +177,7 @@ mod tests {
         let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         std::fs::write(path("crt"), issued.cert.pem()).unwrap();
         std::fs::write(path("key"), issued.signing_key.serialize_pem()).unwrap();
-        let mut raw = Raw::default();
+        let mut raw = RawConfig::default();
         raw.node.data_dir = path("data");
         [raw.kafka.addr, raw.rpc.addr, raw.admin.addr] = ["127.0.0.1:0"; 3].map(String::from);
         (raw.tls.cert_file, raw.tls.key_file) = (path("crt"), path("key"));

@@ -1,14 +1,8 @@
-//! What the stall detector (`cluster::leaders::stalled_writes`) observes of a partition, and does to it.
+//! What the stall detector observes of a partition's writes, and does to them.
 
-use super::Partition;
-use super::write_activity::WriteStage;
-use crate::raft::DiskId;
+use super::LogWriter;
+use super::activity::WriteStage;
 use std::sync::atomic::Ordering::SeqCst;
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// How long a leader that has resigned stays out of the election. Its log is the longest, so it would win again.
-const ABSTENTION: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Copy)]
 pub struct WriteProgress {
@@ -24,10 +18,10 @@ pub struct WriteProgress {
     pub next_batch_bytes: u32,
 }
 
-impl Partition {
+impl LogWriter {
     /// Resolves when a write that is not proposed yet should stop waiting: at once if this replica cannot lead.
     pub(super) async fn writes_aborted(&self) {
-        if self.can_lead() {
+        if self.lease.can_lead() {
             self.activity.waiting_write(WriteStage::Queued).await;
         }
     }
@@ -40,12 +34,12 @@ impl Partition {
             // They may not have reached the log yet.
             self.activity.mark();
         }
-        let (role, offsets) = (self.group.role(), self.offsets());
-        let leads = role.leader == Some(self.replica) && self.outlook().leads;
-        let leads_majority = leads && self.reaches_majority();
+        let (role, offsets) = (self.replica.raft.role(), self.replica.offsets());
+        let leads = role.leader == Some(self.replica.id) && self.replica.raft.outlook().leads;
+        let leads_majority = leads && self.lease.reaches_majority();
         let has_uncommitted = !role.serving || offsets.log_end > offsets.high_watermark;
-        let next_batch =
-            (leads && has_uncommitted).then(|| self.log.row_at_offset(offsets.high_watermark));
+        let next_batch = (leads && has_uncommitted)
+            .then(|| self.replica.log.row_at_offset(offsets.high_watermark));
         WriteProgress {
             term: role.term,
             serving: role.serving,
@@ -62,7 +56,7 @@ impl Partition {
     /// Fails the waiting produce requests. A batch that was proposed may still be committed.
     pub fn abort_writes(&self) {
         self.activity.abort.notify_waiters();
-        self.lines.wake();
+        self.wake_deferred();
     }
 
     pub fn set_stalled(&self, is_stalled: bool) {
@@ -72,24 +66,5 @@ impl Partition {
     /// This replica leads, has writes waiting, and has committed nothing for seconds.
     pub fn is_stalled(&self) -> bool {
         self.activity.is_stalled.load(SeqCst)
-    }
-
-    /// One of the voters that pass, if they are a majority.
-    pub fn successor(&self, passes: impl Fn(DiskId) -> bool) -> Option<DiskId> {
-        self.group.has_majority(&passes).then_some(())?;
-        let members = self.members();
-        let passing = members.voters.iter().copied().filter(|disk| passes(*disk));
-        passing.min_by_key(|disk| members.lag(*disk))
-    }
-
-    /// Gives up the leadership at once, and leaves the election to the other voters.
-    pub fn resign(&self, successor: DiskId) {
-        *self.activity.resigned_at.lock() = Some(Instant::now());
-        self.group.resign(successor);
-    }
-
-    pub fn has_just_resigned(&self) -> bool {
-        let resigned_at = *self.activity.resigned_at.lock();
-        resigned_at.is_some_and(|at| at.elapsed() < ABSTENTION)
     }
 }

@@ -1,21 +1,21 @@
 //! Who has a transaction open in a partition, and where it began. Pure.
 //!
 //! Part of the replicated state, as readers of committed data must stop at the first one. What became of those that have
-//! ended is not kept here: the log says it (see `fates`).
+//! ended is not kept here: the log says it (see `read::outcomes`).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::{BTreeSet, HashMap};
 
 /// What is known of a producer that has written in transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Writer {
+pub struct ProducerTransaction {
     /// Where its open transaction began.
     pub first_offset: Option<i64>,
     /// Which leader of the coordinator's partition has ended its last one; -1 if none has.
     pub coordinator_epoch: i32,
 }
 
-impl Writer {
+impl ProducerTransaction {
     pub const NEW: Self = Self {
         first_offset: None,
         coordinator_epoch: -1,
@@ -23,8 +23,8 @@ impl Writer {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Transactions {
-    by_producer: HashMap<i64, Writer>,
+pub struct TransactionStates {
+    by_producer: HashMap<i64, ProducerTransaction>,
     /// Where the open ones began.
     open: BTreeSet<i64>,
     /// There was ever one. The log may have its records long after its producer was forgotten.
@@ -34,7 +34,7 @@ pub struct Transactions {
     counts_from: i64,
 }
 
-impl Transactions {
+impl TransactionStates {
     /// Whether there was ever one.
     pub fn any(&self) -> bool {
         self.any
@@ -48,11 +48,11 @@ impl Transactions {
         if is_behind { Some(0) } else { first }
     }
 
-    pub fn of(&self, producer_id: i64) -> Writer {
+    pub fn of(&self, producer_id: i64) -> ProducerTransaction {
         self.by_producer
             .get(&producer_id)
             .copied()
-            .unwrap_or(Writer::NEW)
+            .unwrap_or(ProducerTransaction::NEW)
     }
 
     pub fn has_open(&self, producer_id: i64) -> bool {
@@ -68,7 +68,10 @@ impl Transactions {
     /// A record of a transaction is in the log. The first one begins it.
     pub fn wrote(&mut self, producer_id: i64, offset: i64) {
         self.any = true;
-        let writer = self.by_producer.entry(producer_id).or_insert(Writer::NEW);
+        let writer = self
+            .by_producer
+            .entry(producer_id)
+            .or_insert(ProducerTransaction::NEW);
         if writer.first_offset.is_none() {
             writer.first_offset = Some(offset);
             self.open.insert(offset);
@@ -78,7 +81,10 @@ impl Transactions {
     /// The end of a transaction is in the log. If none is open, it was said twice, or there were no records here.
     pub fn ended(&mut self, producer_id: i64, coordinator_epoch: i32) {
         self.any = true;
-        let writer = self.by_producer.entry(producer_id).or_insert(Writer::NEW);
+        let writer = self
+            .by_producer
+            .entry(producer_id)
+            .or_insert(ProducerTransaction::NEW);
         writer.coordinator_epoch = coordinator_epoch;
         if let Some(first) = writer.first_offset.take() {
             self.open.remove(&first);
@@ -132,7 +138,7 @@ impl Transactions {
             let first_offset = Some(bytes.try_get_i64().ok()?).filter(|first| *first >= 0);
             let coordinator_epoch = bytes.try_get_i32().ok()?;
             decoded.open.extend(first_offset);
-            let writer = Writer {
+            let writer = ProducerTransaction {
                 first_offset,
                 coordinator_epoch,
             };
@@ -151,7 +157,7 @@ mod tests {
         /// Whoever begins with a snapshot knows the same as the others once it has what came after it.
         #[test]
         fn what_is_applied_again_ends_the_same(events in prop::collection::vec((0..4_i64, 0..3_i32), 1..40), cut in 0..40_i64) {
-            let apply = |t: &mut Transactions, from: i64| {
+            let apply = |t: &mut TransactionStates, from: i64| {
                 let later = (0_i64..).zip(&events).filter(|(offset, _)| *offset >= from);
                 for (offset, (producer, kind)) in later {
                     match kind {
@@ -160,7 +166,7 @@ mod tests {
                     }
                 }
             };
-            let mut whole = Transactions::default();
+            let mut whole = TransactionStates::default();
             apply(&mut whole, 0);
             let end = events.len() as i64;
             let mut behind = whole.as_of(cut, end);
@@ -173,7 +179,7 @@ mod tests {
 
     #[test]
     fn readers_stop_at_the_first_one_that_is_open() {
-        let mut t = Transactions::default();
+        let mut t = TransactionStates::default();
         t.wrote(7, 10);
         t.wrote(8, 12);
         t.wrote(7, 14);
@@ -193,7 +199,7 @@ mod tests {
 
     #[test]
     fn who_is_forgotten_keeps_an_open_transaction() {
-        let mut t = Transactions::default();
+        let mut t = TransactionStates::default();
         t.wrote(7, 10);
         t.wrote(8, 11);
         t.ended(8, 0);
@@ -206,7 +212,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_knows_nothing_of_what_began_after_it_and_survives_its_encoding() {
-        let mut t = Transactions::default();
+        let mut t = TransactionStates::default();
         t.wrote(7, 10);
         t.wrote(8, 20);
         t.ended(9, 5);
@@ -220,21 +226,21 @@ mod tests {
             let mut out = BytesMut::new();
             t.encode(&mut out);
             let whole = out.freeze();
-            assert_eq!(Transactions::decode(&mut whole.clone()), Some(t));
+            assert_eq!(TransactionStates::decode(&mut whole.clone()), Some(t));
             for end in 0..whole.len() {
-                assert_eq!(Transactions::decode(&mut whole.slice(..end)), None);
+                assert_eq!(TransactionStates::decode(&mut whole.slice(..end)), None);
             }
         }
     }
 
     #[test]
     fn trap_41_transactions_that_are_over_take_no_room() {
-        let encoded = |transactions: &Transactions| {
+        let encoded = |transactions: &TransactionStates| {
             let mut bytes = BytesMut::new();
             transactions.encode(&mut bytes);
             bytes.len()
         };
-        let mut transactions = Transactions::default();
+        let mut transactions = TransactionStates::default();
         transactions.wrote(7, 0);
         transactions.ended(7, 1);
         let of_one = encoded(&transactions);

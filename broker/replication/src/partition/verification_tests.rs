@@ -1,4 +1,4 @@
-//! Batches that wait for the word of their transaction's coordinator, and ends that come meanwhile.
+//! Batches that wait for partition verification, and markers that arrive meanwhile.
 
 use super::tests::{pumping, valid, working_disk};
 use super::transactions_tests::read_all;
@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A coordinator that answers when it is let.
 #[derive(Clone)]
 struct Coordinator {
-    answer: Result<u64, NotPart>,
+    answer: Result<u64, VerificationError>,
     lets: Arc<Semaphore>,
     asked: Arc<AtomicUsize>,
 }
 
 impl Coordinator {
-    fn new(answer: Result<u64, NotPart>) -> Self {
+    fn new(answer: Result<u64, VerificationError>) -> Self {
         Self {
             answer,
             lets: Arc::new(Semaphore::new(0)),
@@ -28,17 +28,17 @@ impl Coordinator {
         }
     }
 
-    fn prompt(round: u64) -> Self {
-        let coordinator = Self::new(Ok(round));
+    fn prompt(transaction_number: u64) -> Self {
+        let coordinator = Self::new(Ok(transaction_number));
         coordinator.lets.add_permits(100);
         coordinator
     }
 
-    fn transaction(&self, new_epochs: bool) -> InTransaction {
+    fn transaction(&self, bumps_epoch: bool) -> PartitionVerifier {
         let us = self.clone();
-        InTransaction {
-            new_epochs,
-            ask: Arc::new(move || {
+        PartitionVerifier {
+            bumps_epoch,
+            verify: Arc::new(move || {
                 let us = us.clone();
                 Box::pin(async move {
                     us.asked.fetch_add(1, Ordering::SeqCst);
@@ -53,37 +53,38 @@ impl Coordinator {
 async fn send(
     partition: &Arc<Partition>,
     (epoch, sequence): (i16, i32),
-    transaction: InTransaction,
-) -> Result<Appending, AppendError> {
+    transaction: PartitionVerifier,
+) -> Result<PendingAppend, AppendError> {
     let batch = BatchBuilder::new().producer(7, epoch, sequence);
     let mut batch = batch.transactional();
     let value = (sequence as u32).to_be_bytes();
     batch.push(0, Some(b"k"), Some(&value), &[]).unwrap();
-    let client = Client {
+    let client = ProducerConnection {
         connection: "127.0.0.1:9".parse().unwrap(),
         waits_for_all: false,
     };
     let batch = valid(batch.build().unwrap());
     partition
-        .append_from(batch, client, Some(transaction))
+        .writer()
+        .append_from(batch, Some(client), Some(transaction))
         .await
 }
 
-async fn landed(appending: Result<Appending, AppendError>) -> Result<i64, AppendError> {
-    let appended = tokio::time::timeout(PATIENCE, appending?).await;
+async fn outcome(appending: Result<PendingAppend, AppendError>) -> Result<i64, AppendError> {
+    let appended = tokio::time::timeout(TIMEOUT, appending?).await;
     Ok(appended
-        .expect("a batch's fate is known in time")?
+        .expect("a batch's produce is known in time")?
         .base_offset)
 }
 
-fn ending(epoch: i16, raises_epoch: bool, round: u64) -> Ending {
-    Ending {
+fn marker(epoch: i16, bumps_epoch: bool, transaction_number: u64) -> MarkerRequest {
+    MarkerRequest {
         producer_id: 7,
         epoch,
-        raises_epoch,
+        bumps_epoch,
         commits: true,
         coordinator_epoch: 1,
-        round,
+        transaction_number,
         first_offset: None,
         timestamp: 0,
     }
@@ -95,14 +96,15 @@ async fn trap_44_a_yes_that_comes_after_the_end_lets_nothing_in() {
     let slow = Coordinator::new(Ok(5));
     let late = send(&partition, (0, 0), slow.transaction(false)).await;
     partition
-        .end_transaction(ending(0, false, 5), None)
+        .writer()
+        .end_transaction(marker(0, false, 5), None)
         .await
         .unwrap();
     slow.lets.add_permits(1);
-    let refused = Err(AppendError::NotPart(NotPart::NotAdded));
-    assert_eq!(landed(late).await, refused);
+    let refused = Err(AppendError::Unverified(VerificationError::NotAdded));
+    assert_eq!(outcome(late).await, refused);
     let next = Coordinator::prompt(6).transaction(false);
-    assert_eq!(landed(send(&partition, (0, 0), next).await).await, Ok(0));
+    assert_eq!(outcome(send(&partition, (0, 0), next).await).await, Ok(0));
 }
 
 #[tokio::test]
@@ -116,7 +118,7 @@ async fn trap_45_batches_behind_the_first_one_stand_in_line_while_the_coordinato
     tokio::time::sleep(Duration::from_millis(50)).await;
     slow.lets.add_permits(100);
     for (offset, appending) in (0..).zip(all) {
-        assert_eq!(landed(appending).await, Ok(offset));
+        assert_eq!(outcome(appending).await, Ok(offset));
     }
     assert_eq!(slow.asked.load(Ordering::SeqCst), 1);
 }
@@ -125,21 +127,23 @@ async fn trap_45_batches_behind_the_first_one_stand_in_line_while_the_coordinato
 async fn trap_46_the_next_transaction_begins_behind_the_marker_of_the_last_one() {
     let (_dir, partition) = open().await;
     let first = Coordinator::prompt(1).transaction(true);
-    assert_eq!(landed(send(&partition, (0, 0), first).await).await, Ok(0));
+    assert_eq!(outcome(send(&partition, (0, 0), first).await).await, Ok(0));
     let next = Coordinator::prompt(2).transaction(true);
-    let ends = partition.end_transaction(ending(1, true, 1), None);
+    let ends = partition.writer().end_transaction(marker(1, true, 1), None);
     let (ended, next) = tokio::join!(ends, async {
-        landed(send(&partition, (1, 0), next).await).await
+        outcome(send(&partition, (1, 0), next).await).await
     });
     assert_eq!((ended, next), (Ok(()), Ok(2)));
     // The same again, as its coordinator has not heard the answer.
     partition
-        .end_transaction(ending(1, true, 1), None)
+        .writer()
+        .end_transaction(marker(1, true, 1), None)
         .await
         .unwrap();
     assert_eq!(partition.offsets().last_stable, 2);
     partition
-        .end_transaction(ending(2, true, 2), None)
+        .writer()
+        .end_transaction(marker(2, true, 2), None)
         .await
         .unwrap();
     assert_eq!(read_all(&partition, 0, 1 << 20).await.0, [0, 0]);
@@ -149,10 +153,13 @@ async fn trap_46_the_next_transaction_begins_behind_the_marker_of_the_last_one()
 async fn who_has_a_transaction_open_writes_nothing_beside_it() {
     let (_dir, partition) = open().await;
     let open = Coordinator::prompt(1).transaction(false);
-    landed(send(&partition, (0, 0), open).await).await.unwrap();
+    outcome(send(&partition, (0, 0), open).await).await.unwrap();
     let mut beside = BatchBuilder::new().producer(7, 0, 1);
     beside.push(0, None, Some(b"x"), &[]).unwrap();
-    let beside = partition.append(valid(beside.build().unwrap())).await;
+    let beside = partition
+        .writer()
+        .append(valid(beside.build().unwrap()))
+        .await;
     let refused = AppendError::OutsideTransaction { producer_id: 7 };
     assert_eq!(beside.err(), Some(refused));
 }
@@ -161,13 +168,16 @@ async fn who_has_a_transaction_open_writes_nothing_beside_it() {
 async fn an_end_that_was_meant_for_another_leader_does_nothing() {
     let (_dir, partition) = open().await;
     let open = Coordinator::prompt(1).transaction(false);
-    landed(send(&partition, (0, 0), open).await).await.unwrap();
+    outcome(send(&partition, (0, 0), open).await).await.unwrap();
     let term = partition.leadership().term;
-    let late = partition.end_transaction(ending(0, false, 1), Some(term - 1));
+    let late = partition
+        .writer()
+        .end_transaction(marker(0, false, 1), Some(term - 1));
     assert!(matches!(late.await, Err(AppendError::NotLeader { .. })));
     assert_eq!(partition.offsets().last_stable, 0);
     partition
-        .end_transaction(ending(0, false, 1), Some(term))
+        .writer()
+        .end_transaction(marker(0, false, 1), Some(term))
         .await
         .unwrap();
     assert_eq!(partition.offsets().last_stable, 2);
@@ -179,15 +189,18 @@ async fn nothing_overtakes_an_end_that_takes_longer_than_anybody_waits() {
     let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
     let transaction = || Coordinator::prompt(1).transaction(false);
     let first = send(&partition, (0, 0), transaction()).await;
-    assert_eq!(landed(first).await, Ok(0));
+    assert_eq!(outcome(first).await, Ok(0));
     works.abort();
     // The disk hangs: nothing becomes durable, and nothing fails.
-    let ended = partition.end_transaction(ending(0, false, 1), None).await;
+    let ended = partition
+        .writer()
+        .end_transaction(marker(0, false, 1), None)
+        .await;
     assert_eq!(ended, Err(AppendError::Unknown));
     let late = send(&partition, (0, 1), transaction()).await;
     let _works = pumping(&disk);
-    let refused = Err(AppendError::NotPart(NotPart::NotAdded));
-    assert_eq!(landed(late).await, refused);
+    let refused = Err(AppendError::Unverified(VerificationError::NotAdded));
+    assert_eq!(outcome(late).await, refused);
     let offsets = partition.offsets();
     assert_eq!((offsets.last_stable, offsets.high_watermark), (2, 2));
 }
@@ -195,22 +208,25 @@ async fn nothing_overtakes_an_end_that_takes_longer_than_anybody_waits() {
 #[tokio::test]
 async fn an_operator_who_names_any_coordinator_epoch_stops_no_later_commit() {
     let (_dir, partition) = open().await;
-    for (round, sequence) in [(1, 0), (2, 1)] {
-        let transaction = Coordinator::prompt(round).transaction(false);
+    for (transaction_number, sequence) in [(1, 0), (2, 1)] {
+        let transaction = Coordinator::prompt(transaction_number).transaction(false);
         let sent = send(&partition, (0, sequence), transaction).await;
-        landed(sent).await.unwrap();
-        let by_operator = Ending {
+        outcome(sent).await.unwrap();
+        let by_operator = MarkerRequest {
             commits: false,
             coordinator_epoch: 1_000,
-            ..ending(0, false, 0)
+            ..marker(0, false, 0)
         };
-        let by_coordinator = ending(0, false, round);
-        let ending = if round == 1 {
+        let by_coordinator = marker(0, false, transaction_number);
+        let marker = if transaction_number == 1 {
             by_operator
         } else {
             by_coordinator
         };
-        assert_eq!(partition.end_transaction(ending, None).await, Ok(()));
+        assert_eq!(
+            partition.writer().end_transaction(marker, None).await,
+            Ok(())
+        );
     }
     assert_eq!(read_all(&partition, 0, 1 << 20).await, (vec![1], 4));
 }

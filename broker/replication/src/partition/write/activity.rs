@@ -9,11 +9,10 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
-use tokio::time::Instant;
 
 /// The partitions of one broker that the stall detector has to visit.
 #[derive(Debug, Default)]
-pub(super) struct ActivePartitions {
+pub struct ActivePartitions {
     keys: Mutex<BTreeSet<(Uuid, i32)>>,
     added: Notify,
 }
@@ -31,7 +30,7 @@ impl ActivePartitions {
 }
 
 #[derive(Debug)]
-pub(super) struct WriteActivity {
+pub struct WriteActivity {
     key: (Uuid, i32),
     active: OnceLock<Arc<ActivePartitions>>,
     /// The key is in `active`, so further writes need not take its lock.
@@ -40,7 +39,6 @@ pub(super) struct WriteActivity {
     waiting: [AtomicUsize; 2],
     pub abort: Arc<Notify>,
     pub is_stalled: AtomicBool,
-    pub resigned_at: Mutex<Option<Instant>>,
 }
 
 impl WriteActivity {
@@ -52,7 +50,6 @@ impl WriteActivity {
             waiting: Default::default(),
             abort: Arc::default(),
             is_stalled: AtomicBool::new(false),
-            resigned_at: Mutex::new(None),
         }
     }
 
@@ -88,14 +85,14 @@ impl WriteActivity {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum WriteStage {
+pub enum WriteStage {
     Queued,
     /// It may be committed already: its connection looks only when it is done with the next request.
     Proposed,
 }
 
 /// Counts a write as waiting until it is dropped. Resolves when the write's client should try elsewhere.
-pub(super) struct WaitingWrite {
+pub struct WaitingWrite {
     stage: WriteStage,
     activity: Arc<WriteActivity>,
     aborted: Pin<Box<OwnedNotified>>,

@@ -1,11 +1,36 @@
-//! Reading: whole batches below the high watermark, as slices of mapped files. Never enters `raft`.
+//! The read path: whole batches below the high watermark, as slices of mapped files or of the log's tail.
+//!
+//! Reads do not pass through Raft, except that the leader's lease may need a confirmation.
 
-use super::batches::RecordBatches;
-use super::fates::Decided;
-use super::{EpochEnd, Offsets, Partition};
+mod batches;
+mod committed;
+mod lookup;
+mod marker_index;
+mod outcomes;
+mod timestamps;
+
+pub use batches::RecordBatches;
+pub use lookup::{TimeOffset, TimeQuery};
+pub(super) use outcomes::AbortedRanges;
+
+use super::lease::LeaderLease;
+use super::replica::{LocalReplica, LogOffsets};
 use crate::raft::ReadThreads;
 use bytes::Bytes;
 use logd_proto::fetch::AbortedTransaction;
+use logd_proto::record_batch::BatchError;
+use marker_index::MarkerIndex;
+use outcomes::StableBatches;
+use parking_lot::Mutex;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Where an epoch ends (KIP-101).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EpochEnd {
+    pub epoch: i32,
+    pub end_offset: i64,
+}
 
 /// Who may serve a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +57,7 @@ pub struct ReadRequest {
     /// The leader epoch the client knows, -1 for none (KIP-320).
     pub current_leader_epoch: i32,
     pub from: ReadFrom,
-    /// Only what is decided: nothing from the last stable offset on.
+    /// `read_committed`: nothing from the last stable offset on.
     pub committed_only: bool,
 }
 
@@ -41,9 +66,9 @@ pub struct ReadRequest {
 pub struct ReadOutcome {
     pub batches: RecordBatches,
     pub bytes: usize,
-    /// There are more committed batches after these, which found no room.
+    /// There are more committed batches after these, which exceed the size limit.
     pub more: bool,
-    pub offsets: Offsets,
+    pub offsets: LogOffsets,
     pub by: ServedBy,
     /// Transactions whose records a reader of committed data must skip.
     pub aborted: Vec<AbortedTransaction>,
@@ -66,15 +91,32 @@ pub enum ReadError {
     #[error("the batch was not searched in time: it is very large when decompressed")]
     TimedOut,
     #[error("reading the log: {0}")]
-    Storage(String),
+    Storage(#[from] logd_storage::ReadError),
+    #[error("reading the log: a stored batch: {0}")]
+    CorruptBatch(#[from] BatchError),
+    #[error("reading the log: batch at offset {offset}: {reason}")]
+    CorruptRecords { offset: i64, reason: String },
+    #[error("reading the log: the batch at offset {offset} is indexed but cannot be read")]
+    MissingBatch { offset: i64 },
+    #[error("reading the log: the read's thread panicked, or the broker is stopping")]
+    Interrupted,
 }
 
 static CONSUMER_READS: ReadThreads = ReadThreads::new();
 
-impl Partition {
-    /// A consumer was sent to a follower, whose high watermark must not lag from now on.
-    pub fn expect_follower_reads(&self) {
-        self.group.expect_follower_reads();
+pub struct LogReader {
+    replica: Arc<LocalReplica>,
+    lease: LeaderLease,
+    pub(super) marker_index: Mutex<MarkerIndex>,
+}
+
+impl LogReader {
+    pub(super) fn new(replica: Arc<LocalReplica>, lease: LeaderLease) -> Arc<Self> {
+        Arc::new(Self {
+            replica,
+            lease,
+            marker_index: Mutex::default(),
+        })
     }
 
     /// Checks that we lead, in the epoch the client knows, and that nobody else can have been elected: a
@@ -83,10 +125,10 @@ impl Partition {
     /// # Errors
     /// Fencing and leadership errors (KIP-320).
     pub async fn check_epoch(&self, found: i32) -> Result<(), ReadError> {
-        let leadership = self.leadership();
+        let leadership = self.replica.leadership();
         let current = leadership.epoch;
         fence(found, current)?;
-        if !self.is_current().await {
+        if !self.lease.confirm().await {
             return Err(ReadError::NotLeader {
                 leader: leadership.leader,
                 epoch: current,
@@ -95,13 +137,15 @@ impl Partition {
         Ok(())
     }
 
-    /// Checks that this replica may serve a consumer that was sent to it: it knows the client's epoch, hears a
+    /// Checks that this replica may serve a consumer that was sent to it: it knows the client's epoch, reaches a
     /// leader, and lacks nothing that it once had. One that is cut off sends its clients back to the leader.
     fn check_follower(&self, found: i32) -> Result<(), ReadError> {
-        let leadership = self.leadership();
+        let leadership = self.replica.leadership();
         fence(found, leadership.epoch)?;
-        let heard = self.outlook().leader.is_some_and(|l| (self.heard_by)(l));
-        if !heard || !self.group.hears_leader() || self.misses_entries() {
+        let raft = &self.replica.raft;
+        let leader = raft.outlook().leader.filter(|l| *l != self.replica.id);
+        let is_connected = leader.is_some_and(|l| self.lease.reaches(l)) && raft.hears_leader();
+        if !is_connected || self.replica.misses_entries() {
             return Err(ReadError::NotLeader {
                 leader: leadership.leader,
                 epoch: leadership.epoch,
@@ -112,13 +156,13 @@ impl Partition {
 
     /// The end of an entry of the log.
     pub fn end_of_entry(&self, index: u64) -> Option<i64> {
-        let row = self.log.entry_row(index)?;
+        let row = self.replica.log.entry_row(index)?;
         Some(row.end_offset())
     }
 
     /// Whether any batch is stored in a range of offsets. Compaction leaves ranges without one.
-    pub fn has_batch_in(&self, offsets: std::ops::Range<i64>) -> bool {
-        let next = self.log.row_at_offset(offsets.start);
+    pub fn has_batch_in(&self, offsets: Range<i64>) -> bool {
+        let next = self.replica.log.row_at_offset(offsets.start);
         next.is_some_and(|row| row.base_offset < offsets.end)
     }
 
@@ -128,14 +172,14 @@ impl Partition {
     /// Leadership and fencing, an offset outside the log, or a damaged or unreadable file.
     pub async fn read(&self, request: ReadRequest) -> Result<ReadOutcome, ReadError> {
         let by = match request.from {
-            ReadFrom::AnyReplica if !self.outlook().leads => ServedBy::Follower,
+            ReadFrom::AnyReplica if !self.replica.raft.outlook().leads => ServedBy::Follower,
             _ => ServedBy::Leader,
         };
         match by {
             ServedBy::Follower => self.check_follower(request.current_leader_epoch)?,
             ServedBy::Leader => self.check_epoch(request.current_leader_epoch).await?,
         }
-        let offsets = self.offsets();
+        let offsets = self.replica.offsets();
         if request.offset < offsets.log_start || request.offset > offsets.log_end {
             return Err(ReadError::OffsetOutOfRange {
                 offset: request.offset,
@@ -149,15 +193,19 @@ impl Partition {
         };
         let (from, max_bytes) = (request.offset, request.max_bytes);
         // Consumers verify the checksums themselves.
-        let plan = || self.log.read(from, limit, max_bytes, request.at_least_one);
+        let plan = || {
+            self.replica
+                .log
+                .read(from, limit, max_bytes, request.at_least_one)
+        };
         let (slices, next_offset) = load_slices(from, limit, plan).await?;
         let committed = offsets.high_watermark;
-        let Decided {
+        let StableBatches {
             slices,
             aborted,
             more,
         } = match request.committed_only {
-            true => match self.decided(slices, next_offset, committed).await {
+            true => match self.stable_batches(slices, next_offset, committed).await {
                 Ok(decided) => decided,
                 Err(error) => {
                     // If the cause is damage, a verified read fences the log, which starts its repair.
@@ -165,7 +213,7 @@ impl Partition {
                     return Err(error);
                 }
             },
-            false => Decided::all(slices, Vec::new()),
+            false => StableBatches::all(slices, Vec::new()),
         };
         let bytes = slices.iter().map(Bytes::len).sum();
         Ok(ReadOutcome {
@@ -178,6 +226,21 @@ impl Partition {
         })
     }
 
+    /// Whole batches of a committed range, at least one, whatever this replica's role. A committed
+    /// record never changes, so no lease is needed; only the range may be out of date. The batches
+    /// match their checksums.
+    ///
+    /// # Errors
+    /// If the range begins outside the log, or a file is damaged or unreadable.
+    pub async fn read_local(
+        &self,
+        committed: Range<i64>,
+        max_bytes: usize,
+    ) -> Result<RecordBatches, ReadError> {
+        let read = self.slices(committed.start, committed.end, max_bytes);
+        Ok(RecordBatches::from_slices(read.await?.0))
+    }
+
     /// Slices of at least one batch below `limit`, and the offset behind them, for the broker's own use. They match their
     /// checksums: damage fails the read and fences the log, which starts its repair.
     pub(super) async fn slices(
@@ -186,7 +249,7 @@ impl Partition {
         limit: i64,
         max_bytes: usize,
     ) -> Result<(Vec<Bytes>, i64), ReadError> {
-        let plan = || self.log.read_verified(offset, limit, max_bytes);
+        let plan = || self.replica.log.read_verified(offset, limit, max_bytes);
         load_slices(offset, limit, plan).await
     }
 
@@ -197,26 +260,27 @@ impl Partition {
             epoch: -1,
             end_offset: -1,
         };
-        let current = self.leadership().epoch;
+        let current = self.replica.leadership().epoch;
         if requested < 0 || requested > current {
             return none;
         }
         if requested == current {
             return EpochEnd {
                 epoch: current,
-                end_offset: self.offsets().high_watermark,
+                end_offset: self.replica.offsets().high_watermark,
             };
         }
         let starts: Vec<(i32, i64)> = self
+            .replica
             .log
             .terms()
             .iter()
-            .map(|t| (self.epoch_of(t.term), t.offset))
+            .map(|t| (self.replica.epoch_of(t.term), t.offset))
             .collect();
         let Some(&(_, end_offset)) = starts.iter().find(|(epoch, _)| *epoch > requested) else {
             return EpochEnd {
                 epoch: requested,
-                end_offset: self.offsets().high_watermark,
+                end_offset: self.replica.offsets().high_watermark,
             };
         };
         let floor = starts.iter().rev().find(|(epoch, _)| *epoch <= requested);
@@ -237,21 +301,20 @@ async fn load_slices(
     if offset >= limit {
         return Ok((Vec::new(), offset));
     }
-    let storage = |why: String| ReadError::Storage(why);
     let mut again = true;
     loop {
-        let plan = plan().map_err(|e| storage(e.to_string()))?;
+        let plan = plan()?;
         let next_offset = plan.next_offset;
         if plan.resident {
             return Ok((plan.slices, next_offset));
         }
         let warm = move || plan.warm().map(|()| (plan.slices, next_offset));
         let warmed = Box::pin(CONSUMER_READS.run(warm)).await;
-        match warmed.map_err(|e| storage(e.to_string()))? {
+        match warmed.map_err(|_| ReadError::Interrupted)? {
             // The segment was compacted between the plan and the read, which happens once at
             // most.
             Err(logd_storage::ReadError::Moved { .. }) if again => again = false,
-            other => return other.map_err(|e| storage(e.to_string())),
+            other => return Ok(other?),
         }
     }
 }

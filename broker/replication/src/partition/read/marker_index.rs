@@ -8,7 +8,7 @@
 //! Bounds: [`Limits`]; under 2 MB per partition.
 //! Not here: reading the log (`committed`).
 
-use super::fates::End;
+use super::outcomes::StoredMarker;
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
@@ -44,7 +44,7 @@ struct Span {
 }
 
 impl Span {
-    fn push(&mut self, marker: &End) {
+    fn push(&mut self, marker: &StoredMarker) {
         let key = (marker.producer_id, marker.offset);
         let mut earlier = self.runs.range((marker.producer_id, i64::MIN)..key);
         if let Some((&previous, &commits)) = earlier.next_back()
@@ -144,7 +144,7 @@ impl MarkerIndex {
     }
 
     /// Records all markers from the start of the range that [`Self::advance`] returned up to offset `to`.
-    pub fn record(&mut self, lookup: &mut Lookup, markers: &[End], to: i64) {
+    pub fn record(&mut self, lookup: &mut Lookup, markers: &[StoredMarker], to: i64) {
         for marker in markers {
             if lookup.pending.remove(&marker.producer_id).is_some() {
                 let outcome = (marker.offset, marker.commits);
@@ -213,7 +213,7 @@ impl MarkerIndex {
         from..starts.filter(|start| *start > from).fold(limit, i64::min)
     }
 
-    fn fill(&mut self, gap: &Range<i64>, markers: &[End]) {
+    fn fill(&mut self, gap: &Range<i64>, markers: &[StoredMarker]) {
         let extendable = |span: &Span| {
             span.offsets.end == gap.start && span.runs.len() < self.limits.span_entries
         };
@@ -263,14 +263,14 @@ mod tests {
 
     /// An index over a log that has a marker at every offset.
     struct Fixture {
-        log: Vec<End>,
+        log: Vec<StoredMarker>,
         index: MarkerIndex,
     }
 
     impl Fixture {
         fn new(limits: Limits, markers: impl IntoIterator<Item = (i64, bool)>) -> Self {
             let log = (0..).zip(markers);
-            let log = log.map(|(offset, (producer_id, commits))| End {
+            let log = log.map(|(offset, (producer_id, commits))| StoredMarker {
                 offset,
                 producer_id,
                 commits,

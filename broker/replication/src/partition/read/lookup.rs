@@ -1,6 +1,7 @@
-//! From a time to an offset: the ledger finds the batch, the batch's records find the record.
+//! From a time to an offset: the segment index finds the batch, the batch's records find the record.
 
-use super::{Offsets, Partition, ReadError};
+use super::{LogReader, ReadError};
+use crate::partition::replica::LogOffsets;
 use bytes::{Bytes, BytesMut};
 use logd_proto::record_batch::{CompressionError, RecordStream, RecordsError};
 use logd_storage::Row;
@@ -17,7 +18,7 @@ static LONG_SEARCH: Semaphore = Semaphore::const_new(1);
 
 /// The time limit of a long search, with the wait for its turn. Clients wait that long for an
 /// answer.
-const LONG_SEARCH_PATIENCE: Duration = Duration::from_secs(30);
+const LONG_SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimeQuery {
@@ -34,18 +35,20 @@ pub struct TimeOffset {
     pub leader_epoch: i32,
 }
 
-impl Partition {
+impl LogReader {
     /// Finds a committed record by time. `None` if there is none.
     ///
     /// # Errors
     /// If the batch cannot be read or its records do not decode.
     pub async fn offset_for_time(&self, query: TimeQuery) -> Result<Option<TimeOffset>, ReadError> {
-        let offsets = self.offsets();
+        let offsets = self.replica.offsets();
         let mut from = offsets.log_start;
         loop {
             let row = match query {
-                TimeQuery::At(ms) => self.log.row_at_time(ms, from),
-                TimeQuery::MaxTimestamp => self.log.row_max_time(from, offsets.high_watermark),
+                TimeQuery::At(ms) => self.replica.log.row_at_time(ms, from),
+                TimeQuery::MaxTimestamp => {
+                    self.replica.log.row_max_time(from, offsets.high_watermark)
+                }
             };
             let Some(row) = row.filter(|r| r.base_offset < offsets.high_watermark) else {
                 return Ok(None);
@@ -65,7 +68,7 @@ impl Partition {
         &self,
         row: Row,
         query: TimeQuery,
-        offsets: Offsets,
+        offsets: LogOffsets,
     ) -> Result<Option<TimeOffset>, ReadError> {
         let length = row.length as usize;
         let limit = offsets.high_watermark;
@@ -74,7 +77,7 @@ impl Partition {
             row,
             query,
             log_start: offsets.log_start,
-            epoch: self.epoch_of(row.term),
+            epoch: self.replica.epoch_of(row.term),
         };
         let found = search.run(slices.clone(), SHORT_SEARCH_BYTES_MAX).await?;
         let found = match found {
@@ -83,13 +86,15 @@ impl Partition {
                     let _turn = LONG_SEARCH.acquire().await;
                     search.run(slices, usize::MAX).await
                 };
-                let found = tokio::time::timeout(LONG_SEARCH_PATIENCE, long).await;
+                let found = tokio::time::timeout(LONG_SEARCH_TIMEOUT, long).await;
                 found.map_err(|_| ReadError::TimedOut)??
             }
             found => found,
         };
-        let at = row.base_offset;
-        found.map_err(|e| ReadError::Storage(format!("batch at offset {at}: {e}")))
+        found.map_err(|error| ReadError::CorruptRecords {
+            offset: row.base_offset,
+            reason: error.to_string(),
+        })
     }
 }
 
@@ -116,7 +121,7 @@ impl Search {
         let find = move || self.find(&one_piece(slices, self.row.length as usize), &wanted);
         let found = tokio::task::spawn_blocking(find).await;
         drop(waiting);
-        found.map_err(|e| ReadError::Storage(e.to_string()))
+        found.map_err(|_| ReadError::Interrupted)
     }
 
     /// The first record late enough; of the largest timestamp, the first that has it.

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 /// A marker in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct End {
+pub struct StoredMarker {
     pub offset: i64,
     pub producer_id: i64,
     pub commits: bool,
@@ -15,14 +15,14 @@ pub struct End {
 
 /// The aborted transactions of a part of the log.
 #[derive(Debug, Default)]
-pub struct Aborted {
+pub struct AbortedRanges {
     /// For each producer, in order: the markers before and at the end of one.
     by_producer: HashMap<i64, Vec<(i64, i64)>>,
 }
 
-impl Aborted {
+impl AbortedRanges {
     /// A transaction was aborted that began behind the marker `before`.
-    pub fn add(&mut self, before: i64, end: &End) {
+    pub fn add(&mut self, before: i64, end: &StoredMarker) {
         let all = self.by_producer.entry(end.producer_id).or_default();
         all.push((before, end.offset));
     }
@@ -46,7 +46,7 @@ impl Aborted {
 
 /// A batch of a transaction, or the marker that ends one.
 #[derive(Debug, Clone, Copy)]
-pub struct Part {
+pub struct TransactionalBatch {
     pub producer_id: i64,
     pub base_offset: i64,
     /// Where it begins among the bytes that were read.
@@ -55,9 +55,9 @@ pub struct Part {
     pub ends: Option<bool>,
 }
 
-impl Part {
-    pub fn end(&self) -> Option<End> {
-        Some(End {
+impl TransactionalBatch {
+    pub fn end(&self) -> Option<StoredMarker> {
+        Some(StoredMarker {
             offset: self.base_offset,
             producer_id: self.producer_id,
             commits: self.ends?,
@@ -67,12 +67,12 @@ impl Part {
 
 /// How producers' transactions end, learnt from the end of the log on. Most batches lie beside one of the same producer.
 #[derive(Debug, Default)]
-pub struct Ends {
+pub struct KnownOutcomes {
     latest: Option<(i64, bool)>,
     others: HashMap<i64, bool>,
 }
 
-impl Ends {
+impl KnownOutcomes {
     pub fn learn(&mut self, producer_id: i64, commits: bool) {
         let before = self.latest.replace((producer_id, commits));
         if let Some((before, commits)) = before.filter(|(before, _)| *before != producer_id) {
@@ -90,7 +90,7 @@ impl Ends {
 
 /// What readers of committed data may have.
 #[derive(Debug)]
-pub struct Decided {
+pub struct StableBatches {
     pub slices: Vec<Bytes>,
     /// The aborted transactions among them.
     pub aborted: Vec<AbortedTransaction>,
@@ -98,7 +98,7 @@ pub struct Decided {
     pub more: bool,
 }
 
-impl Decided {
+impl StableBatches {
     pub fn all(slices: Vec<Bytes>, aborted: Vec<AbortedTransaction>) -> Self {
         Self {
             slices,
@@ -138,7 +138,7 @@ pub fn cut(slices: Vec<Bytes>, length: usize) -> Vec<Bytes> {
 ///
 /// # Errors
 /// If they are no batches, or a marker does not match its checksum.
-pub fn parts(slices: &[Bytes]) -> Result<Vec<Part>, BatchError> {
+pub fn parts(slices: &[Bytes]) -> Result<Vec<TransactionalBatch>, BatchError> {
     let bytes: usize = slices.iter().map(Bytes::len).sum();
     let (mut parts, mut position) = (Vec::new(), 0);
     let (mut slice, mut before) = (0, 0);
@@ -169,7 +169,7 @@ pub fn parts(slices: &[Bytes]) -> Result<Vec<Part>, BatchError> {
         });
         // Other control batches are about something else.
         if flags.is_transactional() && marker != Some(None) {
-            parts.push(Part {
+            parts.push(TransactionalBatch {
                 producer_id: header.producer_id,
                 base_offset: header.base_offset,
                 position,

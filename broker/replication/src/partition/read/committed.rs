@@ -7,13 +7,15 @@
 //! Promise: a reader of committed data gets no record of a transaction whose end is not committed, whatever the last stable
 //! offset says: a replica that begins with a snapshot knows less than its log will.
 
-use super::fates::{Aborted, Decided, End, Ends, Part, cut, parts};
 use super::marker_index::{LOOKUP_PRODUCERS_MAX, Lookup};
-use super::{Partition, ReadError};
+use super::outcomes::{
+    AbortedRanges, KnownOutcomes, StableBatches, StoredMarker, TransactionalBatch, cut, parts,
+};
+use super::{LogReader, ReadError};
 use crate::raft::off_the_loop;
 use bytes::Bytes;
 use logd_proto::fetch::AbortedTransaction;
-use logd_proto::record_batch::{BatchError, Marker};
+use logd_proto::record_batch::Marker;
 use logd_storage::Row;
 use std::collections::{HashMap, HashSet};
 use std::ops::Range;
@@ -34,13 +36,9 @@ const READ_COST: usize = 40;
 /// How often a scan repeats reads that a concurrent purge left empty.
 const READ_RETRIES_MAX: usize = 8;
 
-fn damaged(error: BatchError) -> ReadError {
-    ReadError::Storage(format!("a stored batch: {error}"))
-}
-
 /// The result of scanning a range of the log for markers.
 struct MarkerScan {
-    markers: Vec<End>,
+    markers: Vec<StoredMarker>,
     /// The offset at which the scan stopped.
     to: i64,
     batches: usize,
@@ -64,28 +62,28 @@ fn candidate_ranges(rows: &[Row]) -> Vec<Range<i64>> {
     ranges
 }
 
-impl Partition {
+impl LogReader {
     /// Of whole batches that end before `next_offset`: those that readers of committed data may have, up to the first
     /// that is not decided below the high watermark.
-    pub(super) async fn decided(
+    pub(super) async fn stable_batches(
         &self,
         slices: Vec<Bytes>,
         next_offset: i64,
         high_watermark: i64,
-    ) -> Result<Decided, ReadError> {
-        if !self.progress.has_transactions() {
-            return Ok(Decided::all(slices, Vec::new()));
+    ) -> Result<StableBatches, ReadError> {
+        if !self.replica.progress.has_transactions() {
+            return Ok(StableBatches::all(slices, Vec::new()));
         }
-        let parts = parts(&slices).map_err(damaged)?;
+        let parts = parts(&slices)?;
         // From the end, as a transaction's end lies behind its records.
-        let mut ends = Ends::default();
-        let fate = |part: &Part| {
+        let mut ends = KnownOutcomes::default();
+        let outcome = |part: &TransactionalBatch| {
             if let Some(commits) = part.ends {
                 ends.learn(part.producer_id, commits);
             }
             ends.of(part.producer_id)
         };
-        let mut outcomes: Vec<Option<bool>> = parts.iter().rev().map(fate).collect();
+        let mut outcomes: Vec<Option<bool>> = parts.iter().rev().map(outcome).collect();
         outcomes.reverse();
 
         // A transaction that begins in the second half is left to the next fetch, which most likely contains its marker.
@@ -114,7 +112,7 @@ impl Partition {
             }
             match known.or_else(|| later.commits(id)) {
                 None => {
-                    return Ok(Decided {
+                    return Ok(StableBatches {
                         slices: cut(slices, part.position),
                         aborted,
                         more: !undecided.contains(&id),
@@ -127,11 +125,11 @@ impl Partition {
                 Some(_) => {}
             }
         }
-        Ok(Decided::all(slices, aborted))
+        Ok(StableBatches::all(slices, aborted))
     }
 
     /// Looks for each producer's first marker in a committed range of offsets, until the `budget` is spent.
-    pub(super) async fn find_markers(
+    pub(crate) async fn find_markers(
         &self,
         producers: &HashSet<i64>,
         offsets: Range<i64>,
@@ -146,7 +144,7 @@ impl Partition {
             };
             let scan = self.scan_markers(gap.clone(), batches).await;
             // Retention overtook the reader. The scan may have missed a marker, and a later one would be taken for it.
-            if self.log.bounds().start_offset > gap.start {
+            if self.replica.log.bounds().start_offset > gap.start {
                 break;
             }
             let scan = scan?;
@@ -167,18 +165,21 @@ impl Partition {
 
     /// The aborted transactions that may have batches between two offsets, if there are not too many. Nothing below the
     /// first offset belongs to one, and all that lies below the second one is decided.
-    pub(super) async fn aborted_between(
+    pub(crate) async fn aborted_between(
         &self,
         from: i64,
         to: i64,
         max: usize,
-    ) -> Result<Option<Aborted>, ReadError> {
-        let mut aborted = Aborted::default();
-        if !self.progress.has_transactions() {
+    ) -> Result<Option<AbortedRanges>, ReadError> {
+        let mut aborted = AbortedRanges::default();
+        if !self.replica.progress.has_transactions() {
             return Ok(Some(aborted));
         }
         // No marker is half applied then: it frees the last stable offset before it counts as committed.
-        let limit = self.group.with_owner(|_| self.offsets().high_watermark);
+        let limit = self
+            .replica
+            .raft
+            .with_owner(|_| self.replica.offsets().high_watermark);
         let (mut last, mut count): (HashMap<i64, i64>, usize) = (HashMap::new(), 0);
         // Behind the second offset only a producer's first marker says something. These take little memory and are not
         // counted: there would be no fewer of them if less was asked for.
@@ -212,10 +213,9 @@ impl Partition {
         offsets: Range<i64>,
         most: usize,
     ) -> Result<MarkerScan, ReadError> {
-        let log = self.log.clone();
+        let log = self.replica.log.clone();
         let rows = off_the_loop(move || log.rows(offsets.start, offsets.end, most));
-        let rows = rows.await.map_err(|e| ReadError::Storage(e.to_string()))?;
-        let rows = rows.map_err(|e| ReadError::Storage(e.to_string()))?;
+        let rows = rows.await.map_err(|_| ReadError::Interrupted)??;
         let to = match rows.last() {
             Some(last) if rows.len() == most => last.end_offset(),
             _ => offsets.end,
@@ -226,11 +226,12 @@ impl Partition {
             while !range.is_empty() {
                 let (slices, next) = self.slices(range.start, range.end, usize::MAX).await?;
                 reads += 1;
-                let parts = parts(&slices).map_err(damaged)?;
-                markers.extend(parts.iter().filter_map(Part::end));
+                let parts = parts(&slices)?;
+                markers.extend(parts.iter().filter_map(TransactionalBatch::end));
                 if next > range.start {
                     range.start = next;
                 } else if self
+                    .replica
                     .log
                     .row_at_offset(range.start)
                     .is_none_or(|row| row.base_offset >= range.end)
@@ -238,9 +239,7 @@ impl Partition {
                     // Compaction has removed the rest.
                     break;
                 } else if reads > rows.len() + READ_RETRIES_MAX {
-                    return Err(ReadError::Storage(format!(
-                        "the batch at offset {next} is indexed but cannot be read"
-                    )));
+                    return Err(ReadError::MissingBatch { offset: next });
                 }
             }
         }

@@ -1,0 +1,25 @@
+//! Producer ordering, idempotence and transaction membership. Pure: no locks, no I/O, and the time is an argument.
+//!
+//! [`ProducerStates`] and [`TransactionStates`] are replicated. The [`ProducerSequencer`] owns all that only the leader knows.
+
+mod in_flight;
+mod leader_change;
+mod marker;
+mod non_idempotent;
+mod rejected;
+mod sequencer;
+#[cfg(test)]
+mod sequencer_tests;
+mod state;
+mod transaction_tracker;
+mod transactions;
+
+pub use marker::{MarkerDecision, MarkerRequest};
+pub(super) use non_idempotent::BatchOrigin;
+pub(super) use sequencer::{
+    BatchSource, CommittedState, MarkerCheck, ProducerSequencer, SequenceCheck, SequenceRequest,
+    VerificationState, VerifiedTransaction, WaitTicket,
+};
+pub use state::{ActiveProducer, BatchSequence, ProducerStates};
+pub use transaction_tracker::TransactionTracker;
+pub use transactions::{ProducerTransaction, TransactionStates};

@@ -1,0 +1,147 @@
+use super::*;
+use crate::partition::AppendError;
+use crate::raft::Refusal;
+use proptest::prelude::*;
+use std::collections::VecDeque;
+use tokio::time::Instant;
+
+struct TestLeader {
+    sequencer: ProducerSequencer,
+    producers: ProducerStates,
+    term: u64,
+    now: Instant,
+    proposed: VecDeque<(BatchSequence, Refusal)>,
+    deferred: Vec<SequenceRequest>,
+    log: Vec<i32>,
+}
+
+impl TestLeader {
+    fn new() -> Self {
+        Self {
+            sequencer: ProducerSequencer::new(0),
+            producers: ProducerStates::default(),
+            term: 1,
+            now: Instant::now(),
+            proposed: VecDeque::new(),
+            deferred: Vec::new(),
+            log: Vec::new(),
+        }
+    }
+
+    fn send(&mut self, producer_id: i64, first: i32) -> SequenceCheck {
+        self.check(SequenceRequest {
+            sequence: BatchSequence::new(producer_id, 0, first, 1),
+            verification: None,
+            ticket: None,
+        })
+    }
+
+    fn check(&mut self, mut request: SequenceRequest) -> SequenceCheck {
+        let committed = CommittedState {
+            producers: &self.producers,
+            transactions: &TransactionStates::default(),
+            high_watermark: 0,
+        };
+        let check = self
+            .sequencer
+            .check(&request, self.term, committed, self.now);
+        match &check {
+            SequenceCheck::Append => {
+                let refusal = Refusal::default();
+                self.sequencer
+                    .on_proposed(request.sequence, refusal.clone());
+                self.proposed.push_back((request.sequence, refusal));
+            }
+            SequenceCheck::Defer { ticket, .. } => {
+                request.ticket = Some(*ticket);
+                self.deferred.push(request);
+                return check;
+            }
+            SequenceCheck::Reject(error) if error.is_retriable() => self.reject(request.sequence),
+            SequenceCheck::Reject(_) | SequenceCheck::Duplicate(_) => {}
+        }
+        if let Some(ticket) = request.ticket {
+            self.sequencer.release(ticket);
+        }
+        check
+    }
+
+    fn reject(&mut self, batch: BatchSequence) {
+        self.sequencer
+            .on_rejected(BatchSource::Idempotent(batch), self.now);
+    }
+
+    fn recheck(&mut self) -> Vec<SequenceCheck> {
+        let deferred = std::mem::take(&mut self.deferred);
+        deferred.into_iter().map(|r| self.check(r)).collect()
+    }
+
+    fn cancel(&mut self, at: usize) {
+        self.sequencer
+            .release(self.deferred.remove(at).ticket.unwrap());
+    }
+
+    fn commit(&mut self) {
+        if let Some((batch, _)) = self.proposed.pop_front() {
+            self.producers.record(batch, self.log.len() as i64, 0, 0);
+            self.log.push(batch.first);
+        }
+    }
+}
+
+#[test]
+fn a_deferred_batch_holds_back_its_own_producer_until_it_is_released() {
+    let mut leader = TestLeader::new();
+    leader.send(9, 0);
+    for first in [0, 0, 1] {
+        assert!(matches!(leader.send(9, first), SequenceCheck::Defer { .. }));
+    }
+    for other in [8, 10] {
+        assert_eq!(leader.send(other, 0), SequenceCheck::Append);
+    }
+    leader.cancel(1);
+    assert!(!leader.recheck().contains(&SequenceCheck::Append));
+    leader.cancel(0);
+    assert_eq!(leader.recheck(), [SequenceCheck::Append]);
+    assert_eq!(leader.send(9, 2), SequenceCheck::Append);
+}
+
+proptest! {
+    /// The producer has up to five batches outstanding, and retries from the first uncommitted one at any time.
+    #[test]
+    fn a_producer_that_skips_nothing_sees_no_gap_and_makes_progress(steps in prop::collection::vec(0..12, 1..200)) {
+        let (mut leader, mut next) = (TestLeader::new(), 0);
+        for step in steps {
+            let (committed, mut checks) = (leader.log.len() as i32, Vec::new());
+            next = next.max(committed - 1);
+            match step {
+                0 => next = next.min(committed),
+                1 => leader.proposed.drain(..).for_each(|(_, refusal)| refusal.set()),
+                2 => (leader.term, leader.proposed) = (leader.term + 1, VecDeque::new()),
+                3 if !leader.deferred.is_empty() => leader.cancel(0),
+                4 if next < committed + 5 => {
+                    leader.reject(BatchSequence::new(9, 0, next, 1));
+                    next += 1;
+                }
+                5..=9 if next < committed + 5 => {
+                    checks.push(leader.send(9, next));
+                    next += 1;
+                }
+                _ => leader.commit(),
+            }
+            checks.extend(leader.recheck());
+            for check in checks {
+                if let SequenceCheck::Reject(AppendError::OutOfOrderSequence { found, expected, .. }) = check {
+                    prop_assert!(found < expected, "a gap before {found}");
+                }
+            }
+        }
+        while !leader.proposed.is_empty() {
+            leader.commit();
+            leader.recheck();
+        }
+        let committed = leader.log.len() as i32;
+        prop_assert_eq!(leader.send(9, committed), SequenceCheck::Append);
+        prop_assert_eq!(leader.log, Vec::from_iter(0..committed));
+    }
+}

@@ -1,0 +1,311 @@
+//! The committed sequence numbers of idempotent producers (KIP-98), a part of the partition's replicated state.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use logd_proto::record_batch::BatchHeader;
+use std::collections::{HashMap, HashSet, VecDeque};
+
+/// Batches remembered per producer: what a client may have in flight (KIP-98).
+pub const REMEMBERED_BATCHES: usize = 5;
+
+/// A batch's producer and its range of sequence numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BatchSequence {
+    pub producer_id: i64,
+    pub epoch: i16,
+    pub first: i32,
+    pub last: i32,
+    /// The batch belongs to a transaction.
+    pub transactional: bool,
+}
+
+impl BatchSequence {
+    /// `count` records from `first` on; sequences wrap to 0 after `i32::MAX`.
+    pub fn new(producer_id: i64, epoch: i16, first: i32, count: u32) -> Self {
+        let last = (i64::from(first) + i64::from(count) - 1) % (i64::from(i32::MAX) + 1);
+        Self {
+            producer_id,
+            epoch,
+            first,
+            last: last as i32,
+            transactional: false,
+        }
+    }
+
+    /// `None` unless the batch's producer is idempotent.
+    pub fn of(h: &BatchHeader) -> Option<Self> {
+        let records = u32::try_from(h.last_offset_delta).ok()? + 1;
+        (h.producer_id >= 0 && h.base_sequence >= 0).then(|| Self {
+            transactional: h.attributes.is_transactional(),
+            ..Self::new(h.producer_id, h.producer_epoch, h.base_sequence, records)
+        })
+    }
+
+    /// Whether the batch comes directly after `previous`, or starts a later epoch.
+    pub fn follows(&self, previous: &Self) -> bool {
+        (self.epoch == previous.epoch && self.first == next_sequence(previous.last))
+            || (self.epoch > previous.epoch && self.first == 0)
+    }
+
+    /// True if the batch begins before `expected`: it is an old copy whose bytes came late, over a
+    /// connection that its client gave up. Sequences wrap, so half of them count as before any of
+    /// them.
+    pub fn is_before(&self, expected: i32) -> bool {
+        let numbers = i64::from(i32::MAX) + 1;
+        let behind = (i64::from(expected) - i64::from(self.first)).rem_euclid(numbers);
+        (1..numbers / 2).contains(&behind)
+    }
+}
+
+fn next_sequence(sequence: i32) -> i32 {
+    if sequence == i32::MAX {
+        0
+    } else {
+        sequence + 1
+    }
+}
+
+/// A committed batch, with what the response to a duplicate needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BatchMetadata {
+    pub first: i32,
+    pub last: i32,
+    pub base_offset: i64,
+    pub timestamp: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct ProducerState {
+    epoch: i16,
+    seen_ms: i64,
+    batches: VecDeque<BatchMetadata>,
+}
+
+/// How a batch relates to its producer's earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SequenceMatch {
+    Next,
+    /// The sequence is not 0, and the producer has no state: it has expired, or its earlier batches are still to come.
+    UnknownProducer,
+    Duplicate(BatchMetadata),
+    /// It depends on whether the in-flight batches commit.
+    Undecided,
+    OutOfOrder {
+        expected: i32,
+    },
+    Fenced {
+        current: i16,
+    },
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ProducerStates {
+    by_id: HashMap<i64, ProducerState>,
+}
+
+/// A producer as its partition remembers it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ActiveProducer {
+    pub id: i64,
+    pub epoch: i16,
+    /// Of its last record; -1 if it has written none in this epoch.
+    pub last_sequence: i32,
+    /// The latest of its last batch, or when it got this epoch, in milliseconds since the epoch.
+    pub last_timestamp: i64,
+}
+
+impl ProducerStates {
+    /// The producers that have not expired, by id.
+    pub fn active(&self) -> Vec<ActiveProducer> {
+        let seen = self.by_id.iter().map(|(id, p)| {
+            let last = p.batches.back();
+            ActiveProducer {
+                id: *id,
+                epoch: p.epoch,
+                last_sequence: last.map_or(-1, |last| last.last),
+                last_timestamp: last.map_or(p.seen_ms, |last| last.timestamp),
+            }
+        });
+        let mut active: Vec<ActiveProducer> = seen.collect();
+        active.sort_unstable_by_key(|p| p.id);
+        active
+    }
+
+    pub fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// First offsets of the batches by which a repeated one is recognised.
+    pub fn remembered(&self) -> HashSet<i64> {
+        let batches = self.by_id.values().flat_map(|p| &p.batches);
+        batches.map(|m| m.base_offset).collect()
+    }
+
+    /// A committed batch is in the log.
+    pub fn record(
+        &mut self,
+        sequence: BatchSequence,
+        base_offset: i64,
+        timestamp: i64,
+        now_ms: i64,
+    ) {
+        let batch = BatchMetadata {
+            first: sequence.first,
+            last: sequence.last,
+            base_offset,
+            timestamp,
+        };
+        let fresh = || ProducerState {
+            epoch: sequence.epoch,
+            seen_ms: now_ms,
+            batches: VecDeque::with_capacity(REMEMBERED_BATCHES),
+        };
+        let producer = self.by_id.entry(sequence.producer_id).or_insert_with(fresh);
+        if producer.epoch != sequence.epoch {
+            *producer = fresh();
+        }
+        if producer.batches.len() == REMEMBERED_BATCHES {
+            producer.batches.pop_front();
+        }
+        producer.batches.push_back(batch);
+        producer.seen_ms = now_ms;
+    }
+
+    /// A producer's transaction has ended in this epoch: its batches of earlier ones are refused from now on.
+    pub fn fence(&mut self, producer_id: i64, epoch: i16, now_ms: i64) {
+        let fresh = ProducerState {
+            epoch,
+            seen_ms: now_ms,
+            batches: VecDeque::new(),
+        };
+        let producer = self.by_id.entry(producer_id).or_insert(fresh);
+        if producer.epoch != epoch {
+            (producer.epoch, producer.batches) = (epoch, VecDeque::new());
+        }
+        producer.seen_ms = now_ms;
+    }
+
+    pub fn epoch_of(&self, producer_id: i64) -> Option<i16> {
+        self.by_id.get(&producer_id).map(|p| p.epoch)
+    }
+
+    pub fn knows(&self, producer_id: i64) -> bool {
+        self.by_id.contains_key(&producer_id)
+    }
+
+    /// What was known before the offset `end`: for a snapshot whose later entries will be applied again. More may have been
+    /// written since than is remembered, so `stays` says who was known for certain.
+    pub fn as_of(&self, end: i64, stays: impl Fn(i64) -> bool) -> Self {
+        let mut then = self.clone();
+        then.by_id.retain(|id, p| {
+            let was_only_fenced = p.batches.is_empty();
+            p.batches.retain(|m| m.base_offset < end);
+            was_only_fenced || !p.batches.is_empty() || stays(*id)
+        });
+        then
+    }
+
+    /// Forgets producers that were silent for `expiration_ms`, unless `stays` says otherwise.
+    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, stays: impl Fn(i64) -> bool) {
+        self.by_id
+            .retain(|id, p| now_ms - p.seen_ms < expiration_ms || stays(*id));
+    }
+
+    /// Whether the batch is among the remembered ones, or its epoch is over.
+    pub(super) fn contains(&self, s: &BatchSequence) -> bool {
+        self.by_id.get(&s.producer_id).is_some_and(|p| {
+            p.epoch > s.epoch
+                || (p.epoch == s.epoch
+                    && p.batches
+                        .iter()
+                        .any(|m| m.first == s.first && m.last == s.last))
+        })
+    }
+
+    pub(super) fn check(&self, s: &BatchSequence) -> SequenceMatch {
+        let Some(p) = self.by_id.get(&s.producer_id) else {
+            return if s.first == 0 {
+                SequenceMatch::Next
+            } else {
+                SequenceMatch::UnknownProducer
+            };
+        };
+        if s.epoch < p.epoch {
+            return SequenceMatch::Fenced { current: p.epoch };
+        }
+        if s.epoch > p.epoch {
+            return if s.first == 0 {
+                SequenceMatch::Next
+            } else {
+                SequenceMatch::OutOfOrder { expected: 0 }
+            };
+        }
+        if let Some(batch) = p
+            .batches
+            .iter()
+            .find(|m| m.first == s.first && m.last == s.last)
+        {
+            return SequenceMatch::Duplicate(*batch);
+        }
+        let expected = p.batches.back().map_or(0, |m| next_sequence(m.last));
+        if s.first == expected {
+            SequenceMatch::Next
+        } else {
+            SequenceMatch::OutOfOrder { expected }
+        }
+    }
+
+    /// `count u32`, then per producer `id i64, epoch i16, seen i64, batches u8`, then per batch
+    /// `first i32, last i32, base offset i64, timestamp i64`; big endian.
+    pub fn encode(&self, out: &mut BytesMut) {
+        out.put_u32(self.by_id.len() as u32);
+        for (id, p) in &self.by_id {
+            out.put_i64(*id);
+            out.put_i16(p.epoch);
+            out.put_i64(p.seen_ms);
+            out.put_u8(p.batches.len() as u8);
+            for m in &p.batches {
+                out.put_i32(m.first);
+                out.put_i32(m.last);
+                out.put_i64(m.base_offset);
+                out.put_i64(m.timestamp);
+            }
+        }
+    }
+
+    /// # Errors
+    /// `None` where the bytes end early or count more batches than are ever kept.
+    pub fn decode(bytes: &mut Bytes) -> Option<Self> {
+        let count = bytes.try_get_u32().ok()?;
+        let mut by_id = HashMap::new();
+        for _ in 0..count {
+            let id = bytes.try_get_i64().ok()?;
+            let epoch = bytes.try_get_i16().ok()?;
+            let seen_ms = bytes.try_get_i64().ok()?;
+            let batches = usize::from(bytes.try_get_u8().ok()?);
+            if batches > REMEMBERED_BATCHES {
+                return None;
+            }
+            let batches = (0..batches)
+                .map(|_| decode_batch(bytes))
+                .collect::<Option<_>>()?;
+            by_id.insert(
+                id,
+                ProducerState {
+                    epoch,
+                    seen_ms,
+                    batches,
+                },
+            );
+        }
+        Some(Self { by_id })
+    }
+}
+
+fn decode_batch(bytes: &mut Bytes) -> Option<BatchMetadata> {
+    Some(BatchMetadata {
+        first: bytes.try_get_i32().ok()?,
+        last: bytes.try_get_i32().ok()?,
+        base_offset: bytes.try_get_i64().ok()?,
+        timestamp: bytes.try_get_i64().ok()?,
+    })
+}

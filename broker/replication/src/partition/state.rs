@@ -1,0 +1,399 @@
+//! A partition's replicated state: high watermark, log start, committed producers and their open transactions.
+//!
+//! Promise: the state follows from the committed entries alone; the clock only decides when a
+//! silent producer is forgotten. The high watermark is published after the state holds the entry,
+//! so whoever it wakes up finds the entry.
+//! Not here: leadership, proposals, bytes of records.
+
+use super::cursor::ReplayCursors;
+use super::producer::{
+    ActiveProducer, BatchSequence, CommittedState, ProducerStates, ProducerTransaction,
+    TransactionStates,
+};
+use super::write_meter::WriteMeter;
+use crate::raft::{Apply, Committed, ControlKind, EntryKind};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use logd_proto::record_batch::{BatchHeader, Marker};
+use logd_storage::{EntryId, Log};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use tokio::sync::{Notify, watch};
+
+/// The log start moves to the offset in the payload (`i64`, big endian).
+pub const LOG_START: ControlKind = ControlKind::new(2);
+
+/// How often silent producers are looked for while batches come, as in Kafka
+/// (`producer.id.expiration.check.interval.ms`).
+const EXPIRE_EVERY_MS: i64 = 600_000;
+
+/// Layout versions of a captured state: the second one has transactions, and is written only where there are any.
+const STATE_VERSION: u8 = 1;
+const STATE_WITH_TRANSACTIONS: u8 = 2;
+
+/// Milliseconds since the epoch, from whoever owns the clock.
+pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
+
+/// How many milliseconds a silent producer is remembered, asked each time.
+pub type Expiration = Arc<dyn Fn() -> i64 + Send + Sync>;
+
+/// An open transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OpenTransaction {
+    pub producer_id: i64,
+    pub epoch: i16,
+    pub first_offset: i64,
+    /// Of the last one that ended.
+    pub coordinator_epoch: i32,
+}
+
+/// What readers may look at without the state's lock.
+#[derive(Debug)]
+pub struct CommitProgress {
+    high_watermark: watch::Sender<i64>,
+    log_start: AtomicI64,
+    /// Where the first open transaction began; `i64::MAX` if none is open.
+    first_open: AtomicI64,
+    has_transactions: AtomicBool,
+    /// Records below it are to be compacted, so the snapshot may move up to it.
+    cleanable: AtomicI64,
+    /// Wakes deferred batches and markers, in the order of their arrival, when their check may have a new result.
+    pub recheck: Notify,
+    pub cursors: ReplayCursors,
+    pub write_meter: WriteMeter,
+}
+
+impl CommitProgress {
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self {
+            recheck: Notify::new(),
+            high_watermark: watch::channel(0).0,
+            log_start: AtomicI64::new(0),
+            first_open: AtomicI64::new(i64::MAX),
+            has_transactions: AtomicBool::new(false),
+            cleanable: AtomicI64::new(0),
+            cursors: ReplayCursors::default(),
+            write_meter: WriteMeter::default(),
+        })
+    }
+
+    pub fn high_watermark(&self) -> i64 {
+        *self.high_watermark.borrow()
+    }
+
+    pub fn log_start(&self) -> i64 {
+        self.log_start.load(Ordering::Acquire)
+    }
+
+    pub fn first_open(&self) -> i64 {
+        self.first_open.load(Ordering::Acquire)
+    }
+
+    /// Whether the log ever had a transaction's records.
+    pub fn has_transactions(&self) -> bool {
+        self.has_transactions.load(Ordering::Acquire)
+    }
+
+    /// Lets the snapshot move up to an offset.
+    pub fn clean_up_to(&self, offset: i64) {
+        self.cleanable.fetch_max(offset, Ordering::AcqRel);
+    }
+
+    pub fn watch(&self) -> watch::Receiver<i64> {
+        self.high_watermark.subscribe()
+    }
+
+    fn advance(&self, to: i64) {
+        let mut moved = false;
+        self.high_watermark.send_if_modified(|hw| {
+            moved = to > *hw;
+            *hw = to.max(*hw);
+            // Notifying takes eight locks even without receivers. A later subscriber reads the new value.
+            moved && self.high_watermark.receiver_count() > 0
+        });
+        if moved {
+            self.recheck.notify_waiters();
+        }
+    }
+}
+
+pub struct PartitionState {
+    log: Log,
+    progress: Arc<CommitProgress>,
+    producers: ProducerStates,
+    transactions: TransactionStates,
+    clock: Clock,
+    producer_expiration_ms: Expiration,
+    /// When silent producers are looked for next.
+    expire_at_ms: i64,
+}
+
+impl PartitionState {
+    pub fn new(
+        log: Log,
+        progress: Arc<CommitProgress>,
+        clock: Clock,
+        producer_expiration_ms: Expiration,
+    ) -> Self {
+        // Everything above the log start is worth keeping, even if it has left the Raft log.
+        log.set_floor(0);
+        Self {
+            log,
+            progress,
+            producers: ProducerStates::default(),
+            transactions: TransactionStates::default(),
+            clock,
+            producer_expiration_ms,
+            expire_at_ms: 0,
+        }
+    }
+
+    pub fn producers(&self) -> &ProducerStates {
+        &self.producers
+    }
+
+    pub(super) fn committed(&self) -> CommittedState<'_> {
+        CommittedState {
+            producers: &self.producers,
+            transactions: &self.transactions,
+            high_watermark: self.progress.high_watermark(),
+        }
+    }
+
+    /// The oldest open transaction.
+    pub fn first_open(&self) -> Option<OpenTransaction> {
+        let first = self.transactions.open().min_by_key(|(_, first)| *first);
+        first.map(|(producer_id, first_offset)| OpenTransaction {
+            producer_id,
+            epoch: self.producers.epoch_of(producer_id).unwrap_or_default(),
+            first_offset,
+            coordinator_epoch: self.transactions.of(producer_id).coordinator_epoch,
+        })
+    }
+
+    /// Who has written lately, by id, and in which transactions.
+    pub fn active(&self) -> Vec<(ActiveProducer, ProducerTransaction)> {
+        let active = self.producers.active().into_iter();
+        active.map(|p| (p, self.transactions.of(p.id))).collect()
+    }
+
+    fn apply_batch(&mut self, entry: &Committed<'_>) -> io::Result<()> {
+        let first = if entry.head.is_empty() {
+            entry.body
+        } else {
+            entry.head
+        };
+        let header = BatchHeader::parse(first).map_err(|e| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("committed entry {} is not a record batch: {e}", entry.index),
+            )
+        })?;
+        self.progress
+            .write_meter
+            .add(entry.head.len() + entry.body.len());
+        if header.attributes.is_control() {
+            self.apply_marker(entry, &header);
+        } else if header.producer_id >= 0 {
+            self.apply_producer(entry, &header);
+        }
+        // Before the high watermark: nobody reads past a transaction that has just begun, and whoever waits for its end
+        // finds it.
+        let end = entry.base_offset + i64::from(entry.records);
+        self.tell_transactions(end);
+        self.progress.advance(end);
+        Ok(())
+    }
+
+    fn apply_producer(&mut self, entry: &Committed<'_>, header: &BatchHeader) {
+        let (id, epoch) = (header.producer_id, header.producer_epoch);
+        let is_transactional = header.attributes.is_transactional();
+        let now = (self.clock)();
+        self.expire(now);
+        if header.base_sequence >= 0 {
+            let sequence = BatchSequence::new(id, epoch, header.base_sequence, entry.records);
+            let (offset, timestamp) = (entry.base_offset, header.max_timestamp);
+            self.producers.record(sequence, offset, timestamp, now);
+        } else if is_transactional {
+            // Offsets that a group commits in a transaction have no numbers.
+            self.producers.fence(id, epoch, now);
+        }
+        if is_transactional {
+            self.transactions.wrote(id, entry.base_offset);
+        }
+    }
+
+    /// The end of a transaction. Control batches of other kinds are for others.
+    fn apply_marker(&mut self, entry: &Committed<'_>, header: &BatchHeader) {
+        let batch = Bytes::from([&entry.head[..], &entry.body[..]].concat());
+        if let Some(marker) = Marker::read(&batch)
+            && header.producer_id >= 0
+        {
+            let (id, epoch) = (header.producer_id, header.producer_epoch);
+            self.producers.fence(id, epoch, (self.clock)());
+            self.transactions.ended(id, marker.coordinator_epoch);
+        }
+    }
+
+    /// For a log that is applied up to `end`.
+    fn tell_transactions(&self, end: i64) {
+        let (first, any) = (self.transactions.first_open(end), self.transactions.any());
+        let first = first.unwrap_or(i64::MAX);
+        self.progress.has_transactions.store(any, Ordering::Release);
+        self.progress.first_open.store(first, Ordering::Release);
+    }
+
+    fn forget(&mut self, now_ms: i64, silence_ms: i64) {
+        let Self {
+            producers,
+            transactions,
+            ..
+        } = self;
+        producers.expire(now_ms, silence_ms, |id| transactions.has_open(id));
+        transactions.retain(|id| producers.knows(id));
+    }
+
+    /// The state only grows when batches come, so that is soon enough to forget producers.
+    fn expire(&mut self, now_ms: i64) {
+        if now_ms >= self.expire_at_ms {
+            let silence_ms = (self.producer_expiration_ms)();
+            self.forget(now_ms, silence_ms);
+            let wait = silence_ms.min(EXPIRE_EVERY_MS);
+            self.expire_at_ms = now_ms.saturating_add(wait);
+        }
+    }
+
+    fn apply_log_start(&mut self, mut payload: &[u8]) -> io::Result<()> {
+        let to = payload.try_get_i64().map_err(|_| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a log-start command of less than 8 bytes",
+            )
+        })?;
+        self.raise_log_start(to);
+        self.forget((self.clock)(), (self.producer_expiration_ms)());
+        Ok(())
+    }
+
+    fn raise_log_start(&self, to: i64) {
+        if self.progress.log_start.fetch_max(to, Ordering::AcqRel) < to {
+            self.progress.cursors.clear();
+        }
+        self.log.set_floor(self.progress.log_start());
+    }
+}
+
+impl Apply for PartitionState {
+    fn apply(&mut self, entry: Committed<'_>) -> io::Result<Bytes> {
+        match entry.kind {
+            EntryKind::Data => self.apply_batch(&entry)?,
+            EntryKind::Control(LOG_START) => self.apply_log_start(entry.body)?,
+            EntryKind::Control(other) => {
+                let why = format!("control command {} is of a later version", other.number());
+                return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+            }
+        }
+        Ok(Bytes::new())
+    }
+
+    fn is_elected(&mut self) {
+        self.transactions.count_from_now();
+    }
+
+    fn term_began(&mut self, _term: u64, end_offset: i64) {
+        self.tell_transactions(end_offset);
+        self.progress.advance(end_offset);
+    }
+
+    fn capture(&self) -> Bytes {
+        let mut kept = self.producers.clone();
+        let has_open = |id| self.transactions.has_open(id);
+        kept.expire((self.clock)(), (self.producer_expiration_ms)(), has_open);
+        encode(
+            self.progress.high_watermark(),
+            self.progress.log_start(),
+            &kept,
+            &self.transactions,
+        )
+    }
+
+    fn restore(&mut self, state: Bytes, _applied: Option<EntryId>) -> io::Result<()> {
+        let (high_watermark, log_start, producers, transactions) = decode(state)?;
+        // The snapshot's files may lack tombstones that a cursor has not reached.
+        self.progress.cursors.clear();
+        self.producers = producers;
+        self.transactions = transactions;
+        self.tell_transactions(high_watermark);
+        self.raise_log_start(log_start);
+        self.progress.advance(high_watermark);
+        Ok(())
+    }
+
+    /// The end of the last segment that lies wholly below the log start, or is to be compacted.
+    fn snapshot_point(&self) -> Option<EntryId> {
+        let cleanable = self.progress.cleanable.load(Ordering::Acquire);
+        let upto = self.progress.log_start().max(cleanable);
+        self.log
+            .segments()
+            .iter()
+            .take_while(|s| s.next_offset <= upto && s.sealed)
+            .last()
+            .map(|s| s.last)
+    }
+
+    fn snapshot_at(&self, point: EntryId) -> Bytes {
+        let end = self
+            .log
+            .entry_row(point.index + 1)
+            .map_or_else(|| self.log.bounds().end_offset, |row| row.base_offset);
+        let high_watermark = self.progress.high_watermark();
+        let transactions = self.transactions.as_of(end, high_watermark);
+        let producers = self.producers.as_of(end, |id| transactions.has_open(id));
+        encode(end, self.progress.log_start(), &producers, &transactions)
+    }
+}
+
+/// `version u8 | high watermark i64 | log start i64 | producers | transactions`, the last from version 2 on.
+fn encode(
+    high_watermark: i64,
+    log_start: i64,
+    producers: &ProducerStates,
+    transactions: &TransactionStates,
+) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put_u8(match transactions.any() {
+        true => STATE_WITH_TRANSACTIONS,
+        false => STATE_VERSION,
+    });
+    out.put_i64(high_watermark);
+    out.put_i64(log_start);
+    producers.encode(&mut out);
+    if transactions.any() {
+        transactions.encode(&mut out);
+    }
+    out.freeze()
+}
+
+fn decode(mut state: Bytes) -> io::Result<(i64, i64, ProducerStates, TransactionStates)> {
+    let damaged = || {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            "a partition's captured state ends early",
+        )
+    };
+    let version = state.try_get_u8().map_err(|_| damaged())?;
+    if !(STATE_VERSION..=STATE_WITH_TRANSACTIONS).contains(&version) {
+        let why = format!(
+            "captured state of version {version}, this broker reads up to {STATE_WITH_TRANSACTIONS}"
+        );
+        return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+    }
+    let high_watermark = state.try_get_i64().map_err(|_| damaged())?;
+    let log_start = state.try_get_i64().map_err(|_| damaged())?;
+    let producers = ProducerStates::decode(&mut state).ok_or_else(damaged)?;
+    let transactions = match version {
+        STATE_VERSION => TransactionStates::default(),
+        _ => TransactionStates::decode(&mut state).ok_or_else(damaged)?,
+    };
+    Ok((high_watermark, log_start, producers, transactions))
+}

@@ -1,0 +1,102 @@
+//! Replica counts beyond the majority that commits every batch.
+//!
+//! With `acks=all` and `min.insync.replicas` above a majority, a batch is rejected while the ISR is too small, and acknowledged
+//! once that many replicas have fsynced it. A change of the setting applies even to producers that already wait.
+//! As in Kafka, the setting is capped at the assigned replication factor, including replicas that are down.
+
+use super::LogWriter;
+use crate::partition::append_error::AppendError;
+use crate::raft::Members;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// A follower is in sync if it is at most this many entries behind. Leaders announce their ISR by the same limit.
+const LAG_MAX: u64 = 1_000;
+
+/// A follower usually has the batch moments after the majority, or not for a while: the poll interval grows.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+
+impl LogWriter {
+    /// Sets the assigned replication factor, which caps `min.insync.replicas`. Returns whether it changed.
+    pub fn set_replication_factor(&self, replicas: usize) -> bool {
+        self.replication_factor.swap(replicas, Ordering::AcqRel) != replicas
+    }
+
+    /// The effective `min.insync.replicas`, if that is more than the majority that commits every batch.
+    fn min_isr(&self) -> Option<i64> {
+        let configured = usize::try_from(self.replica.config.read().min_insync_replicas()).ok();
+        let configured = configured.filter(|replicas| *replicas > 1)?;
+        let voters = self.replica.raft.voter_count();
+        // During a reassignment, or while this broker's metadata lags, there can be more voters than assigned replicas.
+        let cap = self.replication_factor.load(Ordering::Acquire).max(voters);
+        let wanted = configured.min(cap);
+        (wanted > voters / 2 + 1).then_some(wanted as i64)
+    }
+
+    fn isr_size(&self, members: &Members) -> usize {
+        let is_in_sync =
+            |voter: &&u64| self.lease.reaches(**voter) && members.lag(**voter) <= LAG_MAX;
+        members.voters.iter().filter(is_in_sync).count()
+    }
+
+    /// While set, a leader that is the only voter after a failover rejects every write.
+    pub fn forbid_single_copy(&self, forbidden: bool) {
+        self.single_copy_forbidden
+            .store(forbidden, Ordering::Release);
+    }
+
+    /// Whether the partition has enough replicas for another write.
+    pub(crate) fn check_replicas(&self, acks_all: bool) -> Result<(), AppendError> {
+        if self.single_copy_forbidden.load(Ordering::Acquire) && self.replica.raft.is_alone() {
+            return Err(AppendError::SingleCopyForbidden);
+        }
+        let Some(wanted) = acks_all.then(|| self.min_isr()).flatten() else {
+            return Ok(());
+        };
+        let there = self.isr_size(&self.replica.raft.members());
+        match there as i64 >= wanted {
+            true => Ok(()),
+            false => Err(AppendError::TooFewReplicas { wanted, there }),
+        }
+    }
+
+    /// Waits until as many replicas as the topic wants have synced a committed batch.
+    ///
+    /// # Errors
+    /// If fewer replicas than that keep up, or this one does not lead any more.
+    pub async fn wait_for_min_isr(&self, base_offset: i64) -> Result<(), AppendError> {
+        match self.min_isr() {
+            // Boxed, to keep the future of every batch in flight small.
+            Some(_) => Box::pin(self.wait_for_replicas(base_offset)).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn wait_for_replicas(&self, base_offset: i64) -> Result<(), AppendError> {
+        let mut pause = POLL_INTERVAL_MIN;
+        loop {
+            let Some(wanted) = self.min_isr() else {
+                return Ok(());
+            };
+            // A batch that is not in the log any more was deleted: no replica needs it.
+            let Some(row) = self.replica.log.row_at_offset(base_offset) else {
+                return Ok(());
+            };
+            let members = self.replica.raft.members();
+            let has_it = |voter: &&u64| members.matched.get(*voter) >= Some(&row.index);
+            if members.voters.iter().filter(has_it).count() as i64 >= wanted {
+                return Ok(());
+            }
+            if !self.replica.raft.is_serving() {
+                return Err(self.not_leader());
+            }
+            let there = self.isr_size(&members);
+            if (there as i64) < wanted {
+                return Err(AppendError::WrittenByTooFew { wanted, there });
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(POLL_INTERVAL_MAX);
+        }
+    }
+}

@@ -1,0 +1,430 @@
+//! The write path: check the lease and the sequence, propose in order, respond when the entry is applied.
+//!
+//! The append lock is held from a batch's sequence check until it is proposed, so the log has the order of the checks. The
+//! lock is fair, and so is granted even to a future that nobody polls. A connection polls nothing else while it queues a
+//! request, so whatever waits for the lock beyond its own request (a deferred batch, a marker) runs in a task of its own.
+
+mod activity;
+mod marker;
+mod min_isr;
+mod request;
+mod stall;
+
+pub(super) use activity::{ActivePartitions, WriteActivity};
+pub use request::{Appended, PartitionVerifier, ProducerConnection, ValidBatch, WriteClass};
+pub use stall::WriteProgress;
+
+use super::append_error::AppendError;
+use super::lease::LeaderLease;
+use super::producer::{
+    BatchSource, CommittedState, ProducerSequencer, SequenceCheck, SequenceRequest,
+    VerificationState, VerifiedTransaction, WaitTicket,
+};
+use super::replica::LocalReplica;
+use crate::metrics;
+use crate::raft::{Pending, Proposal, ProposeError};
+use activity::{WaitingWrite, WriteStage};
+use parking_lot::Mutex;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::sync::MutexGuard;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// The longest wait for a saturated disk, and for the commit of a deferred batch or a marker.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub struct LogWriter {
+    replica: Arc<LocalReplica>,
+    lease: LeaderLease,
+    append_lock: tokio::sync::Mutex<()>,
+    /// Locked after the partition's state, under whose lock a role change may be reported.
+    pub(super) sequencer: Arc<Mutex<ProducerSequencer>>,
+    pub(super) activity: Arc<WriteActivity>,
+    /// Caps `min.insync.replicas`; `usize::MAX` until the metadata has supplied it.
+    replication_factor: AtomicUsize,
+    single_copy_forbidden: AtomicBool,
+}
+
+#[derive(Clone)]
+struct AppendRequest {
+    batch: ValidBatch,
+    source: BatchSource,
+    acks_all: bool,
+    verifier: Option<PartitionVerifier>,
+    /// These two are set while the batch is deferred.
+    ticket: Option<WaitTicket>,
+    verified: Option<VerifiedTransaction>,
+}
+
+enum AppendAttempt {
+    Accepted(PendingAppend),
+    Deferred { ticket: WaitTicket, verify: bool },
+}
+
+impl LogWriter {
+    pub(super) fn new(
+        replica: Arc<LocalReplica>,
+        lease: LeaderLease,
+        sequencer: Arc<Mutex<ProducerSequencer>>,
+        activity: Arc<WriteActivity>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            replica,
+            lease,
+            append_lock: tokio::sync::Mutex::default(),
+            sequencer,
+            activity,
+            replication_factor: AtomicUsize::new(usize::MAX),
+            single_copy_forbidden: AtomicBool::new(false),
+        })
+    }
+
+    /// Queues a batch of the broker's own.
+    ///
+    /// # Errors
+    /// As [`Self::append_from`].
+    pub async fn append(self: &Arc<Self>, batch: ValidBatch) -> Result<PendingAppend, AppendError> {
+        self.append_from(batch, None, None).await
+    }
+
+    /// Queues a producer's batch. Calls made in order append in order, even if some are rejected and retried.
+    ///
+    /// # Errors
+    /// Those known before the proposal: leadership, disk space, `min.insync.replicas` and the producer's sequence.
+    pub async fn append_from(
+        self: &Arc<Self>,
+        batch: ValidBatch,
+        producer: Option<ProducerConnection>,
+        verifier: Option<PartitionVerifier>,
+    ) -> Result<PendingAppend, AppendError> {
+        let request = AppendRequest {
+            source: batch.source(producer.map(|p| p.connection)),
+            batch,
+            acks_all: producer.is_some_and(|p| p.waits_for_all),
+            verifier,
+            ticket: None,
+            verified: None,
+        };
+        let queued = tokio::select! {
+            biased;
+            queued = self.enqueue(&request) => queued,
+            // Proposing is the last step, so a batch that is aborted here was not proposed.
+            () = self.writes_aborted() => Err(self.not_leader()),
+        };
+        queued.inspect_err(|error| self.on_failed(request.source, error))
+    }
+
+    async fn enqueue(
+        self: &Arc<Self>,
+        request: &AppendRequest,
+    ) -> Result<PendingAppend, AppendError> {
+        self.check_capacity().await?;
+        let _lock = self.lock_appends().await;
+        let term = self.write_term().await?;
+        self.check_replicas(request.acks_all)?;
+        Ok(match self.try_append(request, term).await? {
+            AppendAttempt::Accepted(pending) => pending,
+            AppendAttempt::Deferred { ticket, .. } => self.spawn_deferred(request.clone(), ticket),
+        })
+    }
+
+    /// Carries out the sequencer's decision. The caller holds the append lock.
+    async fn try_append(
+        self: &Arc<Self>,
+        request: &AppendRequest,
+        term: u64,
+    ) -> Result<AppendAttempt, AppendError> {
+        let state = match self.check_sequence(request, term) {
+            SequenceCheck::Append => {
+                let pending = self.propose(request.batch.proposal(), term).await?;
+                // Not before the proposal: a cancelled call would leave an in-flight batch that never commits.
+                if let BatchSource::Idempotent(sequence) = request.source {
+                    self.sequencer
+                        .lock()
+                        .on_proposed(sequence, pending.refusal());
+                }
+                AppendState::Proposed {
+                    writer: self.clone(),
+                    source: request.source,
+                    pending,
+                    aborted: self.activity.waiting_write(WriteStage::Proposed),
+                }
+            }
+            SequenceCheck::Duplicate(original) => AppendState::Duplicate(
+                self.appended(original.base_offset, Some(original.timestamp)),
+            ),
+            SequenceCheck::Defer { ticket, verify } => {
+                return Ok(AppendAttempt::Deferred { ticket, verify });
+            }
+            SequenceCheck::Reject(error) => return Err(error),
+        };
+        Ok(AppendAttempt::Accepted(PendingAppend(state)))
+    }
+
+    fn check_sequence(&self, request: &AppendRequest, term: u64) -> SequenceCheck {
+        let sequence = match request.source {
+            BatchSource::Idempotent(sequence) => sequence,
+            BatchSource::NonIdempotent(origin) => {
+                return self.sequencer.lock().check_non_idempotent(&origin);
+            }
+            BatchSource::Internal => return SequenceCheck::Append,
+        };
+        let request = SequenceRequest {
+            sequence,
+            ticket: request.ticket,
+            verification: request.verifier.as_ref().map(|verifier| VerificationState {
+                bumps_epoch: verifier.bumps_epoch,
+                verified: request.verified,
+            }),
+        };
+        let now = Instant::now();
+        let check = self.with_sequencer(|s, committed| s.check(&request, term, committed, now));
+        if let SequenceCheck::Reject(AppendError::OutOfOrderSequence { expected, .. }) = check {
+            metrics::sequence_refused(sequence.is_before(expected));
+        }
+        check
+    }
+
+    fn spawn_deferred(
+        self: &Arc<Self>,
+        mut request: AppendRequest,
+        ticket: WaitTicket,
+    ) -> PendingAppend {
+        request.ticket = Some(ticket);
+        let guard = WaitTicketGuard {
+            writer: self.clone(),
+            ticket,
+        };
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        PendingAppend(AppendState::Deferred(tokio::spawn(async move {
+            let accepted = timeout_at(deadline, guard.writer.retry_deferred(request, ticket)).await;
+            drop(guard);
+            let pending = accepted.unwrap_or(Err(AppendError::Overloaded))?;
+            let committed = timeout_at(deadline, pending).await;
+            committed.unwrap_or(Err(AppendError::Unknown))
+        })))
+    }
+
+    async fn retry_deferred(
+        self: &Arc<Self>,
+        mut request: AppendRequest,
+        ticket: WaitTicket,
+    ) -> Result<PendingAppend, AppendError> {
+        loop {
+            let changed = self.replica.progress.recheck.notified();
+            if !self.sequencer.lock().is_first(ticket) {
+                changed.await;
+                continue;
+            }
+            let lock = self.lock_appends().await;
+            let role = self.replica.raft.role();
+            if !role.serving || !self.lease.can_lead() {
+                return Err(self.not_leader());
+            }
+            let attempt = self.try_append(&request, role.term).await?;
+            drop(lock);
+            match (attempt, &request.verifier) {
+                (AppendAttempt::Accepted(pending), _) => return Ok(pending),
+                (AppendAttempt::Deferred { verify: true, .. }, Some(verifier)) => {
+                    let (term, number) = (role.term, (verifier.verify)().await?);
+                    request.verified = Some(VerifiedTransaction { term, number });
+                }
+                (AppendAttempt::Deferred { .. }, _) => changed.await,
+            }
+        }
+    }
+
+    /// Appends a coordinator's batch, and returns its base offset once it is committed. The coordinator validated it against
+    /// the state that it loaded in `epoch`; before any later epoch, another leader may have written.
+    /// The future takes the append lock, so the caller must keep polling it or drop it.
+    ///
+    /// # Errors
+    /// [`AppendError::NotLeader`] in any other leader epoch; otherwise as [`Self::append_from`].
+    pub async fn append_in_epoch(
+        &self,
+        epoch: i32,
+        batch: ValidBatch,
+        class: WriteClass,
+    ) -> Result<i64, AppendError> {
+        let _waiting = self.activity.waiting_write(WriteStage::Proposed);
+        let is_user_data = class == WriteClass::UserData;
+        if is_user_data {
+            self.check_capacity().await?;
+        }
+        let lock = self.lock_appends().await;
+        let term = self.write_term().await?;
+        if self.replica.epoch_of(term) != epoch {
+            return Err(self.not_leader());
+        }
+        self.check_replicas(is_user_data)?;
+        let pending = self.propose(batch.proposal(), term).await?;
+        drop(lock);
+        let base_offset = pending.await.map_err(|e| self.append_error(e))?.base_offset;
+        if is_user_data {
+            self.wait_for_min_isr(base_offset).await?;
+        }
+        Ok(base_offset)
+    }
+
+    pub(super) async fn lock_appends(&self) -> MutexGuard<'_, ()> {
+        // `try_lock` overtakes no waiter, and does not make a wide request yield halfway.
+        match self.append_lock.try_lock() {
+            Ok(guard) => guard,
+            Err(_) => self.append_lock.lock().await,
+        }
+    }
+
+    pub(super) fn with_sequencer<T>(
+        &self,
+        f: impl FnOnce(&mut ProducerSequencer, CommittedState<'_>) -> T,
+    ) -> T {
+        let raft = &self.replica.raft;
+        raft.with_owner(|state| f(&mut self.sequencer.lock(), state.committed()))
+    }
+
+    /// Rejects user data on a full disk, and waits while the disk is saturated. The caller's connection reads no requests
+    /// meanwhile, which applies backpressure to its client.
+    async fn check_capacity(&self) -> Result<(), AppendError> {
+        let disk = &self.replica.disk;
+        if !disk.space().accepting || self.replica.raft.lacks_room() {
+            return Err(AppendError::DiskFull);
+        }
+        if !disk.is_saturated() {
+            return Ok(());
+        }
+        let (sender, relieved) = tokio::sync::oneshot::channel();
+        disk.when_relieved(Box::new(move || sender.send(()).unwrap_or(())));
+        // A dropped sender means that the disk is closed, which the proposal reports.
+        let relieved = timeout(WRITE_TIMEOUT, relieved).await;
+        relieved.map(drop).map_err(|_| AppendError::Overloaded)
+    }
+
+    async fn write_term(&self) -> Result<u64, AppendError> {
+        let term = self.lease.write_term().await;
+        term.ok_or_else(|| self.not_leader())
+    }
+
+    /// Proposes an entry in the term in which it was checked. In a later term, the batch before it may be lost.
+    pub(super) async fn propose(
+        &self,
+        proposal: Proposal,
+        term: u64,
+    ) -> Result<Pending, AppendError> {
+        let proposed = self.replica.raft.propose_in_term(proposal, term).await;
+        proposed.map_err(|error| self.append_error(error))
+    }
+
+    pub(super) fn on_failed(&self, source: BatchSource, error: &AppendError) {
+        if error.is_retriable() {
+            self.sequencer.lock().on_rejected(source, Instant::now());
+        }
+    }
+
+    pub(super) fn wake_deferred(&self) {
+        self.replica.progress.recheck.notify_waiters();
+    }
+
+    fn appended(&self, base_offset: i64, duplicate_of: Option<i64>) -> Appended {
+        Appended {
+            base_offset,
+            log_start: self.replica.progress.log_start(),
+            duplicate_of,
+        }
+    }
+
+    fn append_error(&self, error: ProposeError) -> AppendError {
+        match error {
+            ProposeError::NotLeader { .. } => self.not_leader(),
+            ProposeError::LeaseExpired => AppendError::Overloaded,
+            ProposeError::Unknown | ProposeError::ChangeRefused(_) => AppendError::Unknown,
+            ProposeError::Stopped(why) => AppendError::Stopped(why),
+        }
+    }
+
+    fn not_leader(&self) -> AppendError {
+        let leadership = self.replica.leadership();
+        AppendError::NotLeader {
+            leader: leadership.leader,
+            epoch: leadership.epoch,
+        }
+    }
+}
+
+/// Releases a deferred batch's ticket, also when its task is aborted.
+struct WaitTicketGuard {
+    writer: Arc<LogWriter>,
+    ticket: WaitTicket,
+}
+
+impl Drop for WaitTicketGuard {
+    fn drop(&mut self) {
+        self.writer.sequencer.lock().release(self.ticket);
+        self.writer.wake_deferred();
+    }
+}
+
+/// Resolves when a queued batch is committed. Dropping it cancels a batch that is not proposed yet.
+pub struct PendingAppend(AppendState);
+
+enum AppendState {
+    Duplicate(Appended),
+    Proposed {
+        writer: Arc<LogWriter>,
+        source: BatchSource,
+        pending: Pending,
+        aborted: WaitingWrite,
+    },
+    Deferred(JoinHandle<Result<Appended, AppendError>>),
+}
+
+impl Future for PendingAppend {
+    type Output = Result<Appended, AppendError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Poll::Ready(match &mut self.0 {
+            AppendState::Duplicate(original) => Ok(*original),
+            // The task fails only when the broker stops.
+            AppendState::Deferred(task) => {
+                ready!(Pin::new(task).poll(cx)).unwrap_or(Err(AppendError::Unknown))
+            }
+            AppendState::Proposed {
+                writer,
+                source,
+                pending,
+                aborted,
+            } => {
+                let error = match Pin::new(pending).poll(cx) {
+                    Poll::Ready(Ok(entry)) => {
+                        return Poll::Ready(Ok(writer.appended(entry.base_offset, None)));
+                    }
+                    Poll::Ready(Err(error)) => writer.append_error(error),
+                    Poll::Pending => {
+                        ready!(Pin::new(aborted).poll(cx));
+                        AppendError::Unknown
+                    }
+                };
+                writer.on_failed(*source, &error);
+                writer.wake_deferred();
+                Err(error)
+            }
+        })
+    }
+}
+
+impl Drop for PendingAppend {
+    fn drop(&mut self) {
+        if let AppendState::Deferred(task) = &self.0 {
+            task.abort();
+        }
+    }
+}
+
+impl std::fmt::Debug for PendingAppend {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PendingAppend")
+    }
+}
