@@ -1,4 +1,4 @@
-//! Consumer groups in Kafka's words: requests become events of [`crate::consumer_groups`], answers become
+//! Consumer groups in Kafka's words: requests become events of [`logd_groups`], answers become
 //! responses, refusals become codes.
 //!
 //! Promise: a request's event is in its group's queue when [`take`] returns, so a connection's
