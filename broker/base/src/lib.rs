@@ -6,3 +6,4 @@ pub mod tls;
 pub mod access;
 pub mod config;
 pub mod metrics;
+pub mod text;

@@ -8,4 +8,4 @@ pub mod raft;
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_support;
 
-use logd_base::{access, config, metrics, tls};
+use logd_base::{access, config, metrics, text, tls};

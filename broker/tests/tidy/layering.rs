@@ -39,7 +39,15 @@ const CORE: Layers = &[
     ),
     (
         "cluster",
-        &["access", "config", "metrics", "partition", "peers", "raft"],
+        &[
+            "access",
+            "config",
+            "metrics",
+            "partition",
+            "peers",
+            "raft",
+            "text",
+        ],
     ),
     ("test_support", &["config", "partition", "raft"]),
     ("peers", &["config", "metrics", "partition", "raft", "tls"]),
@@ -50,6 +58,7 @@ const CORE: Layers = &[
     ("config", &["access"]),
     ("access", &[]),
     ("metrics", &[]),
+    ("text", &[]),
 ];
 
 const CLUSTER: Layers = &[

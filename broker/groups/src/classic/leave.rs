@@ -8,6 +8,7 @@ use super::rebalance::Change;
 use super::state::{ClassicGroup, Writing};
 use crate::event::{LeaveReply, Leaving, Millis, Ticket, Verdict};
 use crate::outbox::Outbox;
+use logd_base::text::plural;
 
 impl ClassicGroup {
     pub fn on_leave(
@@ -45,8 +46,8 @@ impl ClassicGroup {
 fn farewell(leaving: &[Leaving]) -> String {
     let reason = leaving.iter().find_map(|leaving| leaving.reason.as_deref());
     format!(
-        "{} member(s) left ({})",
-        leaving.len(),
+        "{} left ({})",
+        plural(leaving.len(), "member"),
         reason.unwrap_or("no reason given")
     )
 }

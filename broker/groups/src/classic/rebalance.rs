@@ -14,6 +14,7 @@ use super::metadata::Replacement;
 use super::state::{ClassicGroup, Phase};
 use crate::event::{JoinReply, Millis, Name, Parked, Refusal, WriteError};
 use crate::outbox::Outbox;
+use logd_base::text::plural;
 
 /// How soon a group whose last member is gone tries again to write that down.
 const EMPTYING_RETRY_MS: Millis = 1_000;
@@ -229,8 +230,8 @@ impl ClassicGroup {
         self.metadata.generation = generation;
         self.metadata.state_since = Some(since);
         out.log(format!(
-            "begins generation {generation} with {} member(s), protocol {}",
-            self.metadata.members.len(),
+            "begins generation {generation} with {}, protocol {}",
+            plural(self.metadata.members.len(), "member"),
             self.metadata.protocol.as_deref().unwrap_or("none"),
         ));
         for member in self.metadata.members.values_mut() {

@@ -13,6 +13,7 @@ use crate::event::{
 use crate::limits::Limits;
 use crate::outbox::Outbox;
 use crate::record::Record;
+use logd_base::text::plural;
 
 /// Stands for the time since which a group is stable, if nobody got a share. The record of a generation that still waits for
 /// its leader has no shares either, but a real time.
@@ -227,8 +228,8 @@ impl ClassicGroup {
         }
         if let Some(first) = silent.first() {
             let reason = format!(
-                "the session of {} member(s) timed out, first {first}",
-                silent.len()
+                "the session of {} timed out, first {first}",
+                plural(silent.len(), "member")
             );
             self.membership_shrank(now, &reason, out);
         } else if self.metadata.pending.len() < pending_before {

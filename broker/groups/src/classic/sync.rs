@@ -13,6 +13,7 @@ use super::rebalance::Change;
 use super::state::{ClassicGroup, Phase, STABLE_WITHOUT_SHARES};
 use crate::event::{Millis, Name, Refusal, Sync, SyncReply, Synced, Ticket};
 use crate::outbox::Outbox;
+use logd_base::text::plural;
 
 impl ClassicGroup {
     pub fn on_sync(
@@ -144,7 +145,10 @@ impl ClassicGroup {
             self.metadata.remove_member(id, out);
         }
         if let Some(first) = missing.first() {
-            let reason = format!("{} member(s) never synced, first {first}", missing.len());
+            let reason = format!(
+                "{} never synced, first {first}",
+                plural(missing.len(), "member")
+            );
             self.membership_shrank(now, &reason, out);
         }
     }

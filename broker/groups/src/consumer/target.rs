@@ -4,6 +4,7 @@ use super::job::{AssignmentJob, AssignmentResult, JobId, JobMember};
 use super::state::{ConsumerGroup, Context};
 use crate::event::Millis;
 use crate::limits::Limits;
+use logd_base::text::plural;
 use logd_proto::consumer_group_records::ConsumerRecord;
 
 impl ConsumerGroup {
@@ -75,14 +76,14 @@ impl ConsumerGroup {
                 .append([ConsumerRecord::GroupEpoch(Some(self.epoch))]);
         }
         cx.out.log(format!(
-            "new target assignment at epoch {epoch}: {} of {} members are affected",
+            "new target assignment at epoch {epoch} affects {} of {}",
             result.changed.len(),
-            self.members.len()
+            plural(self.members.len(), "member")
         ));
         if result.unassigned > 0 {
             cx.out.log(format!(
-                "{} partitions exceed the limit per member and stay unassigned; add members",
-                result.unassigned
+                "the limit per member leaves {} unassigned; add members",
+                plural(result.unassigned, "partition")
             ));
         }
         // The targets may exceed one batch. If only some are written, the assignment epoch stays

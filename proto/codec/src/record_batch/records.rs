@@ -42,7 +42,11 @@ pub enum RecordsError {
         max: i64,
     },
     /// Compaction needs keys.
-    #[error("{} records without a key in a compacted topic", indexes.len())]
+    #[error(
+        "{} record{} without a key in a compacted topic",
+        indexes.len(),
+        if indexes.len() == 1 { "" } else { "s" }
+    )]
     Keyless { indexes: Vec<i32> },
     /// Several records are refused, each for a reason of its own.
     #[error("{count} records are refused{}", first(records))]

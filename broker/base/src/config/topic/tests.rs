@@ -218,7 +218,7 @@ fn a_compacted_topic_needs_keys_and_others_do_not() {
     let error = validate_records(&batch, &rules, &|_| true).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "1 records without a key in a compacted topic"
+        "1 record without a key in a compacted topic"
     );
 }
 

@@ -14,6 +14,7 @@ use crate::cluster::metadata::command::{Addition, Answer, Command, Refusal, Topi
 use crate::cluster::metadata::headroom::Headroom;
 use crate::cluster::metadata::placement::{PlacementError, place};
 use crate::cluster::metadata::state::{ClusterState, Topic};
+use crate::text::plural;
 use futures_util::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -98,9 +99,13 @@ fn check_count(topic: &Topic, count: i32) -> Result<usize, CreatePartitionsError
     }
     match usize::try_from(count).unwrap_or(0).checked_sub(now) {
         Some(more) if more > 0 => Ok(more),
-        Some(_) => invalid(format!("The topic has {now} partitions already.")),
+        Some(_) => invalid(format!(
+            "The topic has {} already.",
+            plural(now, "partition")
+        )),
         None => invalid(format!(
-            "The topic has {now} partitions; the partition count cannot be reduced to {count}."
+            "The topic has {}; the partition count cannot be reduced to {count}.",
+            plural(now, "partition")
         )),
     }
 }
@@ -114,15 +119,16 @@ fn assigned(
     let wrong = |why: String| Err(CreatePartitionsError::InvalidAssignment(why));
     if assignments.len() != more {
         return wrong(format!(
-            "{more} partitions are to be added, and {} are assigned.",
+            "The request adds {}, but assigns replicas for {}.",
+            plural(more, "partition"),
             assignments.len()
         ));
     }
     for replicas in assignments {
         if replicas.len() != width {
             return wrong(format!(
-                "The assignment {replicas:?} has {} replicas, but the topic's replication factor is {width}.",
-                replicas.len()
+                "The assignment {replicas:?} has {}, but the topic's replication factor is {width}.",
+                plural(replicas.len(), "replica")
             ));
         }
         if let Some(node) = replicas.iter().find(|n| !accepts_assignment(state, **n)) {

@@ -5,6 +5,7 @@
 use crate::cluster::metadata::command::{Answer, Command, Duty, Refusal};
 use crate::cluster::metadata::state::ClusterState;
 use crate::cluster::metadata_client::MetadataClient;
+use crate::text::plural;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +19,10 @@ pub enum DutyError {
     #[error("there is no broker {0}")]
     Unknown(i32),
     #[error(
-        "broker {node} cannot be decommissioned: topic {topic:?} has {replicas} replicas, and {left} other \
-         brokers accept replicas; add a broker first, or lower the topic's replication factor"
+        "broker {node} cannot be decommissioned: topic {topic:?} has {}, and {} can accept replicas; add a \
+         broker first, or lower the topic's replication factor",
+        plural(.replicas, "replica"),
+        plural(.left, "other broker")
     )]
     NoRoom {
         node: i32,
@@ -38,8 +41,9 @@ pub enum UnregisterError {
     #[error("there is no broker {0}")]
     Unknown(i32),
     #[error(
-        "broker {node} is assigned {partitions} partitions, which unregistering would not move; decommission it \
-         instead (logctl node decommission {node})"
+        "broker {node} is assigned {}, which unregistering would not move; decommission it \
+         instead (logctl node decommission {node})",
+        plural(.partitions, "partition")
     )]
     StillNeeded { node: i32, partitions: usize },
     #[error(transparent)]

@@ -9,6 +9,7 @@ use crate::cluster::metadata::headroom::Headroom;
 use crate::cluster::metadata::level::FeatureLevel;
 use crate::cluster::metadata::placement::{Constraints, Layout, MoveCost};
 use crate::cluster::metadata::state::{ClusterState, Topic};
+use crate::text::plural;
 use futures_util::future::BoxFuture;
 use tracing::info;
 
@@ -17,8 +18,9 @@ pub enum ReplicationFactorError {
     #[error("the replication factor must be from 1 to {}", i16::MAX)]
     OutOfRange,
     #[error(
-        "replication factor {wanted} needs more brokers: partition {partition} can have at most {possible} \
-         replicas. Witnesses, and brokers that are down, draining or full, accept no new ones"
+        "replication factor {wanted} needs more brokers: partition {partition} can have at most {}. \
+         Witnesses, and brokers that are down, draining or full, accept no new ones",
+        plural(.possible, "replica")
     )]
     TooFewBrokers {
         wanted: usize,

@@ -18,6 +18,7 @@ use crate::cluster::metadata::level::AboveLevel;
 use crate::cluster::metadata::state::ClusterState;
 use crate::cluster::metadata_client::QUORUM_TIMEOUT;
 use crate::config::live::{self as settings, ConfigOverrides, SettingError};
+use crate::text::plural;
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -215,7 +216,8 @@ impl ConfigAdmin {
             if reached < others {
                 let id = broker.id;
                 return Err(format!(
-                    "broker {id} reaches {reached} of {others} others over TLS"
+                    "broker {id} reaches {reached} of {} over TLS",
+                    plural(others, "other")
                 ));
             }
         }

@@ -19,6 +19,7 @@ use crate::config::live::DynamicConfig;
 use crate::config::replication::ClusterSize;
 use crate::config::topic::{SINGLE_COPY, TopicConfig};
 use crate::partition::{Registry, epoch_of};
+use crate::text::plural;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -318,8 +319,8 @@ fn assigned(
         }
         if replicas.is_empty() || replicas.len() != width {
             return wrong(format!(
-                "Partition {index} has {} replicas, partition 0 has {width}.",
-                replicas.len()
+                "Partition {index} has {}, partition 0 has {width}.",
+                plural(replicas.len(), "replica")
             ));
         }
         if let Some(unknown) = replicas.iter().find(|id| !state.brokers.contains_key(id)) {

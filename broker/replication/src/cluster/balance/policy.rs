@@ -6,6 +6,7 @@
 use crate::cluster::metadata::state::ClusterState;
 use crate::config::start::BalanceConfig;
 use crate::metrics::BalancerState;
+use crate::text::plural;
 use logd_proto::Uuid;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -71,7 +72,7 @@ impl Policy {
         }
         let (state, reason) = match &self.last_round {
             None => (BalancerState::Waiting, "the cluster must stay healthy and unchanged for balance.interval_ms".into()),
-            Some(RoundOutcome::Started(moves)) => (BalancerState::Waiting, format!("the last round changed {moves} partitions")),
+            Some(RoundOutcome::Started(moves)) => (BalancerState::Waiting, format!("the last round changed {}", plural(moves, "partition"))),
             Some(RoundOutcome::Balanced) => (BalancerState::Balanced, "all brokers are within the tolerance".into()),
             Some(RoundOutcome::Stuck) => (
                 BalancerState::Waiting,
@@ -134,7 +135,7 @@ fn obstacle(seen: &Observation<'_>) -> Option<Decision> {
     } else if moving() > 0 {
         (
             BalancerState::Reassigning,
-            format!("{} reassignments are in progress", moving()),
+            format!("{} in progress", plural(moving(), "reassignment")),
         )
     } else {
         return None;

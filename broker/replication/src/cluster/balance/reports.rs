@@ -3,6 +3,7 @@
 use super::model::{BrokerCapacity, LoadModel, PartitionLoad};
 use crate::cluster::metadata::level::FeatureLevel;
 use crate::cluster::metadata::state::ClusterState;
+use crate::text::plural;
 use logd_proto::Uuid;
 use logd_proto::rpc::v1::{PartitionLoadResponse, ReplicaLoad};
 use std::collections::{BTreeMap, HashMap};
@@ -24,13 +25,13 @@ pub enum LoadPlanError {
         needed = FeatureLevel::GOSSIP
     )]
     FeatureLevel(FeatureLevel),
-    #[error("{0} reassignments are in progress; wait for them, or cancel them")]
+    #[error("{} in progress; wait, or run `logctl cluster rebalance cancel`", plural(.0, "reassignment"))]
     Reassigning(usize),
     #[error(
         "broker {node} did not report its load: {reason}; restart it, or drain it to plan without it"
     )]
     Unreported { node: i32, reason: String },
-    #[error("the traffic of {0} partitions has not been measured yet; try again in some seconds")]
+    #[error("the traffic of {} has not been measured yet; try again in some seconds", plural(.0, "partition"))]
     Unmeasured(usize),
     #[error("the assignment changed while the plan was made; try again")]
     Outdated,

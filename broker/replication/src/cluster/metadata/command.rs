@@ -7,6 +7,7 @@
 use super::level::{AboveLevel, FeatureLevel};
 use crate::access::{AccessKeyChange, AccessKeyError, Acl, QuotaChange, UserChange};
 use crate::raft::DiskId;
+use crate::text::plural;
 use logd_proto::Uuid;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +141,7 @@ pub enum Refusal {
     TopicExists,
     #[error("there is no such topic")]
     UnknownTopic,
-    #[error("the topic now has {now} partitions")]
+    #[error("the topic now has {}", plural(.now, "partition"))]
     OtherPartitions { now: i32 },
     #[error("the cluster is already bootstrapped, with id {0}")]
     Founded(String),
@@ -153,7 +154,8 @@ pub enum Refusal {
     #[error("there is no broker {0}")]
     UnknownBroker(i32),
     #[error(
-        "broker {node} is still needed: it is not being decommissioned, or is assigned {partitions} partitions"
+        "broker {node} is still needed: it is not being decommissioned, or is assigned {}",
+        plural(.partitions, "partition")
     )]
     StillNeeded { node: i32, partitions: usize },
     #[error(
@@ -163,9 +165,10 @@ pub enum Refusal {
     #[error("broker {0} is a witness, which holds no partitions")]
     Witness(i32),
     #[error(
-        "broker {node} is assigned {partitions} partitions, so it cannot become a witness. Start it without \
+        "broker {node} is assigned {}, so it cannot become a witness. Start it without \
          --witness (node.role), then move its partitions away, or decommission it and start the witness with an \
-         empty data directory"
+         empty data directory",
+        plural(.partitions, "partition")
     )]
     WitnessHoldsPartitions { node: i32, partitions: usize },
     #[error("too many groups have settings")]
@@ -178,7 +181,7 @@ pub enum Refusal {
     TooManyQuotas,
     #[error(transparent)]
     AccessKey(AccessKeyError),
-    #[error("the partition was recovered meanwhile: {now} times by now")]
+    #[error("the partition was recovered meanwhile: {} by now", plural(.now, "time"))]
     Recovered { now: u32 },
     #[error("the topic's configuration is not one this version understands: {0}")]
     Config(String),
