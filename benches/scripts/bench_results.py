@@ -1,6 +1,6 @@
 """Measures every figure of benches/RESULTS.md, section by section, and prints Markdown. Run it on an idle machine.
 
-A section that fails, or takes four times its usual time, keeps its logs and does not stop the others; the exit status is then 1.
+A section that fails or times out keeps its logs and does not stop the others; the exit status is then 1.
 """
 
 import argparse
@@ -28,6 +28,8 @@ from harness.report import DEADLINE, until
 
 PR_SET_CHILD_SUBREAPER = 36
 ROUNDS = 3
+# On its first run a section may download Kafka, ZooKeeper or boto3, and compile its load generator.
+SETUP_SECONDS = 300
 LIBRDKAFKA_CONFIG = "#define WITH_C11THREADS 1\n" + "".join(
     f"#define HAVE_ATOMICS_{bits} 1\n#define HAVE_ATOMICS_{bits}_ATOMIC 1\n"
     f"#define ATOMIC_OP{bits}(a, b, target, value) __atomic_##a##_##b(target, value, __ATOMIC_SEQ_CST)\n"
@@ -308,7 +310,7 @@ def run_section(name: str, options: argparse.Namespace) -> bool:
     home, began, passed = options.scratch / name, time.monotonic(), False
     home.mkdir()
     os.environ["TMPDIR"] = str(home)
-    signal.alarm(int(4 * SECONDS[SECTIONS[name]] * max(1, options.scale)))
+    signal.alarm(SETUP_SECONDS + int(4 * SECONDS[SECTIONS[name]] * max(1, options.scale)))
     try:
         with contextlib.chdir(home):
             SECTIONS[name](Setup(options))
