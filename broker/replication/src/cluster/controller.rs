@@ -63,13 +63,17 @@ impl Controller {
     /// On any broker, it also binds certificates.
     pub(super) async fn maintain_quorum(self: Arc<Self>) {
         let mut view = self.metadata.watch();
+        let mut bindings = ProposedBindings::default();
         loop {
             view.borrow_and_update();
             if self.metadata.is_controller() {
                 self.adjust_quorum().await;
                 self.raise_feature_level().await;
             }
-            self.bind_certificates().await;
+            self.bind_certificates(&mut bindings).await;
+            for (node, identity) in bindings.take_committed(&self.metadata.view()) {
+                info!(node, identity, "bound a broker to its certificate identity");
+            }
             if let Ok(Err(_)) = tokio::time::timeout(QUORUM_CHECK_INTERVAL, view.changed()).await {
                 return;
             }
@@ -192,7 +196,7 @@ impl Controller {
 
     /// Binds brokers to the first certificate that they present. A broker sees only the others' certificates,
     /// so the controller binds its peers, and they bind the controller.
-    async fn bind_certificates(&self) {
+    async fn bind_certificates(&self, bindings: &mut ProposedBindings) {
         let view = self.metadata.view();
         if view.features < FeatureLevel::ACCESS {
             return;
@@ -212,15 +216,14 @@ impl Controller {
             let Some(node) = unbound(disk).filter(|_| is_ours) else {
                 continue;
             };
+            bindings.0.insert(node, identity.clone());
             let command = Command::TrustBroker {
                 node,
-                identity: Some(identity.clone()),
+                identity: Some(identity),
                 first: true,
             };
             match tokio::time::timeout(BIND_TIMEOUT, self.metadata.propose(command)).await {
-                Ok(Ok(Answer::Done)) => {
-                    info!(node, identity, "bound a broker to its certificate identity")
-                }
+                Ok(Ok(Answer::Done)) => {}
                 other => debug!(?other, "a broker is not bound to its certificate yet"),
             }
         }
@@ -408,6 +411,24 @@ impl Controller {
     }
 }
 
+/// The certificate identities that this broker has proposed, by broker ID. A proposal can commit after its
+/// timeout, so its outcome is read from the metadata and not from the response.
+#[derive(Default)]
+struct ProposedBindings(BTreeMap<i32, String>);
+
+impl ProposedBindings {
+    /// Removes the proposals that `state` has decided, and returns those that took effect.
+    fn take_committed(&mut self, state: &ClusterState) -> Vec<(i32, String)> {
+        self.0.retain(|node, _| state.brokers.contains_key(node));
+        let decided = self
+            .0
+            .extract_if(.., |node, _| state.certificates.contains_key(node));
+        decided
+            .filter(|(node, identity)| state.certificates[node] == *identity)
+            .collect()
+    }
+}
+
 /// The next change that the controller `me` makes to the members of the metadata group. Pure.
 fn next_quorum_step(
     view: &ClusterState,
@@ -439,5 +460,23 @@ fn next_quorum_step(
         Some(transferee) if leaving.contains(&me) => Some(Step::HandOver(transferee)),
         _ => next_step(now, &voters, &learners)
             .or_else(|| spread_over_racks(now, &racks.collect(), &witnesses, me, alive)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::metadata::targets::tests::cluster;
+
+    #[test]
+    fn a_binding_is_reported_once_when_it_commits_unless_another_won() {
+        let mut state = cluster(&[1]);
+        let mut proposed = ProposedBindings([(1, "a".into()), (2, "b".into())].into());
+        assert_eq!(proposed.take_committed(&state), []);
+        state
+            .certificates
+            .extend([(1, "a".into()), (2, "other".into())]);
+        assert_eq!(proposed.take_committed(&state), [(1, "a".to_owned())]);
+        assert!(proposed.0.is_empty());
     }
 }
