@@ -284,10 +284,19 @@ fn what_is_not_there_is_said(cluster: &Cluster) {
     wrong.code(2).says("expected TOPIC/PARTITION");
     let recover = ["partition", "recover", "orders/0"];
     cluster.run(&recover).code(2).says("--accept-data-loss");
-    let refused = cluster.run(&[&recover[..], &["--accept-data-loss"]].concat());
-    refused.code(1).says("it has a leader");
-    let dry = cluster.run(&[&recover[..], &["--dry-run"]].concat());
-    dry.code(1).says("no recovery is needed");
+    for flag in ["--dry-run", "--accept-data-loss"] {
+        // The resumed broker may be taking its leaderships back. Recovery is refused meanwhile too,
+        // for another reason.
+        let begun = Instant::now();
+        loop {
+            let refused = cluster.run(&[&recover[..], &[flag]].concat());
+            if refused.code(1).err.contains("it has a leader") {
+                refused.says("no recovery is needed");
+                break;
+            }
+            assert!(begun.elapsed() < PATIENCE, "no leader: {refused:#?}");
+        }
+    }
     // Bound, so that nobody else answers there, and not listening.
     let socket = TcpSocket::new_v4().expect("a socket");
     socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
