@@ -17,6 +17,8 @@ use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{
     self as rpc, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 pub struct PeerRequestRouter {
@@ -25,6 +27,9 @@ pub struct PeerRequestRouter {
     stale_disk_check: Arc<StaleDiskCheck>,
     cluster: OnceLock<Weak<Cluster>>,
     service_handler: OnceLock<ServiceHandler>,
+    /// Certificate names that peers presented before there was a controller to bind them. A peer does not
+    /// present its certificate again while its connection lasts.
+    early_certificates: Mutex<BTreeMap<DiskId, String>>,
 }
 
 /// Handles the requests of services outside this module; `None` for an unknown one.
@@ -50,13 +55,18 @@ impl PeerRequestRouter {
             stale_disk_check,
             cluster: OnceLock::new(),
             service_handler: OnceLock::new(),
+            early_certificates: Mutex::default(),
         })
     }
 
     /// From here on there is a cluster to answer for.
     pub(super) fn open(&self, cluster: &Arc<Cluster>) {
+        let mut early = self.early_certificates.lock();
         // A second call could only bring the same one.
         let _ = self.cluster.set(Arc::downgrade(cluster));
+        for (disk, name) in std::mem::take(&mut *early) {
+            cluster.controller.record_certificate(disk, &name);
+        }
     }
 
     /// Sets the handler of all messages that are not about the cluster itself.
@@ -161,9 +171,12 @@ impl PeerRequestHandler for PeerRequestRouter {
         disk: DiskId,
         address: Option<&str>,
     ) -> Result<(), String> {
+        let mut early = self.early_certificates.lock();
         let Some(cluster) = self.cluster() else {
+            early.extend(names.first().map(|name| (disk, name.clone())));
             return Ok(());
         };
+        drop(early);
         let checked = cluster.view().vouch(names, disk, address);
         checked.map_err(|why| why.to_string())?;
         if let Some(name) = names.first() {
