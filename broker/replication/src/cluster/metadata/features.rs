@@ -195,14 +195,6 @@ impl ClusterState {
         }
     }
 
-    /// Whether there may be transactions.
-    ///
-    /// # Errors
-    /// If some broker's build would misread them.
-    pub fn admits_transactions(&self) -> Result<(), AboveLevel> {
-        self.require_level(FeatureLevel::TRANSACTIONS)
-    }
-
     /// # Errors
     /// If the cluster is below `level`.
     pub fn require_level(&self, level: FeatureLevel) -> Result<(), AboveLevel> {
