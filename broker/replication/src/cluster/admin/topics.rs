@@ -22,7 +22,7 @@ use crate::partition::{Registry, epoch_of};
 use crate::text::plural;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -147,18 +147,11 @@ pub(super) fn plan(
     };
     Ok((
         TopicRecord {
-            id: TopicId(id),
             internal: topic.internal,
-            name: topic.name,
             disks: disks(state, &partitions),
-            moves: BTreeMap::new(),
-            moved: BTreeSet::new(),
-            grown: BTreeMap::new(),
-            recoveries: BTreeMap::new(),
-            epochs_after: 0,
-            partitions,
             replication: wish,
             overrides,
+            ..TopicRecord::new(id, topic.name, partitions)
         },
         created,
     ))
@@ -575,19 +568,12 @@ impl TopicAdmin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::metadata::command::{BrokerInfo, Command};
+    use crate::cluster::metadata::command::Command;
+    use crate::cluster::metadata::register::tests::broker;
 
     fn one_broker() -> ClusterState {
         let mut s = ClusterState::default();
-        s.apply(Command::RegisterBroker(BrokerInfo {
-            id: 1,
-            replica: 7,
-            start: 1,
-            rack: None,
-            listeners: BTreeMap::new(),
-            rpc: String::new(),
-            features: crate::cluster::FeatureLevel::FIRST,
-        }));
+        s.apply(Command::RegisterBroker(broker(7, 1, "")));
         s
     }
 

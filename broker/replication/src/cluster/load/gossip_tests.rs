@@ -10,6 +10,7 @@ use super::transport::{GossipInbox, GossipTransport, address_of};
 use super::wire::MESSAGE_BYTES_MAX;
 use crate::cluster::metadata::command::BrokerInfo;
 use crate::cluster::metadata::level::BUILD;
+use crate::cluster::metadata::register;
 use crate::cluster::metadata::state::ClusterState;
 use crate::raft::DiskId;
 use bytes::Bytes;
@@ -104,12 +105,8 @@ impl Simulation {
     fn register(&self, id: i32, replica: DiskId) {
         let broker = BrokerInfo {
             id,
-            replica,
-            start: 1,
-            rack: None,
-            listeners: BTreeMap::new(),
-            rpc: String::new(),
             features: BUILD,
+            ..register::tests::broker(replica, 1, "")
         };
         self.network.lock().state.brokers.insert(id, broker);
     }

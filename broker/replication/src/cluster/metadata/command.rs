@@ -287,6 +287,26 @@ pub struct TopicRecord {
     pub overrides: BTreeMap<String, String>,
 }
 
+impl TopicRecord {
+    /// A user topic that has no settings and no history.
+    pub fn new(id: Uuid, name: String, partitions: Vec<Vec<i32>>) -> Self {
+        Self {
+            id: TopicId(id),
+            name,
+            internal: false,
+            partitions,
+            replication: None,
+            disks: BTreeMap::new(),
+            moves: BTreeMap::new(),
+            moved: BTreeSet::new(),
+            grown: BTreeMap::new(),
+            recoveries: BTreeMap::new(),
+            epochs_after: 0,
+            overrides: BTreeMap::new(),
+        }
+    }
+}
+
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
 pub(super) fn is_zero(number: &i32) -> bool {
     *number == 0

@@ -68,9 +68,9 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::metadata::command::{BrokerInfo, Command, UNASSIGNED};
+    use crate::cluster::metadata::command::{BrokerInfo, Command};
+    use crate::cluster::metadata::register::tests::broker;
     use crate::cluster::metadata::targets::tests::{ask, cluster, over};
-    use std::collections::BTreeMap;
 
     fn set(s: &mut ClusterState, node: i32, duty: Duty) -> Answer {
         s.apply(Command::SetDuty { node, duty })
@@ -89,18 +89,9 @@ mod tests {
         over(&mut s, &[2, 1]);
         assert_eq!(s.apply(remove), Answer::Done);
         assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
-        let broker = |replica| BrokerInfo {
-            id: UNASSIGNED,
-            replica,
-            start: 9,
-            rack: None,
-            listeners: BTreeMap::new(),
-            rpc: "b4:1".into(),
-            features: crate::cluster::FeatureLevel::FIRST,
-        };
-        let same = s.apply(Command::RegisterBroker(broker(40)));
+        let same = s.apply(Command::RegisterBroker(broker(40, 9, "b4:1")));
         assert!(matches!(same, Answer::Refused(Refusal::Removed)));
-        let new = s.apply(Command::RegisterBroker(broker(41)));
+        let new = s.apply(Command::RegisterBroker(broker(41, 9, "b4:1")));
         assert_eq!(new, Answer::Registered { node: 5 });
     }
 

@@ -64,7 +64,8 @@ pub fn place(
 mod tests {
     use super::*;
     use crate::cluster::metadata::command::{BrokerInfo, Command};
-    use std::collections::{BTreeMap, BTreeSet};
+    use crate::cluster::metadata::register::tests::broker;
+    use std::collections::BTreeSet;
 
     fn place(
         state: &ClusterState,
@@ -87,12 +88,8 @@ mod tests {
             let id = n as i32 + 1;
             s.apply(Command::RegisterBroker(BrokerInfo {
                 id,
-                replica: n as u64 + 1,
-                start: 1,
                 rack: rack.map(Into::into),
-                listeners: BTreeMap::new(),
-                rpc: String::new(),
-                features: crate::cluster::FeatureLevel::FIRST,
+                ..broker(n as u64 + 1, 1, "")
             }));
         }
         s

@@ -363,20 +363,7 @@ mod tests {
     use crate::cluster::metadata::register::tests::broker;
 
     fn record(name: &str, id: u8) -> TopicRecord {
-        TopicRecord {
-            id: TopicId(Uuid::from_bytes([id; 16])),
-            name: name.into(),
-            internal: false,
-            partitions: vec![vec![1]; 2],
-            replication: None,
-            disks: BTreeMap::new(),
-            moves: BTreeMap::new(),
-            moved: BTreeSet::new(),
-            grown: BTreeMap::new(),
-            recoveries: BTreeMap::new(),
-            epochs_after: 0,
-            overrides: BTreeMap::new(),
-        }
+        TopicRecord::new(Uuid::from_bytes([id; 16]), name.into(), vec![vec![1]; 2])
     }
 
     #[test]

@@ -154,11 +154,10 @@ impl ClusterState {
 #[cfg(test)]
 pub(in crate::cluster) mod tests {
     use super::*;
-    use crate::cluster::metadata::command::BrokerInfo;
     use crate::cluster::metadata::command::Command;
     use crate::cluster::metadata::command::TopicId;
     use crate::cluster::metadata::command::TopicRecord;
-    use crate::cluster::metadata::command::UNASSIGNED;
+    use crate::cluster::metadata::register::tests::broker;
     use logd_proto::Uuid;
     use std::collections::BTreeMap;
 
@@ -169,29 +168,12 @@ pub(in crate::cluster) mod tests {
     pub fn cluster(replicas: &[i32]) -> ClusterState {
         let mut s = ClusterState::default();
         for n in 1..=4u64 {
-            s.apply(Command::RegisterBroker(BrokerInfo {
-                id: UNASSIGNED,
-                replica: n * 10,
-                start: 1,
-                rack: None,
-                listeners: BTreeMap::new(),
-                rpc: format!("b{n}:1"),
-                features: crate::cluster::FeatureLevel::FIRST,
-            }));
+            let info = broker(n * 10, 1, &format!("b{n}:1"));
+            s.apply(Command::RegisterBroker(info));
         }
         s.apply(Command::CreateTopic(TopicRecord {
-            id: id(),
-            name: "t".into(),
-            internal: false,
-            partitions: vec![replicas.to_vec()],
-            replication: None,
             disks: BTreeMap::from([(1, 10)]),
-            moves: BTreeMap::new(),
-            moved: BTreeSet::new(),
-            grown: BTreeMap::new(),
-            recoveries: BTreeMap::new(),
-            epochs_after: 0,
-            overrides: BTreeMap::new(),
+            ..TopicRecord::new(id().0, "t".into(), vec![replicas.to_vec()])
         }));
         s
     }

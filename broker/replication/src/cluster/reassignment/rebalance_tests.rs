@@ -1,38 +1,25 @@
 //! The planner under random clusters, and the cases that have names.
 
 use super::*;
-use crate::cluster::metadata::command::{BrokerInfo, Command, Duty, Move, TopicId, TopicRecord};
+use crate::cluster::metadata::command::{BrokerInfo, Command, Duty, Move, TopicRecord};
 use crate::cluster::metadata::headroom::{Resources, count_replicas};
+use crate::cluster::metadata::register;
 use logd_proto::Uuid;
 use proptest::prelude::*;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 fn broker(id: i32, rack: Option<u8>) -> BrokerInfo {
     BrokerInfo {
         id,
-        replica: id as u64,
-        start: 1,
         rack: rack.map(|r| format!("r{r}")),
-        listeners: BTreeMap::new(),
-        rpc: format!("b{id}:1"),
-        features: crate::cluster::FeatureLevel::FIRST,
+        ..register::tests::broker(id as u64, 1, &format!("b{id}:1"))
     }
 }
 
 pub(super) fn topic(n: u8, partitions: Vec<Vec<i32>>, replication: Option<i16>) -> TopicRecord {
     TopicRecord {
-        id: TopicId(Uuid::from_bytes([n; 16])),
-        name: format!("t{n}"),
-        internal: false,
-        partitions,
         replication,
-        disks: BTreeMap::new(),
-        moves: BTreeMap::new(),
-        moved: BTreeSet::new(),
-        grown: BTreeMap::new(),
-        recoveries: BTreeMap::new(),
-        epochs_after: 0,
-        overrides: BTreeMap::new(),
+        ..TopicRecord::new(Uuid::from_bytes([n; 16]), format!("t{n}"), partitions)
     }
 }
 

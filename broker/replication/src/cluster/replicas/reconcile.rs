@@ -521,8 +521,8 @@ async fn open(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::metadata::command::{BrokerInfo, TopicRecord};
-    use std::collections::BTreeMap;
+    use crate::cluster::metadata::command::TopicRecord;
+    use crate::cluster::metadata::register::tests::broker;
 
     fn id(n: u8) -> Uuid {
         Uuid::from_bytes([n; 16])
@@ -530,29 +530,9 @@ mod tests {
 
     fn with_topic(n: u8, partitions: Vec<Vec<i32>>) -> ClusterState {
         let mut s = ClusterState::default();
-        s.apply(Command::RegisterBroker(BrokerInfo {
-            id: 1,
-            replica: 7,
-            start: 1,
-            rack: None,
-            listeners: BTreeMap::new(),
-            rpc: String::new(),
-            features: crate::cluster::FeatureLevel::FIRST,
-        }));
-        s.apply(Command::CreateTopic(TopicRecord {
-            id: TopicId(id(n)),
-            name: format!("t{n}"),
-            internal: false,
-            partitions,
-            replication: None,
-            disks: BTreeMap::new(),
-            moves: BTreeMap::new(),
-            moved: BTreeSet::new(),
-            grown: BTreeMap::new(),
-            recoveries: BTreeMap::new(),
-            epochs_after: 0,
-            overrides: BTreeMap::new(),
-        }));
+        s.apply(Command::RegisterBroker(broker(7, 1, "")));
+        let topic = TopicRecord::new(id(n), format!("t{n}"), partitions);
+        s.apply(Command::CreateTopic(topic));
         s
     }
 
