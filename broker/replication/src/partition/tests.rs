@@ -3,16 +3,22 @@
 use super::producer::{BatchSequence, BatchSource, SequenceRequest};
 use super::*;
 use crate::raft::{ProposeError, Refusal};
-use crate::test_support::{disk_options, open, open_at, open_on, opened_on};
+use crate::test_support::{disk_at, disk_options, open, open_at, open_on, opened_on};
 use logd_proto::record_batch::{BatchBuilder, BatchHeader};
 use logd_storage::vfs::{Fault, RealFs, SimFs};
 use logd_storage::{DiskOptions, Pump};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+const RETRY_FROM_1: AppendError = AppendError::RetryInOrder {
+    producer_id: 9,
+    missing: 1,
+};
 
 pub(super) fn valid(bytes: Bytes) -> ValidBatch {
     let header = BatchHeader::parse(&bytes).unwrap();
@@ -23,6 +29,14 @@ pub(super) fn numbered(producer: i64, first: i32) -> ValidBatch {
     let mut batch = BatchBuilder::new().producer(producer, 0, first);
     batch.push(5, None, Some(b"value"), &[]).unwrap();
     valid(batch.build().unwrap())
+}
+
+/// A partition, and its clock in milliseconds.
+pub(super) async fn open_with_clock() -> (tempfile::TempDir, Arc<Partition>, Arc<AtomicI64>) {
+    let now = Arc::new(AtomicI64::new(0));
+    let clock = now.clone();
+    let (dir, partition) = open_at(Arc::new(move || clock.load(Ordering::Relaxed))).await;
+    (dir, partition, now)
 }
 
 /// Looks at a future once, as a connection's task does when it is woken.
@@ -149,13 +163,9 @@ async fn what_comes_behind_a_batch_that_was_refused_is_sent_back_and_not_called_
         &refused,
     );
     for behind in [2, 3] {
-        let expected = AppendError::RetryInOrder {
-            producer_id: 9,
-            missing: 1,
-        };
         assert_eq!(
             produce(&partition, numbered(9, behind)).await,
-            Err(expected)
+            Err(RETRY_FROM_1)
         );
     }
     for again in 1..4 {
@@ -185,11 +195,7 @@ async fn what_stands_behind_a_batch_that_was_given_up_is_sent_back_and_not_calle
     drop(given_up);
     refusal.set();
     partition.writer.wake_deferred();
-    let expected = AppendError::RetryInOrder {
-        producer_id: 9,
-        missing: 1,
-    };
-    assert_eq!(outcome(behind).await, Err(expected));
+    assert_eq!(outcome(behind).await, Err(RETRY_FROM_1));
     for again in [1, 2] {
         let there = produce(&partition, numbered(9, again)).await.unwrap();
         assert_eq!(there.base_offset, i64::from(again));
@@ -203,11 +209,7 @@ async fn a_batch_behind_one_that_was_just_refused_is_sent_back_and_not_called_a_
     let refusal = fake_in_flight(&partition, BatchSequence::new(9, 0, 1, 1)).await;
     // Nobody has looked at the answer yet.
     refusal.set();
-    let expected = AppendError::RetryInOrder {
-        producer_id: 9,
-        missing: 1,
-    };
-    assert_eq!(produce(&partition, numbered(9, 2)).await, Err(expected));
+    assert_eq!(produce(&partition, numbered(9, 2)).await, Err(RETRY_FROM_1));
     for again in [1, 2] {
         let there = produce(&partition, numbered(9, again)).await.unwrap();
         assert_eq!(there.base_offset, i64::from(again));
@@ -218,8 +220,7 @@ async fn a_batch_behind_one_that_was_just_refused_is_sent_back_and_not_called_a_
 #[tokio::test]
 async fn batches_that_are_sent_again_are_judged_in_the_order_they_come() {
     let (_dir, partition) = open().await;
-    let first = partition.writer().append(numbered(9, 0)).await.unwrap();
-    outcome(first).await.unwrap();
+    produce(&partition, numbered(9, 0)).await.unwrap();
     let refusal = fake_in_flight(&partition, BatchSequence::new(9, 0, 1, 1)).await;
     let mut again = Vec::new();
     for first in 1..4 {
@@ -251,17 +252,10 @@ async fn a_caller_that_gives_up_before_its_batch_is_queued_leaves_no_flight_behi
 
 #[tokio::test]
 async fn a_producer_that_fell_silent_is_forgotten_while_others_go_on() {
-    let now = Arc::new(std::sync::atomic::AtomicI64::new(0));
-    let clock = now.clone();
-    let clock = move || clock.load(std::sync::atomic::Ordering::Relaxed);
-    let (_dir, partition) = open_at(Arc::new(clock)).await;
-    outcome(partition.writer().append(numbered(9, 0)).await.unwrap())
-        .await
-        .unwrap();
-    now.store(1_000, std::sync::atomic::Ordering::Relaxed);
-    outcome(partition.writer().append(numbered(10, 0)).await.unwrap())
-        .await
-        .unwrap();
+    let (_dir, partition, now) = open_with_clock().await;
+    produce(&partition, numbered(9, 0)).await.unwrap();
+    now.store(1_000, Ordering::Relaxed);
+    produce(&partition, numbered(10, 0)).await.unwrap();
     assert_eq!(partition.producers(), 1, "only the one that is heard of");
 }
 
@@ -306,14 +300,12 @@ async fn a_disk_that_is_nearly_full_refuses_clients_and_takes_what_is_internal()
 #[tokio::test]
 async fn a_replica_that_is_alone_says_so_and_leads_as_soon_as_it_is_opened_again() {
     let dir = tempfile::tempdir().unwrap();
-    let options = disk_options();
-    let disk = Disk::open(Arc::new(RealFs), dir.path(), options.clone(), &|_| {}).unwrap();
+    let disk = disk_at(dir.path());
     let founded = open_on(disk.clone(), Arc::new(|| 0)).await;
     founded.raft().close().await;
     drop(founded);
     disk.close().unwrap();
-    let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
-    let again = opened_on(disk, Arc::new(|| 0)).await;
+    let again = opened_on(disk_at(dir.path()), Arc::new(|| 0)).await;
     assert!(again.raft().is_alone());
     again.raft().serving(TIMEOUT).await.unwrap();
 }
@@ -333,11 +325,8 @@ async fn nothing_is_acknowledged_after_a_write_that_failed() {
     let partition = open_on(disk, Arc::new(|| 0)).await;
     fs.inject(Fault::PowerAfter(1));
     for first in 0..3 {
-        let produce = match partition.writer().append(numbered(9, first)).await {
-            Ok(appending) => outcome(appending).await,
-            Err(refused) => Err(refused),
-        };
-        assert!(produce.is_err(), "{produce:?}");
+        let outcome = produce(&partition, numbered(9, first)).await;
+        assert!(outcome.is_err(), "{outcome:?}");
     }
     let why = tokio::time::timeout(TIMEOUT, told).await.unwrap().unwrap();
     assert!(!why.is_empty(), "the process is told to stop");
@@ -371,9 +360,7 @@ pub(super) fn working_disk() -> (Disk, tokio::task::JoinHandle<()>) {
 async fn what_is_proposed_seldom_is_waited_for_until_its_deadline_and_may_happen_later() {
     let (disk, works) = working_disk();
     let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
-    outcome(partition.writer().append(numbered(9, 0)).await.unwrap())
-        .await
-        .unwrap();
+    produce(&partition, numbered(9, 0)).await.unwrap();
     works.abort();
     // The disk hangs: nothing becomes durable, and nothing fails.
     let begun = tokio::time::Instant::now();
@@ -432,12 +419,7 @@ async fn producers_are_known_after_power_goes_right_behind_a_purge() {
     let partition = open_simulated(&fs).await;
     assert_eq!(partition.replica.log.base_segments().len(), 1);
     for (producer, offset) in [(9, 0), (10, 1), (11, 2)] {
-        let again = partition
-            .writer()
-            .append(numbered(producer, 0))
-            .await
-            .unwrap();
-        let again = outcome(again).await.unwrap();
+        let again = produce(&partition, numbered(producer, 0)).await.unwrap();
         assert_eq!((again.base_offset, again.duplicate_of), (offset, Some(5)));
     }
 }

@@ -1,15 +1,12 @@
 //! Transactions in a partition's log, as readers of committed data see them.
 
-use super::tests::valid;
+use super::tests::{open_with_clock, valid};
 use super::*;
-use crate::test_support::disk_options;
-use crate::test_support::{open, open_on};
+use crate::test_support::{disk_at, open, open_on};
 use bytes::{Buf, BytesMut};
 use logd_proto::record_batch::{BatchBuilder, Marker, Records};
-use logd_storage::vfs::RealFs;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::atomic::AtomicI64;
 
 pub(super) const PLAIN: i64 = -1;
 
@@ -155,18 +152,14 @@ async fn a_read_ends_before_a_transaction_whose_end_has_no_room() {
 #[tokio::test]
 async fn a_transaction_that_is_open_is_open_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
-    let open = || {
-        let disk = Disk::open(Arc::new(RealFs), dir.path(), disk_options(), &|_| {});
-        disk.unwrap()
-    };
-    let disk = open();
+    let disk = disk_at(dir.path());
     let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
     records(&partition, PLAIN, -1, &[1]).await;
     let began = records(&partition, 7, 0, &[2]).await;
     partition.raft().close().await;
     drop(partition);
     disk.close().unwrap();
-    let partition = open_on(open(), Arc::new(|| 0)).await;
+    let partition = open_on(disk_at(dir.path()), Arc::new(|| 0)).await;
     assert_eq!(partition.offsets().last_stable, began);
     end(&partition, 7, true).await;
     assert_eq!(read_all(&partition, 0, 1).await.0, [1, 2]);
@@ -280,11 +273,7 @@ proptest! {
 
 #[tokio::test]
 async fn trap_51_the_end_of_a_transaction_keeps_its_producer_known() {
-    let (now, dir) = (Arc::new(AtomicI64::new(0)), tempfile::tempdir().unwrap());
-    let options = disk_options();
-    let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
-    let clock = now.clone();
-    let partition = open_on(disk, Arc::new(move || clock.load(Ordering::Relaxed))).await;
+    let (_dir, partition, now) = open_with_clock().await;
     records(&partition, 7, 0, &[1]).await;
     now.store(900, Ordering::Relaxed);
     end(&partition, 7, false).await;
@@ -305,11 +294,7 @@ async fn trap_51_the_end_of_a_transaction_keeps_its_producer_known() {
 /// Offsets that groups commit in transactions come without numbers.
 #[tokio::test]
 async fn silent_producers_are_forgotten_also_where_nobody_numbers_batches() {
-    let (now, dir) = (Arc::new(AtomicI64::new(0)), tempfile::tempdir().unwrap());
-    let options = disk_options();
-    let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
-    let clock = now.clone();
-    let partition = open_on(disk, Arc::new(move || clock.load(Ordering::Relaxed))).await;
+    let (_dir, partition, now) = open_with_clock().await;
     for producer in 5..10 {
         records(&partition, producer, -1, &[1]).await;
         if producer > 5 {

@@ -16,6 +16,20 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 impl Trio {
+    async fn wait_for_min_isr(&self, offset: i64) {
+        let waited = timeout(TIMEOUT, self.leader.writer().wait_for_min_isr(offset)).await;
+        assert_eq!(waited, Ok(Ok(())), "offset {offset}");
+    }
+
+    /// Makes replica 2 the leader, and returns it once it serves.
+    async fn transfer_to_second(&self) -> &Arc<Partition> {
+        let transfer = self.leader.transfer_leadership(&[], |disk| disk == 2);
+        timeout(TIMEOUT, transfer).await.unwrap().unwrap();
+        let (_, next) = &self.others[0];
+        next.raft().serving(TIMEOUT).await.unwrap();
+        next
+    }
+
     async fn append(&self, value: &[u8]) -> Result<i64, AppendError> {
         self.append_for(false, value).await
     }
@@ -85,10 +99,7 @@ async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
     let trio = Trio::open().await;
     trio.wants_in_sync("3");
     assert_eq!(trio.append_for(true, b"one").await, Ok(0));
-    assert_eq!(
-        timeout(TIMEOUT, trio.leader.writer().wait_for_min_isr(0)).await,
-        Ok(Ok(()))
-    );
+    trio.wait_for_min_isr(0).await;
 
     // A majority has it; the third is there, and slow.
     trio.wires.cut.write().insert(3);
@@ -100,10 +111,7 @@ async fn three_of_three_are_waited_for_and_who_is_not_there_is_told_of() {
     .await;
     assert!(early.is_err(), "{early:?}");
     trio.wires.cut.write().clear();
-    assert_eq!(
-        timeout(TIMEOUT, trio.leader.writer().wait_for_min_isr(1)).await,
-        Ok(Ok(()))
-    );
+    trio.wait_for_min_isr(1).await;
 
     // It goes while a batch is on its way.
     trio.wires.cut.write().insert(3);
@@ -124,10 +132,7 @@ async fn min_insync_replicas_is_capped_at_the_assigned_replicas_and_not_at_the_l
     trio.wants_in_sync("5");
     trio.leader.writer().set_replication_factor(3);
     assert_eq!(trio.append_for(true, b"one").await, Ok(0));
-    assert_eq!(
-        timeout(TIMEOUT, trio.leader.writer().wait_for_min_isr(0)).await,
-        Ok(Ok(()))
-    );
+    trio.wait_for_min_isr(0).await;
 
     trio.leader.writer().set_replication_factor(4);
     assert_eq!(
@@ -164,15 +169,7 @@ async fn a_transaction_that_is_open_goes_on_under_the_next_leader() {
     let trio = Trio::open().await;
     let began = records(&trio.leader, 7, 0, &[1]).await;
     records(&trio.leader, PLAIN, -1, &[2]).await;
-    let (_, next) = &trio.others[0];
-    timeout(
-        TIMEOUT,
-        trio.leader.transfer_leadership(&[], |disk| disk == 2),
-    )
-    .await
-    .expect("it is soon over")
-    .expect("it is taken");
-    next.raft().serving(TIMEOUT).await.unwrap();
+    let next = trio.transfer_to_second().await;
     assert_eq!(next.offsets().last_stable, began);
     assert_eq!(read_all(next, 0, 1).await, (vec![], began));
     end(next, 7, false).await;
@@ -287,9 +284,7 @@ async fn full_followers_let_records_be_deleted_and_take_a_new_leader() {
     })
     .await;
     *trio.wires.full.write() = BTreeSet::from([1, 2, 3]);
-    let handed = trio.leader.transfer_leadership(&[], |disk| disk == 2).await;
-    handed.expect("it is taken");
-    trio.others[0].1.raft().serving(TIMEOUT).await.unwrap();
+    trio.transfer_to_second().await;
 }
 
 /// The previous leader got batch 1 of producer 9 and batch 0 of producer 8, and committed neither.
@@ -301,12 +296,7 @@ async fn a_new_leader_asks_for_a_retry_when_a_batch_overtakes_one_that_the_previ
         trio.leader.raft().members().lag(2) == 0
     })
     .await;
-    trio.leader
-        .transfer_leadership(&[], |disk| disk == 2)
-        .await
-        .unwrap();
-    let leader = &trio.others[0].1;
-    leader.raft().serving(TIMEOUT).await.unwrap();
+    let leader = trio.transfer_to_second().await;
     let mut offsets = Vec::new();
     for (producer_id, missing) in [(9, 1), (8, 0)] {
         let early = produce(leader, numbered(producer_id, missing + 1)).await;
@@ -436,12 +426,8 @@ async fn a_leader_takes_a_batch_after_any_time_without_appends() {
 #[tokio::test]
 async fn a_batch_is_not_appended_in_a_later_term_than_it_was_checked_in() {
     let trio = Trio::open().await;
-    let (checked, other) = (trio.leader.leadership(), &trio.others[0].1);
-    trio.leader
-        .transfer_leadership(&[], |disk| disk == 2)
-        .await
-        .unwrap();
-    other.raft().serving(TIMEOUT).await.unwrap();
+    let checked = trio.leader.leadership();
+    let other = trio.transfer_to_second().await;
     until("it has them all", || other.raft().members().lag(1) == 0).await;
     other
         .transfer_leadership(&[], |disk| disk == 1)

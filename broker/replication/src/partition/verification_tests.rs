@@ -90,16 +90,16 @@ fn marker(epoch: i16, bumps_epoch: bool, transaction_number: u64) -> MarkerReque
     }
 }
 
+async fn end(partition: &Arc<Partition>, marker: MarkerRequest) -> Result<(), AppendError> {
+    partition.writer().end_transaction(marker, None).await
+}
+
 #[tokio::test]
 async fn trap_44_a_yes_that_comes_after_the_end_lets_nothing_in() {
     let (_dir, partition) = open().await;
     let slow = Coordinator::new(Ok(5));
     let late = send(&partition, (0, 0), slow.transaction(false)).await;
-    partition
-        .writer()
-        .end_transaction(marker(0, false, 5), None)
-        .await
-        .unwrap();
+    end(&partition, marker(0, false, 5)).await.unwrap();
     slow.lets.add_permits(1);
     let refused = Err(AppendError::Unverified(VerificationError::NotAdded));
     assert_eq!(outcome(late).await, refused);
@@ -129,23 +129,15 @@ async fn trap_46_the_next_transaction_begins_behind_the_marker_of_the_last_one()
     let first = Coordinator::prompt(1).transaction(true);
     assert_eq!(outcome(send(&partition, (0, 0), first).await).await, Ok(0));
     let next = Coordinator::prompt(2).transaction(true);
-    let ends = partition.writer().end_transaction(marker(1, true, 1), None);
+    let ends = end(&partition, marker(1, true, 1));
     let (ended, next) = tokio::join!(ends, async {
         outcome(send(&partition, (1, 0), next).await).await
     });
     assert_eq!((ended, next), (Ok(()), Ok(2)));
     // The same again, as its coordinator has not heard the answer.
-    partition
-        .writer()
-        .end_transaction(marker(1, true, 1), None)
-        .await
-        .unwrap();
+    end(&partition, marker(1, true, 1)).await.unwrap();
     assert_eq!(partition.offsets().last_stable, 2);
-    partition
-        .writer()
-        .end_transaction(marker(2, true, 2), None)
-        .await
-        .unwrap();
+    end(&partition, marker(2, true, 2)).await.unwrap();
     assert_eq!(read_all(&partition, 0, 1 << 20).await.0, [0, 0]);
 }
 
@@ -192,10 +184,7 @@ async fn nothing_overtakes_an_end_that_takes_longer_than_anybody_waits() {
     assert_eq!(outcome(first).await, Ok(0));
     works.abort();
     // The disk hangs: nothing becomes durable, and nothing fails.
-    let ended = partition
-        .writer()
-        .end_transaction(marker(0, false, 1), None)
-        .await;
+    let ended = end(&partition, marker(0, false, 1)).await;
     assert_eq!(ended, Err(AppendError::Unknown));
     let late = send(&partition, (0, 1), transaction()).await;
     let _works = pumping(&disk);
@@ -223,10 +212,7 @@ async fn an_operator_who_names_any_coordinator_epoch_stops_no_later_commit() {
         } else {
             by_coordinator
         };
-        assert_eq!(
-            partition.writer().end_transaction(marker, None).await,
-            Ok(())
-        );
+        assert_eq!(end(&partition, marker).await, Ok(()));
     }
     assert_eq!(read_all(&partition, 0, 1 << 20).await, (vec![1], 4));
 }

@@ -11,6 +11,7 @@ use logd_proto::Uuid;
 use logd_storage::vfs::{RealFs, SimFs};
 use logd_storage::{Disk, DiskOptions, LogKey, Pump};
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,11 @@ pub fn disk_options() -> DiskOptions {
         wal_file_bytes: 1 << 20,
         ..DiskOptions::default()
     }
+}
+
+/// Opens a data directory on the real file system.
+pub fn disk_at(dir: &Path) -> Disk {
+    Disk::open(Arc::new(RealFs), dir, disk_options(), &|_| {}).unwrap()
 }
 
 /// A partition that leads and serves, and the folder it lies in.
@@ -48,8 +54,7 @@ pub async fn open_without_copier() -> Arc<Partition> {
 
 pub async fn open_at(clock: Clock) -> (tempfile::TempDir, Arc<Partition>) {
     let dir = tempfile::tempdir().unwrap();
-    let options = disk_options();
-    let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
+    let disk = disk_at(dir.path());
     (dir, open_on(disk, clock).await)
 }
 
@@ -61,13 +66,21 @@ pub async fn open_on(disk: Disk, clock: Clock) -> Arc<Partition> {
 
 /// An opened partition, which may not serve yet.
 pub async fn opened_on(disk: Disk, clock: Clock) -> Arc<Partition> {
-    let config = Arc::new(TopicConfig::default());
+    open_spec(disk, spec(clock)).await
+}
+
+async fn open_spec(disk: Disk, spec: PartitionSpec) -> Arc<Partition> {
     let key = LogKey {
-        topic: [7; 16],
+        topic: spec.topic_id.to_bytes(),
         partition: 0,
     };
-    let log = disk.open_log(key, config.log_options()).unwrap();
-    let spec = PartitionSpec {
+    let log = disk.open_log(key, spec.config.log_options()).unwrap();
+    Partition::open(spec, disk, log).await.unwrap()
+}
+
+/// The only replica of a partition.
+fn spec(clock: Clock) -> PartitionSpec {
+    PartitionSpec {
         topic_id: Uuid::from_bytes([7; 16]),
         topic: "t".into(),
         index: 0,
@@ -92,9 +105,8 @@ pub async fn opened_on(disk: Disk, clock: Clock) -> Arc<Partition> {
             ),
         },
         on_role: Arc::new(|_| {}),
-        config,
+        config: Arc::new(TopicConfig::default()),
         producer_expiration_ms: Arc::new(|| 1_000),
         clock,
-    };
-    Partition::open(spec, disk, log).await.unwrap()
+    }
 }

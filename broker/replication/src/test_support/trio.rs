@@ -1,16 +1,14 @@
 //! Three replicas of one partition in one process. The test decides which of them can be reached,
 //! and which are said to have heard the leader.
 
-use super::{TIMEOUT, disk_options};
+use super::{TIMEOUT, disk_at, open_spec, spec};
 use crate::config::topic::{TopicConfig, TopicDefaults};
 use crate::partition::{Partition, PartitionSpec, PeerLeases};
-use crate::raft::{CallError, DiskId, Exchange, Links, Throttle, Timers, Transport};
+use crate::raft::{CallError, DiskId, Exchange, Links, Throttle, Transport};
 use futures_util::future::BoxFuture;
-use logd_proto::Uuid;
 use logd_proto::rpc::v1::GroupMessage;
 use logd_proto::rpc::v1::group_message::Kind;
-use logd_storage::vfs::RealFs;
-use logd_storage::{Disk, LogKey};
+use logd_storage::Disk;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -91,18 +89,11 @@ pub struct Trio {
 
 pub async fn open(replica: DiskId, wires: &Arc<Wires>) -> (tempfile::TempDir, Arc<Partition>) {
     let dir = tempfile::tempdir().unwrap();
-    let options = disk_options();
-    let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
+    let disk = disk_at(dir.path());
     (dir, open_on(disk, replica, wires).await)
 }
 
 pub async fn open_on(disk: Disk, replica: DiskId, wires: &Arc<Wires>) -> Arc<Partition> {
-    let config = Arc::new(TopicConfig::default());
-    let key = LogKey {
-        topic: [7; 16],
-        partition: 0,
-    };
-    let log = disk.open_log(key, config.log_options()).unwrap();
     let (room, spare) = (wires.clone(), wires.clone());
     let exchange = Exchange::new(
         Arc::new(|_| false),
@@ -116,31 +107,18 @@ pub async fn open_on(disk: Disk, replica: DiskId, wires: &Arc<Wires>) -> Arc<Par
     }));
     wires.exchanges.write().insert(replica, exchange.clone());
     let spec = PartitionSpec {
-        topic_id: Uuid::from_bytes([7; 16]),
-        topic: "t".into(),
-        index: 0,
         replica,
-        node_of: Arc::new(|disk| i32::try_from(disk).ok()),
         initial_voters: BTreeSet::from([1, 2, 3]),
         bootstraps: replica == 1,
-        floor: 0,
-        generation: 0,
-        begins: 0,
-        epochs_after: 0,
-        internal: false,
         leases: wires.clone(),
-        timers: Timers::None,
         links: Links {
             transport: Arc::new(Line(wires.clone())),
             throttle: Throttle::new(0),
             exchange,
         },
-        on_role: Arc::new(|_| {}),
-        config,
-        producer_expiration_ms: Arc::new(|| 1_000),
-        clock: Arc::new(|| 0),
+        ..spec(Arc::new(|| 0))
     };
-    Partition::open(spec, disk, log).await.unwrap()
+    open_spec(disk, spec).await
 }
 
 impl Trio {

@@ -334,10 +334,8 @@ fn may_begin(data_dir: &Path, replica: &Replica, era: Era) -> Result<bool, Strin
 mod tests {
     use super::*;
     use crate::raft::test_entries::records;
-    use crate::test_support::disk_options;
+    use crate::test_support::disk_at;
     use logd_storage::EntryId;
-    use logd_storage::vfs::RealFs;
-    use std::sync::Arc;
 
     const KEY: LogKey = LogKey {
         topic: [4; 16],
@@ -431,10 +429,6 @@ mod tests {
         };
         let survives = Verdict::Survive { term: 2_000 };
         assert_eq!(judge(&later, 1, true), survives);
-    }
-
-    fn disk_at(dir: &Path) -> Disk {
-        Disk::open(Arc::new(RealFs), dir, disk_options(), &|_| {}).unwrap()
     }
 
     async fn with_entries(disk: &Disk) {

@@ -182,18 +182,12 @@ pub fn forget(data_dir: &Path, key: LogKey) -> bool {
 mod tests {
     use super::*;
     use crate::raft::test_entries::records;
-    use crate::test_support::disk_options;
-    use logd_storage::vfs::RealFs;
-    use std::sync::Arc;
+    use crate::test_support::disk_at;
 
     const KEY: LogKey = LogKey {
         topic: [3; 16],
         partition: 1,
     };
-
-    fn disk_at(dir: &Path) -> Disk {
-        Disk::open(Arc::new(RealFs), dir, disk_options(), &|_| {}).unwrap()
-    }
 
     fn with_entries(disk: &Disk, last: u64) -> Log {
         let log = disk.open_log(KEY, LogOptions::default()).unwrap();

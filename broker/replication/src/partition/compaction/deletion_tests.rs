@@ -5,14 +5,14 @@ use super::*;
 use crate::config::topic::{TopicConfig, TopicDefaults};
 use crate::test_support::open;
 
-const SETTINGS: Settings = Settings {
+pub(super) const SETTINGS: Settings = Settings {
     every: Duration::ZERO,
     map_bytes: 1 << 20,
     bytes_per_second: 0,
     hash_seeds: [1, 2],
 };
 
-const DIRT: Dirt = Dirt {
+pub(super) const DIRT: Dirt = Dirt {
     from: 0,
     to: 6,
     bytes: 1,

@@ -3,6 +3,7 @@
 use super::super::transactions_tests::{
     PLAIN, Step, Story, end, key_of, read_all, records, steps, write,
 };
+use super::deletion_tests::{DIRT, SETTINGS};
 use super::*;
 use crate::test_support::open;
 use logd_proto::record_batch::{BatchBuilder, batches};
@@ -15,23 +16,11 @@ const DAY_MS: i64 = 86_400_000;
 async fn compact(partition: &Arc<Partition>, now_ms: i64) {
     partition.replica.log.roll();
     let to = records(partition, PLAIN, -1, &[u32::MAX]).await;
-    let dirt = Dirt {
-        from: 0,
-        to,
-        bytes: 1,
-        ratio: 1.0,
-        due: true,
-    };
+    let dirt = Dirt { to, ..DIRT };
     partition.cleaner().move_snapshot(to).await.unwrap();
-    let settings = Settings {
-        every: Duration::ZERO,
-        map_bytes: 1 << 20,
-        bytes_per_second: 0,
-        hash_seeds: [1, 2],
-    };
     let done = partition
         .cleaner()
-        .compact(dirt, settings, now_ms, &|| true)
+        .compact(dirt, SETTINGS, now_ms, &|| true)
         .await;
     done.unwrap();
 }
@@ -136,13 +125,7 @@ async fn more_aborted_transactions_than_fit_into_memory_are_compacted_in_parts()
         end(&partition, 7, false).await;
     }
     let to = partition.offsets().high_watermark;
-    let dirt = Dirt {
-        from: 0,
-        to,
-        bytes: 1,
-        ratio: 1.0,
-        due: true,
-    };
+    let dirt = Dirt { to, ..DIRT };
     let cleaner = partition.cleaner();
     let room_for = |transactions| cleaner.aborted_in(&dirt, transactions * ABORTED_BYTES);
     assert_eq!(room_for(41).await.unwrap().0, to);
