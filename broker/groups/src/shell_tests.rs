@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::tests::{TOPIC_ID, commit, old_client};
+use crate::tests::{TOPIC_ID, commit, old_client, sync_request};
 use crate::*;
 use logd_coordinator::test_log::{LogFault, MemoryLog, real_log, runtime_over};
 
@@ -39,6 +39,14 @@ async fn pause(milliseconds: u64) {
     tokio::time::sleep(Duration::from_millis(milliseconds)).await;
 }
 
+/// Submits an event to group `g`, and waits for its response.
+async fn call<T: Send + 'static>(
+    groups: &Coordinator,
+    event: impl FnOnce(Ticket<T>) -> Event + Send,
+) -> Result<T, Refusal> {
+    groups.submit("g", event).await?.wait().await
+}
+
 async fn commit_offset(groups: &Coordinator, group: &str, offset: i64) -> CommitReply {
     let event = |ticket| Event::Commit(ticket, commit("", -1, "t", offset));
     groups.submit(group, event).await?.wait().await?
@@ -51,44 +59,19 @@ async fn committed(groups: &Coordinator, group: &str) -> Result<Option<i64>, Ref
     Ok(rows.offsets[0].2.as_ref().map(|offset| offset.offset))
 }
 
-async fn joins(groups: &Coordinator, join: Join) -> Joined {
-    let fresh_member_id = groups.fresh_member_id(&join.client_id);
-    let event = |ticket| {
-        Event::Join(
-            ticket,
-            Join {
-                fresh_member_id,
-                ..join
-            },
-        )
-    };
-    match groups
-        .submit("g", event)
-        .await
-        .unwrap()
-        .wait()
-        .await
-        .unwrap()
-    {
+async fn joins(groups: &Coordinator, mut join: Join) -> Joined {
+    join.fresh_member_id = groups.fresh_member_id(&join.client_id);
+    let event = |ticket| Event::Join(ticket, join);
+    match call(groups, event).await.unwrap() {
         JoinReply::Joined(seat) => seat,
         other => panic!("not joined: {other:?}"),
     }
 }
 
 async fn syncs(groups: &Coordinator, seat: &Joined) -> SyncReply {
-    let sync = Sync {
-        member_id: seat.member_id.clone(),
-        generation: seat.generation,
-        instance_id: None,
-        protocol_type: None,
-        protocol: None,
-        assignments: vec![(seat.member_id.clone(), Bytes::from_static(b"p0"))],
-    };
-    groups
-        .submit("g", |ticket| Event::Sync(ticket, sync))
-        .await?
-        .wait()
-        .await?
+    let assignments = vec![(seat.member_id.clone(), Bytes::from_static(b"p0"))];
+    let sync = sync_request(&seat.member_id, seat.generation, assignments);
+    call(groups, |ticket| Event::Sync(ticket, sync)).await?
 }
 
 async fn beats(groups: &Coordinator, seat: &Joined) -> Result<(), Refusal> {
@@ -98,7 +81,7 @@ async fn beats(groups: &Coordinator, seat: &Joined) -> Result<(), Refusal> {
         instance_id: None,
     };
     let event = |ticket| Event::Heartbeat(ticket, heartbeat);
-    groups.submit("g", event).await?.wait().await?
+    call(groups, event).await?
 }
 
 #[tokio::test(start_paused = true)]
@@ -271,13 +254,7 @@ async fn a_commit_too_large_for_any_batch_is_refused_and_the_next_one_served() {
         })
         .collect();
     let event = |ticket| Event::Commit(ticket, huge);
-    let answer = groups
-        .submit("g", event)
-        .await
-        .unwrap()
-        .wait()
-        .await
-        .unwrap();
+    let answer = call(&groups, event).await.unwrap();
     assert_eq!(answer, Err(Refusal::CommitTooLarge));
     commit_offset(&groups, "g", 2).await.unwrap();
 }

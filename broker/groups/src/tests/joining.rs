@@ -277,12 +277,8 @@ fn a_very_large_group_rebalances_too() {
 }
 
 #[test]
-fn session_timeouts_have_limits_and_groups_have_seats() {
-    let mut world = World::with(Limits {
-        members_max: 2,
-        initial_rebalance_delay_ms: 0,
-        ..Limits::default()
-    });
+fn session_timeouts_have_limits() {
+    let mut world = World::new();
     let hasty = Join {
         session_timeout: 5_999,
         ..client("a")
@@ -309,9 +305,7 @@ fn a_full_group_takes_nobody_else() {
 
 #[test]
 fn those_who_join_but_never_sync_are_out_after_one_rebalance_timeout() {
-    let mut world = World::new();
-    let mut a = world.join(old_client("a"));
-    joined(&mut a);
+    let mut world = World::with_one_member();
     for _ in 0..12 {
         assert_eq!(world.heartbeat("a-1", 1), Ok(()));
         world.pass(5_000);
@@ -359,9 +353,7 @@ fn a_leader_that_vanishes_before_it_deals_is_succeeded_after_its_session() {
 
 #[test]
 fn whom_the_leader_forgets_gets_an_empty_share() {
-    let mut world = World::new();
-    let mut a = world.join(old_client("a"));
-    joined(&mut a);
+    let mut world = World::with_one_member();
     assert_eq!(share(world.sync("a-1", 1, &[("b-9", "p0")])), "");
     assert_eq!(world.group.membership.state_name(), "Stable");
 }
@@ -371,12 +363,9 @@ fn a_sync_that_believes_in_another_protocol_is_refused() {
     let mut world = World::new();
     world.stable_pair();
     let sync = Sync {
-        member_id: "b-2".into(),
-        generation: world.group.membership.generation(),
-        instance_id: None,
         protocol_type: Some("consumer".into()),
         protocol: Some("roundrobin".into()),
-        assignments: Vec::new(),
+        ..sync_request("b-2", world.group.membership.generation(), Vec::new())
     };
     let answer = world.ask(|ticket| Event::Sync(ticket, sync));
     assert_eq!(now(answer), Err(Refusal::InconsistentProtocol));

@@ -14,9 +14,7 @@ fn a_generation_is_written_before_anybody_joins_it() {
 
 #[test]
 fn an_assignment_is_written_before_anybody_gets_it() {
-    let mut world = World::new();
-    let mut a = world.join(old_client("a"));
-    joined(&mut a);
+    let mut world = World::with_one_member();
     world.prompt = false;
     let mut sync = world.sync("a-1", 1, &[("a-1", "p0")]);
     assert!(waits(&mut sync));
@@ -27,9 +25,7 @@ fn an_assignment_is_written_before_anybody_gets_it() {
 
 #[test]
 fn an_assignment_that_cannot_be_written_is_worked_out_again() {
-    let mut world = World::new();
-    let mut a = world.join(old_client("a"));
-    joined(&mut a);
+    let mut world = World::with_one_member();
     world.prompt = false;
     let sync = world.sync("a-1", 1, &[("a-1", "p0")]);
     world.fail_write(WriteError::Unavailable);
@@ -58,9 +54,7 @@ fn a_generation_that_cannot_be_written_sends_its_members_back_to_ask_again() {
 
 #[test]
 fn events_wait_while_a_change_is_written_and_then_see_its_result() {
-    let mut world = World::new();
-    let mut a = world.join(old_client("a"));
-    joined(&mut a);
+    let mut world = World::with_one_member();
     world.prompt = false;
     world.sync("a-1", 1, &[("a-1", "p0")]);
     let mut again = world.sync("a-1", 1, &[]);
@@ -97,9 +91,7 @@ fn a_stable_group_survives_a_crash_and_nobody_notices() {
 
 #[test]
 fn a_crash_between_join_and_sync_keeps_the_generation() {
-    let mut world = World::new();
-    let mut a = world.join(old_client("a"));
-    joined(&mut a);
+    let mut world = World::with_one_member();
     world.crash();
     assert_eq!(world.group.membership.state_name(), "CompletingRebalance");
     assert_eq!(share(world.sync("a-1", 1, &[("a-1", "p0")])), "p0");
@@ -125,9 +117,7 @@ fn a_group_whose_leader_dealt_nothing_is_stable_after_a_crash_too() {
 
 #[test]
 fn the_last_member_learns_that_it_left_when_the_log_knows() {
-    let mut world = World::new();
-    let mut a = world.join(old_client("a"));
-    joined(&mut a);
+    let mut world = World::with_one_member();
     world.prompt = false;
     let mut leave = world.leave("a-1");
     assert!(waits(&mut leave));

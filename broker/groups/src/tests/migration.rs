@@ -53,17 +53,6 @@ pub fn assigned(synced: Synced) -> Vec<i32> {
         .collect()
 }
 
-pub fn sync_request(id: &str, generation: i32, assignments: Vec<(Name, Bytes)>) -> Sync {
-    Sync {
-        member_id: id.into(),
-        generation,
-        instance_id: None,
-        protocol_type: None,
-        protocol: None,
-        assignments,
-    }
-}
-
 /// `c-1` owns both partitions at generation 1.
 fn classic_group(user_data: Option<Bytes>) -> World {
     classic_group_with("cooperative-sticky", user_data)

@@ -69,6 +69,13 @@ impl World {
         })
     }
 
+    /// A group whose only member, `a-1`, has joined generation 1 and has not synced.
+    pub(super) fn with_one_member() -> World {
+        let mut world = World::new();
+        joined(&mut world.join(old_client("a")));
+        world
+    }
+
     pub(super) fn with(limits: Limits) -> World {
         World {
             group: Group::new("g".into(), limits),
@@ -160,22 +167,12 @@ impl World {
         answer
     }
 
-    pub(super) fn join(&mut self, join: Join) -> Answer<JoinReply> {
+    pub(super) fn join(&mut self, mut join: Join) -> Answer<JoinReply> {
         self.ids += 1;
-        let fresh_member_id = if join.fresh_member_id.is_empty() {
-            format!("{}-{}", join.client_id, self.ids).into()
-        } else {
-            join.fresh_member_id.clone()
-        };
-        self.ask(|ticket| {
-            Event::Join(
-                ticket,
-                Join {
-                    fresh_member_id,
-                    ..join
-                },
-            )
-        })
+        if join.fresh_member_id.is_empty() {
+            join.fresh_member_id = format!("{}-{}", join.client_id, self.ids).into();
+        }
+        self.ask(|ticket| Event::Join(ticket, join))
     }
 
     /// An [`old_client`] joins again under the id that it has, such as `a-1`.
@@ -197,14 +194,7 @@ impl World {
             .iter()
             .map(|(id, share)| (Name::from(*id), Bytes::copy_from_slice(share.as_bytes())))
             .collect();
-        let sync = Sync {
-            member_id: id.into(),
-            generation,
-            instance_id: None,
-            protocol_type: None,
-            protocol: None,
-            assignments,
-        };
+        let sync = sync_request(id, generation, assignments);
         self.ask(|ticket| Event::Sync(ticket, sync))
     }
 
@@ -261,10 +251,7 @@ impl World {
         self.pass(5_000);
         let first = joined(&mut a);
         let mut b = self.join(old_client("b"));
-        let mut a = self.join(Join {
-            member_id: first.member_id,
-            ..old_client("a")
-        });
+        let mut a = self.rejoin(&first.member_id);
         let generation = joined(&mut a).generation;
         assert_eq!(joined(&mut b).generation, generation);
         let b = self.sync("b-2", generation, &[]);
@@ -349,6 +336,17 @@ pub(super) fn offer(name: &str, topics: &[&str]) -> Protocol {
     Protocol {
         name: name.into(),
         metadata: metadata.into(),
+    }
+}
+
+pub(super) fn sync_request(id: &str, generation: i32, assignments: Vec<(Name, Bytes)>) -> Sync {
+    Sync {
+        member_id: id.into(),
+        generation,
+        instance_id: None,
+        protocol_type: None,
+        protocol: None,
+        assignments,
     }
 }
 

@@ -2,7 +2,7 @@
 //! No partition ever has two owners, and once the faults end each has one.
 
 use super::consumer::{TOPIC, request};
-use super::migration::{assigned, assignment, cooperative, sync_request};
+use super::migration::{assigned, assignment, cooperative};
 use super::*;
 use crate::consumer::{ConsumerHeartbeat, HeartbeatResponse};
 use logd_proto::consumer_protocol::decode_subscription;
