@@ -169,6 +169,7 @@ fn layer(name: String, value: &str, source: Source) -> Layer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::fixtures::values;
 
     fn check(name: &str, value: &str) -> Result<String, GroupConfigError> {
         super::check(name, value, &ConsumerSettings::default())
@@ -176,13 +177,6 @@ mod tests {
 
     fn described(set: &BTreeMap<String, String>) -> Vec<Described> {
         super::described(set, &ConsumerSettings::default())
-    }
-
-    fn set(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-        let pairs = pairs.iter();
-        pairs
-            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
-            .collect()
     }
 
     #[test]
@@ -204,7 +198,7 @@ mod tests {
 
     #[test]
     fn overrides_apply_and_a_session_outlasts_the_heartbeat_interval() {
-        let applied = |pairs| ConsumerSettings::default().with_overrides(Some(&set(pairs)));
+        let applied = |pairs| ConsumerSettings::default().with_overrides(Some(&values(pairs)));
         let all = applied(&[
             (SESSION_TIMEOUT, "50000"),
             (HEARTBEAT_INTERVAL, "7000"),
@@ -253,7 +247,7 @@ mod tests {
     #[test]
     fn what_is_set_stands_before_what_would_hold_without_it() {
         let name = "consumer.session.timeout.ms";
-        let all = described(&set(&[(name, "50000")]));
+        let all = described(&values(&[(name, "50000")]));
         assert_eq!(all.len(), rows(&ConsumerSettings::default()).len());
         let shown = all.iter().find(|d| d.name == name).unwrap();
         let layers = shown.layers.iter();
@@ -285,7 +279,7 @@ mod tests {
 
     #[test]
     fn what_another_version_kept_is_shown_so_that_it_can_be_deleted() {
-        let all = described(&set(&[("a.later.one", "x")]));
+        let all = described(&values(&[("a.later.one", "x")]));
         assert_eq!(all.len(), rows(&ConsumerSettings::default()).len() + 1);
         assert_eq!((all[0].name.as_str(), all[0].value()), ("a.later.one", "x"));
     }

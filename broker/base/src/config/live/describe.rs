@@ -192,14 +192,12 @@ fn noted(mut described: Described) -> Described {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::fixtures::{values, with};
     use crate::config::live::ConfigOverrides;
-    use crate::config::start::Config;
     use std::sync::Arc;
 
     fn shown(change: impl FnOnce(&mut RawConfig), overrides: ConfigOverrides) -> Vec<Described> {
-        let mut raw = RawConfig::default();
-        change(&mut raw);
-        let config = Config::try_from(raw).unwrap();
+        let config = with(change).unwrap();
         let (snapshot, rejected) = ConfigSnapshot::resolve(&config, Some(3), Arc::new(overrides));
         assert_eq!(rejected, [""; 0]);
         let size = ClusterSize {
@@ -213,13 +211,6 @@ mod tests {
         let found = all.iter().find(|d| d.name == name).unwrap();
         let layers = found.layers.iter();
         layers.map(|l| (l.value.as_str(), l.source)).collect()
-    }
-
-    fn set(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-        let pairs = pairs.iter();
-        pairs
-            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
-            .collect()
     }
 
     #[test]
@@ -278,9 +269,9 @@ mod tests {
         let mut overrides = ConfigOverrides::default();
         overrides.set(
             None,
-            set(&[("num.partitions", "05"), ("log.retention.ms", "9")]),
+            values(&[("num.partitions", "05"), ("log.retention.ms", "9")]),
         );
-        overrides.set(Some(3), set(&[("num.partitions", "7")]));
+        overrides.set(Some(3), values(&[("num.partitions", "7")]));
         let all = shown(|r| r.topics.default_partitions = 12, overrides);
         assert_eq!(
             of(&all, "num.partitions"),

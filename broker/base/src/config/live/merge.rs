@@ -1,6 +1,7 @@
 //! Merges dynamic overrides into the static configuration. Pure.
 
 use super::throttled::{self, THROTTLES};
+use crate::config::did_you_mean;
 use crate::config::raw::SETTINGS;
 use crate::config::setting::{Applies, Setting};
 use crate::config::start::{Config, RawConfig, overlay};
@@ -49,10 +50,6 @@ pub enum SettingError {
     },
     #[error("{0} is no list, so nothing can be appended to it or subtracted from it; set it")]
     NotAList(String),
-}
-
-fn did_you_mean(suggestion: &Option<&'static str>) -> String {
-    suggestion.map_or_else(String::new, |s| format!(" (did you mean {s}?)"))
 }
 
 /// The name that a setting is kept and shown under: Kafka's where it has one. Our own name, as in

@@ -133,17 +133,12 @@ impl DynamicConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::fixtures::values;
 
     fn overrides(all: &[(&str, &str)], of_two: &[(&str, &str)]) -> Arc<ConfigOverrides> {
-        let map = |pairs: &[(&str, &str)]| {
-            let pairs = pairs.iter();
-            pairs
-                .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
-                .collect()
-        };
         let mut overrides = ConfigOverrides::default();
-        overrides.set(None, map(all));
-        overrides.set(Some(2), map(of_two));
+        overrides.set(None, values(all));
+        overrides.set(Some(2), values(of_two));
         Arc::new(overrides)
     }
 

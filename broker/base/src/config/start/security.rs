@@ -256,14 +256,9 @@ pub(super) fn auth(raw: &RawConfig, authenticates: bool) -> Result<AuthConfig, C
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::fixtures::with;
     use crate::config::start::Config;
     use logd_proto::scram::Mechanism;
-
-    fn with(change: impl FnOnce(&mut RawConfig)) -> Result<Config, ConfigError> {
-        let mut raw = RawConfig::default();
-        change(&mut raw);
-        Config::try_from(raw)
-    }
 
     fn certified(raw: &mut RawConfig) {
         (raw.tls.cert_file, raw.tls.key_file) = ("tls.crt".into(), "tls.key".into());

@@ -85,14 +85,10 @@ fn documentation(row: &Row) -> String {
 mod tests {
     use super::*;
     use crate::config::described::Kind;
-    use std::collections::BTreeMap;
+    use crate::config::fixtures::values;
 
     fn of(asked: &[(&str, &str)], defaults: TopicDefaults, name: &str) -> Described {
-        let asked: BTreeMap<String, String> = asked
-            .iter()
-            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
-            .collect();
-        let config = TopicConfig::parse(&asked).unwrap().over(&defaults);
+        let config = TopicConfig::parse(&values(asked)).unwrap().over(&defaults);
         let mut all = config.described();
         all.retain(|d| d.name == name);
         all.remove(0)

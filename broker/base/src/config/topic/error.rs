@@ -1,5 +1,7 @@
 //! Errors in a topic's configuration.
 
+use crate::config::did_you_mean;
+
 /// Why a configuration is refused: INVALID_CONFIG with this text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
@@ -26,8 +28,4 @@ pub enum ConfigError {
          they may be"
     )]
     NeverCompacted { least: i64, most: i64 },
-}
-
-fn did_you_mean(suggestion: &Option<&'static str>) -> String {
-    suggestion.map_or_else(String::new, |s| format!(" (did you mean {s}?)"))
 }

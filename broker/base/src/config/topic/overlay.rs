@@ -75,14 +75,8 @@ pub fn list_of(broker_name: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::fixtures::values;
     use crate::config::topic::{TopicConfig, TopicDefaults};
-
-    fn values(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-        let pairs = pairs.iter();
-        pairs
-            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
-            .collect()
-    }
 
     fn over(one: &[(&str, &str)], all: &[(&str, &str)]) -> TopicDefaults {
         let (one, all) = (values(one), values(all));

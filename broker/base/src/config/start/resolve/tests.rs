@@ -1,11 +1,6 @@
 use super::*;
+use crate::config::fixtures::with;
 use crate::config::sections::listener::RawListener;
-
-fn with(change: impl FnOnce(&mut RawConfig)) -> Result<Config, ConfigError> {
-    let mut raw = RawConfig::default();
-    change(&mut raw);
-    Config::try_from(raw)
-}
 
 #[test]
 fn the_defaults_are_a_working_broker_on_loopback() {
