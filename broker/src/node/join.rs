@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 /// How long a start waits for partitions with replicas elsewhere to have leaders. When all brokers
-/// start at once, clients that were let in earlier would find no leaders, and look again only
+/// start at once, clients that were accepted earlier would find no leaders, and look again only
 /// later.
 const LED_DEADLINE: Duration = Duration::from_secs(2);
 

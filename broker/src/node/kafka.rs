@@ -8,7 +8,7 @@ use super::member::Member;
 use crate::config::address::join_host_port;
 use crate::config::live::FIXED;
 use crate::config::start::Config;
-use crate::config::topic::{Described, Kind, Layer, Source};
+use crate::config::topic::{ConfigEntry, Kind, Layer, Source};
 use logd_kafka::api::{FetchSessions, Identity, Repacking, Services};
 use logd_kafka::server::KafkaListener;
 use logd_network::{Listener, Throttles};
@@ -77,7 +77,7 @@ fn identity(config: &Config, node_id: i32, bound: &Bound) -> Identity {
         each.collect::<Vec<_>>().join(",")
     };
     let advertised = |l: &BoundListener| join_host_port(&l.advertised.0, l.advertised.1);
-    let given = |name: &str, kind, value: String, meaning: &str| Described {
+    let given = |name: &str, kind, value: String, meaning: &str| ConfigEntry {
         name: name.to_owned(),
         kind,
         read_only: true,

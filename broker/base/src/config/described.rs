@@ -40,7 +40,7 @@ pub struct Layer {
 
 /// One configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
+pub struct ConfigEntry {
     pub name: String,
     pub kind: Kind,
     /// No other value can be set.
@@ -50,7 +50,7 @@ pub struct Described {
     pub layers: Vec<Layer>,
 }
 
-impl Described {
+impl ConfigEntry {
     /// The value that applies.
     pub fn value(&self) -> &str {
         self.layers.first().map_or("", |l| &l.value)

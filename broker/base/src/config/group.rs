@@ -5,7 +5,7 @@
 //! groups, so each would make a promise that is not kept (how often a record is delivered, how many
 //! replicas stand by). Nor who may set what, and where it is kept (`cluster`).
 
-use super::described::{Described, Kind, Layer, Source};
+use super::described::{ConfigEntry, Kind, Layer, Source};
 use super::sections::group::{
     ASSIGNMENT_INTERVAL, ASSIGNMENT_INTERVAL_MS_MAX, HEARTBEAT_INTERVAL, SESSION_TIMEOUT,
 };
@@ -122,31 +122,31 @@ pub fn not_a_list(name: &str) -> GroupConfigError {
 }
 
 /// Every setting of a group, by name; `set` has those that were set for it.
-pub fn described(set: &BTreeMap<String, String>, broker: &ConsumerSettings) -> Vec<Described> {
+pub fn described(set: &BTreeMap<String, String>, broker: &ConsumerSettings) -> Vec<ConfigEntry> {
     let known = rows(broker)
         .into_iter()
         .map(|row| describe(&row, set.get(row.name)));
     let of_others = set.iter().filter(|(name, _)| row_of(name, broker).is_err());
-    let of_others = of_others.map(|(name, value)| Described {
+    let of_others = of_others.map(|(name, value)| ConfigEntry {
         name: name.clone(),
         kind: Kind::String,
         read_only: false,
         documentation: "Not a setting of this broker's version.".to_owned(),
         layers: vec![layer(name.clone(), value, Source::Group)],
     });
-    let mut all: Vec<Described> = known.chain(of_others).collect();
+    let mut all: Vec<ConfigEntry> = known.chain(of_others).collect();
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all
 }
 
-fn describe(row: &Row, set: Option<&String>) -> Described {
+fn describe(row: &Row, set: Option<&String>) -> ConfigEntry {
     let own = set.map(|value| layer(row.name.to_owned(), value, Source::Group));
     let usual = layer(
         format!("group.{}", row.name),
         &row.default.to_string(),
         Source::Default,
     );
-    Described {
+    ConfigEntry {
         name: row.name.to_owned(),
         kind: Kind::Int,
         read_only: false,
@@ -175,7 +175,7 @@ mod tests {
         super::check(name, value, &ConsumerSettings::default())
     }
 
-    fn described(set: &BTreeMap<String, String>) -> Vec<Described> {
+    fn described(set: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
         super::described(set, &ConsumerSettings::default())
     }
 

@@ -14,7 +14,7 @@ pub use describe::{DescribeConfigsError, describe};
 pub use list::list;
 
 use logd_base::access::Resource;
-use logd_base::config::topic::{Described, Kind, Source};
+use logd_base::config::topic::{ConfigEntry, Kind, Source};
 use logd_proto::messages::create_topics_response::CreatableTopicConfigs;
 use logd_proto::{StrBytes, message};
 
@@ -69,7 +69,7 @@ fn kind_code(kind: Kind) -> i8 {
 }
 
 /// A configuration, as the answer to CreateTopics shows it.
-pub(super) fn created(described: &Described) -> CreatableTopicConfigs {
+pub(super) fn created(described: &ConfigEntry) -> CreatableTopicConfigs {
     message!(CreatableTopicConfigs {
         name: described.name.as_str().into(),
         value: Some(StrBytes::from(described.value())),

@@ -50,7 +50,7 @@ pub use request_time::RequestTimer;
 
 use logd_base::access::Principal;
 use logd_base::config::live::DynamicConfig;
-use logd_base::config::topic::Described;
+use logd_base::config::topic::ConfigEntry;
 use logd_network::Throttles;
 use logd_network::authorizer::Authorizer;
 use logd_proto::api::served::{ApiKey, Request, Response};
@@ -122,7 +122,7 @@ pub trait Handler: Send + Sync + 'static {
 #[derive(Debug, Clone)]
 pub struct Identity {
     /// What it says of itself beside its settings, under Kafka's names.
-    pub described: Arc<[Described]>,
+    pub described: Arc<[ConfigEntry]>,
     /// Its data directory.
     pub log_dir: String,
 }

@@ -10,7 +10,7 @@ use crate::config::raw::SETTINGS;
 use crate::config::replication::{ClusterSize, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::config::setting::{Applies, FIXED, Setting};
 use crate::config::start::{RawConfig, texts};
-use crate::config::topic::{Described, Kind, Layer, Source, UNUSED, names_of_broker, of_broker};
+use crate::config::topic::{ConfigEntry, Kind, Layer, Source, UNUSED, names_of_broker, of_broker};
 use crate::config::unused::{Unused, unused_of};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ struct Values {
 
 impl ConfigSnapshot {
     /// Every setting, and what else the broker reports about itself, by name.
-    pub fn described(&self, identity: &[Described], size: ClusterSize) -> Vec<Described> {
+    pub fn described(&self, identity: &[ConfigEntry], size: ClusterSize) -> Vec<ConfigEntry> {
         let values = Values {
             current: texts(&self.raw),
             started: texts(&self.config.written),
@@ -35,7 +35,8 @@ impl ConfigSnapshot {
         let own = SETTINGS
             .iter()
             .filter(|setting| !of_topics.contains(&setting.name));
-        let mut all: Vec<Described> = own.map(|setting| self.describe(setting, &values)).collect();
+        let mut all: Vec<ConfigEntry> =
+            own.map(|setting| self.describe(setting, &values)).collect();
         all.extend(of_broker(&self.topics).into_iter().map(noted));
         all.extend(THROTTLES.map(|(name, meaning)| self.throttle(name, meaning)));
         all.extend(self.unused());
@@ -45,12 +46,12 @@ impl ConfigSnapshot {
     }
 
     /// What was set for all brokers while they ran, and nothing else.
-    pub fn described_for_all(&self, size: ClusterSize) -> Vec<Described> {
+    pub fn described_for_all(&self, size: ClusterSize) -> Vec<ConfigEntry> {
         let known = self.described(&[], size);
         let set = self.overrides.all.iter();
         set.map(|(name, value)| {
             let known = known.iter().find(|d| d.name == *name);
-            Described {
+            ConfigEntry {
                 name: name.clone(),
                 kind: known.map_or(Kind::String, |d| d.kind),
                 read_only: known.is_none_or(|d| d.read_only),
@@ -64,7 +65,7 @@ impl ConfigSnapshot {
         .collect()
     }
 
-    fn describe(&self, setting: &Setting, values: &Values) -> Described {
+    fn describe(&self, setting: &Setting, values: &Values) -> ConfigEntry {
         let set = [
             (self.one.get(setting.name), Source::BrokerNow),
             (self.all.get(setting.name), Source::AllBrokersNow),
@@ -90,7 +91,7 @@ impl ConfigSnapshot {
                 layer.value = effective;
             }
         }
-        Described {
+        ConfigEntry {
             name: setting.name.to_owned(),
             kind: setting.kind,
             read_only: setting.applies == Applies::AtRestart,
@@ -127,11 +128,11 @@ impl ConfigSnapshot {
         Some(raised.unwrap_or(size.default_factor(&topics)).to_string())
     }
 
-    fn throttle(&self, name: &str, meaning: &str) -> Described {
+    fn throttle(&self, name: &str, meaning: &str) -> ConfigEntry {
         let layers = self
             .layers(name)
             .chain([layer(name, UNLIMITED, Source::Default)]);
-        Described {
+        ConfigEntry {
             name: name.to_owned(),
             kind: Kind::Long,
             read_only: false,
@@ -151,14 +152,14 @@ impl ConfigSnapshot {
     }
 
     /// Settings without effect, but only those that were set.
-    fn unused(&self) -> impl Iterator<Item = Described> {
+    fn unused(&self) -> impl Iterator<Item = ConfigEntry> {
         let names: BTreeSet<&String> = self.one.keys().chain(self.all.keys()).collect();
         let unused = names.into_iter().filter_map(|name| unused_of(name));
         unused.map(|unused| self.describe_unused(unused))
     }
 
-    fn describe_unused(&self, unused: &Unused) -> Described {
-        Described {
+    fn describe_unused(&self, unused: &Unused) -> ConfigEntry {
+        ConfigEntry {
             name: unused.name.to_owned(),
             kind: unused.kind,
             read_only: false,
@@ -178,7 +179,7 @@ fn layer(name: &str, value: &str, source: Source) -> Layer {
 
 /// Adds to a topic's default when a change of it applies, or that it cannot be changed. One without
 /// effect says so already.
-fn noted(mut described: Described) -> Described {
+fn noted(mut described: ConfigEntry) -> ConfigEntry {
     let note = match described.read_only {
         true => FIXED,
         false if described.documentation.ends_with(UNUSED) => return described,
@@ -196,7 +197,7 @@ mod tests {
     use crate::config::live::ConfigOverrides;
     use std::sync::Arc;
 
-    fn shown(change: impl FnOnce(&mut RawConfig), overrides: ConfigOverrides) -> Vec<Described> {
+    fn shown(change: impl FnOnce(&mut RawConfig), overrides: ConfigOverrides) -> Vec<ConfigEntry> {
         let config = with(change).unwrap();
         let (snapshot, rejected) = ConfigSnapshot::resolve(&config, Some(3), Arc::new(overrides));
         assert_eq!(rejected, [""; 0]);
@@ -207,7 +208,7 @@ mod tests {
         snapshot.described(&[], size)
     }
 
-    fn of<'a>(all: &'a [Described], name: &str) -> Vec<(&'a str, Source)> {
+    fn of<'a>(all: &'a [ConfigEntry], name: &str) -> Vec<(&'a str, Source)> {
         let found = all.iter().find(|d| d.name == name).unwrap();
         let layers = found.layers.iter();
         layers.map(|l| (l.value.as_str(), l.source)).collect()

@@ -17,12 +17,12 @@ impl fmt::Display for Mistakes {
 
 impl std::error::Error for Mistakes {}
 
-/// All mistakes in the settings: finds the first, mends it, finds the next, and so on.
+/// All mistakes in the settings: finds the first, replaces its value, finds the next, and so on.
 pub fn mistakes(raw: &RawConfig) -> Vec<ConfigError> {
     let (mut raw, mut found, mut given_up) = (raw.clone(), Vec::new(), false);
     while let Err(error) = Config::try_from(raw.clone()) {
         if !found.contains(&error) {
-            mend(&mut raw, &error);
+            replace_invalid(&mut raw, &error);
             found.push(error);
         } else if given_up {
             break;
@@ -42,7 +42,7 @@ pub fn mistakes(raw: &RawConfig) -> Vec<ConfigError> {
 }
 
 /// Replaces a wrong value with one that can do no harm.
-fn mend(raw: &mut RawConfig, error: &ConfigError) {
+fn replace_invalid(raw: &mut RawConfig, error: &ConfigError) {
     match error {
         ConfigError::Address { key, value } if key == "node.seeds" => {
             raw.node.seeds.retain(|seed| seed != value);

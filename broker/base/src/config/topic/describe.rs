@@ -1,26 +1,26 @@
 //! Configurations as clients are shown them: the value that holds, and what would hold without it.
 //!
-//! Promise: the first layer of a [`Described`] is the value that this broker uses.
+//! Promise: the first layer of a [`ConfigEntry`] is the value that this broker uses.
 //! Not here: Kafka's numbers for kinds and sources.
 
 use super::rule::Rule;
 use super::table::{Row, TABLE};
 use super::{TopicConfig, TopicDefaults, UNUSED, static_default_of};
-use crate::config::described::{Described, Layer, Source};
+use crate::config::described::{ConfigEntry, Layer, Source};
 
 impl TopicConfig {
     /// Every configuration of the topic, by name.
-    pub fn described(&self) -> Vec<Described> {
+    pub fn described(&self) -> Vec<ConfigEntry> {
         TABLE.iter().map(|row| self.describe(row)).collect()
     }
 
-    fn describe(&self, row: &Row) -> Described {
+    fn describe(&self, row: &Row) -> ConfigEntry {
         let own = self.asked.get(row.name).map(|value| Layer {
             name: row.name.to_owned(),
             value: value.clone(),
             source: Source::Topic,
         });
-        Described {
+        ConfigEntry {
             name: row.name.to_owned(),
             kind: row.kind,
             read_only: matches!(row.rule, Rule::Only(..)),
@@ -34,10 +34,10 @@ impl TopicConfig {
 }
 
 /// This broker's defaults for topics, under the names that Kafka's brokers have for them.
-pub fn of_broker(defaults: &TopicDefaults) -> Vec<Described> {
+pub fn of_broker(defaults: &TopicDefaults) -> Vec<ConfigEntry> {
     let named = TABLE.iter().filter(|row| !row.broker_name.is_empty());
     named
-        .map(|row| Described {
+        .map(|row| ConfigEntry {
             name: row.broker_name.to_owned(),
             kind: row.kind,
             read_only: matches!(row.rule, Rule::Only(..)),
@@ -87,14 +87,14 @@ mod tests {
     use crate::config::described::Kind;
     use crate::config::fixtures::values;
 
-    fn of(asked: &[(&str, &str)], defaults: TopicDefaults, name: &str) -> Described {
+    fn of(asked: &[(&str, &str)], defaults: TopicDefaults, name: &str) -> ConfigEntry {
         let config = TopicConfig::parse(&values(asked)).unwrap().over(&defaults);
         let mut all = config.described();
         all.retain(|d| d.name == name);
         all.remove(0)
     }
 
-    fn layers(described: &Described) -> Vec<(&str, &str, Source)> {
+    fn layers(described: &ConfigEntry) -> Vec<(&str, &str, Source)> {
         let layers = described.layers.iter();
         layers
             .map(|l| (l.name.as_str(), l.value.as_str(), l.source))
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn brokers_show_their_topics_defaults_under_their_own_names() {
         let all = of_broker(&TopicDefaults::default());
-        let value = |name: &str| all.iter().find(|d| d.name == name).map(Described::value);
+        let value = |name: &str| all.iter().find(|d| d.name == name).map(ConfigEntry::value);
         assert_eq!(value("message.max.bytes"), Some("1048588"));
         assert_eq!(value("min.insync.replicas"), Some("1"));
         assert_eq!(value("remote.storage.enable"), None);

@@ -13,7 +13,7 @@ mod rule;
 mod since;
 mod table;
 
-pub use super::described::{Described, Kind, Layer, Source};
+pub use super::described::{ConfigEntry, Kind, Layer, Source};
 pub use describe::of_broker;
 pub use error::ConfigError;
 pub use overlay::{Overlay, check_default, default_without_effect, list_of, names_of_broker};

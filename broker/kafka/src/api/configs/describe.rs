@@ -6,7 +6,7 @@ use super::super::{Context, Services, errors};
 use super::{BROKER, GROUP, TOPIC, broker_named, guarded, kind_code, source_code};
 use logd_base::access::{Kind, Operation};
 use logd_base::config::group as group_config;
-use logd_base::config::topic::{Described, Layer};
+use logd_base::config::topic::{ConfigEntry, Layer};
 use logd_proto::messages::describe_configs_request::DescribeConfigsResource;
 use logd_proto::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -95,7 +95,11 @@ fn only_broker_key(resource: &DescribeConfigsResource) -> Option<&str> {
     }
 }
 
-fn find(services: &Services, kind: i8, name: &str) -> Result<Vec<Described>, DescribeConfigsError> {
+fn find(
+    services: &Services,
+    kind: i8,
+    name: &str,
+) -> Result<Vec<ConfigEntry>, DescribeConfigsError> {
     let me = services.cluster.node_id();
     match kind {
         TOPIC if !is_legal(name) => Err(DescribeConfigsError::InvalidTopic),
@@ -138,7 +142,7 @@ fn find(services: &Services, kind: i8, name: &str) -> Result<Vec<Described>, Des
 
 fn result(
     resource: &DescribeConfigsResource,
-    found: Result<Vec<Described>, DescribeConfigsError>,
+    found: Result<Vec<ConfigEntry>, DescribeConfigsError>,
     detail: Detail,
 ) -> DescribeConfigsResult {
     let (code, why, configs) = match found {
@@ -169,7 +173,7 @@ fn is_wanted(resource: &DescribeConfigsResource, name: &str) -> bool {
     }
 }
 
-fn shown(described: &Described, detail: Detail) -> DescribeConfigsResourceResult {
+fn shown(described: &ConfigEntry, detail: Detail) -> DescribeConfigsResourceResult {
     let layers = described.layers.iter().filter(|_| detail.synonyms);
     message!(DescribeConfigsResourceResult {
         name: described.name.as_str().into(),

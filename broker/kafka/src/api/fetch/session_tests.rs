@@ -444,7 +444,7 @@ enum Event {
     Append(i32, i64),
     Trim(i32),
     Break(i32),
-    Mend(i32),
+    Repair(i32),
     Want(i32),
     Forget(i32),
     /// A request, and how many bytes of records its answer has room for.
@@ -459,7 +459,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         3 => (index.clone(), 1..20i64).prop_map(|(p, n)| Event::Append(p, n)),
         1 => index.clone().prop_map(Event::Trim),
         1 => index.clone().prop_map(Event::Break),
-        1 => index.clone().prop_map(Event::Mend),
+        1 => index.clone().prop_map(Event::Repair),
         1 => index.clone().prop_map(Event::Want),
         1 => index.prop_map(Event::Forget),
         6 => (0..30usize).prop_map(Event::Fetch),
@@ -584,7 +584,7 @@ proptest! {
                     place.start = (place.start + 1).min(place.end);
                 }
                 Event::Break(p) => places.get_mut(&p).unwrap().broken = true,
-                Event::Mend(p) => places.get_mut(&p).unwrap().broken = false,
+                Event::Repair(p) => places.get_mut(&p).unwrap().broken = false,
                 Event::Want(p) => drop(client.positions.entry(p).or_insert(0)),
                 Event::Forget(p) => drop(client.positions.remove(&p)),
                 Event::Fetch(room) => {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// From here on TxnOffsetCommit adds the group to the transaction (KIP-890).
 const ADDS_SINCE: i16 = 5;
-/// From here on there is a code for what a new transaction would mend.
+/// From here on there is a code for errors that a new transaction would resolve.
 const ABORTABLE_SINCE: i16 = 4;
 
 pub async fn add_offsets(

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// From here on one request has several transactions, and comes from a broker.
 const OF_BROKERS_SINCE: i16 = 4;
-/// From here on there is a code for what a new transaction would mend.
+/// From here on there is a code for errors that a new transaction would resolve.
 const ABORTABLE_SINCE: i16 = 5;
 
 pub async fn add_partitions(

@@ -88,7 +88,7 @@ pub fn handle_pre_vote(
                 return None;
             }
             // The member does not know that we lead, or lacks entries that we think it has. A
-            // message from us mends both.
+            // message from us corrects both.
             tokio::spawn(async move {
                 if let Err(error) = partition.raft().hail().await {
                     debug!(%error, "cannot notify a follower of the new leader");

@@ -43,7 +43,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-/// A log that could not be compacted is tried again after this long: its damage may be mended by then.
+/// A log that could not be compacted is tried again after this long: its damage may be repaired by then.
 const SET_ASIDE: Duration = Duration::from_secs(600);
 
 /// A live follower that still lacks these entries after this long is sent files.
