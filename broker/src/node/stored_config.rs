@@ -3,12 +3,12 @@
 //! The inter-broker port must answer for a quorum to form, so its dynamic configuration comes from the local replica of the
 //! metadata log. Unlike a separate file, that replica is also current after an older build has run on the disk.
 
-use crate::cluster::{BUILD, METADATA_TOPIC, Metadata};
+use crate::cluster::{BUILD, METADATA_LOG, Metadata};
 use crate::config::live::ConfigSnapshot;
 use crate::config::start::{Config, TlsMode};
 use crate::peers::disk_id;
 use crate::raft::replay_local;
-use logd_storage::{Disk, LogKey};
+use logd_storage::Disk;
 use std::io;
 use tokio::task::{JoinError, spawn_blocking};
 use tracing::{info, warn};
@@ -42,10 +42,7 @@ pub(super) async fn initial_rpc_tls(config: &Config, disk: &Disk) -> Result<TlsM
 
 fn stored_rpc_tls(config: &Config, disk: &Disk) -> io::Result<TlsMode> {
     let (mut metadata, view) = Metadata::new(BUILD);
-    if let Some(log) = disk.log(LogKey {
-        topic: METADATA_TOPIC,
-        partition: 0,
-    }) {
+    if let Some(log) = disk.log(METADATA_LOG) {
         replay_local(&log, &mut metadata)?;
     }
     let state = view.borrow().clone();

@@ -84,7 +84,7 @@ pub use metadata::configs::{AlterTopicError, GROUPS_MAX};
 pub use metadata::failovers::Failover;
 pub use metadata::features::Told;
 pub use metadata::level::{AboveLevel, BUILD, FeatureLevel};
-pub use metadata::machine::{METADATA_TOPIC, Metadata, Outgrown, View};
+pub use metadata::machine::{METADATA_LOG, METADATA_TOPIC, Metadata, Outgrown, View};
 pub use metadata::placement::PlacementError;
 pub use metadata::state::{ClusterState, GroupSettings, Topic};
 pub use metadata::targets::Moving;

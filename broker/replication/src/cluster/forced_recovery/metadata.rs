@@ -18,12 +18,12 @@ use crate::cluster::membership::file::{
     MembershipFile, MembershipFileError, PendingMetadataChange,
 };
 use crate::cluster::metadata::command::Command;
-use crate::cluster::metadata::machine::{METADATA_TOPIC, encode};
+use crate::cluster::metadata::machine::{METADATA_LOG, encode};
 use crate::cluster::replicas::generations::FORCE_PATIENCE;
 use crate::peers::{Connector, disk_id};
 use crate::raft::{DiskId, electorates, force_alone_saying};
 use futures_util::future::BoxFuture;
-use logd_storage::{Disk, EntryId, Log, LogKey, LogOptions};
+use logd_storage::{Disk, EntryId, Log, LogOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
@@ -169,15 +169,13 @@ impl Rescue {
         Box::pin(async move {
             let card = MembershipFile::read(data_dir)?;
             let card = card.ok_or_else(|| RescueError::NoCard(data_dir.display().to_string()))?;
-            let key = LogKey {
-                topic: METADATA_TOPIC,
-                partition: 0,
-            };
-            if disk.log(key).is_none() || card.unfinished == Some(PendingMetadataChange::Adoption) {
+            if disk.log(METADATA_LOG).is_none()
+                || card.unfinished == Some(PendingMetadataChange::Adoption)
+            {
                 return Err(RescueError::Empty);
             }
             let damaged = |why: String| RescueError::Damaged(why);
-            let log = disk.open_log(key, LogOptions::default());
+            let log = disk.open_log(METADATA_LOG, LogOptions::default());
             let log = log.map_err(|e| damaged(e.to_string()))?;
             if let Some(damage) = log.fenced() {
                 return Err(damaged(damage.to_string()));
@@ -455,11 +453,7 @@ mod tests {
     async fn interrupted(dir: &Path) -> Disk {
         let options = disk_options();
         let disk = Disk::open(Arc::new(RealFs), dir, options, &|_| {}).unwrap();
-        let key = LogKey {
-            topic: METADATA_TOPIC,
-            partition: 0,
-        };
-        let log = disk.open_log(key, LogOptions::default()).unwrap();
+        let log = disk.open_log(METADATA_LOG, LogOptions::default()).unwrap();
         let (tell, told) = tokio::sync::oneshot::channel();
         let done = Box::new(move |result: std::io::Result<()>| tell.send(result).unwrap());
         log.append(records(3, 0..10), done).unwrap();
@@ -510,11 +504,7 @@ mod tests {
     async fn there_must_be_something_to_go_on_with() {
         let dir = tempfile::tempdir().unwrap();
         let disk = interrupted(dir.path()).await;
-        let key = LogKey {
-            topic: METADATA_TOPIC,
-            partition: 0,
-        };
-        disk.delete_log(key).unwrap();
+        disk.delete_log(METADATA_LOG).unwrap();
         let empty = Rescue::plan(dir.path(), &disk, &[], &Connector::default()).await;
         assert!(matches!(empty, Err(RescueError::Empty)));
         std::fs::remove_file(dir.path().join("cluster.json")).unwrap();

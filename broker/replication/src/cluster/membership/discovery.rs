@@ -12,13 +12,13 @@ use super::file::{MembershipFile, MembershipFileError};
 use crate::cluster::lineage::{Lineage, MetadataSuperseded};
 use crate::cluster::metadata::command::{Answer, Refusal, UNASSIGNED};
 use crate::cluster::metadata::level::FeatureLevel;
-use crate::cluster::metadata::machine::{METADATA_TOPIC, Outgrown};
+use crate::cluster::metadata::machine::{METADATA_LOG, Outgrown};
 use crate::peers::{Connector, PeerClient, disk_id};
 use crate::raft::{DiskId, OpenError, ProposeError};
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::admin::{self, DescribeSearchRequest};
 use logd_proto::rpc::v1::{self as rpc, IdentifyRequest, JoinRequest};
-use logd_storage::{Log, LogKey, LogOptions};
+use logd_storage::{Log, LogOptions};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -237,11 +237,7 @@ async fn request_status(address: &str, connector: &Connector) -> Result<Discover
 }
 
 pub(super) fn open_log(context: &BrokerContext) -> Result<Log, ClusterStartError> {
-    let key = LogKey {
-        topic: METADATA_TOPIC,
-        partition: 0,
-    };
-    let log = context.disk.open_log(key, LogOptions::default());
+    let log = context.disk.open_log(METADATA_LOG, LogOptions::default());
     log.map_err(|e| ClusterStartError::Log(e.to_string()))
 }
 

@@ -14,8 +14,7 @@ use super::discovery::{
 };
 use super::file::{MembershipFile, PendingMetadataChange};
 use crate::cluster::lineage::Lineage;
-use crate::cluster::metadata::machine::{METADATA_TOPIC, Outgrown};
-use logd_storage::LogKey;
+use crate::cluster::metadata::machine::{METADATA_LOG, Outgrown};
 use std::collections::BTreeSet;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -130,11 +129,7 @@ async fn discard_metadata(
     membership: &mut MembershipFile,
 ) -> Result<(), ClusterStartError> {
     let disk = context.disk.clone();
-    let key = LogKey {
-        topic: METADATA_TOPIC,
-        partition: 0,
-    };
-    let deleted = tokio::task::spawn_blocking(move || disk.delete_log(key)).await;
+    let deleted = tokio::task::spawn_blocking(move || disk.delete_log(METADATA_LOG)).await;
     let deleted = deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
     deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
     membership.unfinished = None;

@@ -9,7 +9,7 @@ use super::level::FeatureLevel;
 use super::state::ClusterState;
 use crate::raft::{Apply, Committed, EntryKind};
 use bytes::Bytes;
-use logd_storage::EntryId;
+use logd_storage::{EntryId, LogKey};
 use serde::Deserialize;
 use std::io;
 use std::sync::Arc;
@@ -18,6 +18,11 @@ use tracing::error;
 
 /// The metadata log's directory name: Kafka reserves the id 1 for it.
 pub const METADATA_TOPIC: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+
+pub const METADATA_LOG: LogKey = LogKey {
+    topic: METADATA_TOPIC,
+    partition: 0,
+};
 
 /// Commands between two snapshots: a restart replays at most this many, whatever the cluster's age.
 const SNAPSHOT_EVERY: u64 = 10_000;
