@@ -217,12 +217,7 @@ fn nobody_is_told_before_it_is_written_and_what_comes_together_shares_a_record()
 
 #[test]
 fn trap_49_a_fence_that_is_not_written_uses_up_no_epoch() {
-    let mut world = World::new();
-    let mut begun = world.begin(None);
-    world.settle();
-    let producer = told(&mut begun).unwrap().unwrap().unwrap();
-    world.add(producer, 0);
-    world.settle();
+    let (mut world, producer) = open_transaction();
     for _ in 0..50 {
         let mut successor = world.begin(None);
         world.write(Err(WriteError::Unavailable));
@@ -235,9 +230,7 @@ fn trap_49_a_fence_that_is_not_written_uses_up_no_epoch() {
 #[test]
 fn the_next_transaction_waits_for_the_last_one_a_moment_and_then_comes_again() {
     let mut world = World::new();
-    let mut begun = world.begin(None);
-    world.settle();
-    let producer = told(&mut begun).unwrap().unwrap().unwrap();
+    let producer = init_producer(&mut world, None).unwrap();
     for is_marked_in_time in [true, false] {
         world.add(producer, 0);
         world.settle();
@@ -265,9 +258,7 @@ fn the_next_transaction_waits_for_the_last_one_a_moment_and_then_comes_again() {
 #[test]
 fn rounds_also_rise_when_the_same_leader_reads_its_log_again() {
     let mut world = World::new();
-    let mut begun = world.begin(None);
-    world.settle();
-    let producer = told(&mut begun).unwrap().unwrap().unwrap();
+    let producer = init_producer(&mut world, None).unwrap();
     let mut last = 0;
     for index in 0..6 {
         let mut added = world.add(producer, index);
@@ -288,9 +279,7 @@ fn rounds_also_rise_when_the_same_leader_reads_its_log_again() {
 #[test]
 fn a_partition_is_found_in_an_open_transaction_until_it_has_a_marker() {
     let mut world = World::new();
-    let mut begun = world.begin(None);
-    world.settle();
-    let producer = told(&mut begun).unwrap().unwrap().unwrap();
+    let producer = init_producer(&mut world, None).unwrap();
     world.add(producer, 3);
     world.settle();
     assert!(world.seeks(producer.0, 3));

@@ -127,6 +127,15 @@ impl Talk {
         (answer, reply)
     }
 
+    fn has_expired(&self, api: ApiKey) -> bool {
+        self.authenticator.has_expired(Some(api), self.now)
+    }
+
+    /// Whether the connection stays open.
+    fn reconfigure(&mut self, admission: Admission) -> bool {
+        self.authenticator.reconfigure(Arc::new(admission))
+    }
+
     fn judged(&mut self, api: ApiKey) -> Disposition {
         self.authenticator.classify(Some(api), self.now)
     }
@@ -211,27 +220,12 @@ fn a_login_expires_and_can_be_repeated_by_the_same_user_only() {
     let mut talk = Talk::new(admission(true, Some(60)));
     assert_eq!(talk.login("ann", "a").0.session_lifetime_ms, 60_000);
     talk.after(59);
-    assert!(
-        !talk
-            .authenticator
-            .has_expired(Some(ApiKey::Produce), talk.now)
-    );
+    assert!(!talk.has_expired(ApiKey::Produce));
     talk.after(1);
-    assert!(
-        talk.authenticator
-            .has_expired(Some(ApiKey::Produce), talk.now)
-    );
-    assert!(
-        !talk
-            .authenticator
-            .has_expired(Some(ApiKey::SaslHandshake), talk.now)
-    );
+    assert!(talk.has_expired(ApiKey::Produce));
+    assert!(!talk.has_expired(ApiKey::SaslHandshake));
     assert_eq!(talk.login("ann", "a").0.error_code, 0);
-    assert!(
-        !talk
-            .authenticator
-            .has_expired(Some(ApiKey::Produce), talk.now)
-    );
+    assert!(!talk.has_expired(ApiKey::Produce));
     talk.after(30);
     let (answer, reply) = talk.login("bob", "b");
     assert_eq!(
@@ -273,32 +267,22 @@ fn a_user_who_is_deleted_in_the_middle_of_a_login_does_not_get_in() {
 }
 
 #[test]
-fn a_user_who_is_deleted_is_not_let_in_any_more() {
+fn a_user_who_is_deleted_loses_its_session() {
     let mut talk = Talk::new(admission(true, None));
     talk.login("ann", "a");
-    let with = |all: &[(&str, &str)]| {
-        Arc::new(Admission {
-            users: users(all),
-            ..admission(true, None)
-        })
+    let with = |all: &[(&str, &str)]| Admission {
+        users: users(all),
+        ..admission(true, None)
     };
     assert!(
-        talk.authenticator.reconfigure(with(&[("ann", "new")])),
+        talk.reconfigure(with(&[("ann", "new")])),
         "Kafka's go on too"
     );
-    assert!(!talk.authenticator.reconfigure(with(&[("bob", "b")])));
+    assert!(!talk.reconfigure(with(&[("bob", "b")])));
     let mut anybody = Talk::new(admission(false, None));
     anybody.judged(ApiKey::Produce);
-    assert!(
-        anybody
-            .authenticator
-            .reconfigure(Arc::new(admission(false, None)))
-    );
-    assert!(
-        !anybody
-            .authenticator
-            .reconfigure(Arc::new(admission(true, None)))
-    );
+    assert!(anybody.reconfigure(admission(false, None)));
+    assert!(!anybody.reconfigure(admission(true, None)));
 }
 
 #[test]
@@ -348,11 +332,8 @@ fn disabling_a_mechanism_ends_its_sessions_and_pending_logins() {
     ] {
         let mut changed = admission(true, None);
         changed.terms.mechanisms = mechanisms;
-        assert_eq!(
-            done.authenticator.reconfigure(Arc::new(changed.clone())),
-            stays
-        );
-        assert_eq!(pending.authenticator.reconfigure(Arc::new(changed)), stays);
+        assert_eq!(done.reconfigure(changed.clone()), stays);
+        assert_eq!(pending.reconfigure(changed), stays);
     }
 }
 
@@ -487,10 +468,7 @@ fn a_tokens_session_ends_with_the_token_and_is_renewed_for_the_same_subject_only
     let (response, _) = talk.bearer(&signer.token(json!({"exp": now + 3_600})));
     assert!((1..=3_600_000).contains(&response.session_lifetime_ms));
     talk.after(7_000);
-    assert!(
-        talk.authenticator
-            .has_expired(Some(ApiKey::Fetch), talk.now)
-    );
+    assert!(talk.has_expired(ApiKey::Fetch));
     let (response, _) = talk.bearer(&signer.token(json!({})));
     assert_eq!(response.session_lifetime_ms, 7_200_000);
     talk.after(10);
@@ -506,12 +484,8 @@ fn deleting_a_user_ends_plain_sessions_but_not_those_of_tokens_with_that_name() 
     plain.plain("\0ann\0a");
     bearer.bearer(&signer.token(json!({})));
     admission.users = users(&[("bob", "b")]);
-    assert!(!plain.authenticator.reconfigure(Arc::new(admission.clone())));
-    assert!(
-        bearer
-            .authenticator
-            .reconfigure(Arc::new(admission.clone()))
-    );
+    assert!(!plain.reconfigure(admission.clone()));
+    assert!(bearer.reconfigure(admission.clone()));
     admission.terms.mechanisms = vec![SaslMechanism::Plain];
-    assert!(!bearer.authenticator.reconfigure(Arc::new(admission)));
+    assert!(!bearer.reconfigure(admission));
 }

@@ -1,12 +1,6 @@
 use super::*;
+use crate::config::fixtures::values as asked;
 use logd_proto::record_batch::{BatchBuilder, validate_records};
-
-fn asked(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-    pairs
-        .iter()
-        .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
-        .collect()
-}
 
 fn values(config: &TopicConfig) -> BTreeMap<String, String> {
     let described = config.described().into_iter();
