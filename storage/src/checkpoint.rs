@@ -8,7 +8,8 @@
 
 pub(crate) mod format;
 
-use crate::checkpoint::format::{MAGIC, VERSION, disk_seed, put_state};
+use crate::bypass::LastOperation;
+use crate::checkpoint::format::{MAGIC, VERSION, disk_seed, put_state, set_last_op};
 use crate::codec::{Put, crc};
 use crate::engine::{Engine, Gone};
 use crate::error::CheckpointError;
@@ -42,6 +43,8 @@ struct Images {
     saved: Vec<Arc<LogInner>>,
     /// Segments that may be written to directly once their numbers are in the file.
     growing: Vec<Arc<SegmentFile>>,
+    /// For each log with a backlog: where its image ends in `bytes`, and the `last_op` that belongs there.
+    unnumbered: Vec<(usize, LastOperation)>,
     last_op: u64,
 }
 
@@ -51,8 +54,8 @@ pub(crate) fn take(workers: &Workers, logs: &Mutex<Logs>) -> Result<(), Checkpoi
     refuse_if_gone(engine)?;
     let position = *engine.position.lock();
     engine.count_placed_anew();
-    let images = images(engine, logs);
-    let outcome = settle(workers, images.last_op)
+    let mut images = images(logs);
+    let outcome = settle(workers, &mut images)
         .and_then(|()| sync_segments(engine))
         .and_then(|()| {
             write(engine, position, &images).map_err(|source| CheckpointError::Io {
@@ -101,10 +104,11 @@ fn refuse_if_gone(engine: &Engine) -> Result<(), CheckpointError> {
     }
 }
 
-fn images(engine: &Engine, logs: &Mutex<Logs>) -> Images {
+fn images(logs: &Mutex<Logs>) -> Images {
     let logs: Vec<Arc<LogInner>> = logs.lock().values().cloned().collect();
     let mut put = Put::default();
     let (mut count, mut saved, mut growing) = (0, Vec::new(), Vec::new());
+    let mut unnumbered = Vec::new();
     for log in logs {
         // Without any lock of ours: the owner takes its own.
         let source = log.source.lock().clone();
@@ -133,6 +137,7 @@ fn images(engine: &Engine, logs: &Mutex<Logs>) -> Images {
             state.captured = Some(captured);
         }
         put_state(&mut put, &state);
+        unnumbered.extend(state.backlog.last_operation().map(|op| (put.0.len(), op)));
         count += 1;
         let last = state.segments.last().filter(|s| !s.file.is_named());
         growing.extend(last.map(|s| s.file.clone()));
@@ -147,19 +152,26 @@ fn images(engine: &Engine, logs: &Mutex<Logs>) -> Images {
         bytes: put.0,
         saved,
         growing,
-        last_op: engine.queue.last_op(),
+        unnumbered,
+        last_op: 0,
     }
 }
 
-/// Waits until every operation in the images is durable and copied to its segment.
-fn settle(workers: &Workers, last_op: u64) -> Result<(), CheckpointError> {
+/// Waits until every operation in the images is numbered, durable and copied to its segment.
+fn settle(workers: &Workers, images: &mut Images) -> Result<(), CheckpointError> {
     let engine = &workers.engine;
     let gone = |gone| match gone {
         Gone::Poisoned => CheckpointError::Poisoned(engine.poison_reason().unwrap_or_default()),
         Gone::Closed => CheckpointError::Closed,
         Gone::NoSpace => CheckpointError::Stalled,
     };
-    workers.wait_durable(last_op).map_err(gone)?;
+    for (end, op) in &images.unnumbered {
+        let op = workers.wait_numbered(op).map_err(gone)?;
+        set_last_op(&mut images.bytes[..*end], op);
+    }
+    refuse_if_gone(engine)?;
+    images.last_op = engine.queue.last_op();
+    workers.wait_durable(images.last_op).map_err(gone)?;
     // The committer hands copies on before it lets go of its lock.
     drop(workers.committer.lock());
     workers.wait_copied(&engine.copies.mark()).map_err(gone)

@@ -2,8 +2,10 @@
 //!
 //! Promise: operations are durable in the order they were queued, and a waiter is told right after the
 //! write that carried its operation. There is no timer: the write under way is the batching delay.
+//! Large appends reach the queue only after their payloads are in their segments (see `bypass`).
 //! Not here: files (see `wal`), bytes (see `wal::group`), what goes to segments afterwards (see `copier`).
 
+use crate::bypass::{WalWrite, WindowController, WriteWindow};
 use crate::commit_queue::{CLOSED, Staged, fail};
 use crate::copy_queue::Job;
 use crate::engine::{Engine, Step};
@@ -12,7 +14,7 @@ use crate::types::BLOCK_BYTES;
 use crate::vfs::is_shortage;
 use crate::wal::group::{self, Operation};
 use crate::wal::{Aligned, Wal};
-use crate::{DiskOptions, EntryId, Pump, place};
+use crate::{DiskOptions, EntryId, Pump, bypass};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
@@ -22,10 +24,14 @@ use std::time::{Duration, Instant};
 /// A larger group gains nothing: 1 MiB at a time already wrote 906 MB/s, and waiters wait for the
 /// whole group.
 const GROUP_BYTES_MAX: usize = 4 << 20;
-/// What is taken at once when large writes go straight to their segments: no more than the former of it is in the group.
-const TAKEN_BYTES_MAX: usize = 16 << 20;
 /// How long to wait before looking for free space again.
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
+
+/// The most that a group carries, unless its first operation or extent is larger.
+pub(crate) fn group_bytes_max(options: &DiskOptions) -> usize {
+    let blocks = options.wal_file_bytes as usize / BLOCK_BYTES;
+    GROUP_BYTES_MAX.min((blocks - 1) * BLOCK_BYTES)
+}
 
 pub(crate) struct Committer {
     wal: Wal,
@@ -35,6 +41,9 @@ pub(crate) struct Committer {
     /// A group that found no space; nothing of it was written.
     held: Option<(u64, Vec<Staged>)>,
     pace: Pace,
+    /// Since when extents have been in flight without a group. That time counts towards the next group's.
+    bypassing_since: Option<Instant>,
+    window: WindowController,
 }
 
 /// Whether the disk is busy: then writing less gains time, and waiting for one more sync costs none. On a disk that syncs at
@@ -64,36 +73,40 @@ impl Pace {
 
 impl Committer {
     pub fn new(wal: Wal, options: &DiskOptions) -> Self {
-        let blocks = options.wal_file_bytes as usize / BLOCK_BYTES;
         Self {
             wal,
             buffer: Aligned::default(),
-            group_bytes_max: GROUP_BYTES_MAX.min((blocks - 1) * BLOCK_BYTES),
+            group_bytes_max: group_bytes_max(options),
             held: None,
             pace: Pace::default(),
+            bypassing_since: None,
+            window: WindowController::default(),
         }
     }
 
-    /// Writes one group, if anything is queued.
+    /// Dispatches the backlogs, and writes one group if anything is queued.
     pub fn step(&mut self, engine: &Engine) -> Step {
         if engine.is_poisoned() {
             self.abandon(&engine.poison_reason().unwrap_or_default());
             return Step::Idle;
         }
-        let places = engine.places() && self.is_busy(engine);
-        let (first_op, mut staged) = match self.held.take() {
+        self.dispatch_backlogs(engine);
+        let (first_op, staged) = match self.held.take() {
             Some(held) => held,
-            None if places => engine.queue.take(TAKEN_BYTES_MAX),
             None => engine.queue.take(self.group_bytes_max),
         };
         if staged.is_empty() {
             return Step::Idle;
         }
-        let began = Instant::now();
-        let bytes = staged.iter().map(|s| s.operation.weight()).sum();
-        if places && let Err(e) = self.place(engine, &mut staged) {
-            self.give_up(engine, staged, "segments", &e);
-            return Step::Idle;
+        let began = self.bypassing_since.take().unwrap_or_else(Instant::now);
+        let mut bytes = 0;
+        for one in &staged {
+            match &one.operation {
+                Operation::Entry { row, .. } => bytes += row.length as usize,
+                Operation::Begin { .. } => {}
+                // It may remove the files of an extent that is still being written.
+                _ => drop(one.log.extent_write.lock()),
+            }
         }
         let weight: usize = staged.iter().map(|s| s.operation.weight()).sum();
         let len = group::group_bytes(weight);
@@ -105,7 +118,7 @@ impl Committer {
                 return Step::NoSpace;
             }
             Err(e) => {
-                self.give_up(engine, staged, "the write-ahead log", &e);
+                self.give_up(engine, staged, &e);
                 return Step::Idle;
             }
         }
@@ -114,26 +127,22 @@ impl Committer {
         Step::Moved
     }
 
-    fn is_busy(&self, engine: &Engine) -> bool {
+    fn dispatch_backlogs(&mut self, engine: &Engine) {
+        let is_bypassing = || engine.bypass.active_extents() > 0;
         match engine.options.pump {
-            Pump::Threads => self.pace.is_busy,
-            // Without a clock, so that a simulation can be repeated.
-            Pump::Manual => !self.wal.sequence.is_multiple_of(3),
-        }
-    }
-
-    /// Writes what is large enough straight to its segment. What is left must fit into one group.
-    fn place(&self, engine: &Engine, staged: &mut Vec<Staged>) -> io::Result<()> {
-        let bytes_min = engine.options.placed_bytes_min;
-        let mut stretches = place::stretches(staged, bytes_min);
-        let count = place::fitting(staged, &stretches, self.group_bytes_max);
-        if count < staged.len() {
-            engine.queue.put_back(staged.split_off(count));
-            stretches = place::stretches(staged, bytes_min);
-        }
-        match stretches.is_empty() {
-            true => Ok(()),
-            false => place::place(engine, staged, stretches),
+            Pump::Threads => {
+                let is_busy = self.pace.is_busy || is_bypassing();
+                bypass::dispatch(engine, engine.places() && is_busy, self.window.window());
+                if is_bypassing() {
+                    self.bypassing_since.get_or_insert_with(Instant::now);
+                }
+            }
+            // Without a clock or threads, so that a simulation can be repeated.
+            Pump::Manual => {
+                let is_busy = !self.wal.sequence.is_multiple_of(3);
+                bypass::dispatch(engine, engine.places() && is_busy, WriteWindow::default());
+                while bypass::write_next(engine) {}
+            }
         }
     }
 
@@ -141,6 +150,7 @@ impl Committer {
         let buffer = self.buffer.get(len.min(self.group_bytes_max));
         let operations = staged.iter().map(|s| (s.log.key, &s.operation));
         let (seed, sequence) = (self.wal.seed(), self.wal.sequence);
+        let beside_extents = engine.bypass.active_extents() > 0;
         let mut took = Duration::ZERO;
         let write = |piece: &[u8]| {
             let began = Instant::now();
@@ -153,7 +163,7 @@ impl Committer {
             Ok(())
         };
         if let Err(e) = group::encode(buffer, seed, sequence, first_op, operations, write) {
-            self.give_up(engine, staged, "the write-ahead log", &e);
+            self.give_up(engine, staged, &e);
             return;
         }
         if staged.iter().any(|s| s.operation.is_of_format_2()) {
@@ -162,6 +172,14 @@ impl Committer {
         self.wal.end_group();
         let payload: usize = staged.iter().map(|s| s.operation.payload_len()).sum();
         let count = staged.len() as u64;
+        let has_payload = |s: &Staged| matches!(s.operation, Operation::Entry { placed: None, .. });
+        self.window.record(&WalWrite {
+            ended: Instant::now(),
+            took,
+            bytes: len,
+            has_payload: staged.iter().any(has_payload),
+            beside_extents,
+        });
         engine.stats.synced(took, count, payload as u64, len as u64);
         *engine.position.lock() = self.wal.position();
         engine
@@ -170,10 +188,6 @@ impl Committer {
         complete(engine, first_op, staged);
         self.keep_ahead(engine);
         engine.progressed();
-    }
-
-    pub fn holds_back(&self) -> bool {
-        self.held.is_some()
     }
 
     /// Fails a group that waits for space.
@@ -194,8 +208,9 @@ impl Committer {
         }
     }
 
-    fn give_up(&self, engine: &Engine, staged: Vec<Staged>, what: &str, e: &io::Error) {
-        let reason = format!("writing {what} in {}: {e}", engine.root.display());
+    fn give_up(&self, engine: &Engine, staged: Vec<Staged>, e: &io::Error) {
+        let root = engine.root.display();
+        let reason = format!("writing the write-ahead log in {root}: {e}");
         engine.poison(reason.clone());
         staged.into_iter().for_each(|s| fail(s.done, &reason));
     }
@@ -264,29 +279,38 @@ fn add_jobs(jobs: &mut Vec<Job>, staged: Staged) {
     }
 }
 
-/// The committer's thread.
+/// The committer's thread. It ends after the segment writers that it has started.
 pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
-    let _guard = engine.poison_on_panic("committer");
-    let mut held = false;
-    while !engine.is_closed() {
-        if !held {
-            engine
-                .queue
-                .wait(|| engine.is_closed() || engine.is_poisoned());
+    std::thread::scope(|scope| {
+        // Inside the scope, because only a poisoned disk ends the writers.
+        let _guard = engine.poison_on_panic("committer");
+        let (mut step, mut writers) = (Step::Idle, 0);
+        while !engine.is_closed() {
+            // After a group, backlogs that waited for it can be dispatched.
+            if step == Step::Idle {
+                let has_work = || engine.bypass.has_news();
+                engine
+                    .queue
+                    .wait(|| has_work() || engine.is_closed() || engine.is_poisoned());
+            }
+            step = committer.lock().step(engine);
+            while writers < bypass::WRITERS_MAX && writers < engine.bypass.active_extents() {
+                let writer = std::thread::Builder::new().name("logd-writer".into());
+                if writer.spawn_scoped(scope, || bypass::run(engine)).is_err() {
+                    while writers == 0 && bypass::write_next(engine) {}
+                    break;
+                }
+                writers += 1;
+            }
+            match step {
+                // Others may free space, and nobody tells us.
+                Step::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
+                Step::Idle if engine.is_poisoned() => return,
+                Step::Idle | Step::Moved => {}
+            }
         }
-        let (step, holds_back) = {
-            let mut committer = committer.lock();
-            (committer.step(engine), committer.holds_back())
-        };
-        held = holds_back;
-        match step {
-            // Others may free space, and nobody tells us.
-            Step::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
-            Step::Idle if engine.is_poisoned() => return,
-            Step::Idle | Step::Moved => {}
-        }
-    }
-    committer.lock().abandon(CLOSED);
+        committer.lock().abandon(CLOSED);
+    });
 }
 
 #[cfg(test)]

@@ -21,6 +21,8 @@ pub(crate) struct Staged {
     /// Segments whose files go when the operation is durable.
     pub dropped: Vec<Arc<SegmentFile>>,
     pub done: Option<Done>,
+    /// An extent's entries go into one group, because only the last carries the partial block.
+    pub shares_group_with_next: bool,
 }
 
 struct Queue {
@@ -80,27 +82,16 @@ impl CommitQueue {
         let first_op = queue.next_op - queue.staged.len() as u64;
         let mut weight = HEADER_BYTES;
         let mut count = 0;
-        for one in &queue.staged {
+        for (at, one) in queue.staged.iter().enumerate() {
             weight += one.operation.weight();
             if count > 0 && weight > bytes_max {
                 break;
             }
-            count += 1;
+            if !one.shares_group_with_next {
+                count = at + 1;
+            }
         }
         (first_op, queue.staged.drain(..count).collect())
-    }
-
-    /// Gives back the last ones taken.
-    pub fn put_back(&self, staged: Vec<Staged>) {
-        let mut queue = self.queue.lock();
-        if let Some(reason) = queue.refuse.clone() {
-            drop(queue);
-            staged.into_iter().for_each(|s| fail(s.done, &reason));
-            return;
-        }
-        for one in staged.into_iter().rev() {
-            queue.staged.push_front(one);
-        }
     }
 
     /// Sleeps until something is queued or `over`.

@@ -4,7 +4,7 @@
 //! dropping the last handle without [`Disk::close`] is like a crash, and loses no acknowledged data
 //! either.
 //! Three threads work behind it: the committer, the copier, and the keeper (files made ready ahead, checkpoints,
-//! the trash). With [`Pump::Manual`] there are none, and the caller does their work step by step.
+//! the trash). The committer starts writers for the WAL bypass as it needs them. With [`Pump::Manual`] there are none, and the caller does their work step by step.
 
 use crate::engine::{Engine, Gone};
 use crate::error::{CheckpointError, OpenError, OpenLogError, WriteError};
@@ -294,7 +294,8 @@ impl Disk {
         let engine = &self.0.engine;
         let next = engine.durable_op.load(Ordering::Acquire) + 1;
         let lacks_space = engine.committer_full.load(Ordering::Acquire);
-        (next <= engine.queue.last_op() && !lacks_space).then_some(next)
+        let in_wal = (next <= engine.queue.last_op() && !lacks_space).then_some(next);
+        in_wal.into_iter().chain(engine.bypass.oldest_write()).min()
     }
 
     /// More is staged than memory or the write-ahead log's budget allow for: hold new data back.

@@ -5,6 +5,7 @@
 //! they hold no queue.
 //! Not here: the table of logs and the threads (see `disk`).
 
+use crate::bypass::BypassQueue;
 use crate::commit_queue::{CLOSED, CommitQueue};
 use crate::copy_queue::CopyQueue;
 use crate::error::WriteError;
@@ -45,6 +46,7 @@ pub(crate) struct Engine {
     pub options: DiskOptions,
     pub identity: DiskIdentity,
     pub queue: CommitQueue,
+    pub bypass: BypassQueue,
     pub copies: CopyQueue,
     pub shelf: Mutex<Shelf>,
     pub wal_folder: Arc<WalFolder>,
@@ -160,6 +162,7 @@ impl Engine {
             root: root.to_owned(),
             identity,
             queue: CommitQueue::new(resume.next_op),
+            bypass: BypassQueue::default(),
             copies: CopyQueue::new(options.tail_budget_bytes),
             shelf: Mutex::new(resume.shelf),
             wal_folder,
@@ -246,7 +249,7 @@ impl Engine {
         self.poisoned.load(Ordering::Acquire)
     }
 
-    /// Takes the disk out of service for good and fails everything that waits.
+    /// Takes the disk out of service for good and fails everything that waits. The caller holds no log's state.
     pub fn poison(&self, reason: String) {
         {
             let mut fault = self.fault.lock();
@@ -258,6 +261,7 @@ impl Engine {
             self.poisoned.store(true, Ordering::Release);
         }
         self.queue.fail_all(&reason);
+        self.bypass.close();
         if let Some(tell) = self.on_fatal.lock().as_ref() {
             tell(&reason);
         }
@@ -280,6 +284,7 @@ impl Engine {
     pub fn shut(&self) {
         self.closed.store(true, Ordering::Release);
         self.queue.fail_all(CLOSED);
+        self.bypass.close();
         self.wake_all();
     }
 

@@ -15,7 +15,7 @@ use std::sync::Arc;
 pub(crate) const FILE: &str = "disk";
 pub(crate) const FORMAT_FILE: &str = "format";
 pub(crate) const FORMAT: &str = "logd data directory, format ";
-/// In format 2 the write-ahead log may say of an entry that its payload is in its segment (see `place`).
+/// In format 2 the write-ahead log may say of an entry that its payload is in its segment (see `bypass`).
 pub(crate) const FORMAT_NEWEST: u32 = 2;
 pub(crate) const FORMAT_OLDEST: u32 = 1;
 const MAGIC: [u8; 8] = *b"logd.dsk";

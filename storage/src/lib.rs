@@ -22,6 +22,7 @@
 //! and the group's file is used again when a checkpoint has synced the segment. Sealed segments may
 //! be rewritten with fewer records (see `log::rewrite`). All numbers are little-endian.
 
+mod bypass;
 mod checkpoint;
 mod codec;
 mod commit;
@@ -37,7 +38,6 @@ pub mod inspect;
 mod log;
 mod mmap;
 mod options;
-mod place;
 mod recovery;
 pub mod retention;
 mod room;

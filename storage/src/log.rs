@@ -25,7 +25,7 @@ use crate::log::state::{Bounds, Captured, Dropped, LogOptions, State, TermStart,
 use crate::segment::ledger::Row;
 use crate::segment::{SegmentFile, SegmentInfo};
 use crate::wal::group::{Operation, PAYLOAD_BYTES_MAX, payload_checksum};
-use crate::{Done, Entry, EntryId, LogKey};
+use crate::{Done, Entry, EntryId, LogKey, bypass};
 use bytes::Bytes;
 use parking_lot::MutexGuard;
 use std::fmt;
@@ -50,6 +50,7 @@ impl LogInner {
             segment: None,
             dropped,
             done: Some(done),
+            shares_group_with_next: false,
         }
     }
 
@@ -61,6 +62,7 @@ impl LogInner {
         dropped: Dropped,
         done: Done,
     ) {
+        bypass::release_all(self, state);
         let staged = self.stage(operation, dropped, done);
         let op = self.engine.queue.push([staged]);
         state.number(op);
@@ -149,6 +151,7 @@ impl LogInner {
                 segment: Some(tail.file),
                 dropped: Vec::new(),
                 done: None,
+                shares_group_with_next: false,
             });
         }
         if let Some(last) = staged.last_mut() {
@@ -173,6 +176,7 @@ impl LogInner {
             segment: None,
             dropped: Vec::new(),
             done: None,
+            shares_group_with_next: false,
         })
     }
 
@@ -239,8 +243,7 @@ impl Log {
         check_entries(&state, &entries)?;
         let (staged, sealed) = self.0.stage_entries(&mut state, entries, checksums, done);
         engine.tail_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let op = engine.queue.push(staged);
-        state.number(op);
+        bypass::enqueue(&self.0, &mut state, staged, bytes as u64);
         drop(state);
         engine.copies.push(sealed);
         Ok(())

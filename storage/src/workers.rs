@@ -1,5 +1,6 @@
 //! The committer and the copier of a disk, and waiting for their progress.
 
+use crate::bypass::LastOperation;
 use crate::commit::Committer;
 use crate::copier::Copier;
 use crate::engine::{Engine, Gone};
@@ -37,6 +38,14 @@ impl Workers {
         let engine = &self.engine;
         let is_durable = || engine.durable_op.load(Ordering::Acquire) >= op;
         engine.wait_until(is_durable, &engine.committer_full, || self.pump_once())
+    }
+
+    /// Waits until an operation in a backlog has entered the commit queue, and returns its number.
+    pub fn wait_numbered(&self, op: &LastOperation) -> Result<u64, Gone> {
+        let engine = &self.engine;
+        let is_numbered = || op.get().is_some();
+        engine.wait_until(is_numbered, &engine.committer_full, || self.pump_once())?;
+        op.get().copied().ok_or(Gone::Closed)
     }
 
     /// Waits until the copier has reached a mark in its queue.

@@ -36,6 +36,13 @@ pub(super) fn put_state(put: &mut Put, s: &State) {
     put.u64(s.last_op);
 }
 
+/// Replaces `last_op` in the image at the end of `bytes`.
+pub(crate) fn set_last_op(bytes: &mut [u8], op: u64) {
+    if let Some(field) = bytes.last_chunk_mut() {
+        *field = op.to_le_bytes();
+    }
+}
+
 const SEALED: u8 = 1;
 const CLEAN: u8 = 2;
 

@@ -19,6 +19,8 @@ pub(crate) struct LogInner {
     pub key: LogKey,
     pub engine: Arc<Engine>,
     pub state: Mutex<State>,
+    /// Held while an extent of this log is written.
+    pub extent_write: Mutex<()>,
     pub source: Mutex<Option<Arc<dyn StateSource>>>,
 }
 
@@ -31,6 +33,7 @@ impl LogInner {
             key: state.key,
             engine,
             state: Mutex::new(state),
+            extent_write: Mutex::default(),
             source: Mutex::default(),
         })
     }

@@ -7,6 +7,7 @@
 //! Invariant: the base is never truncated; it ends where the Raft log starts, or before.
 //! Not here: the write-ahead log, locks, threads.
 
+use crate::bypass::Backlog;
 use crate::error::{AppendError, Damage, ReadError};
 use crate::segment::last_write::Look;
 use crate::segment::ledger::Row;
@@ -168,8 +169,9 @@ pub(crate) struct State {
     pub fenced: Option<Damage>,
     /// Set when the log is deleted: its files are those with numbers below this one.
     pub deleted: Option<u64>,
-    /// The disk's number of the last operation on this log.
+    /// The disk's number of the last operation on this log that has entered the commit queue.
     pub last_op: u64,
+    pub backlog: Backlog,
     /// Entries staged before this operation may be truncated: when they become durable, that is
     /// ignored.
     pub truncated_op: u64,
@@ -200,6 +202,7 @@ impl State {
             fenced: None,
             deleted: None,
             last_op: 0,
+            backlog: Backlog::default(),
             truncated_op: 0,
             truncating: false,
             unsaved: true,

@@ -2,7 +2,7 @@
 //!
 //! Promise: a segment gets its old files back, and with them what is only there. Payloads are compared with their rows
 //! when they are first read, as all that is older than this start. What was written and never acknowledged is cut off.
-//! Not here: how they got there (see `place`).
+//! Not here: how they got there (see `bypass`).
 
 use crate::LogKey;
 use crate::error::OpenError;

@@ -1,6 +1,6 @@
 //! Payloads that come to a segment before their rows, and what recovery does about them there.
 //!
-//! Not here: which ones (`crate::place`), and in which order recovery goes (`crate::recovery::placed`).
+//! Not here: which ones (`crate::bypass`), and in which order recovery goes (`crate::recovery::placed`).
 
 use super::SegmentFile;
 use crate::segment::ledger::Row;

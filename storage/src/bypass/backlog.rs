@@ -1,0 +1,161 @@
+//! A log's appends that are readable but not yet in the commit queue.
+
+use super::extent::Extent;
+use super::window::WriteWindow;
+use crate::DiskOptions;
+use crate::commit::group_bytes_max;
+use crate::commit_queue::{CommitQueue, Staged};
+use crate::segment::ledger::Row;
+use crate::wal::group::{DESCRIPTOR_BYTES, Operation};
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+/// The number that an operation gets when it enters the commit queue.
+pub(crate) type LastOperation = Arc<OnceLock<u64>>;
+
+/// Where so many operations at the front of a backlog go.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Route {
+    Wal(usize),
+    Extent(usize),
+}
+
+#[derive(Default)]
+pub(crate) struct Backlog {
+    /// Entries, and the operations that begin their segments.
+    staged: VecDeque<Staged>,
+    /// The number of operations that have left.
+    released: u64,
+    /// Payload appended since the log was last idle or released something.
+    recent_bytes: u64,
+    /// A checkpoint waits for the number of the operation that brings `released` to this count.
+    awaited: Option<(u64, LastOperation)>,
+    /// The log is in the [`BypassQueue`](super::BypassQueue).
+    pub(super) is_listed: bool,
+}
+
+impl fmt::Debug for Backlog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Backlog({} operations)", self.staged.len())
+    }
+}
+
+/// The index entry of an operation that has a payload for a segment which recovery would find again.
+fn bypassing_row(staged: &Staged) -> Option<&Row> {
+    match (&staged.operation, &staged.segment) {
+        (Operation::Entry { row, .. }, Some(segment)) => {
+            (row.length > 0 && segment.is_named() && !segment.is_dropped()).then_some(row)
+        }
+        _ => None,
+    }
+}
+
+impl Backlog {
+    pub(super) fn len(&self) -> usize {
+        self.staged.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.staged.is_empty()
+    }
+
+    pub(super) fn extend(&mut self, staged: Vec<Staged>) {
+        self.staged.extend(staged);
+    }
+
+    /// Counts an append, and returns the payload of the log's current burst.
+    pub(super) fn count_bytes(&mut self, bytes: u64, is_idle: bool) -> u64 {
+        self.recent_bytes = bytes + if is_idle { 0 } else { self.recent_bytes };
+        self.recent_bytes
+    }
+
+    /// For a checkpoint whose image has these entries: the number that the last of them will get.
+    pub fn last_operation(&mut self) -> Option<LastOperation> {
+        if self.is_empty() {
+            return None;
+        }
+        let count = self.released + self.len() as u64;
+        Some(self.awaited.insert((count, Arc::default())).1.clone())
+    }
+
+    pub(super) fn route(&self, options: &DiskOptions, window: WriteWindow) -> Option<Route> {
+        let begins = matches!(self.staged.front()?.operation, Operation::Begin { .. });
+        // An extent's descriptors and its partial block go into one group.
+        let entries_max = group_bytes_max(options) / 2 / DESCRIPTOR_BYTES;
+        let (mut count, mut bytes, mut end) = (usize::from(begins), 0, None);
+        for staged in self.staged.iter().skip(count).take(entries_max) {
+            // Positions start at 0 in the next segment.
+            let follows = |row: &&Row| end.is_none_or(|end| row.position == end);
+            let Some(row) = bypassing_row(staged).filter(follows) else {
+                break;
+            };
+            (count, end) = (count + 1, Some(row.end_position()));
+            bytes += u64::from(row.length);
+            if bytes >= window.extent_bytes().max(options.placed_bytes_min) {
+                break;
+            }
+        }
+        Some(match bytes > 0 && bytes >= options.placed_bytes_min {
+            true => Route::Extent(count),
+            false => Route::Wal(count.max(1)),
+        })
+    }
+
+    pub(super) fn extent(&self, operations: usize) -> Option<Extent> {
+        let staged = || self.staged.range(..operations);
+        let payloads = staged().filter_map(|staged| match &staged.operation {
+            Operation::Entry { head, body, .. } => Some([head.clone(), body.clone()]),
+            _ => None,
+        });
+        let last = staged().next_back()?;
+        let row_of = |staged: &Staged| match staged.operation {
+            Operation::Entry { row, .. } => Some(row),
+            _ => None,
+        };
+        Some(Extent {
+            segment: last.segment.clone()?,
+            released_before: self.released,
+            operations,
+            start: staged().find_map(row_of)?.position,
+            last: row_of(last)?,
+            payloads: payloads.collect(),
+        })
+    }
+
+    /// False if the extent's entries have left meanwhile.
+    pub(super) fn begins_with(&self, extent: &Extent) -> bool {
+        self.released == extent.released_before
+    }
+
+    pub(super) fn mark_placed(&mut self, extent: &Extent) {
+        for staged in self.staged.range_mut(..extent.operations) {
+            if let Operation::Entry { row, placed, .. } = &mut staged.operation {
+                staged.shares_group_with_next = row.index != extent.last.index;
+                *placed = Some(match staged.shares_group_with_next {
+                    true => Bytes::new(),
+                    false => extent.partial_block(),
+                });
+            }
+        }
+    }
+
+    /// Moves operations from the front into the commit queue. Returns the number of the last one.
+    pub(super) fn release(&mut self, count: usize, queue: &CommitQueue) -> Option<u64> {
+        if count == 0 {
+            return None;
+        }
+        let op = queue.push(self.staged.drain(..count));
+        self.released += count as u64;
+        self.recent_bytes = 0;
+        if let Some((at, number)) = self.awaited.take_if(|(at, _)| *at <= self.released) {
+            // A queue that refuses operations does not number them; the checkpoint then fails.
+            number.get_or_init(|| op.saturating_sub(self.released - at));
+        }
+        if self.is_empty() {
+            self.staged = VecDeque::new();
+        }
+        Some(op)
+    }
+}

@@ -1,0 +1,155 @@
+//! Limits the extents in flight so that they do not delay other logs' WAL writes.
+//!
+//! A flush waits for the bytes that the device has accepted before it, so their amount decides the latency of small appends.
+//! The window shrinks while WAL writes take several times as long as on the idle device. A device with such a queue is
+//! close to its throughput already.
+
+use std::time::{Duration, Instant};
+
+/// Each extent costs a flush: with half of this, a saturated disk lost a fifth of its throughput.
+const EXTENT_BYTES_MIN: u64 = 1_000_000;
+const EXTENT_BYTES_MAX: u64 = 2 << 20;
+pub(crate) const WRITERS_MAX: usize = 8;
+const WINDOW_BYTES_MAX: u64 = EXTENT_BYTES_MAX * WRITERS_MAX as u64;
+
+/// A WAL write may take so many times as long as on the idle device, and always this long.
+const SLOWDOWN_MAX: u32 = 4;
+const TARGET_MIN: Duration = Duration::from_millis(2);
+
+/// The time of a larger WAL write depends on its own size.
+const SMALL_GROUP_BYTES_MAX: usize = 64 << 10;
+
+/// The window opens fully when no small append has been seen for so long.
+const PROTECT_FOR: Duration = Duration::from_secs(1);
+
+/// The bytes that may be in flight.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WriteWindow(u64);
+
+impl Default for WriteWindow {
+    fn default() -> Self {
+        Self(WINDOW_BYTES_MAX)
+    }
+}
+
+impl WriteWindow {
+    /// An extent ends with the entry that reaches this size.
+    pub(super) fn extent_bytes(self) -> u64 {
+        (self.0 / 2).clamp(EXTENT_BYTES_MIN, EXTENT_BYTES_MAX)
+    }
+
+    pub(super) fn extents(self) -> usize {
+        (self.0 / self.extent_bytes()) as usize
+    }
+}
+
+/// One write of the WAL.
+pub(crate) struct WalWrite {
+    pub ended: Instant,
+    pub took: Duration,
+    pub bytes: usize,
+    /// It carried the payload of an entry, and not only the descriptors of extents.
+    pub has_payload: bool,
+    pub beside_extents: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct WindowController {
+    window: WriteWindow,
+    /// The moving average of small WAL writes without extents in flight.
+    idle_latency: Option<Duration>,
+    protects_until: Option<Instant>,
+}
+
+impl WindowController {
+    pub fn window(&self) -> WriteWindow {
+        self.window
+    }
+
+    pub fn record(&mut self, write: &WalWrite) {
+        let is_small = write.bytes <= SMALL_GROUP_BYTES_MAX;
+        if is_small && write.has_payload {
+            self.protects_until = Some(write.ended + PROTECT_FOR);
+        }
+        if is_small && !write.beside_extents {
+            let average = self.idle_latency.unwrap_or(write.took);
+            // One stall must not raise the target for long.
+            self.idle_latency = Some((average * 15 + write.took.min(average * 2)) / 16);
+        }
+        let protects = self.protects_until.is_some_and(|at| write.ended < at);
+        let Some(idle_latency) = self.idle_latency.filter(|_| protects) else {
+            self.window = WriteWindow::default();
+            return;
+        };
+        if is_small && write.beside_extents {
+            let bytes = match write.took > TARGET_MIN.max(idle_latency * SLOWDOWN_MAX) {
+                true => self.window.0 / 4 * 3,
+                false => self.window.0 + self.window.0 / 16,
+            };
+            self.window = WriteWindow(bytes.clamp(EXTENT_BYTES_MIN, WINDOW_BYTES_MAX));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A device that takes a fixed time for a flush, plus the time for the window's bytes.
+    struct Device {
+        controller: WindowController,
+        now: Instant,
+        flush: Duration,
+        bytes_per_second: f64,
+    }
+
+    impl Device {
+        fn new(flush_micros: u64, bytes_per_second: f64) -> Self {
+            let mut device = Self {
+                controller: WindowController::default(),
+                now: Instant::now(),
+                flush: Duration::from_micros(flush_micros),
+                bytes_per_second,
+            };
+            device.write(true, false);
+            device
+        }
+
+        fn write(&mut self, has_payload: bool, beside_extents: bool) -> Duration {
+            let ahead = self.controller.window.0 * u64::from(beside_extents);
+            let took = self.flush + Duration::from_secs_f64(ahead as f64 / self.bytes_per_second);
+            self.now += took;
+            self.controller.record(&WalWrite {
+                ended: self.now,
+                took,
+                bytes: 4_096,
+                has_payload,
+                beside_extents,
+            });
+            took
+        }
+    }
+
+    #[test]
+    fn small_appends_stay_near_the_target_and_the_device_stays_busy() {
+        for (flush, speed) in [(30, 3e9), (400, 1e9), (1_000, 500e6), (8_000, 400e6)] {
+            let mut device = Device::new(flush, speed);
+            let latencies: Vec<_> = (0..300).map(|_| device.write(true, true)).collect();
+            let target = TARGET_MIN.max(device.flush * SLOWDOWN_MAX);
+            for took in &latencies[50..] {
+                assert!(*took < target * 9 / 8, "{flush} µs: {took:?}");
+                assert!(*took > device.flush * 3, "{flush} µs: {took:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_window_opens_when_small_appends_stop() {
+        let mut device = Device::new(400, 20e6);
+        (0..100).for_each(|_| _ = device.write(true, true));
+        let window = device.controller.window();
+        assert_eq!((window.extents(), window.extent_bytes()), (1, EXTENT_BYTES_MIN));
+        (0..100).for_each(|_| _ = device.write(false, true));
+        assert_eq!(device.controller.window().extents(), WRITERS_MAX);
+    }
+}
