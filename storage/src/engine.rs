@@ -32,6 +32,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 /// How many times its budget what is staged may take before nobody may stage more.
 const SWAMPED: usize = 4;
+/// Only appends up to this size may use a saturated disk's reserve, and one log only this fraction of the tail budget.
+const RESERVE_APPEND_BYTES_MAX: usize = 32 << 10;
+const RESERVE_SHARE_DIVISOR: usize = 64;
 /// A checkpoint is due after so many bytes went straight to segments: a start after a crash has their rows to apply.
 const PLACED_BYTES_MAX: u64 = 512 << 20;
 
@@ -369,6 +372,16 @@ impl Engine {
     pub fn is_saturated(&self) -> bool {
         self.tail_bytes.load(Ordering::Relaxed) > self.options.tail_budget_bytes
             || self.wal_used_bytes() > self.options.wal_budget_bytes * 3 / 4
+    }
+
+    /// Whether a saturated disk still takes an append of `bytes` to a log with `uncopied_bytes` in memory. The reserve is half
+    /// of the tail budget, and a sixth of what the WAL may hold when it is saturated.
+    pub fn has_reserve_for(&self, bytes: usize, uncopied_bytes: u64) -> bool {
+        let budget = self.options.tail_budget_bytes;
+        bytes <= RESERVE_APPEND_BYTES_MAX
+            && uncopied_bytes + bytes as u64 <= (budget / RESERVE_SHARE_DIVISOR) as u64
+            && self.tail_bytes.load(Ordering::Relaxed) <= budget.saturating_add(budget / 2)
+            && self.wal_used_bytes() <= self.options.wal_budget_bytes / 8 * 7
     }
 
     /// Far more is staged than memory allows for, because not all who write hold their data back.

@@ -195,6 +195,10 @@ impl SegmentFile {
         self.written_rows.load(Ordering::Acquire)
     }
 
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Acquire)
+    }
+
     pub fn holds(&self, row: &Row) -> bool {
         row.index - self.base_index < self.written_rows()
     }

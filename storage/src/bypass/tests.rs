@@ -227,6 +227,19 @@ fn a_disk_that_fails_or_closes_fails_the_backlog() {
     }
 }
 
+#[test]
+fn a_saturated_disk_holds_back_only_the_logs_that_fill_it() {
+    let (disk, bulk) = open(&SimFs::new(1));
+    let light = disk.open_log(OTHER, LogOptions::default()).unwrap();
+    let budget = bulk.0.engine.options.tail_budget_bytes;
+    assert!(!bulk.should_hold_back(budget));
+    append_sized(&bulk, budget);
+    assert!(bulk.should_hold_back(100) && light.should_hold_back(100_000));
+    assert!(!light.should_hold_back(100));
+    append_sized(&bulk, budget / 2);
+    assert!(light.should_hold_back(100), "the reserve has a limit");
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Action {
     Append { log: usize, length: usize },

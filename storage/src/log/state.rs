@@ -254,6 +254,13 @@ impl State {
             .checked_sub(1)
     }
 
+    /// The payload of the entries that the copier has not finished.
+    pub fn uncopied_bytes(&self) -> u64 {
+        let uncopied = |s: &Segment| s.bytes.saturating_sub(s.file.written_bytes());
+        let newest_first = self.segments.iter().rev().map(uncopied);
+        newest_first.take_while(|bytes| *bytes > 0).sum()
+    }
+
     pub fn tail_first(&self) -> Option<u64> {
         self.tail.front().map(|t| t.row.index)
     }

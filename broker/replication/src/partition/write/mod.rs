@@ -122,7 +122,7 @@ impl LogWriter {
         self: &Arc<Self>,
         request: &AppendRequest,
     ) -> Result<PendingAppend, AppendError> {
-        self.check_capacity().await?;
+        self.check_capacity(&request.batch).await?;
         let _lock = self.lock_appends().await;
         let term = self.write_term().await?;
         self.check_replicas(request.acks_all)?;
@@ -253,7 +253,7 @@ impl LogWriter {
         let _waiting = self.activity.waiting_write(WriteStage::Proposed);
         let is_user_data = class == WriteClass::UserData;
         if is_user_data {
-            self.check_capacity().await?;
+            self.check_capacity(&batch).await?;
         }
         let lock = self.lock_appends().await;
         let term = self.write_term().await?;
@@ -286,14 +286,14 @@ impl LogWriter {
         raft.with_owner(|state| f(&mut self.sequencer.lock(), state.committed()))
     }
 
-    /// Rejects user data on a full disk, and waits while the disk is saturated. The caller's connection reads no requests
-    /// meanwhile, which applies backpressure to its client.
-    async fn check_capacity(&self) -> Result<(), AppendError> {
+    /// Rejects user data on a full disk, and makes heavy writers wait while the disk is saturated. The caller's connection
+    /// reads no requests meanwhile, which applies backpressure to its client.
+    async fn check_capacity(&self, batch: &ValidBatch) -> Result<(), AppendError> {
         let disk = &self.replica.disk;
         if !disk.space().accepting || self.replica.raft.lacks_room() {
             return Err(AppendError::DiskFull);
         }
-        if !disk.is_saturated() {
+        if !self.replica.log.should_hold_back(batch.bytes.len()) {
             return Ok(());
         }
         let (sender, relieved) = tokio::sync::oneshot::channel();
