@@ -202,6 +202,7 @@ fn write(engine: &Engine, batch: &Batch) -> io::Result<()> {
     let Some(segment) = batch.copies.first().map(|c| c.segment.clone()) else {
         return Ok(());
     };
+    let written_before = segment.written_bytes();
     let written = if segment.is_dropped() {
         None
     } else {
@@ -213,6 +214,9 @@ fn write(engine: &Engine, batch: &Batch) -> io::Result<()> {
         }
         if written.newly_dirty {
             engine.dirty.lock().push(segment.clone());
+        }
+        if !batch.log.wants_page_cache() {
+            segment.evict_older(written_before);
         }
         trim(engine, &segment);
         sync_if_many(engine);

@@ -215,6 +215,14 @@ impl Log {
         self.0.state.lock().options = options;
     }
 
+    /// A follower's older records leave the page cache, unless the log is read by offset after this call.
+    pub fn set_follower(&self, is_follower: bool) {
+        self.0.is_follower.store(is_follower, Ordering::Relaxed);
+        if is_follower {
+            self.0.has_readers.store(false, Ordering::Relaxed);
+        }
+    }
+
     pub fn bounds(&self) -> Bounds {
         self.0.state.lock().bounds()
     }

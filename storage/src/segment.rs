@@ -10,6 +10,7 @@
 pub(crate) mod last_write;
 pub(crate) mod ledger;
 pub(crate) mod open_files;
+mod page_cache;
 mod payloads;
 mod placed;
 mod rows;

@@ -137,6 +137,8 @@ pub trait VfsFile: Send + Sync + Debug {
     fn begin_sync(&self, _range: Range<u64>) -> io::Result<()> {
         Ok(())
     }
+    /// Advises that a range will not be read soon, so that its clean pages can leave the page cache.
+    fn evict(&self, _range: Range<u64>) {}
     /// # Errors
     /// As `fdatasync(2)`. An error is final: see the crate's promise.
     fn sync_data(&self) -> io::Result<()>;

@@ -7,6 +7,7 @@ use crate::log::state::{Captured, State};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Gives the owner's state to the checkpoint.
 pub trait StateSource: Send + Sync {
@@ -21,6 +22,9 @@ pub(crate) struct LogInner {
     pub state: Mutex<State>,
     /// Held while an extent of this log is written.
     pub extent_write: Mutex<()>,
+    pub is_follower: AtomicBool,
+    /// It has been read by offset since it became a follower.
+    pub has_readers: AtomicBool,
     pub source: Mutex<Option<Arc<dyn StateSource>>>,
 }
 
@@ -34,8 +38,14 @@ impl LogInner {
             engine,
             state: Mutex::new(state),
             extent_write: Mutex::default(),
+            is_follower: AtomicBool::new(false),
+            has_readers: AtomicBool::new(false),
             source: Mutex::default(),
         })
+    }
+
+    pub fn wants_page_cache(&self) -> bool {
+        !self.is_follower.load(Ordering::Relaxed) || self.has_readers.load(Ordering::Relaxed)
     }
 
     /// Closes the log to its readers and writers after damage was seen.

@@ -18,6 +18,7 @@ use crate::{Entry, Kind};
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Segments are replaced rarely: a reader meets that once, if ever.
 const READ_TRIES: usize = 8;
@@ -499,6 +500,7 @@ impl Log {
     }
 
     fn plan(&self, offset: i64, limit: &Limit) -> Result<ReadPlan, ReadError> {
+        self.0.has_readers.store(true, Ordering::Relaxed);
         let bounds = self.bounds();
         if offset < bounds.start_offset || offset > bounds.end_offset {
             return Err(ReadError::OutOfRange {

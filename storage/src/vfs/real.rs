@@ -2,11 +2,14 @@
 
 use super::{Mapped, Open, Vfs, VfsFile, is_shortage};
 use crate::mmap::begin_sync;
-use rustix::fs::{FallocateFlags, FlockOperation, OFlags, fallocate, flock, statvfs};
+use rustix::fs::{
+    Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs,
+};
 use rustix::io::{ReadWriteFlags, pwritev2};
 use std::any::Any;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
@@ -200,6 +203,13 @@ impl VfsFile for RealFile {
             // Some file systems, and some sandboxes, do not have it.
             Err(e) if is_unsupported(&e) => Ok(()),
             other => other.map_err(of_sync),
+        }
+    }
+
+    fn evict(&self, range: Range<u64>) {
+        if let Some(len) = NonZeroU64::new(range.end.saturating_sub(range.start)) {
+            // Without the advice the pages only stay longer.
+            let _ = fadvise(&self.0, range.start, Some(len), Advice::DontNeed);
         }
     }
 

@@ -43,9 +43,15 @@ impl LogStore {
     pub fn new(log: Log, stamp: Stamp, role: Arc<RoleCell>) -> io::Result<Self> {
         let store = Self { log, stamp, role };
         if let Some(vote) = store.vote()? {
-            store.role.saw_vote(&vote);
+            store.saw_vote(&vote);
         }
         Ok(store)
+    }
+
+    fn saw_vote(&self, vote: &RaftVote) {
+        self.role.saw_vote(vote);
+        self.log
+            .set_follower(!self.role.leads_in(vote.leader_id.term));
     }
 
     fn vote(&self) -> io::Result<Option<RaftVote>> {
@@ -229,7 +235,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
         let bytes = encode_vote(vote);
         durable(|done| self.log.save_vote(bytes, done).map_err(io::Error::other)).await?;
-        self.role.saw_vote(vote);
+        self.saw_vote(vote);
         Ok(())
     }
 
