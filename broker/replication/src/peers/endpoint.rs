@@ -8,6 +8,11 @@ use tonic::transport::Endpoint;
 /// away.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
 
+/// Heartbeats cover only one of a link's connections. HTTP/2 pings keep the other one open in firewalls, and end it if it
+/// is cut. A ping may wait behind a full window of records.
+const PING_AFTER_SILENCE: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Windows that a full append fits into: the default would stop a stream after 64 KiB.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
@@ -35,13 +40,15 @@ pub(super) fn endpoint(address: &str) -> Result<Endpoint, RpcError> {
     let endpoint = Endpoint::from_shared(uri).map_err(|_| invalid())?;
     Ok(endpoint
         .connect_timeout(CONNECT_DEADLINE)
+        .http2_keep_alive_interval(PING_AFTER_SILENCE)
+        .keep_alive_timeout(PING_TIMEOUT)
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES))
 }
 
-/// Records up to this size arrive in one piece. Larger ones would hold up a vote on a slow network.
-const FRAME_BYTES_MAX: u32 = 256 << 10;
+/// A batch of the default maximum size arrives in one frame, and is not copied to be reassembled.
+const FRAME_BYTES_MAX: u32 = (1 << 20) + (16 << 10);
 
 pub(super) fn windows(server: tonic::transport::Server) -> tonic::transport::Server {
     server

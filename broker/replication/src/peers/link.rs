@@ -1,7 +1,8 @@
-//! The outgoing connection to one peer: handshake, two request streams, heartbeats and reconnection.
+//! The outgoing link to one peer: handshake, three request streams, heartbeats and reconnection.
 //!
-//! Requests are sent only while both streams are open; when they end, every request in flight fails at once.
-//! There are two so that votes and heartbeats do not queue behind megabytes of records. A peer is dead when its
+//! Requests are sent only while all streams are open; when one ends, every request in flight fails at once.
+//! Votes and heartbeats have a stream of their own. Large appends and snapshots have a TCP connection of their own, so
+//! that nothing else queues behind them in socket buffers. A peer is dead when its
 //! connection has ended and a new one fails, or after [`HEARTBEAT_TIMEOUT`] without a response. It is alive
 //! again once it has acknowledged a heartbeat.
 
@@ -18,7 +19,7 @@ use super::failure_detector::{
 use super::reachable::ReachableEncoder;
 use super::server::{caller_headers, disk_of};
 use super::{MESSAGE_BYTES_MAX, PeerAddress, PeerRequestHandler};
-use crate::raft::{CallError, DiskId};
+use crate::raft::{CallError, DiskId, Lane};
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use logd_proto::rpc::peer::Envelope;
@@ -58,6 +59,7 @@ type PendingRequests = Arc<Mutex<HashMap<u64, oneshot::Sender<Body>>>>;
 #[derive(Clone)]
 struct RequestStreams {
     urgent: mpsc::Sender<Envelope>,
+    small: mpsc::Sender<Envelope>,
     bulk: mpsc::Sender<Envelope>,
     waiting: PendingRequests,
 }
@@ -126,28 +128,31 @@ impl PeerLink {
 
 impl RequestSender {
     /// Queues the request before it returns, unless the queue is full, so requests are sent in the order of the
-    /// calls.
+    /// calls. Without a `lane`, the kind of request decides.
     pub fn call(
         &self,
         body: Body,
+        lane: Option<Lane>,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Body, CallError>> {
         let to = self.to;
         let unreachable = move |why: String| CallError::Unreachable { to, why };
-        let streams = match self.streams.borrow().clone() {
-            Ok(streams) => streams,
-            Err(why) => return Box::pin(std::future::ready(Err(unreachable(why)))),
+        let (queue, waiting) = match &*self.streams.borrow() {
+            Ok(streams) => {
+                let queue = match lane.or_else(|| lane_of(&body)) {
+                    None => &streams.urgent,
+                    Some(Lane::Small) => &streams.small,
+                    Some(Lane::Bulk) => &streams.bulk,
+                };
+                (queue.clone(), streams.waiting.clone())
+            }
+            Err(why) => return Box::pin(std::future::ready(Err(unreachable(why.clone())))),
         };
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (answered, response) = oneshot::channel();
-        streams.waiting.lock().insert(id, answered);
+        waiting.lock().insert(id, answered);
         // However this call ends, nobody waits for its answer any more.
-        let guard = PendingGuard(streams.waiting.clone(), id);
-        let queue = if is_bulk(&body) {
-            streams.bulk
-        } else {
-            streams.urgent
-        };
+        let guard = PendingGuard(waiting, id);
         let envelope = Envelope {
             id,
             body: Some(body),
@@ -184,15 +189,18 @@ impl Drop for PendingGuard {
     }
 }
 
-fn is_bulk(body: &Body) -> bool {
+/// `None` for the urgent stream.
+fn lane_of(body: &Body) -> Option<Lane> {
     let Body::Group(message) = body else {
         // Gossip must not delay heartbeats.
-        return matches!(body, Body::Gossip(_));
+        return matches!(body, Body::Gossip(_)).then_some(Lane::Small);
     };
-    match &message.kind {
-        Some(Kind::Append(append)) => message.in_order || !append.entries.is_empty(),
-        Some(Kind::Snapshot(_) | Kind::Offer(_) | Kind::Piece(_) | Kind::EntryPiece(_)) => true,
-        _ => false,
+    match message.kind.as_ref()? {
+        Kind::Append(append) => (!append.entries.is_empty()).then_some(Lane::Bulk),
+        Kind::Snapshot(_) | Kind::Offer(_) | Kind::Piece(_) | Kind::EntryPiece(_) => {
+            Some(Lane::Bulk)
+        }
+        _ => None,
     }
 }
 
@@ -208,7 +216,7 @@ struct LinkTask {
 /// An open connection to a peer.
 struct PeerConnection {
     streams: RequestStreams,
-    responses: [Streaming<Envelope>; 2],
+    responses: [Streaming<Envelope>; 3],
     /// The peer's start, and the feature level that its build understands.
     start: u64,
     features: u32,
@@ -272,7 +280,7 @@ impl LinkTask {
         }
     }
 
-    /// Connects, verifies the peer's identity, and opens both streams.
+    /// Connects, verifies the peer's identity, and opens the streams.
     async fn dial(&self) -> Result<PeerConnection, RpcError> {
         let located = self.locate().await;
         let verified = located.as_ref().ok().map(|(address, _)| address.clone());
@@ -280,18 +288,26 @@ impl LinkTask {
         let (address, identified) = located?;
         let checked = self.check_compatible(identified);
         let (start, features) = checked.map_err(|why| refused(&address, why))?;
-        let (channel, encrypted) = self.connector.channel(&address).await?;
+        let ((channel, encrypted), (bulk_channel, bulk_encrypted)) = tokio::try_join!(
+            self.connector.channel(&address),
+            self.connector.channel(&address)
+        )?;
+        let encrypted = encrypted && bulk_encrypted;
         let (urgent, to_urgent) = mpsc::channel(QUEUED_REQUESTS_MAX);
+        let (small, to_small) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let (bulk, to_bulk) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let waiting = PendingRequests::default();
-        let callers = waiting.clone();
-        let is_awaited = Box::new(move |call: &Envelope| callers.lock().contains_key(&call.id));
+        let is_awaited = || -> IsAwaited {
+            let callers = waiting.clone();
+            Box::new(move |call| callers.lock().contains_key(&call.id))
+        };
         let opened = async {
-            let urgent = self
-                .exchange(channel.clone(), to_urgent, Box::new(|_| true))
-                .await?;
-            let bulk = self.exchange(channel, to_bulk, is_awaited).await?;
-            Ok::<_, String>([urgent, bulk])
+            let (urgent, small, bulk) = tokio::try_join!(
+                self.exchange(channel.clone(), to_urgent, Box::new(|_| true)),
+                self.exchange(channel, to_small, is_awaited()),
+                self.exchange(bulk_channel, to_bulk, is_awaited()),
+            )?;
+            Ok::<_, String>([urgent, small, bulk])
         };
         let responses = tokio::time::timeout(HANDSHAKE_TIMEOUT, opened).await;
         let responses = responses.map_err(|_| RpcError::TimedOut {
@@ -308,6 +324,7 @@ impl LinkTask {
         }
         let streams = RequestStreams {
             urgent,
+            small,
             bulk,
             waiting,
         };
@@ -416,7 +433,7 @@ impl LinkTask {
     async fn drive(&self, connection: u64, opened: PeerConnection) -> String {
         let PeerConnection {
             streams,
-            responses: [mut urgent, mut bulk],
+            responses: [mut urgent, mut small, mut bulk],
             start,
             features,
             encrypted,
@@ -434,6 +451,7 @@ impl LinkTask {
         loop {
             let response = tokio::select! {
                 response = urgent.message() => response,
+                response = small.message() => response,
                 response = bulk.message() => response,
                 () = self.connector.wants_better_than(encrypted) => {
                     return "rpc.tls is on now".into();

@@ -16,8 +16,8 @@ use tokio::net::TcpListener;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
-/// Connections at once: each other broker has one or two, and operators are few.
-const CONNECTIONS_MAX: usize = 1_024;
+/// Connections at once: each other broker has two or three, and operators are few.
+const CONNECTIONS_MAX: usize = 2_048;
 
 /// How often a quiet caller is asked whether it is still there, and how long it may take to answer.
 const PING_EVERY: Duration = Duration::from_secs(30);

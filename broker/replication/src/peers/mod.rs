@@ -34,7 +34,7 @@ pub use listener::RpcListener;
 pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
 pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
 
-use crate::raft::{self, CallError, DiskId, Exchange, Transport};
+use crate::raft::{self, CallError, DiskId, Exchange, Lane, Transport};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use link::PeerLink;
@@ -233,33 +233,33 @@ impl Peers {
         body: Body,
         timeout: Duration,
     ) -> Result<Body, CallError> {
-        self.call_body(to, body, timeout).await
+        self.call_body(to, body, None, timeout).await
     }
 
     fn call_body(
         &self,
         to: DiskId,
         body: Body,
+        lane: Option<Lane>,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Body, CallError>> {
         match self.0.links.read().get(&to) {
-            Some(link) => link.sender().call(body, timeout),
+            Some(link) => link.sender().call(body, lane, timeout),
             None => {
                 let why = "it is no broker of this cluster".into();
                 Box::pin(std::future::ready(Err(CallError::Unreachable { to, why })))
             }
         }
     }
-}
 
-impl Transport for Peers {
-    fn call(
+    fn call_group(
         &self,
         message: GroupMessage,
+        lane: Option<Lane>,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Kind, CallError>> {
         let to = message.to;
-        let response = self.call_body(to, Body::Group(message), timeout);
+        let response = self.call_body(to, Body::Group(message), lane, timeout);
         Box::pin(async move {
             let refused = |why: &str| CallError::Refused {
                 to,
@@ -276,6 +276,25 @@ impl Transport for Peers {
                 _ => Err(refused("its answer does not belong to a Raft group")),
             }
         })
+    }
+}
+
+impl Transport for Peers {
+    fn call(
+        &self,
+        message: GroupMessage,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Kind, CallError>> {
+        self.call_group(message, None, timeout)
+    }
+
+    fn call_in_lane(
+        &self,
+        message: GroupMessage,
+        lane: Lane,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Kind, CallError>> {
+        self.call_group(message, Some(lane), timeout)
     }
 
     fn together_bytes_max(&self, to: DiskId) -> usize {

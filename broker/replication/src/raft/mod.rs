@@ -14,6 +14,7 @@ mod exchange;
 mod files;
 mod force;
 mod group;
+mod lane;
 mod leadership;
 mod log_store;
 mod members;
@@ -45,6 +46,7 @@ pub use codec::CodecError;
 pub use exchange::{Exchange, Room};
 pub use force::{ForceError, electorates, force_alone, force_alone_saying};
 pub use group::{Group, GroupSpec, Links, OpenError};
+pub use lane::Lane;
 pub use leadership::Outlook;
 pub use members::Members;
 #[cfg(feature = "mutants")]

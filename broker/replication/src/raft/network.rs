@@ -12,6 +12,7 @@ use super::candidacy::Candidacy;
 use super::commit_delay::CommitDelay;
 use super::exchange::Exchange;
 use super::files::{self, SendError, Travelling};
+use super::lane::{Lane, LanePermit, LaneSelector};
 use super::parcels;
 use super::room::{FullDisks, NO_ROOM, id_of};
 use super::throttle::Throttle;
@@ -68,6 +69,16 @@ pub trait Transport: Send + Sync + 'static {
         patience: Duration,
     ) -> BoxFuture<'static, Result<Kind, CallError>>;
 
+    /// As [`Transport::call`], for a pipelined append. Order is kept only within a lane.
+    fn call_in_lane(
+        &self,
+        message: GroupMessage,
+        _lane: Lane,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Kind, CallError>> {
+        self.call(message, timeout)
+    }
+
     /// The longest payload that goes with its append to this replica. Longer ones go ahead of it,
     /// in pieces, which not every build understands.
     fn together_bytes_max(&self, _to: DiskId) -> usize {
@@ -116,6 +127,7 @@ pub(super) struct Peer {
     delays_commits: Arc<AtomicBool>,
     /// The last append took more than half of its deadline.
     is_late: AtomicBool,
+    lanes: LaneSelector,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -133,6 +145,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             log: self.log.clone(),
             delays_commits: self.delays_commits.clone(),
             is_late: AtomicBool::new(false),
+            lanes: LaneSelector::default(),
         }
     }
 }
@@ -187,8 +200,7 @@ impl Peer {
         if !follows && self.has_entries_of_earlier_terms(&request).await? {
             return Ok(Prepared::Answered(AppendEntriesResponse::Success));
         }
-        let bytes = request.entries.iter().map(|e| e.head.len() + e.body.len());
-        self.pace(bytes.sum::<usize>() as u64).await;
+        self.pace(payload_bytes(&request) as u64).await;
         let together = self.transport.together_bytes_max(self.to);
         // A read of the log ends with the first long entry. So only the last one goes ahead, and a
         // peer keeps one at a time.
@@ -265,13 +277,13 @@ impl Peer {
         })
     }
 
-    /// Sends one append of a row now; the future is its answer.
-    fn append_in_row(
-        &self,
+    /// Sends one pipelined append now, and resolves to its response. A heartbeat has no lane.
+    fn append_in_row<'s>(
+        &'s self,
         (previous, last): (Option<LogId>, Option<LogId>),
         request: Result<Prepared, RPCError<TypeConfig>>,
-        in_order: bool,
-    ) -> BoxFuture<'_, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
+        permit: Option<LanePermit<'s>>,
+    ) -> BoxFuture<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
         let request = match request {
             Ok(Prepared::Whole(request)) => request,
             Ok(Prepared::Answered(answer)) => {
@@ -280,15 +292,20 @@ impl Peer {
             }
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
-        let message = self.message(Kind::Append(request), in_order);
+        let message = self.message(Kind::Append(request), permit.is_some());
         // Without the longer deadline, a follower that is always late would never be counted.
         let deadline = match self.is_late.load(Ordering::Relaxed) {
             true => LATE_APPEND_DEADLINE,
             false => APPEND_DEADLINE,
         };
-        let (sent, answer) = (Instant::now(), self.transport.call(message, deadline));
+        let sent = Instant::now();
+        let answer = match &permit {
+            Some(permit) => self.transport.call_in_lane(message, permit.lane, deadline),
+            None => self.transport.call(message, deadline),
+        };
         Box::pin(async move {
             let answer = answer.await;
+            drop(permit);
             let is_late = sent.elapsed() > APPEND_DEADLINE / 2;
             self.is_late.store(is_late, Ordering::Relaxed);
             let answer = answer.map_err(|error| self.failed(error))?;
@@ -309,6 +326,11 @@ enum Prepared {
     Whole(rpc::AppendRequest),
     /// What the replica would answer.
     Answered(AppendEntriesResponse<TypeConfig>),
+}
+
+fn payload_bytes(request: &rpc::AppendRequest) -> usize {
+    let entries = request.entries.iter();
+    entries.map(|e| e.head.len() + e.body.len()).sum()
 }
 
 /// Whether an append follows an entry below the last purged one: the log cannot go on from there.
@@ -389,15 +411,17 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let last = request.entries.last().map(|e| e.log_id()).or(previous);
             // A heartbeat is a stream of one empty request. It must not wait behind records.
             let in_order = nth > 0 || !request.entries.is_empty();
-            (
-                previous,
-                last,
-                peer.prepared(request, nth > 0).await,
-                in_order,
-            )
+            let prepared = peer.prepared(request, nth > 0).await;
+            let permit = match &prepared {
+                Ok(Prepared::Whole(request)) if in_order => {
+                    Some(peer.lanes.acquire(payload_bytes(request)).await)
+                }
+                _ => None,
+            };
+            (previous, last, prepared, permit)
         });
-        let answers = input.map(move |(previous, last, request, in_order)| {
-            peer.append_in_row((previous, last), request, in_order)
+        let answers = input.map(move |(previous, last, request, permit)| {
+            peer.append_in_row((previous, last), request, permit)
                 .map(move |answer| (last, answer))
         });
         let replies = until_failure(answers.buffered(IN_A_ROW));
