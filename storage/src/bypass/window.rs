@@ -148,7 +148,10 @@ mod tests {
         let mut device = Device::new(400, 20e6);
         (0..100).for_each(|_| _ = device.write(true, true));
         let window = device.controller.window();
-        assert_eq!((window.extents(), window.extent_bytes()), (1, EXTENT_BYTES_MIN));
+        assert_eq!(
+            (window.extents(), window.extent_bytes()),
+            (1, EXTENT_BYTES_MIN)
+        );
         (0..100).for_each(|_| _ = device.write(false, true));
         assert_eq!(device.controller.window().extents(), WRITERS_MAX);
     }

@@ -328,9 +328,12 @@ enum Prepared {
     Answered(AppendEntriesResponse<TypeConfig>),
 }
 
+/// Includes what was sent ahead: such an append must take the bulk lane, or the next entry's pieces could overtake it.
 fn payload_bytes(request: &rpc::AppendRequest) -> usize {
     let entries = request.entries.iter();
-    entries.map(|e| e.head.len() + e.body.len()).sum()
+    entries
+        .map(|e| e.head.len() + e.body.len() + e.sent_ahead as usize)
+        .sum()
 }
 
 /// Whether an append follows an entry below the last purged one: the log cannot go on from there.
@@ -553,6 +556,19 @@ mod tests {
 
     fn sent(index: u64, taken: u64) -> Answered {
         (Some(log_id(1, index)), Ok(Ok(Some(log_id(1, taken)))))
+    }
+
+    #[test]
+    fn a_payload_that_was_sent_ahead_counts_for_the_lane() {
+        let entry = rpc::Entry {
+            sent_ahead: 5 << 20,
+            ..rpc::Entry::default()
+        };
+        let request = rpc::AppendRequest {
+            entries: vec![entry],
+            ..rpc::AppendRequest::default()
+        };
+        assert_eq!(payload_bytes(&request), 5 << 20);
     }
 
     #[test]
