@@ -9,9 +9,9 @@ use tonic::transport::Endpoint;
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Heartbeats cover only one of a link's connections. HTTP/2 pings keep the other one open in firewalls, and end it if it
-/// is cut. A ping may wait behind a full window of records.
-const PING_AFTER_SILENCE: Duration = Duration::from_secs(5);
-const PING_TIMEOUT: Duration = Duration::from_secs(30);
+/// is cut. A ping may wait behind a socket buffer full of records.
+const PING_AFTER_SILENCE: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Windows that a full append fits into: the default would stop a stream after 64 KiB.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
