@@ -12,14 +12,17 @@ const EXTENT_BYTES_MAX: u64 = 2 << 20;
 pub(crate) const WRITERS_MAX: usize = 8;
 const WINDOW_BYTES_MAX: u64 = EXTENT_BYTES_MAX * WRITERS_MAX as u64;
 
-/// A WAL write may take so many times as long as on the idle device, and always this long.
+/// Beside small appends, a WAL write may take so many times as long as on the idle device, and always this long.
 const SLOWDOWN_MAX: u32 = 4;
 const TARGET_MIN: Duration = Duration::from_millis(2);
+
+/// The same without small appends. It is well below the latency at which a broker reports its disk as slow.
+const BULK_TARGET_MIN: Duration = Duration::from_millis(50);
 
 /// The time of a larger WAL write depends on its own size.
 const SMALL_GROUP_BYTES_MAX: usize = 64 << 10;
 
-/// The window opens fully when no small append has been seen for so long.
+/// How long the lower target holds after a small append.
 const PROTECT_FOR: Duration = Duration::from_secs(1);
 
 /// The bytes that may be in flight.
@@ -77,12 +80,12 @@ impl WindowController {
             self.idle_latency = Some((average * 15 + write.took.min(average * 2)) / 16);
         }
         let protects = self.protects_until.is_some_and(|at| write.ended < at);
-        let Some(idle_latency) = self.idle_latency.filter(|_| protects) else {
-            self.window = WriteWindow::default();
-            return;
+        let target = match self.idle_latency.map(|idle| idle * SLOWDOWN_MAX) {
+            Some(target) if protects => target.max(TARGET_MIN),
+            target => target.unwrap_or_default().max(BULK_TARGET_MIN),
         };
         if is_small && write.beside_extents {
-            let bytes = match write.took > TARGET_MIN.max(idle_latency * SLOWDOWN_MAX) {
+            let bytes = match write.took > target {
                 true => self.window.0 / 4 * 3,
                 false => self.window.0 + self.window.0 / 16,
             };
@@ -144,15 +147,26 @@ mod tests {
     }
 
     #[test]
+    fn large_appends_alone_do_not_make_a_disk_look_slow() {
+        let mut device = Device::new(1_000, 60e6);
+        let latencies: Vec<_> = (0..300).map(|_| device.write(false, true)).collect();
+        assert!(
+            latencies[50..]
+                .iter()
+                .all(|took| *took < BULK_TARGET_MIN * 9 / 8)
+        );
+    }
+
+    #[test]
     fn the_window_opens_when_small_appends_stop() {
-        let mut device = Device::new(400, 20e6);
+        let mut device = Device::new(400, 400e6);
         (0..100).for_each(|_| _ = device.write(true, true));
         let window = device.controller.window();
         assert_eq!(
             (window.extents(), window.extent_bytes()),
             (1, EXTENT_BYTES_MIN)
         );
-        (0..100).for_each(|_| _ = device.write(false, true));
+        (0..1_000).for_each(|_| _ = device.write(false, true));
         assert_eq!(device.controller.window().extents(), WRITERS_MAX);
     }
 }
