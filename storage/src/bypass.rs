@@ -6,8 +6,8 @@
 //! - An entry is marked as placed only after its payload is durable, so a payload that does not match its entry is corruption.
 //! - An extent is written only while all earlier operations of its log are durable. The WAL then has the partial block that
 //!   the write shares with its predecessor and may tear.
-//! - Any other operation first moves the backlog into the queue, which keeps the log's order. Its group waits for the
-//!   extent in flight, which could otherwise recreate files that the operation removes.
+//! - Any other operation first moves the backlog into the queue, which keeps the log's order. If it removes files, its
+//!   group waits for the extent in flight, which could otherwise recreate them.
 //!
 //! Lock order: a log's `extent_write`, its state, then this module's lists or the commit queue.
 

@@ -101,11 +101,12 @@ impl Committer {
         let began = self.bypassing_since.take().unwrap_or_else(Instant::now);
         let mut bytes = 0;
         for one in &staged {
-            match &one.operation {
-                Operation::Entry { row, .. } => bytes += row.length as usize,
-                Operation::Begin { .. } => {}
-                // It may remove the files of an extent that is still being written.
-                _ => drop(one.log.extent_write.lock()),
+            if let Operation::Entry { row, .. } = &one.operation {
+                bytes += row.length as usize;
+            }
+            // An extent that is still being written could recreate the files.
+            if !one.dropped.is_empty() || matches!(one.operation, Operation::Delete) {
+                drop(one.log.extent_write.lock());
             }
         }
         let weight: usize = staged.iter().map(|s| s.operation.weight()).sum();
