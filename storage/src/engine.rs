@@ -59,6 +59,8 @@ pub(crate) struct Engine {
     pub durable_op: AtomicU64,
     /// Bytes staged and not yet in their segments.
     pub tail_bytes: AtomicUsize,
+    /// Bytes admitted since the disk became saturated.
+    reserve_used_bytes: AtomicUsize,
     /// Written since their last sync.
     pub dirty: Mutex<Vec<Arc<SegmentFile>>>,
     /// Logs whose folder has new names that are not synced.
@@ -172,6 +174,7 @@ impl Engine {
             position: Mutex::default(),
             durable_op: AtomicU64::new(resume.next_op - 1),
             tail_bytes: AtomicUsize::new(0),
+            reserve_used_bytes: AtomicUsize::new(0),
             dirty: Mutex::default(),
             dirty_dirs: Mutex::default(),
             syncing: Mutex::default(),
@@ -374,14 +377,18 @@ impl Engine {
             || self.wal_used_bytes() > self.options.wal_budget_bytes * 3 / 4
     }
 
-    /// Whether a saturated disk still takes an append of `bytes` to a log with `uncopied_bytes` in memory. The reserve is half
-    /// of the tail budget, and a sixth of what the WAL may hold when it is saturated.
-    pub fn has_reserve_for(&self, bytes: usize, uncopied_bytes: u64) -> bool {
+    /// Whether a saturated disk still takes an append of `bytes` to a log with `uncopied_bytes` in memory. The reserve is a
+    /// quarter of the tail budget. It is refilled only when the saturation ends, so the appends that wait get their turn.
+    pub fn take_from_reserve(&self, bytes: usize, uncopied_bytes: u64) -> bool {
         let budget = self.options.tail_budget_bytes;
+        let take = |used: usize| Some(used + bytes).filter(|used| *used <= budget / 4);
+        let used = &self.reserve_used_bytes;
         bytes <= RESERVE_APPEND_BYTES_MAX
             && uncopied_bytes + bytes as u64 <= (budget / RESERVE_SHARE_DIVISOR) as u64
-            && self.tail_bytes.load(Ordering::Relaxed) <= budget.saturating_add(budget / 2)
             && self.wal_used_bytes() <= self.options.wal_budget_bytes / 8 * 7
+            && used
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
+                .is_ok()
     }
 
     /// Far more is staged than memory allows for, because not all who write hold their data back.
@@ -474,6 +481,7 @@ impl Engine {
     /// Calls those who wait for relief, if there is room again or the disk is gone.
     pub fn relieve(&self) {
         if !self.is_saturated() || self.check().is_err() {
+            self.reserve_used_bytes.store(0, Ordering::Relaxed);
             let waiting = std::mem::take(&mut *self.relief.lock());
             waiting.into_iter().for_each(|f| f());
         }

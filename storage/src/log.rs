@@ -402,12 +402,12 @@ impl Log {
         self.0.engine.is_swamped()
     }
 
-    /// Whether an append of so many bytes should wait until its disk is not [saturated](crate::Disk::is_saturated). Small
-    /// appends to a log that has little in memory need not, so that the logs which saturate a disk do not delay the others.
-    pub fn should_hold_back(&self, bytes: usize) -> bool {
+    /// False if an append of so many bytes should wait until its disk is not [saturated](crate::Disk::is_saturated). Small
+    /// appends to a log that has little in memory draw on a reserve, so the logs that saturate a disk do not delay the others.
+    pub fn try_admit(&self, bytes: usize) -> bool {
         let engine = &self.0.engine;
-        engine.is_saturated()
-            && !engine.has_reserve_for(bytes, self.0.state.lock().uncopied_bytes())
+        !engine.is_saturated()
+            || engine.take_from_reserve(bytes, self.0.state.lock().uncopied_bytes())
     }
 
     /// Ends the growing segment: the next entry starts a new one.

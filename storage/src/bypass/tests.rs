@@ -232,12 +232,18 @@ fn a_saturated_disk_holds_back_only_the_logs_that_fill_it() {
     let (disk, bulk) = open(&SimFs::new(1));
     let light = disk.open_log(OTHER, LogOptions::default()).unwrap();
     let budget = bulk.0.engine.options.tail_budget_bytes;
-    assert!(!bulk.should_hold_back(budget));
-    append_sized(&bulk, budget);
-    assert!(bulk.should_hold_back(100) && light.should_hold_back(100_000));
-    assert!(!light.should_hold_back(100));
-    append_sized(&bulk, budget / 2);
-    assert!(light.should_hold_back(100), "the reserve has a limit");
+    for _ in 0..2 {
+        assert!(bulk.try_admit(budget));
+        append_sized(&bulk, budget);
+        assert!(!bulk.try_admit(100) && !light.try_admit(100_000));
+        let admitted = (0..budget).take_while(|_| light.try_admit(1_024)).count();
+        assert_eq!(
+            admitted * 1_024,
+            budget / 4,
+            "then the large appends get their turn"
+        );
+        while disk.pump() {}
+    }
 }
 
 #[derive(Debug, Clone, Copy)]

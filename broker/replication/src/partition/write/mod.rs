@@ -293,7 +293,7 @@ impl LogWriter {
         if !disk.space().accepting || self.replica.raft.lacks_room() {
             return Err(AppendError::DiskFull);
         }
-        if !self.replica.log.should_hold_back(batch.bytes.len()) {
+        if self.replica.log.try_admit(batch.bytes.len()) {
             return Ok(());
         }
         let (sender, relieved) = tokio::sync::oneshot::channel();
