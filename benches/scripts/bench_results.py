@@ -179,6 +179,10 @@ def compare(setup: Setup) -> None:
     setup.compare(f"small-batches single-record large-batches --disk . --cluster-warmup {setup.scaled(15)} --warmup 1")
 
 
+def beside_bulk(setup: Setup) -> None:
+    setup.compare(f"default-batches beside-bulk --cluster-warmup {setup.scaled(10)} --warmup 1")
+
+
 def many_partitions(setup: Setup) -> None:
     """One round, warmed up on its own topics, because Kafka takes long to create and delete them."""
     workload = (driver.ROOT / "benches/workloads/partitions-10000.yaml").read_text()
@@ -286,7 +290,7 @@ def zookeeper(setup: Setup) -> None:
 
 # Each section's usual seconds on two cores.
 SECONDS: dict[Callable[[Setup], None], int] = {
-    compare: 595, many_partitions: 70, librdkafka: 85, idempotence: 35, tls: 55, logins_and_quotas: 65, creation: 75,
+    compare: 595, beside_bulk: 240, many_partitions: 70, librdkafka: 85, idempotence: 35, tls: 55, logins_and_quotas: 65, creation: 75,
     failover: 110, two_replicas: 70, rebuild: 30, uploads: 25, start: 15, zookeeper: 50,
 }
 SECTIONS = {section.__name__.replace("_", "-"): section for section in SECONDS}
