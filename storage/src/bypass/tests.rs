@@ -246,6 +246,75 @@ fn a_saturated_disk_holds_back_only_the_logs_that_fill_it() {
     }
 }
 
+#[test]
+fn writer_threads_keep_every_log_moving_across_truncations_and_checkpoints() {
+    const LOGS: u32 = 12;
+    const ENTRIES: u64 = 150;
+    let fs = SimFs::new(1);
+    let options = DiskOptions {
+        wal_file_bytes: 256 << 10,
+        reserve_bytes: 0,
+        placed_bytes_min: 600,
+        ..DiskOptions::default()
+    };
+    let start = || {
+        Disk::open(
+            Arc::new(fs.clone()),
+            "/data".as_ref(),
+            options.clone(),
+            &|_| {},
+        )
+    };
+    let log_of = |disk: &Disk, partition| {
+        let small_segments = LogOptions {
+            segment_bytes: 50_000,
+            segment_ms: None,
+        };
+        disk.open_log(LogKey { partition, ..KEY }, small_segments)
+            .unwrap()
+    };
+    let length = |index: u64| [4_000, 100, 9_000, 700][index as usize % 4];
+    let disk = start().unwrap();
+    disk.write_once().unwrap();
+    let fill = |log: Log| {
+        let (sender, outcomes) = std::sync::mpsc::sync_channel(ENTRIES as usize);
+        for index in 0..ENTRIES {
+            if index % 40 == 39 {
+                append_sized(&log, 60_000);
+                log.truncate_after(Some(index - 1), Box::new(|_| {}))
+                    .unwrap();
+            }
+            let sender = sender.clone();
+            let done = move |result: io::Result<()>| sender.send(result.map(|()| index)).unwrap();
+            log.append(vec![entry(index, length(index))], Box::new(done))
+                .unwrap();
+            if let Some(oldest) = index.checked_sub(4) {
+                assert_eq!(outcomes.recv().unwrap().unwrap(), oldest);
+            }
+        }
+        drop(sender);
+        assert_eq!(outcomes.iter().flatten().count(), 4);
+    };
+    std::thread::scope(|scope| {
+        let logs = (0..LOGS).map(|partition| log_of(&disk, partition));
+        let appenders: Vec<_> = logs.map(|log| scope.spawn(|| fill(log))).collect();
+        while !appenders.iter().all(|thread| thread.is_finished()) {
+            disk.checkpoint().unwrap();
+        }
+    });
+    drop(disk);
+    fs.reboot();
+    let disk = start().unwrap();
+    for partition in 0..LOGS {
+        let entries = log_of(&disk, partition)
+            .entries(0, ENTRIES + 1, usize::MAX)
+            .unwrap();
+        let payload = |e: &Entry| [&e.head[..], &e.body[..]].concat();
+        let expected = (0..ENTRIES).map(|index| payload(&entry(index, length(index))));
+        assert!(entries.iter().map(payload).eq(expected), "log {partition}");
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 enum Action {
     Append { log: usize, length: usize },
