@@ -8,7 +8,7 @@
 
 pub(crate) mod format;
 
-use crate::bypass::LastOperation;
+use crate::bypass::backlog::LastOperation;
 use crate::checkpoint::format::{MAGIC, VERSION, disk_seed, put_state, set_last_op};
 use crate::codec::{Put, crc};
 use crate::engine::{Engine, Gone};

@@ -5,12 +5,11 @@
 //! Large appends reach the queue only after their payloads are in their segments (see `bypass`).
 //! Not here: files (see `wal`), bytes (see `wal::group`), what goes to segments afterwards (see `copier`).
 
-use crate::bypass::{WalWrite, WindowController, WriteWindow};
+use crate::bypass::window::{WRITERS_MAX, WalWrite, WindowController, WriteWindow};
 use crate::commit_queue::{CLOSED, Staged, fail};
 use crate::copy_queue::Job;
 use crate::engine::{Engine, Step};
 use crate::segment::Copy;
-use crate::types::BLOCK_BYTES;
 use crate::vfs::is_shortage;
 use crate::wal::group::{self, Operation};
 use crate::wal::{Aligned, Wal};
@@ -21,17 +20,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// A larger group gains nothing: 1 MiB at a time already wrote 906 MB/s, and waiters wait for the
-/// whole group.
-const GROUP_BYTES_MAX: usize = 4 << 20;
 /// How long to wait before looking for free space again.
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
-
-/// The most that a group carries, unless its first operation or extent is larger.
-pub(crate) fn group_bytes_max(options: &DiskOptions) -> usize {
-    let blocks = options.wal_file_bytes as usize / BLOCK_BYTES;
-    GROUP_BYTES_MAX.min((blocks - 1) * BLOCK_BYTES)
-}
 
 pub(crate) struct Committer {
     wal: Wal,
@@ -76,7 +66,7 @@ impl Committer {
         Self {
             wal,
             buffer: Aligned::default(),
-            group_bytes_max: group_bytes_max(options),
+            group_bytes_max: options.group_bytes_max(),
             held: None,
             pace: Pace::default(),
             bypassing_since: None,
@@ -289,13 +279,13 @@ pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
         while !engine.is_closed() {
             // After a group, backlogs that waited for it can be dispatched.
             if step == Step::Idle {
-                let has_work = || engine.bypass.has_news();
+                let has_work = || engine.bypass.has_news.load(Ordering::Acquire);
                 engine
                     .queue
                     .wait(|| has_work() || engine.is_closed() || engine.is_poisoned());
             }
             step = committer.lock().step(engine);
-            while writers < bypass::WRITERS_MAX && writers < engine.bypass.active_extents() {
+            while writers < WRITERS_MAX && writers < engine.bypass.active_extents() {
                 let writer = std::thread::Builder::new().name("logd-writer".into());
                 if writer.spawn_scoped(scope, || bypass::run(engine)).is_err() {
                     while writers == 0 && bypass::write_next(engine) {}

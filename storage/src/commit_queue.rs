@@ -2,8 +2,8 @@
 
 use crate::Done;
 use crate::log::inner::LogInner;
-use crate::segment::SegmentFile;
-use crate::wal::group::{HEADER_BYTES, Operation};
+use crate::staged::StagedOperation;
+use crate::wal::group::HEADER_BYTES;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::io;
@@ -13,17 +13,7 @@ use std::sync::Arc;
 pub(crate) const CLOSED: &str = "the disk was closed";
 
 /// One operation that waits for its group.
-pub(crate) struct Staged {
-    pub log: Arc<LogInner>,
-    pub operation: Operation,
-    /// The segment an entry goes to afterwards.
-    pub segment: Option<Arc<SegmentFile>>,
-    /// Segments whose files go when the operation is durable.
-    pub dropped: Vec<Arc<SegmentFile>>,
-    pub done: Option<Done>,
-    /// An extent's entries go into one group, because only the last carries the partial block.
-    pub shares_group_with_next: bool,
-}
+pub(crate) type Staged = StagedOperation<Arc<LogInner>>;
 
 struct Queue {
     staged: VecDeque<Staged>,

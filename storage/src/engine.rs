@@ -5,11 +5,12 @@
 //! they hold no queue.
 //! Not here: the table of logs and the threads (see `disk`).
 
-use crate::bypass::BypassQueue;
+use crate::bypass::queue::BypassQueue;
 use crate::commit_queue::{CLOSED, CommitQueue};
 use crate::copy_queue::CopyQueue;
 use crate::error::WriteError;
 use crate::identity::FORMAT_FILE;
+use crate::log::inner::LogInner;
 use crate::segment::open_files::OpenFiles;
 use crate::segment::{Origin, SegmentFile};
 use crate::stats::Stats;
@@ -49,7 +50,7 @@ pub(crate) struct Engine {
     pub options: DiskOptions,
     pub identity: DiskIdentity,
     pub queue: CommitQueue,
-    pub bypass: BypassQueue,
+    pub bypass: BypassQueue<LogInner>,
     pub copies: CopyQueue,
     pub shelf: Mutex<Shelf>,
     pub wal_folder: Arc<WalFolder>,
@@ -167,7 +168,7 @@ impl Engine {
             root: root.to_owned(),
             identity,
             queue: CommitQueue::new(resume.next_op),
-            bypass: BypassQueue::default(),
+            bypass: BypassQueue::new(),
             copies: CopyQueue::new(options.tail_budget_bytes),
             shelf: Mutex::new(resume.shelf),
             wal_folder,
@@ -266,8 +267,7 @@ impl Engine {
             *fault = Some(reason.clone());
             self.poisoned.store(true, Ordering::Release);
         }
-        self.queue.fail_all(&reason);
-        self.bypass.close();
+        self.fail_pending(&reason);
         if let Some(tell) = self.on_fatal.lock().as_ref() {
             tell(&reason);
         }
@@ -289,9 +289,15 @@ impl Engine {
     /// Ends the threads after what they are doing; what is queued fails.
     pub fn shut(&self) {
         self.closed.store(true, Ordering::Release);
-        self.queue.fail_all(CLOSED);
-        self.bypass.close();
+        self.fail_pending(CLOSED);
         self.wake_all();
+    }
+
+    fn fail_pending(&self, reason: &str) {
+        self.queue.fail_all(reason);
+        for log in self.bypass.close() {
+            log.release_backlog(&mut log.state.lock());
+        }
     }
 
     fn wake_all(&self) {

@@ -42,6 +42,7 @@ mod recovery;
 pub mod retention;
 mod room;
 mod segment;
+mod staged;
 mod stats;
 mod sync;
 mod tail_cache;

@@ -62,7 +62,7 @@ impl LogInner {
         dropped: Dropped,
         done: Done,
     ) {
-        bypass::release_all(self, state);
+        self.release_backlog(state);
         let staged = self.stage(operation, dropped, done);
         let op = self.engine.queue.push([staged]);
         state.number(op);

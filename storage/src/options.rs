@@ -1,7 +1,12 @@
 //! The settings of a disk.
 
 use crate::segment::open_files::OPEN_SEGMENTS_MAX;
+use crate::types::BLOCK_BYTES;
 use std::time::Duration;
+
+/// A larger group gains nothing: 1 MiB at a time already wrote 906 MB/s, and waiters wait for the
+/// whole group.
+const GROUP_BYTES_MAX: usize = 4 << 20;
 
 /// Who does the background work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -31,6 +36,14 @@ pub struct DiskOptions {
     /// Segments open at once; each may take two descriptors and two maps.
     pub open_segments_max: usize,
     pub pump: Pump,
+}
+
+impl DiskOptions {
+    /// The most that a WAL group carries, unless its first operation or extent is larger.
+    pub(crate) fn group_bytes_max(&self) -> usize {
+        let blocks = self.wal_file_bytes as usize / BLOCK_BYTES;
+        GROUP_BYTES_MAX.min((blocks - 1) * BLOCK_BYTES)
+    }
 }
 
 impl Default for DiskOptions {

@@ -1,6 +1,6 @@
 //! The committer and the copier of a disk, and waiting for their progress.
 
-use crate::bypass::LastOperation;
+use crate::bypass::backlog::LastOperation;
 use crate::commit::Committer;
 use crate::copier::Copier;
 use crate::engine::{Engine, Gone};

@@ -3,14 +3,16 @@
 use super::extent::Extent;
 use super::window::WriteWindow;
 use crate::DiskOptions;
-use crate::commit::group_bytes_max;
-use crate::commit_queue::{CommitQueue, Staged};
 use crate::segment::ledger::Row;
+use crate::staged::StagedOperation;
 use crate::wal::group::{DESCRIPTOR_BYTES, Operation};
 use bytes::Bytes;
 use std::collections::VecDeque;
+use std::collections::vec_deque::Drain;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+
+type Staged = StagedOperation<()>;
 
 /// The number that an operation gets when it enters the commit queue.
 pub(crate) type LastOperation = Arc<OnceLock<u64>>;
@@ -32,7 +34,7 @@ pub(crate) struct Backlog {
     recent_bytes: u64,
     /// A checkpoint waits for the number of the operation that brings `released` to this count.
     awaited: Option<(u64, LastOperation)>,
-    /// The log is in the [`BypassQueue`](super::BypassQueue).
+    /// The log is in the `BypassQueue`.
     pub(super) is_listed: bool,
 }
 
@@ -53,7 +55,7 @@ fn bypassing_row(staged: &Staged) -> Option<&Row> {
 }
 
 impl Backlog {
-    pub(super) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.staged.len()
     }
 
@@ -61,7 +63,7 @@ impl Backlog {
         self.staged.is_empty()
     }
 
-    pub(super) fn extend(&mut self, staged: Vec<Staged>) {
+    pub(super) fn extend(&mut self, staged: impl Iterator<Item = Staged>) {
         self.staged.extend(staged);
     }
 
@@ -83,7 +85,7 @@ impl Backlog {
     pub(super) fn route(&self, options: &DiskOptions, window: WriteWindow) -> Option<Route> {
         let begins = matches!(self.staged.front()?.operation, Operation::Begin { .. });
         // An extent's descriptors and its partial block go into one group.
-        let entries_max = group_bytes_max(options) / 2 / DESCRIPTOR_BYTES;
+        let entries_max = options.group_bytes_max() / 2 / DESCRIPTOR_BYTES;
         let (mut count, mut bytes, mut end) = (usize::from(begins), 0, None);
         for staged in self.staged.iter().skip(count).take(entries_max) {
             // Positions start at 0 in the next segment.
@@ -141,12 +143,16 @@ impl Backlog {
         }
     }
 
-    /// Moves operations from the front into the commit queue. Returns the number of the last one.
-    pub(super) fn release(&mut self, count: usize, queue: &CommitQueue) -> Option<u64> {
+    /// Passes operations from the front to `enqueue`. Both return the number of the last one.
+    pub fn release(
+        &mut self,
+        count: usize,
+        enqueue: impl FnOnce(Drain<'_, Staged>) -> u64,
+    ) -> Option<u64> {
         if count == 0 {
             return None;
         }
-        let op = queue.push(self.staged.drain(..count));
+        let op = enqueue(self.staged.drain(..count));
         self.released += count as u64;
         self.recent_bytes = 0;
         if let Some((at, number)) = self.awaited.take_if(|(at, _)| *at <= self.released) {

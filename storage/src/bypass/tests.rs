@@ -1,9 +1,9 @@
 use super::*;
-use crate::commit::group_bytes_max;
 use crate::vfs::{Fault, SimFs, Vfs};
 use crate::wal::group::DESCRIPTOR_BYTES;
 use crate::{Disk, DiskOptions, Entry, EntryId, Kind, Log, LogKey, LogOptions, Pump};
 use proptest::prelude::*;
+use std::collections::VecDeque;
 use std::path::Path;
 
 const KEY: LogKey = LogKey {
@@ -128,7 +128,7 @@ fn more_small_entries_than_a_group_describes_go_in_several() {
     assert_eq!(log.bounds().durable.map(|id| id.index + 1), Some(ENTRIES));
     let stats = disk.stats();
     let descriptor_bytes = stats.placed_bytes as usize / 40 * DESCRIPTOR_BYTES;
-    let group_bytes = group_bytes_max(&log.0.engine.options);
+    let group_bytes = log.0.engine.options.group_bytes_max();
     assert!(descriptor_bytes > group_bytes, "{stats:?}");
     let found = log.entries(0, ENTRIES, usize::MAX).unwrap();
     assert_eq!(found.len() as u64, ENTRIES);
@@ -157,7 +157,10 @@ fn start_extent(engine: &Engine) -> Option<(Arc<LogInner>, Option<Extent>)> {
 }
 
 fn finish_extent((log, extent): (Arc<LogInner>, Option<Extent>)) {
-    end_write(&log, extent.map(|extent| (extent.write(&log), extent)));
+    end_write(
+        &log,
+        extent.map(|extent| (write_extent(&extent, &log), extent)),
+    );
 }
 
 #[test]

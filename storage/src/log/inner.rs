@@ -48,6 +48,20 @@ impl LogInner {
         !self.is_follower.load(Ordering::Relaxed) || self.has_readers.load(Ordering::Relaxed)
     }
 
+    /// Moves operations from the front of the backlog into the commit queue.
+    pub fn release(self: &Arc<Self>, state: &mut State, count: usize) {
+        let queue = &self.engine.queue;
+        let last_op = state.backlog.release(count, |staged| {
+            queue.push(staged.map(|one| one.with_log(self.clone())))
+        });
+        state.last_op = last_op.unwrap_or(state.last_op);
+    }
+
+    /// Moves the whole backlog into the commit queue, with its payloads.
+    pub fn release_backlog(self: &Arc<Self>, state: &mut State) {
+        self.release(state, state.backlog.len());
+    }
+
     /// Closes the log to its readers and writers after damage was seen.
     pub fn fence(&self, damage: &Damage) {
         let mut state = self.state.lock();

@@ -7,7 +7,7 @@
 //! Invariant: the base is never truncated; it ends where the Raft log starts, or before.
 //! Not here: the write-ahead log, locks, threads.
 
-use crate::bypass::Backlog;
+use crate::bypass::backlog::Backlog;
 use crate::error::{AppendError, Damage, ReadError};
 use crate::segment::last_write::Look;
 use crate::segment::ledger::Row;

@@ -1,0 +1,123 @@
+//! The logs that have a backlog. Each waits for the committer's decision, is ready for a writer, or is being written.
+
+use super::window::WriteWindow;
+use parking_lot::{Condvar, Mutex};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+pub(crate) struct BypassQueue<L> {
+    lists: Mutex<BypassLists<L>>,
+    can_start: Condvar,
+    /// The committer has not yet looked at a waiting log.
+    pub has_news: AtomicBool,
+}
+
+struct BypassLists<L> {
+    waiting: Vec<Arc<L>>,
+    /// Logs take turns, one extent each.
+    ready: VecDeque<Arc<L>>,
+    /// Oldest first, beside the number of the next operation when the write began.
+    writing: Vec<(Arc<L>, u64)>,
+    window: WriteWindow,
+    is_closed: bool,
+}
+
+impl<L> BypassLists<L> {
+    fn can_start(&self) -> bool {
+        !self.ready.is_empty() && self.writing.len() < self.window.extents()
+    }
+}
+
+impl<L> BypassQueue<L> {
+    pub fn new() -> Self {
+        Self {
+            lists: Mutex::new(BypassLists {
+                waiting: Vec::new(),
+                ready: VecDeque::new(),
+                writing: Vec::new(),
+                window: WriteWindow::default(),
+                is_closed: false,
+            }),
+            can_start: Condvar::new(),
+            has_news: AtomicBool::new(false),
+        }
+    }
+
+    /// The number of extents that are being written or wait for a writer.
+    pub fn active_extents(&self) -> usize {
+        let lists = self.lists.lock();
+        lists.ready.len() + lists.writing.len()
+    }
+
+    /// Whether a log waits for the committer or for a writer.
+    pub fn has_unstarted(&self) -> bool {
+        let lists = self.lists.lock();
+        !lists.waiting.is_empty() || !lists.ready.is_empty()
+    }
+
+    /// A number that stays the same until the oldest extent in flight is written.
+    pub fn oldest_write(&self) -> Option<u64> {
+        self.lists.lock().writing.first().map(|(_, op)| *op)
+    }
+
+    pub(super) fn window(&self) -> WriteWindow {
+        self.lists.lock().window
+    }
+
+    /// Lists a log as ready or waiting, which ends its write if it had one. False if the queue is closed.
+    pub(super) fn push(&self, log: &Arc<L>, is_ready: bool) -> bool {
+        let mut lists = self.lists.lock();
+        lists.writing.retain(|(other, _)| !Arc::ptr_eq(other, log));
+        if lists.is_closed {
+            return false;
+        }
+        if is_ready {
+            lists.ready.push_back(log.clone());
+            if lists.can_start() {
+                self.can_start.notify_one();
+            }
+        } else {
+            lists.waiting.push(log.clone());
+        }
+        true
+    }
+
+    /// Sets the window, and hands the waiting logs to the committer.
+    pub(super) fn take_waiting(&self, window: WriteWindow) -> Vec<Arc<L>> {
+        self.has_news.store(false, Ordering::Release);
+        let mut lists = self.lists.lock();
+        lists.window = window;
+        if lists.can_start() {
+            self.can_start.notify_one();
+        }
+        std::mem::take(&mut lists.waiting)
+    }
+
+    /// Hands the next ready log to a writer, unless the window is full.
+    pub(super) fn take_ready(&self, next_op: u64) -> Option<Arc<L>> {
+        let mut lists = self.lists.lock();
+        let log = lists.can_start().then(|| lists.ready.pop_front())??;
+        lists.writing.push((log.clone(), next_op));
+        Some(log)
+    }
+
+    /// Sleeps until an extent can start. False if the queue is closed.
+    pub(super) fn wait_ready(&self) -> bool {
+        let mut lists = self.lists.lock();
+        let is_idle = |lists: &mut BypassLists<L>| !lists.can_start() && !lists.is_closed;
+        self.can_start.wait_while(&mut lists, is_idle);
+        !lists.is_closed
+    }
+
+    /// Ends the writers, and returns all listed logs.
+    pub fn close(&self) -> Vec<Arc<L>> {
+        let mut lists = self.lists.lock();
+        lists.is_closed = true;
+        self.can_start.notify_all();
+        let mut logs = std::mem::take(&mut lists.waiting);
+        logs.extend(lists.ready.drain(..));
+        logs.extend(lists.writing.iter().map(|(log, _)| log.clone()));
+        logs
+    }
+}
