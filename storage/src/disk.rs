@@ -294,8 +294,9 @@ impl Disk {
         let engine = &self.0.engine;
         let next = engine.durable_op.load(Ordering::Acquire) + 1;
         let lacks_space = engine.committer_full.load(Ordering::Acquire);
-        let in_wal = (next <= engine.queue.last_op() && !lacks_space).then_some(next);
-        in_wal.into_iter().chain(engine.bypass.oldest_write()).min()
+        let is_pending = next <= engine.queue.last_op() || engine.bypass.has_unstarted();
+        let queued = (is_pending && !lacks_space).then_some(next);
+        queued.into_iter().chain(engine.bypass.oldest_write()).min()
     }
 
     /// More is staged than memory or the write-ahead log's budget allow for: hold new data back.

@@ -169,6 +169,7 @@ fn a_small_append_is_durable_while_an_earlier_extent_is_in_flight() {
     disk.write_once().unwrap();
     let light = disk.open_log(OTHER, LogOptions::default()).unwrap();
     append_sized(&bulk, 100_000);
+    assert_eq!(disk.oldest_pending_write(), Some(1), "a backlog counts");
     let in_flight = start_extent(&bulk.0.engine).unwrap();
     let oldest = disk.oldest_pending_write();
     for count in 1..=3 {
