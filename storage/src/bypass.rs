@@ -40,9 +40,8 @@ pub(crate) fn enqueue(log: &Arc<LogInner>, state: &mut State, staged: Vec<Staged
         return state.number(engine.queue.push(staged));
     }
     state.unsaved = true;
-    state
-        .backlog
-        .extend(staged.into_iter().map(|one| one.with_log(())));
+    let staged = staged.into_iter().map(|one| one.with_log(()));
+    state.backlog.push_append(staged, bytes);
     if !std::mem::replace(&mut state.backlog.is_listed, true) {
         call_committer(log, state);
     }

@@ -14,7 +14,7 @@ pub(crate) struct StagedOperation<L> {
     /// Segments whose files go when the operation is durable.
     pub dropped: Vec<Arc<SegmentFile>>,
     pub done: Option<Done>,
-    /// An extent's entries go into one group, because only the last carries the partial block.
+    /// Set within an append, and within an extent, of which only the last entry carries the partial block.
     pub shares_group_with_next: bool,
 }
 

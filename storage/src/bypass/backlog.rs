@@ -12,6 +12,10 @@ use std::collections::vec_deque::Drain;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+/// An append within these limits goes into one group, so that a crash leaves all of it or nothing.
+const WHOLE_APPEND_OPERATIONS_MAX: usize = 256;
+const WHOLE_APPEND_BYTES_MAX: u64 = 512 << 10;
+
 type Staged = StagedOperation<()>;
 
 /// The number that an operation gets when it enters the commit queue.
@@ -63,8 +67,19 @@ impl Backlog {
         self.staged.is_empty()
     }
 
-    pub(super) fn extend(&mut self, staged: impl Iterator<Item = Staged>) {
-        self.staged.extend(staged);
+    /// Adds the operations of one append with `bytes` of payload.
+    pub(super) fn push_append(
+        &mut self,
+        staged: impl ExactSizeIterator<Item = Staged>,
+        bytes: u64,
+    ) {
+        let count = staged.len();
+        let stays_whole = count <= WHOLE_APPEND_OPERATIONS_MAX && bytes <= WHOLE_APPEND_BYTES_MAX;
+        self.staged
+            .extend(staged.enumerate().map(|(at, one)| Staged {
+                shares_group_with_next: stays_whole && at + 1 < count,
+                ..one
+            }));
     }
 
     /// Counts an append, and returns the payload of the log's current burst.
@@ -87,6 +102,7 @@ impl Backlog {
         // An extent's descriptors and its partial block go into one group.
         let entries_max = options.group_bytes_max() / 2 / DESCRIPTOR_BYTES;
         let (mut count, mut bytes, mut end) = (usize::from(begins), 0, None);
+        let (mut extent_count, mut extent_bytes) = (0, 0);
         for staged in self.staged.iter().skip(count).take(entries_max) {
             // Positions start at 0 in the next segment.
             let follows = |row: &&Row| end.is_none_or(|end| row.position == end);
@@ -95,14 +111,18 @@ impl Backlog {
             };
             (count, end) = (count + 1, Some(row.end_position()));
             bytes += u64::from(row.length);
-            if bytes >= window.extent_bytes().max(options.placed_bytes_min) {
+            if !staged.shares_group_with_next {
+                (extent_count, extent_bytes) = (count, bytes);
+            }
+            if extent_bytes >= window.extent_bytes().max(options.placed_bytes_min) {
                 break;
             }
         }
-        Some(match bytes > 0 && bytes >= options.placed_bytes_min {
-            true => Route::Extent(count),
-            false => Route::Wal(count.max(1)),
-        })
+        if extent_count > 0 && extent_bytes >= options.placed_bytes_min {
+            return Some(Route::Extent(extent_count));
+        }
+        let first_end = self.staged.iter().position(|s| !s.shares_group_with_next)?;
+        Some(Route::Wal(extent_count.max(first_end + 1)))
     }
 
     pub(super) fn extent(&self, operations: usize) -> Option<Extent> {

@@ -212,7 +212,7 @@ fn a_group_never_ends_inside_an_extent() {
     (0..10).for_each(|_| append_sized(&log, 700));
     finish_extent(start_extent(engine).unwrap());
     let group_sizes = [(); 2].map(|()| engine.queue.take(200).1.len());
-    assert_eq!(group_sizes, [1, 10], "the segment's beginning, then all");
+    assert_eq!(group_sizes, [11, 0], "with the segment's beginning");
 }
 
 #[test]
