@@ -123,9 +123,9 @@ class Setup:
     def scaled(self, amount: int) -> int:
         return max(1, int(amount * self.options.scale))
 
-    def compare(self, arguments: str) -> None:
+    def compare(self, arguments: str, seconds: int = 4) -> None:
         out = shlex.quote(f"{self.options.out}/{Path.cwd().name}")
-        run(f"logd-bench compare {arguments} --duration {self.scaled(4)} --kafka-version {self.options.kafka_version} --data-dir . --out {out}")
+        run(f"logd-bench compare {arguments} --duration {self.scaled(seconds)} --kafka-version {self.options.kafka_version} --data-dir . --out {out}")
 
     def script(self, name: str, arguments: str, *needs: str) -> None:
         run(f"{shlex.join([f'{driver.CI}/python', *needs, f'{driver.ROOT}/benches/scripts/{name}', '--logd', self.options.logd])} {arguments}")
@@ -180,7 +180,7 @@ def compare(setup: Setup) -> None:
 
 
 def beside_bulk(setup: Setup) -> None:
-    setup.compare(f"default-batches beside-bulk --cluster-warmup {setup.scaled(10)} --warmup 1")
+    setup.compare("beside-bulk --system logd --cluster-warmup 0 --warmup 1", seconds=8)
 
 
 def many_partitions(setup: Setup) -> None:
@@ -290,7 +290,7 @@ def zookeeper(setup: Setup) -> None:
 
 # Each section's usual seconds on two cores.
 SECONDS: dict[Callable[[Setup], None], int] = {
-    compare: 595, beside_bulk: 240, many_partitions: 70, librdkafka: 85, idempotence: 35, tls: 55, logins_and_quotas: 65, creation: 75,
+    compare: 595, beside_bulk: 80, many_partitions: 70, librdkafka: 85, idempotence: 35, tls: 55, logins_and_quotas: 65, creation: 75,
     failover: 110, two_replicas: 70, rebuild: 30, uploads: 25, start: 15, zookeeper: 50,
 }
 SECTIONS = {section.__name__.replace("_", "-"): section for section in SECONDS}
