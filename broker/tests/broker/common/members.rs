@@ -124,7 +124,7 @@ impl Member {
     /// Until it serves.
     pub fn wait(&self) {
         until("a broker serves", || {
-            std::net::TcpStream::connect(self.kafka).is_ok()
+            super::has_started(self.kafka, self.admin, &self.environment)
         });
     }
 

@@ -125,7 +125,7 @@ impl Broker {
 
     fn wait(&mut self) {
         let begun = Instant::now();
-        while std::net::TcpStream::connect(self.kafka).is_err() {
+        while !has_started(self.kafka, self.admin, &self.environment) {
             assert!(self.is_alive(), "the broker ended at its start");
             assert!(
                 begun.elapsed() < PATIENCE,
@@ -225,13 +225,30 @@ pub fn metric(admin: SocketAddr, series: &str) -> f64 {
 
 /// One page of an admin port.
 fn page(admin: SocketAddr, path: &str) -> String {
+    try_page(admin, path).expect("the admin port responds")
+}
+
+fn try_page(admin: SocketAddr, path: &str) -> std::io::Result<String> {
     use std::io::{Read, Write};
-    let mut socket = std::net::TcpStream::connect(admin).expect("the admin port accepts");
+    let mut socket = std::net::TcpStream::connect(admin)?;
+    socket.set_read_timeout(Some(PATIENCE))?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: logd\r\nConnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes()).expect("sent");
+    socket.write_all(request.as_bytes())?;
     let mut page = String::new();
-    socket.read_to_string(&mut page).expect("a page");
-    page
+    socket.read_to_string(&mut page)?;
+    Ok(page)
+}
+
+/// Whether all of a broker's ports listen. They open one after the other, so the first Kafka listener does not tell.
+///
+/// Only that listener is checked if the admin port has TLS, or with a resources file: the startup probe waits until the
+/// file is applied, and its tests observe that time.
+fn has_started(kafka: SocketAddr, admin: SocketAddr, environment: &[(String, String)]) -> bool {
+    let mut names = environment.iter().map(|(name, _)| name);
+    let has_resources = names.any(|name| name == "LOGD_RESOURCES__FILE");
+    let is_starting = |page: String| page.starts_with("HTTP/1.1 503");
+    std::net::TcpStream::connect(kafka).is_ok()
+        && (has_resources || !try_page(admin, "/startupz").is_ok_and(is_starting))
 }
 
 /// Sends one frame and reads one answer, without its size.
