@@ -87,9 +87,9 @@ def run(line: str) -> None:
     subprocess.run(shlex.split(line), check=True)
 
 
-def output_of(line: str) -> str:
+def output_of(line: str, check: bool = True) -> str:
     done = subprocess.run(shlex.split(line), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    assert done.returncode == 0, f"{line}: {done.stdout[-2000:]}"
+    assert done.returncode == 0 or not check, f"{line}: {done.stdout[-2000:]}"
     return done.stdout
 
 
@@ -214,7 +214,10 @@ def idempotence(setup: Setup) -> None:
         output_of(f"{setup.producer(broker)} -c {setup.scaled(500_000)}")
     for number in range(ROUNDS):
         for broker, mode in reversed(speeds) if number % 2 else speeds:
-            progress = output_of(f"{setup.producer(broker)} -c {setup.scaled(400_000)} -i 10 {modes[mode]}")
+            # The program exits with 1 if an event is still in its queue, even after the last delivery.
+            records = setup.scaled(400_000)
+            progress = output_of(f"{setup.producer(broker)} -c {records} -i 10 {modes[mode]}", check=False)
+            assert f" {records} delivered " in progress, progress[-1000:]
             speeds[broker, mode].append(steady_speed(progress))
     print("\n| Broker | Idempotence | MB/s |\n|---|---|---|")
     for (broker, mode), values in speeds.items():
