@@ -8,7 +8,7 @@ use logd_proto::record_batch::{BatchBuilder, HEADER_BYTES};
 use logd_replication::test_support::disk_options;
 use logd_replication::test_support::trio::Trio;
 use logd_replication::test_support::{open, open_on, open_without_copier};
-use logd_storage::vfs::SimFs;
+use logd_storage::vfs::{Fault, SimFs};
 use logd_storage::{Disk, DiskOptions};
 use std::sync::Arc;
 
@@ -141,6 +141,22 @@ async fn a_partition_on_a_full_disk() {
     };
     let disk = Disk::open(Arc::new(SimFs::new(1)), "/data".as_ref(), options, &|_| {}).unwrap();
     check_full_disk(&*real_log(&open_on(disk, Arc::new(|| 0)).await).0).await;
+}
+
+#[tokio::test]
+async fn a_failed_disk_is_not_reported_as_full() {
+    let fs = Arc::new(SimFs::new(1));
+    let disk = Disk::open(fs.clone(), "/data".as_ref(), disk_options(), &|_| {}).unwrap();
+    let (log, _) = real_log(&open_on(disk, Arc::new(|| 0)).await);
+    let epoch = log.leader_epoch().unwrap();
+    fs.inject(Fault::PowerAfter(1));
+    for _ in 0..2 {
+        let failed = log.append(epoch, batch(1, 1), WriteClass::UserData).await;
+        assert!(
+            matches!(failed, Err(AppendError::Unknown | AppendError::NotLeader)),
+            "{failed:?}"
+        );
+    }
 }
 
 #[tokio::test]

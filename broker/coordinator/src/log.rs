@@ -15,9 +15,12 @@ pub(super) const BATCH_BYTES_MAX: usize = 1_048_588;
 /// Why an append did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// The batch will never appear: a full disk, too few in-sync replicas, or overload.
+    /// The batch will never appear: the disk is full, or too few replicas are in sync.
     #[error("the partition did not accept the append")]
     Refused,
+    /// The batch will never appear, but a retry may succeed at once: the disk is saturated, or the leader's lease has lapsed.
+    #[error("the partition is overloaded")]
+    Overloaded,
     /// If the batch was proposed before the epoch ended, the next leader may still commit it.
     #[error("this broker does not lead the partition in that epoch")]
     NotLeader,

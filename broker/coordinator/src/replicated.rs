@@ -158,10 +158,10 @@ fn append_error(error: partition::AppendError) -> AppendError {
     use partition::AppendError as Error;
     match error {
         Error::NotLeader { .. } => AppendError::NotLeader,
-        Error::DiskFull
-        | Error::Overloaded
-        | Error::TooFewReplicas { .. }
-        | Error::SingleCopyForbidden => AppendError::Refused,
+        Error::DiskFull | Error::TooFewReplicas { .. } | Error::SingleCopyForbidden => {
+            AppendError::Refused
+        }
+        Error::Overloaded => AppendError::Overloaded,
         Error::Unknown | Error::Stopped(_) | Error::WrittenByTooFew { .. } => AppendError::Unknown,
         // These concern producers' batches, and do not occur here.
         Error::Unverified(_)

@@ -36,9 +36,12 @@ pub struct LogRecord {
 /// Why a write failed. A failed write never appears in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// A full disk, too few in-sync replicas, or overload.
+    /// A full disk, or too few in-sync replicas.
     #[error("the partition did not accept the append")]
     Unavailable,
+    /// A saturated disk or a lapsed lease. A retry may succeed at once.
+    #[error("the partition is overloaded")]
+    Overloaded,
     #[error("it is larger than max.message.bytes of its topic allows")]
     TooLarge,
 }

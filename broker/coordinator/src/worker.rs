@@ -438,6 +438,7 @@ impl<F: ShardFactory> ActiveShard<'_, '_, F> {
                 }
             }
             Err(AppendError::Refused) => self.fail_writes(tokens, WriteError::Unavailable),
+            Err(AppendError::Overloaded) => self.fail_writes(tokens, WriteError::Overloaded),
             Err(AppendError::NotLeader) => return Err(UnloadReason::LeadershipEnded),
             Err(AppendError::Unknown) => return Err(UnloadReason::UnknownOutcome),
         }

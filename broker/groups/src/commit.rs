@@ -119,7 +119,7 @@ impl OffsetManager {
         }
         let verdict = |too_large| {
             outcome.map_err(|why| match why {
-                WriteError::Unavailable => Refusal::NotAvailable,
+                WriteError::Unavailable | WriteError::Overloaded => Refusal::NotAvailable,
                 WriteError::TooLarge => too_large,
             })
         };

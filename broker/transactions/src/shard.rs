@@ -237,7 +237,7 @@ impl Shard for TransactionShard {
             return;
         };
         let outcome = outcome.map(drop).map_err(|why| match why {
-            WriteError::Unavailable => TxnError::NotAvailable,
+            WriteError::Unavailable | WriteError::Overloaded => TxnError::NotAvailable,
             WriteError::TooLarge => TxnError::TooLarge,
         });
         if let Err(error) = outcome {

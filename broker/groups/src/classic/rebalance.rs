@@ -266,7 +266,7 @@ impl ClassicGroup {
     /// was.
     pub(super) fn undo(&mut self, now: Millis, change: Change, why: WriteError, out: &mut Outbox) {
         let refusal = match why {
-            WriteError::Unavailable => Refusal::NotAvailable,
+            WriteError::Unavailable | WriteError::Overloaded => Refusal::NotAvailable,
             WriteError::TooLarge => Refusal::GroupTooLarge,
         };
         out.log(format!("a change was not written: {why}"));

@@ -58,9 +58,11 @@ impl ClusterObjectStore {
         let context = move || {
             let s3 = &settings.snapshot().config.s3;
             let upload_expiry_ms = s3.upload_expiry.map(|expiry| expiry.as_millis() as i64);
+            let space = disk.space();
             Context {
                 now_ms: now_ms(),
-                has_space: disk.space().accepting,
+                // On a failed disk the write itself fails, with an error that clients retry.
+                has_space: space.accepting || space.poisoned.is_some(),
                 grace_ms: (s3.garbage_delay.as_millis() as i64).clamp(5_000, 60_000),
                 write_lease_ms: upload_expiry_ms.unwrap_or(i64::MAX).clamp(10_000, 60_000),
                 upload_expiry_ms,

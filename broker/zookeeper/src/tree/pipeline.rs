@@ -8,7 +8,7 @@ use super::state::{ConnectionState, Timer, TreeShard};
 use super::store::Change;
 use super::transaction::{Author, Event, Transaction, TransactionBuilder, has_expired};
 use bytes::{Bytes, BytesMut};
-use logd_coordinator::{Millis, WriteClass};
+use logd_coordinator::{Millis, WriteClass, WriteError};
 use logd_proto::zookeeper::{ErrorCode, Reply, ReplyHeader, Request, WatchEvent, opcode};
 
 /// A connection's requests pause while this much of its output waits for a commit, or for the socket.
@@ -276,10 +276,11 @@ impl TreeShard {
 
     /// The partition refused a batch. Every queued step may depend on it, so all are rolled back.
     ///
-    /// If the batch held user data, they run again with creates and sets failing, which lets deletes
-    /// and sessions continue on a full disk. Otherwise no write is possible now: clients are
-    /// disconnected and retry, and so does the shard.
-    pub(super) fn refuse(&mut self, batch: BatchToken) {
+    /// If there is no room for its user data, they run again with creates and sets failing, which lets
+    /// deletes and sessions continue on a full disk. Otherwise no write is possible now: clients are
+    /// disconnected and retry, and so does the shard. No client retries the quota error.
+    pub(super) fn refuse(&mut self, batch: BatchToken, error: WriteError) {
+        let lacks_room = batch.class == WriteClass::UserData && error != WriteError::Overloaded;
         let steps = self.queue.roll_back(&mut self.store);
         steps.iter().for_each(|step| self.dequeued(step));
         for Step {
@@ -287,12 +288,10 @@ impl TreeShard {
         } in steps
         {
             let id = delivery.as_ref().map(|delivery| delivery.connection);
-            match (batch.class, command, id) {
-                (WriteClass::UserData, Command::Request(frame), Some(id)) => {
-                    self.execute(id, frame, false)
-                }
-                (WriteClass::UserData, command, _) => self.run_command(command, delivery),
-                (WriteClass::Essential, command, _) => {
+            match (lacks_room, command, id) {
+                (true, Command::Request(frame), Some(id)) => self.execute(id, frame, false),
+                (true, command, _) => self.run_command(command, delivery),
+                (false, command, _) => {
                     id.into_iter().for_each(|id| self.disconnect(id));
                     // Another connection may have resumed the new session meanwhile.
                     if let Command::PutSession(session, _) = command

@@ -154,7 +154,7 @@ impl Shard for TreeShard {
     fn on_written(&mut self, batch: BatchToken, outcome: Result<LogPosition, WriteError>) {
         self.turn(|shard| match outcome {
             Ok(_) => shard.commit(batch.zxid),
-            Err(_) => shard.refuse(batch),
+            Err(error) => shard.refuse(batch, error),
         });
     }
 

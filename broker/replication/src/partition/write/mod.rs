@@ -286,11 +286,15 @@ impl LogWriter {
         raft.with_owner(|state| f(&mut self.sequencer.lock(), state.committed()))
     }
 
-    /// Rejects user data on a full disk, and makes heavy writers wait while the disk is saturated. The caller's connection
-    /// reads no requests meanwhile, which applies backpressure to its client.
+    /// Rejects user data on a full or failed disk, and makes heavy writers wait while the disk is saturated. The caller's
+    /// connection reads no requests meanwhile, which applies backpressure to its client.
     async fn check_capacity(&self, batch: &ValidBatch) -> Result<(), AppendError> {
         let disk = &self.replica.disk;
-        if !disk.space().accepting || self.replica.raft.lacks_room() {
+        let space = disk.space();
+        if let Some(reason) = space.poisoned {
+            return Err(AppendError::Stopped(reason));
+        }
+        if !space.accepting || self.replica.raft.lacks_room() {
             return Err(AppendError::DiskFull);
         }
         if self.replica.log.try_admit(batch.bytes.len()) {

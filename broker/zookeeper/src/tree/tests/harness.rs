@@ -139,6 +139,12 @@ impl Harness {
         true
     }
 
+    pub fn fail_append(&mut self, error: WriteError) {
+        self.start_append();
+        let (token, _) = self.in_flight.take().unwrap();
+        self.shard.on_written(token, Err(error));
+    }
+
     pub fn commit(&mut self) {
         while self.finish_append(|_| true) {}
     }

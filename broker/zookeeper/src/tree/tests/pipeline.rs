@@ -3,7 +3,7 @@
 use super::harness::*;
 use crate::tree::overload::OVERLOAD_MS_MAX;
 use crate::tree::transaction::TRANSACTION_BYTES_MAX;
-use logd_coordinator::WriteClass;
+use logd_coordinator::{WriteClass, WriteError};
 use logd_proto::zookeeper::*;
 
 #[test]
@@ -95,6 +95,18 @@ fn on_a_full_disk_reads_deletes_and_sessions_continue() {
         [false; 3]
     );
     tree.fail_over(0);
+}
+
+#[test]
+fn an_overloaded_partition_causes_a_reconnect_not_the_quota_error() {
+    let mut tree = Harness::new();
+    let client = &mut tree.connect();
+    tree.send(client, create("/new"));
+    tree.fail_append(WriteError::Overloaded);
+    assert_eq!(tree.receive(client), []);
+    assert!(client.is_closed && !tree.has("/new"));
+    let resumed = &mut tree.resume(client);
+    tree.call(resumed, create("/new")).unwrap();
 }
 
 #[test]
