@@ -28,7 +28,7 @@ use std::fmt;
 pub struct FeatureLevel(u32);
 
 /// What this build understands: the last line of the table above.
-pub const BUILD: FeatureLevel = FeatureLevel(14);
+pub const BUILD: FeatureLevel = FeatureLevel(15);
 
 impl FeatureLevel {
     /// Builds below it cannot open data directories of format 2.
