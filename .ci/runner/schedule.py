@@ -35,6 +35,7 @@ MERGE = (
     compiles("build", 2100, "release"),
     Stage("tests", 1700, Load.EXCLUSIVE, ("test-build",), "debug"),
     Stage("shells", 10, after=("tools", "test-build"), target="debug"),
+    Stage("scale", 60, after=("build", "test-build"), target="debug"),
     compiles("released-api", 350),
     Stage("upgrade", 200),
     Stage("clients", 200),

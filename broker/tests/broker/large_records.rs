@@ -2,6 +2,7 @@
 //! what everybody else does goes on beside them.
 
 use crate::common::members::{Member, until_seen};
+use crate::common::scale::scaled;
 use crate::common::traffic::{Producing, consume_all};
 use crate::common::{Broker, PATIENCE};
 use rdkafka::ClientConfig;
@@ -36,10 +37,12 @@ fn client(broker: SocketAddr) -> ClientConfig {
 
 /// Bytes that differ from place to place, and from record to record.
 fn value(seed: usize, bytes: usize) -> Vec<u8> {
-    let words = (0..bytes as u64 / 8 + 1).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let mut value: Vec<u8> = words
+    // A prime number of words, so that no chunk size is a multiple of the period.
+    let words = (0..100_003_u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let period: Vec<u8> = words
         .flat_map(|w| (w ^ seed as u64).to_le_bytes())
         .collect();
+    let mut value = period.repeat(bytes.div_ceil(period.len()));
     value.truncate(bytes);
     value
 }
@@ -81,14 +84,14 @@ fn expect(broker: SocketAddr, topic: &str, sizes: &[usize]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_largest_records_come_back_whole_from_one_broker_also_after_a_crash() {
+async fn at_scale_the_largest_records_come_back_whole_from_one_broker_also_after_a_crash() {
     let mut broker = Broker::start();
     let admin: AdminClient<DefaultClientContext> = client(broker.kafka).create().expect("a client");
     // Asked for as soon as the broker is there.
     let topic = NewTopic::new("t", 1, TopicReplication::Fixed(1)).set("max.message.bytes", ALLOWED);
     let created = admin.create_topics([&topic], &AdminOptions::new()).await;
     assert_eq!(created.expect("an answer"), [Ok("t".to_owned())]);
-    let sizes = [60_000_000, 10, LARGEST];
+    let sizes = [60_000_000, 10, LARGEST].map(scaled);
     produce(broker.kafka, "t", &sizes);
     expect(broker.kafka, "t", &sizes);
     broker.kill_and_restart();
@@ -96,14 +99,14 @@ async fn the_largest_records_come_back_whole_from_one_broker_also_after_a_crash(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_largest_records_are_replicated_beside_everything_else() {
+async fn at_scale_the_largest_records_are_replicated_beside_everything_else() {
     let brokers = Member::found(3).await;
     let all: Vec<SocketAddr> = brokers.iter().map(|b| b.kafka).collect();
     let large = [("max.message.bytes", ALLOWED)];
     brokers[0].create_with("large", &[&[1, 2]], &large).await;
     brokers[0].create("small", &[&[2, 3, 1]]).await;
     let beside = Producing::begin(&all, "small");
-    let sizes = [60_000_000, 10, LARGEST];
+    let sizes = [60_000_000, 10, LARGEST].map(scaled);
     produce(all[0], "large", &sizes);
     // One that is new gets them too.
     assert_eq!(brokers[0].reassign("large", 0, Some(&[3, 2])).await, 0);

@@ -1,6 +1,7 @@
 //! Ten thousand groups at once: all are listed, described and read, survive SIGKILL, and are deleted.
 
 use crate::common::requests::*;
+use crate::common::scale::scaled;
 use crate::common::{Broker, PATIENCE};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -74,7 +75,7 @@ fn sync(index: usize, joined: &JoinGroupResponse) -> SyncGroupRequest {
 async fn commit_all(broker: &Broker) {
     let shares = (0..CONNECTIONS).map(async |first| {
         let mut socket = broker.connect().await;
-        let share = (first..GROUPS).step_by(CONNECTIONS);
+        let share = (first..scaled(GROUPS)).step_by(CONNECTIONS);
         ask_all(&mut socket, share.map(commit), 8).await
     });
     for answer in join_all(shares).await.into_iter().flatten() {
@@ -120,19 +121,19 @@ fn everything() -> BTreeMap<String, String> {
         true => "Stable",
         false => "Empty",
     };
-    (0..GROUPS)
+    (0..scaled(GROUPS))
         .map(|index| (name(index), state(index).into()))
         .collect()
 }
 
 async fn is_all_there(socket: &mut TcpStream) {
     assert_eq!(list(socket, &[], &[]).await, everything());
-    let names = || (0..GROUPS).map(name);
+    let names = || (0..scaled(GROUPS)).map(name);
     let request = message!(DescribeGroupsRequest {
         groups: names().map(|n| n.as_str().into()).collect()
     });
     let described = ask(socket, &request, 5).await.groups;
-    assert_eq!(described.len(), GROUPS);
+    assert_eq!(described.len(), scaled(GROUPS));
     for (index, group) in described.iter().enumerate() {
         assert_eq!((group.error_code, &*group.group_id), (0, &*name(index)));
         let shares: Vec<_> = group
@@ -157,7 +158,7 @@ async fn is_all_there(socket: &mut TcpStream) {
         groups: wanted.collect()
     });
     let fetched = ask(socket, &request, 8).await.groups;
-    assert_eq!(fetched.len(), GROUPS);
+    assert_eq!(fetched.len(), scaled(GROUPS));
     for (index, group) in fetched.iter().enumerate() {
         let kept = &group.topics[0].partitions[0];
         assert_eq!(
@@ -170,19 +171,19 @@ async fn is_all_there(socket: &mut TcpStream) {
 
 /// Asks for the deletion of all; those that were not deleted, and why.
 async fn delete_all(socket: &mut TcpStream) -> BTreeMap<String, i16> {
-    let names = (0..GROUPS).map(|index| name(index).as_str().into());
+    let names = (0..scaled(GROUPS)).map(|index| name(index).as_str().into());
     let request = message!(DeleteGroupsRequest {
         groups_names: names.collect()
     });
     let results = ask(socket, &request, 2).await.results;
-    assert_eq!(results.len(), GROUPS);
+    assert_eq!(results.len(), scaled(GROUPS));
     let kept = results.into_iter().filter(|r| r.error_code != 0);
     kept.map(|r| (r.group_id.to_string(), r.error_code))
         .collect()
 }
 
 #[tokio::test]
-async fn ten_thousand_groups_are_listed_survive_a_crash_and_are_deleted() {
+async fn at_scale_groups_are_listed_survive_a_crash_and_are_deleted() {
     let mut broker = Broker::start_with(&[("LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS", "0")]);
     let mut socket = broker.connect().await;
     create(&mut socket, TOPIC, 1, &[]).await;
@@ -196,9 +197,12 @@ async fn ten_thousand_groups_are_listed_survive_a_crash_and_are_deleted() {
     assert_eq!(count(&mut socket, &["stable"], &[]).await, WITH_MEMBER);
     assert_eq!(
         count(&mut socket, &["Empty"], &["classic"]).await,
-        GROUPS - WITH_MEMBER
+        scaled(GROUPS) - WITH_MEMBER
     );
-    assert_eq!(count(&mut socket, &["Stable", "Empty"], &[]).await, GROUPS);
+    assert_eq!(
+        count(&mut socket, &["Stable", "Empty"], &[]).await,
+        scaled(GROUPS)
+    );
     assert_eq!(count(&mut socket, &["Dead"], &[]).await, 0);
     assert_eq!(count(&mut socket, &[], &["consumer"]).await, 0);
 
@@ -230,7 +234,7 @@ async fn ten_thousand_groups_are_listed_survive_a_crash_and_are_deleted() {
         kept.values().all(|code| *code == gone),
         "the others were gone"
     );
-    assert_eq!(kept.len(), GROUPS - WITH_MEMBER);
+    assert_eq!(kept.len(), scaled(GROUPS) - WITH_MEMBER);
     assert!(list(&mut socket, &[], &[]).await.is_empty());
 
     broker.kill_and_restart();

@@ -3,6 +3,7 @@
 use crate::common::Broker;
 use crate::common::members::{Member, place, until_seen};
 use crate::common::requests::*;
+use crate::common::scale::scaled;
 use crate::common::transactional::{Hand, Rules, committed};
 use crate::common::versions::{TOPIC, topic};
 use futures_util::future::join_all;
@@ -112,7 +113,7 @@ async fn of_all_ids<R: RequestResponsePair>(
     version: i16,
     request: impl Fn(usize) -> R,
 ) -> Vec<R::Response> {
-    let each = IDS / CONNECTIONS;
+    let each = scaled(IDS) / CONNECTIONS;
     let connections = (0..CONNECTIONS).map(|connection| {
         let numbers = connection * each..(connection + 1) * each;
         let requests: Vec<R> = numbers.map(&request).collect();
@@ -137,7 +138,7 @@ async fn listed(at: SocketAddr, state: &str) -> usize {
 }
 
 #[tokio::test]
-async fn ten_thousand_transactions_are_open_at_once_and_survive_sigkill() {
+async fn at_scale_transactions_are_open_at_once_and_survive_sigkill() {
     let mut broker = Broker::start();
     topic(&broker).await;
     let at = broker.kafka;
@@ -170,11 +171,11 @@ async fn ten_thousand_transactions_are_open_at_once_and_survive_sigkill() {
         a.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     };
     assert!(added.await.iter().all(|a| code(a) == 0));
-    assert_eq!(listed(at, "Ongoing").await, IDS);
+    assert_eq!(listed(at, "Ongoing").await, scaled(IDS));
 
     broker.kill_and_restart();
     let open = async || listed(at, "Ongoing").await;
-    until_seen("all are open again", open, |open| *open == IDS).await;
+    until_seen("all are open again", open, |open| *open == scaled(IDS)).await;
     let ended = of_all_ids(at, 3, |number| {
         message!(EndTxnRequest {
             transactional_id: id(number),
@@ -185,7 +186,7 @@ async fn ten_thousand_transactions_are_open_at_once_and_survive_sigkill() {
     });
     assert!(ended.await.iter().all(|e| e.error_code == 0));
     let over = async || listed(at, "CompleteCommit").await;
-    until_seen("all are over", over, |over| *over == IDS).await;
+    until_seen("all are over", over, |over| *over == scaled(IDS)).await;
 }
 
 /// What a broker announces: the epoch of its picture, and `transaction.version`, 0 if there is none.

@@ -467,7 +467,7 @@ fn spawn(
 }
 
 fn command([kafka, admin, rpc]: Place, seeds: &str, rack: &str, data: PathBuf) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_logd"));
+    let mut command = Command::new(super::scale::broker_program());
     command
         .args(["--kafka-addr", &kafka.to_string()])
         .args(["--admin-addr", &admin.to_string()])

@@ -9,6 +9,7 @@ pub mod partition;
 pub mod pki;
 mod ports;
 pub mod requests;
+pub mod scale;
 pub mod traffic;
 pub mod transactional;
 pub mod versions;
@@ -84,7 +85,7 @@ fn spawn(
     let limit = limit.map_or_else(String::new, |(_, files)| format!("ulimit -n {files} && "));
     Command::new("sh")
         .args(["-c", &format!("{limit}exec \"$0\" \"$@\"")])
-        .arg(env!("CARGO_BIN_EXE_logd"))
+        .arg(scale::broker_program())
         .args([
             "--kafka-addr",
             &kafka.to_string(),
