@@ -61,12 +61,12 @@ MERGE = (
     Stage("helm", 50),
     Stage("packages", 150),
     compiles("clippy", 500),
-    compiles("doc", 200),
     Stage("first-steps", 10, target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
 )
 ONLY_IN_ALL = (
     *map(Stage, ["certificates", "real-data", "kafka-tools", "haproxy", "podman", "manual", "mirror", "suites", "curator"]),
     *map(Stage, ["zookeeper-programs", "zookeeper-differential", "flink", "s3-power-cuts", "partition-heals", "balance", "power-cuts"]),
+    compiles("doc", None),
     Stage("simulation", after=(), target="release"),
     Stage("mutants", after=(), target="debug"),
     Stage("tree-mutant", after=("tools",), target="debug"),
