@@ -309,7 +309,7 @@ impl Disk {
             file.pending = writes;
             for change in lengths {
                 if let Pending::Len(len) = change {
-                    file.durable.resize(len, 0);
+                    resize(&mut file.durable, len);
                 }
             }
         }
@@ -345,7 +345,7 @@ impl Disk {
         for change in std::mem::take(&mut file.pending) {
             match change {
                 Pending::Write { pos, bytes } => put(&mut file.durable, pos, &bytes),
-                Pending::Len(len) => file.durable.resize(len, 0),
+                Pending::Len(len) => resize(&mut file.durable, len),
             }
         }
         Ok(())
@@ -364,7 +364,7 @@ impl Disk {
             file.reserved = 0;
         }
         if len > file.live.len() || shrink {
-            file.live.resize(len, 0);
+            resize(&mut file.live, len);
             file.pending.push(Pending::Len(len));
         }
         if cut { Err(power_is_off()) } else { Ok(()) }
@@ -483,9 +483,15 @@ fn apply(names: &mut BTreeMap<PathBuf, u64>, change: &Change) {
     }
 }
 
+/// Like `Vec::resize`, which fills byte by byte in a debug build.
+fn resize(image: &mut Vec<u8>, len: usize) {
+    image.truncate(len);
+    image.extend_from_slice(&vec![0; len - image.len()]);
+}
+
 fn put(image: &mut Vec<u8>, pos: usize, bytes: &[u8]) {
     if image.len() < pos + bytes.len() {
-        image.resize(pos + bytes.len(), 0);
+        resize(image, pos + bytes.len());
     }
     image[pos..pos + bytes.len()].copy_from_slice(bytes);
 }

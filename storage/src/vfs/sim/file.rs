@@ -51,12 +51,12 @@ impl VfsFile for SimFile {
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], pos: u64) -> io::Result<()> {
-        let bytes: Vec<u8> = bufs.iter().flat_map(|b| b.iter().copied()).collect();
+        let bytes = concat(bufs);
         self.with(|disk| disk.write(self.inode, pos as usize, &bytes, self.direct))
     }
 
     fn write_synced_at(&self, bufs: &[IoSlice<'_>], pos: u64) -> io::Result<()> {
-        let bytes: Vec<u8> = bufs.iter().flat_map(|b| b.iter().copied()).collect();
+        let bytes = concat(bufs);
         self.with(|disk| disk.write_synced(self.inode, pos as usize, &bytes))
     }
 
@@ -89,4 +89,8 @@ impl VfsFile for SimFile {
         self.read_exact_at(&mut image, 0)?;
         Ok(Mapped::memory(Bytes::from(image)))
     }
+}
+
+fn concat(bufs: &[IoSlice<'_>]) -> Vec<u8> {
+    bufs.iter().map(|buf| &**buf).collect::<Vec<_>>().concat()
 }
