@@ -1,5 +1,6 @@
 //! What share groups need of their broker.
 
+use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::ShareSettings;
 use logd_coordinator::Millis;
@@ -14,6 +15,8 @@ pub trait ShareHost: Send + Sync {
     fn now(&self) -> Millis;
     fn random(&self) -> u64;
     fn settings(&self, group: &str) -> ShareSettings;
+    /// After it succeeds, [`Self::settings`] has every change to a group that was confirmed before the call.
+    fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>>;
     fn max_sessions(&self) -> usize;
     /// A topic's id and number of partitions.
     fn topic(&self, name: &str) -> Option<(Uuid, i32)>;
@@ -32,6 +35,10 @@ impl ShareHost for BrokerContext {
 
     fn random(&self) -> u64 {
         rand::random()
+    }
+
+    fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>> {
+        self.cluster.metadata.read_barrier()
     }
 
     fn max_sessions(&self) -> usize {

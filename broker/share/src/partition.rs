@@ -3,6 +3,8 @@
 //! An acknowledgement changes the state in memory at once and is never rolled back. It is confirmed when a snapshot that
 //! includes it is committed, which the coordinator refuses after another leader's load.
 
+mod load;
+
 use crate::batches::{self, Batch};
 use crate::context::ShareHost;
 use crate::coordinator::ShareCoordinator;
@@ -11,13 +13,13 @@ use crate::delivery::{
     AcknowledgeType, Acknowledgement, AcquiredRange, DeliveryState, Owner, RecordBudget,
 };
 use crate::error::ShareError;
-use crate::format::{PartitionValue, Snapshot};
+use crate::format::PartitionValue;
 use crate::{Name, PartitionId};
 use bytes::Bytes;
-use logd_base::config::start::{OffsetReset, ShareSettings};
+use logd_base::config::start::ShareSettings;
 use logd_base::metrics::{self, ShareEvent};
 use logd_proto::ErrorCode;
-use logd_replication::partition::{Partition, ReadError, TimeQuery};
+use logd_replication::partition::{Partition, ReadError};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
@@ -213,55 +215,6 @@ impl SharePartition {
         self.state.lock().closed.get_or_insert(error);
         self.saved.send_modify(|_| {});
         self.has_records.notify_waiters();
-    }
-
-    /// Returns the token that permits saving.
-    async fn load(&self) -> Result<Option<u64>, ShareError> {
-        let (stored, is_added) = loop {
-            let coordinator = &self.services.coordinator;
-            match coordinator
-                .load(&self.group, self.id, self.leader_epoch)
-                .await
-            {
-                Ok(loaded) => break loaded,
-                Err(error) => self.back_off(error).await?,
-            }
-        };
-        let source = self.source()?;
-        let snapshot = match stored.snapshot {
-            Some(snapshot) => snapshot,
-            None => Snapshot {
-                end_offset: self.initial_offset(&source, is_added).await?,
-                ..Snapshot::default()
-            },
-        };
-        let log_end = match snapshot.leader_epoch {
-            // A reset can name any offset.
-            None => Some(source.offsets().high_watermark),
-            Some(epoch) => {
-                Some(source.reader().epoch_end(epoch).await?.end_offset).filter(|end| *end >= 0)
-            }
-        };
-        let log_end = log_end.unwrap_or(i64::MAX);
-        self.state.lock().records = Some(DeliveryState::restore(&snapshot, log_end));
-        Ok(stored.token)
-    }
-
-    async fn initial_offset(&self, source: &Partition, is_added: bool) -> Result<i64, ReadError> {
-        let offsets = source.offsets();
-        Ok(match self.settings().offset_reset {
-            _ if is_added => offsets.log_start,
-            OffsetReset::Earliest => offsets.log_start,
-            OffsetReset::Latest => offsets.high_watermark,
-            OffsetReset::ByDuration(ms) => {
-                let since = self.services.broker.now().saturating_sub(ms).max(0);
-                let found = source
-                    .reader()
-                    .offset_for_time(TimeQuery::At(since))
-                    .await?;
-                found.map_or(offsets.high_watermark, |found| found.offset)
-            }
-        })
     }
 
     /// Pauses after an error of the coordinator that may pass, and returns any other in the form that clients expect.

@@ -6,6 +6,7 @@ use crate::format::{
     Snapshot,
 };
 use crate::shard::{Message, ShareShard, ShareShardFactory};
+use futures_util::future::BoxFuture;
 use logd_base::config::start::{ShareConfig, ShareSettings};
 use logd_coordinator::{Content, LogPosition, LogRecord, Shard, ShardFactory, WriteError};
 use logd_proto::{ErrorCode, Uuid};
@@ -24,6 +25,10 @@ struct Host {
 impl ShareHost for Host {
     fn random(&self) -> u64 {
         rand::random()
+    }
+
+    fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Ok(()) })
     }
 
     fn max_sessions(&self) -> usize {

@@ -200,6 +200,7 @@ impl Services {
         let groups = Arc::new(groups.expect("a new runtime"));
         let share_host = Arc::new(SimShareHost {
             catalog: host.catalog.clone(),
+            has_current_metadata: Mutex::new(false),
             dice: Mutex::new(Dice::new(clock().unsigned_abs() ^ (host.disk() << 48))),
             clock: clock.clone(),
         });

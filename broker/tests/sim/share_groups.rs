@@ -38,6 +38,8 @@ pub struct SimShareHost {
     pub catalog: Arc<Catalog>,
     pub clock: Clock,
     pub dice: Mutex<Dice>,
+    /// Until a read barrier succeeds, the broker does not know that the group starts at the earliest offset.
+    pub has_current_metadata: Mutex<bool>,
 }
 
 impl ShareHost for SimShareHost {
@@ -59,10 +61,23 @@ impl ShareHost for SimShareHost {
             delivery_limit: 4,
             allows_renewal: true,
             read_committed: false,
-            offset_reset: OffsetReset::Earliest,
+            offset_reset: match *self.has_current_metadata.lock() {
+                true => OffsetReset::Earliest,
+                false => OffsetReset::Latest,
+            },
             dead_letter_topic: Some("dlq.sim".into()),
             dead_letter_copies_record: false,
         }
+    }
+
+    fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            if self.dice.lock().chance(300) {
+                return Err("injected".into());
+            }
+            *self.has_current_metadata.lock() = true;
+            Ok(())
+        })
     }
 
     fn max_sessions(&self) -> usize {
@@ -219,6 +234,10 @@ async fn run_worker(
     is_drained: &Cell<bool>,
 ) {
     use AcknowledgeType::{Accept, Reject, Release, Renew};
+    // The group starts on a backlog.
+    while client.world.borrow().now < BAD_DAYS_MS / 5 {
+        client.sleep(100).await;
+    }
     for incarnation in 0.. {
         let member = Member {
             group: client.group.clone(),

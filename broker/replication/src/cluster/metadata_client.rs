@@ -13,6 +13,7 @@ use crate::peers::{PeerAddress, PeerClient, Peers, RpcError};
 use crate::raft::{DiskId, Group, Proposal, ProposeError};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{self as rpc, ProposeRequest, ProposeResponse};
 use std::collections::BTreeMap;
@@ -133,6 +134,38 @@ impl MetadataClient {
                     .await
             {
                 debug!("validating a request against metadata that lags behind the controller's");
+            }
+        })
+    }
+
+    /// Waits until this broker has applied every change that was committed before the call (Raft's ReadIndex).
+    ///
+    /// # Errors
+    /// If that cannot be confirmed now.
+    pub fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let quorum = self.quorum().await?;
+            // An isolated controller may not know of its successor.
+            let term_at = |disk| async move {
+                match disk == self.disk {
+                    true => Some(self.group.role().term),
+                    false => Some(self.quorum_at(disk, QUORUM_TIMEOUT).await?.term),
+                }
+            };
+            let mut terms = FuturesUnordered::new();
+            for voter in quorum.members.iter().filter(|member| member.votes) {
+                terms.push(term_at(voter.disk));
+            }
+            let mut missing = terms.len() / 2 + 1;
+            while missing > 0 {
+                let term = terms.next().await;
+                let term = term.ok_or("no majority confirms the controller")?;
+                missing -= usize::from(term == Some(quorum.term));
+            }
+            let applying = self.group.wait_applied(quorum.committed, QUORUM_TIMEOUT);
+            match applying.await {
+                true => Ok(()),
+                false => Err("this broker's metadata lags behind the controller's".into()),
             }
         })
     }
