@@ -417,7 +417,7 @@ impl ShareGroup {
         let id = (Uuid::from(reset.topic), reset.index);
         self.add_topic(id.0, reset.topic_partitions);
         let stored = self.partitions.entry(id).or_default();
-        stored.token = None;
+        (stored.token, stored.leader_epoch) = (None, 0);
         stored.snapshot = reset.offset.map(|end_offset| Snapshot {
             end_offset,
             ..Snapshot::default()

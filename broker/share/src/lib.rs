@@ -19,6 +19,7 @@ mod delivery;
 mod error;
 mod format;
 mod group;
+mod restore;
 
 #[cfg(test)]
 mod delivery_tests;
@@ -40,5 +41,6 @@ pub use fetch::{FetchLimits, fetch};
 pub use format::{Assignment, FailureCause, Heartbeat, MemberDescription, MemberValue, Snapshot};
 pub use manager::ShareGroups;
 pub use partition::{AcquiredRecords, PartitionConsumer};
+pub use restore::RestoredPartitions;
 pub use sessions::{FINAL_EPOCH, INITIAL_EPOCH, Session};
 pub use shard::{GroupPosition, ListedGroup};

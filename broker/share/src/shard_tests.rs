@@ -254,7 +254,7 @@ fn a_repeated_save_is_not_confirmed_before_the_first_is_written() {
 fn resets_and_deletion_need_an_empty_group_and_fence_the_leader() {
     let mut coordinator = Coordinator::new(1);
     coordinator.heartbeat("a", 0).unwrap();
-    let loaded = coordinator.load(0, 0).unwrap();
+    let loaded = coordinator.load(0, 1_000).unwrap();
     let partitions = vec![Reset {
         topic: TOPIC.into(),
         index: 0,

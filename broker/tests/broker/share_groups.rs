@@ -1,6 +1,8 @@
 //! Share groups (KIP-932) on the wire: locks, sessions, durability, dead letters and failover.
 
 pub mod fixture;
+#[cfg(feature = "tiered")]
+mod tiered;
 
 use crate::common::Broker;
 use crate::common::members::{Member, until_seen};

@@ -5,6 +5,7 @@ use crate::delivery::DeliveryState;
 use crate::error::ShareError;
 use crate::format::{PartitionValue, Snapshot};
 use logd_base::config::start::OffsetReset;
+use logd_proto::ErrorCode;
 use logd_replication::partition::TimeQuery;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -44,11 +45,24 @@ impl SharePartition {
     }
 
     async fn stored_state(&self) -> Result<(PartitionValue, bool), ShareError> {
-        let coordinator = &self.services.coordinator;
+        let (coordinator, mut has_warned) = (&self.services.coordinator, false);
         loop {
             let loading = coordinator.load(&self.group, self.id, self.leader_epoch);
             match loading.await {
                 Ok(loaded) => return Ok(loaded),
+                Err(error) if error.code == ErrorCode::FencedLeaderEpoch => {
+                    let source = self.source()?;
+                    source.reader().check_epoch(self.leader_epoch).await?;
+                    // No later leader exists, so the state belongs to another log.
+                    if !std::mem::replace(&mut has_warned, true) {
+                        tracing::warn!(
+                            group = ?self.group, topic = source.topic(), partition = source.index(),
+                            "a share group gets no records, because its state is newer than the partition, as after a restore \
+                             by logd 0.1.1; stop its consumers and run `logctl group seek`"
+                        );
+                    }
+                    sleep(RETRY).await;
+                }
                 Err(error) => self.back_off(error).await?,
             }
         }

@@ -1,12 +1,14 @@
-//! Lowers committed offsets to the restored ends of their partitions. Pure.
+//! Lowers the offsets of consumer and share groups to the restored ends of their partitions. Pure.
 //!
 //! A group's offset can be uploaded before the records that it has read. The group would then skip new records.
 
 use crate::format::StoredBatch;
 use bytes::Bytes;
+use logd_base::config::replication::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use logd_proto::offsets_topic::{Key, OffsetValue};
 use logd_proto::record_batch::{BatchBuilder, BuildError, Records};
 use logd_replication::cluster::ClusterState;
+use logd_share::RestoredPartitions;
 use std::collections::BTreeMap;
 
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
@@ -14,23 +16,35 @@ const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 pub struct OffsetClamp {
     /// By topic and partition.
     ends: BTreeMap<String, Vec<i64>>,
-    /// The corrected value of each key whose last value is too high.
-    corrections: BTreeMap<Vec<u8>, OffsetValue>,
+    /// Set if the records are those of share groups.
+    share: Option<RestoredPartitions>,
+    /// The timestamp and corrected value of each key whose last value is too high.
+    corrections: BTreeMap<Vec<u8>, (i64, Bytes)>,
 }
 
 impl OffsetClamp {
-    pub fn new(state: &ClusterState) -> Self {
+    /// `None` unless the topic stores the offsets of groups.
+    pub fn for_topic(name: &str, state: &ClusterState) -> Option<Self> {
+        let share = (name == SHARE_STATE_TOPIC).then(|| RestoredPartitions::new(state));
+        (name == OFFSETS_TOPIC || share.is_some()).then(|| Self {
+            share,
+            ..Self::new(state)
+        })
+    }
+
+    fn new(state: &ClusterState) -> Self {
         let ends = state.remote.restores.iter().filter_map(|(id, restore)| {
             let ends = restore.manifests.iter().map(|manifest| manifest.remote.end);
             Some((state.topic_by_id(&id.0)?.name.clone(), ends.collect()))
         });
         Self {
             ends: ends.collect(),
+            share: None,
             corrections: BTreeMap::new(),
         }
     }
 
-    /// Takes the next batch of `__consumer_offsets`. Like the coordinator, it skips what does not decode.
+    /// Takes the topic's next batch. What does not decode is left to the coordinator.
     pub fn observe(&mut self, batch: &StoredBatch) {
         if batch.is_aborted || batch.header.attributes.is_control() {
             return;
@@ -40,7 +54,11 @@ impl OffsetClamp {
         };
         for record in records.iter().map_while(Result::ok) {
             let key = record.key.unwrap_or_default();
-            match record.value.and_then(|value| self.clamped(key, value)) {
+            let corrected = record.value.and_then(|value| match &self.share {
+                Some(partitions) => partitions.clamp(key, value),
+                None => Some(self.clamped(key, value)?.encode()),
+            });
+            match corrected.map(|value| (record.timestamp, value)) {
                 Some(value) => self.corrections.insert(key.to_vec(), value),
                 None => self.corrections.remove(key),
             };
@@ -67,14 +85,9 @@ impl OffsetClamp {
 
     /// A batch for each offset to correct.
     pub fn corrections(self) -> impl Iterator<Item = Result<Bytes, BuildError>> {
-        self.corrections.into_iter().map(|(key, value)| {
+        self.corrections.into_iter().map(|(key, (time, value))| {
             let mut batch = BatchBuilder::new();
-            batch.push(
-                value.commit_timestamp,
-                Some(&key),
-                Some(&value.encode()),
-                &[],
-            )?;
+            batch.push(time, Some(&key), Some(&value), &[])?;
             batch.build()
         })
     }

@@ -7,7 +7,6 @@ use crate::error::{RemoteError, Result};
 use crate::format::{Catalog, Entry};
 use crate::remote_partition::{DATA, RemotePartition, log_key};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use logd_base::config::replication::OFFSETS_TOPIC;
 use logd_proto::Uuid;
 use logd_replication::cluster::{RemoteCommand, TopicId};
 use logd_replication::partition::{Manifest, ObjectId, RestoredLog};
@@ -82,7 +81,7 @@ pub async fn restore_partition(
             };
             RestoredLog::remote(transfer.copy(key, catalog).await?)
         } else {
-            let clamp = (topic.name == OFFSETS_TOPIC).then(|| OffsetClamp::new(&view));
+            let clamp = OffsetClamp::for_topic(&topic.name, &view);
             transfer
                 .download(LogImport::new(&log, &manifest, clamp))
                 .await?
