@@ -244,6 +244,19 @@ impl DeliveryState {
         acquired
     }
 
+    /// Undoes [`Self::acquire`]. Nothing needs saving, because a snapshot does not count a delivery in progress.
+    pub fn cancel(&mut self, acquired: &[AcquiredRange], owner: Owner) {
+        for AcquiredRange { offsets, .. } in acquired {
+            self.update(offsets.clone(), |mut range| {
+                if range.is_held_by(owner) {
+                    (range.state, range.deliveries) =
+                        (RecordState::Available, range.deliveries - 1);
+                }
+                Some(range)
+            });
+        }
+    }
+
     /// Applies all acknowledgements or none. They must not overlap.
     ///
     /// # Errors

@@ -1,8 +1,9 @@
 //! A ShareFetch over several partitions: acquires what is available, and otherwise waits.
 
+use crate::budget::FetchBudget;
 use crate::delivery::RecordBudget;
 use crate::error::ShareError;
-use crate::partition::{AcquiredRecords, FetchBudget, PartitionConsumer};
+use crate::partition::{AcquiredRecords, PartitionConsumer};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_base::config::start::ShareSettings;
 use logd_base::metrics::{self, ShareEvent};
@@ -17,6 +18,9 @@ const ERROR_WAIT: Duration = Duration::from_millis(100);
 /// How often a fetch that has fewer than its minimum bytes looks for more.
 const TOP_UP_INTERVAL: Duration = Duration::from_millis(10);
 
+/// A fetch keeps locked records for a tenth of their lock duration, and at most this long.
+const HOLD_MAX: Duration = Duration::from_secs(3);
+
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
     pub max_wait: Duration,
@@ -25,6 +29,24 @@ pub struct FetchLimits {
     pub max_records: i64,
     /// `max_records` is not rounded up to the end of a batch (KIP-1206).
     pub is_exact: bool,
+    /// The number of partitions that may wait for the bucket.
+    pub downloads_max: usize,
+}
+
+/// The results of a fetch in progress. If the fetch is dropped, as with its connection, its records have not been delivered.
+struct UnsentResults<'a> {
+    consumers: &'a [Result<Arc<PartitionConsumer>, ShareError>],
+    results: Vec<Result<AcquiredRecords, ShareError>>,
+}
+
+impl Drop for UnsentResults<'_> {
+    fn drop(&mut self) {
+        for pair in self.consumers.iter().zip(&self.results) {
+            if let (Ok(consumer), Ok(acquired)) = pair {
+                consumer.cancel(&acquired.ranges);
+            }
+        }
+    }
 }
 
 /// Serves the partitions in the given order, and returns a result for each. `stop` ends the wait.
@@ -39,7 +61,9 @@ pub async fn fetch(
             .clone()
             .map(|_: Arc<PartitionConsumer>| AcquiredRecords::default())
     };
-    let mut results: Vec<_> = consumers.iter().map(initial).collect();
+    let results = consumers.iter().map(initial).collect();
+    let mut unsent = UnsentResults { consumers, results };
+    let hold = Duration::from_millis(settings.lock_duration_ms.unsigned_abs() / 10).min(HOLD_MAX);
     let mut budget = FetchBudget {
         records: RecordBudget {
             records: limits.max_records,
@@ -47,12 +71,21 @@ pub async fn fetch(
             has_acquired: false,
         },
         bytes: limits.max_bytes,
+        deadline: Instant::now(),
+        downloads: Vec::new(),
+        downloads_max: limits.downloads_max,
     };
     let (mut deadline, mut stop) = (Instant::now() + limits.max_wait, pin!(stop));
     loop {
+        if !budget.records.has_acquired {
+            budget.deadline = Instant::now() + hold;
+        }
+        // Finished downloads stay cached until this pass has read them.
+        let previous_downloads = std::mem::take(&mut budget.downloads);
         let mut changes = FuturesUnordered::new();
-        for (consumer, result) in consumers.iter().zip(&mut results) {
-            if let (Ok(consumer), Ok(acquired), false) = (consumer, &mut *result, budget.is_spent())
+        for (consumer, result) in consumers.iter().zip(&mut unsent.results) {
+            if let (Ok(consumer), Ok(acquired), true) =
+                (consumer, &mut *result, budget.allows_read())
             {
                 match consumer.acquire(acquired, &mut budget, settings).await {
                     Ok(is_ready) => changes.push(consumer.changed(is_ready)),
@@ -62,27 +95,29 @@ pub async fn fetch(
                 }
             }
         }
+        drop(previous_downloads);
         let (now, has_acquired) = (Instant::now(), budget.records.has_acquired);
-        if results.iter().any(Result::is_err) {
+        if unsent.results.iter().any(Result::is_err) {
             deadline = deadline.min(now + ERROR_WAIT);
         }
         if has_acquired {
-            // The locks run already.
-            deadline = deadline
-                .min(now + Duration::from_millis(settings.lock_duration_ms.unsigned_abs() / 10));
+            deadline = deadline.min(budget.deadline);
         }
         let has_enough = has_acquired && limits.max_bytes - budget.bytes >= limits.min_bytes;
-        if has_enough || budget.is_spent() || now >= deadline {
+        if has_enough || !budget.allows_read() || now >= deadline {
             break;
         }
+        let mut downloads: FuturesUnordered<_> = budget.downloads.iter().cloned().collect();
         tokio::select! {
             biased;
             () = &mut stop => break,
             Some(()) = changes.next(), if !has_acquired => {}
+            Some(_) = downloads.next() => {}
             () = sleep(TOP_UP_INTERVAL), if has_acquired => {}
             () = sleep_until(deadline) => break,
         }
     }
+    let results = std::mem::take(&mut unsent.results);
     if budget.records.has_acquired {
         consumers
             .iter()

@@ -4,6 +4,7 @@
 //! leader of a data partition keeps the record locks in memory, and saves a snapshot there before it confirms an
 //! acknowledgement. `docs/internals/share-groups.md` explains the design; `logd-kafka` translates Kafka's messages.
 
+mod budget;
 mod context;
 mod coordinator;
 mod dead_letters;

@@ -6,12 +6,11 @@
 mod load;
 
 use crate::batches::{self, Batch};
+use crate::budget::FetchBudget;
 use crate::context::ShareHost;
 use crate::coordinator::ShareCoordinator;
 use crate::dead_letters::DeadLetterSink;
-use crate::delivery::{
-    AcknowledgeType, Acknowledgement, AcquiredRange, DeliveryState, Owner, RecordBudget,
-};
+use crate::delivery::{AcknowledgeType, Acknowledgement, AcquiredRange, DeliveryState, Owner};
 use crate::error::ShareError;
 use crate::format::PartitionValue;
 use crate::{Name, PartitionId};
@@ -19,13 +18,14 @@ use bytes::Bytes;
 use logd_base::config::start::ShareSettings;
 use logd_base::metrics::{self, ShareEvent};
 use logd_proto::ErrorCode;
-use logd_replication::partition::{Partition, ReadError};
+use logd_replication::partition::{Partition, PendingDownload, ReadError};
 use parking_lot::Mutex;
 use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, timeout_at};
 
 /// How often the leadership is checked. Also the shortest lock duration, so no new lock expires between two checks.
 const CHECK_INTERVAL_MS: i64 = 1_000;
@@ -89,20 +89,6 @@ pub struct AcquiredRecords {
     pub ranges: Vec<AcquiredRange>,
     /// The offset behind the batches that were considered. Batches must be in order, and none may be sent twice.
     cursor: i64,
-}
-
-/// What one fetch may still acquire.
-#[derive(Debug)]
-pub(crate) struct FetchBudget {
-    pub records: RecordBudget,
-    /// The first batch may be larger.
-    pub bytes: usize,
-}
-
-impl FetchBudget {
-    pub fn is_spent(&self) -> bool {
-        self.records.records <= 0 || self.bytes == 0
-    }
 }
 
 impl SharePartition {
@@ -428,6 +414,12 @@ impl PartitionConsumer {
         self.partition.wake_next_fetch(settings);
     }
 
+    /// Takes back records that were never sent.
+    pub(crate) fn cancel(&self, ranges: &[AcquiredRange]) {
+        let cancel = |records: &mut DeliveryState| records.cancel(ranges, self.id);
+        drop(self.partition.update(cancel));
+    }
+
     /// Adds records to `acquired` until the budget or the partition is exhausted. False if the state is still loading.
     pub(crate) async fn acquire(
         &self,
@@ -438,17 +430,22 @@ impl PartitionConsumer {
         let partition = &*self.partition;
         let source = partition.source()?;
         let reader = source.reader();
-        reader.check_epoch(partition.leader_epoch).await?;
+        let confirming = reader.check_epoch(partition.leader_epoch);
+        if budget.await_read(confirming).await?.is_none() {
+            return Ok(true);
+        }
         if !self.is_ready() {
             return partition.state.lock().closed.clone().map_or(Ok(false), Err);
         }
-        let _reading = partition.reading.lock().await;
+        let Ok(_reading) = timeout_at(budget.deadline, partition.reading.lock()).await else {
+            return Ok(true);
+        };
         if acquired.batches.is_empty() {
             // It has only skipped offsets so far, and records below them may have been released since.
             acquired.cursor = 0;
         }
         for _ in 0..READS_PER_TURN {
-            if budget.is_spent() {
+            if !budget.allows_read() {
                 return Ok(true);
             }
             let (log_start, end) = (source.offsets().log_start, readable_end(&source, settings));
@@ -466,19 +463,21 @@ impl PartitionConsumer {
                 partition.update(|records| records.skip(from..stored.min(end)))?;
                 continue;
             }
-            let offsets = from..end.min(from.saturating_add(budget.records.records));
-            let reading = reader.read_verified(offsets, budget.bytes, settings.read_committed);
-            let (batches, aborted) = Box::pin(reading).await?;
-            let mut batches = batches::classify(batches, aborted).map_err(ReadError::from)?;
-            if batches.is_empty() {
+            let is_postponed =
+                budget.downloads.len() >= budget.downloads_max && reader.is_remote(from);
+            // The fetch may have begun before this broker had the group's settings.
+            if is_postponed || partition.settings().read_committed != settings.read_committed {
                 return Ok(true);
             }
-            if batches.iter().any(|batch| batch.is_sparse) {
-                let decoding = tokio::task::spawn_blocking(move || {
-                    batches.iter_mut().for_each(Batch::exclude_gaps);
-                    batches
-                });
-                batches = decoding.await.map_err(|_| ShareError::NOT_LEADER)?;
+            let offsets = from..end.min(from.saturating_add(budget.records.records));
+            let reading = read_batches(&source, offsets, budget.bytes, settings.read_committed);
+            let (batches, download) = budget
+                .await_read(Box::pin(reading))
+                .await?
+                .unwrap_or_default();
+            budget.downloads.extend(download);
+            if batches.is_empty() {
+                return Ok(true);
             }
             acquired.cursor = from;
             let by = (self.id, partition.services.broker.now());
@@ -504,6 +503,26 @@ impl Drop for PartitionConsumer {
         self.partition.state.lock().consumers -= 1;
         self.partition.wake_next_fetch(&settings);
     }
+}
+
+async fn read_batches(
+    source: &Partition,
+    offsets: Range<i64>,
+    max_bytes: usize,
+    committed_only: bool,
+) -> Result<(Vec<Batch>, Option<PendingDownload>), ReadError> {
+    let reader = source.reader();
+    let reading = reader.try_read_verified(offsets, max_bytes, committed_only);
+    let (batches, aborted, download) = reading.await?;
+    let mut batches = batches::classify(batches, aborted)?;
+    if batches.iter().any(|batch| batch.is_sparse) {
+        let decoding = tokio::task::spawn_blocking(move || {
+            batches.iter_mut().for_each(Batch::exclude_gaps);
+            batches
+        });
+        batches = decoding.await.map_err(|_| ReadError::Interrupted)?;
+    }
+    Ok((batches, download))
 }
 
 /// `batches` are all that the log has from `acquired.cursor` on, up to the last of them.

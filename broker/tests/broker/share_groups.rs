@@ -205,6 +205,34 @@ async fn a_disconnect_releases_the_locks_and_sessions_check_epochs_and_their_num
 }
 
 #[tokio::test]
+async fn a_disconnect_before_the_response_uses_up_no_delivery() {
+    let (broker, mut admin) = queue(&[]).await;
+    let mut producer = Hand::begin(broker.kafka, "writer", Rules::New).await;
+    assert_eq!(producer.write(TOPIC, "value").await, 0);
+    producer.complete(true).await;
+    let mut worker = Worker::join(broker.kafka, "a").await;
+    let mut request = worker.request(10);
+    (request.min_bytes, request.max_wait_ms) = (1 << 20, 20_000);
+    // The fetch locks the record before it skips the marker, which lowers the lag.
+    let locked = until_seen(
+        "the lock",
+        async || offsets(&mut admin).await,
+        |all| *all == [(0, 1)],
+    );
+    tokio::select! {
+        _ = ask(&mut worker.socket, &request, 2) => {}
+        _ = locked => {}
+    }
+    drop(worker);
+    let sessions = async || broker.metric("logd_share_sessions");
+    until_seen("the disconnect", sessions, |count| *count == 0.0).await;
+    // None, unless this test was too slow to disconnect in time.
+    let sent = broker.metric(r#"logd_share_records_total{event="delivered"}"#) as i16;
+    let mut worker = Worker::join(broker.kafka, "b").await;
+    assert_eq!(worker.next(10).await, [(0, 0, sent + 1)]);
+}
+
+#[tokio::test]
 async fn a_lock_expires_unless_it_was_renewed() {
     let (broker, mut admin) = queue(&[("share.record.lock.duration.ms", "5000")]).await;
     append(&mut admin, 0, 2).await;

@@ -261,6 +261,7 @@ async fn run_worker(
                 max_bytes: dice.pick(&[1, 4_000, 1 << 20]),
                 max_records: dice.range(1..30) as i64,
                 is_exact: dice.chance(500),
+                downloads_max: 1,
             };
             let fetching = member.clone();
             let fetch = move |broker| fetching.fetch(broker, index, limits);

@@ -48,6 +48,10 @@ const WAIT_MAX: Duration = Duration::from_secs(300);
 const DOWNLOADS_MAX: usize = 32;
 const CACHE_BYTES_PER_DOWNLOAD: usize = 8 << 20;
 
+pub(super) fn downloads_max(cache_bytes: usize) -> usize {
+    (cache_bytes / CACHE_BYTES_PER_DOWNLOAD).clamp(1, DOWNLOADS_MAX)
+}
+
 /// Who reads.
 struct Reader<'a> {
     services: &'a Services,
@@ -81,8 +85,7 @@ impl<'a> Reader<'a> {
                 .min(kafka.fetch_max_bytes)
                 .min(services.fetch_bytes_max(context)),
             committed_only: request.isolation_level == READ_COMMITTED,
-            downloads_max: (settings.config.remote.cache_bytes / CACHE_BYTES_PER_DOWNLOAD)
-                .clamp(1, DOWNLOADS_MAX),
+            downloads_max: downloads_max(settings.config.remote.cache_bytes),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! ShareFetch and ShareAcknowledge.
 
+use super::super::fetch::downloads_max;
 use super::super::permission::Question;
 use super::super::{Context, Services, throttle};
 use super::{admit, check_id, check_member_id, status};
@@ -328,13 +329,15 @@ fn limits(
     let bytes = |count: i32| usize::try_from(count).unwrap_or(0);
     // A tenth of a Fetch's share of the quota: the locks run while the connection is muted.
     let by_quota = (services.fetch_bytes_max(context) / 10).max(1);
-    let by_broker = services.settings.snapshot().config.kafka.fetch_max_bytes;
+    let settings = services.settings.snapshot();
+    let by_broker = settings.config.kafka.fetch_max_bytes;
     Ok(FetchLimits {
         max_wait: max_wait(request),
         min_bytes: bytes(request.min_bytes),
         max_bytes: bytes(request.max_bytes).min(by_broker).min(by_quota),
         max_records: request.max_records.into(),
         is_exact: request.share_acquire_mode == RECORD_LIMIT,
+        downloads_max: downloads_max(settings.config.remote.cache_bytes),
     })
 }
 

@@ -350,6 +350,32 @@ impl LogReader {
         Ok((RecordBatches::from_slices(stable.slices), stable.aborted))
     }
 
+    /// As [`LogReader::read_verified`], but returns a download instead of waiting for it.
+    ///
+    /// # Errors
+    /// As [`LogReader::read_local`].
+    pub async fn try_read_verified(
+        &self,
+        committed: Range<i64>,
+        max_bytes: usize,
+        committed_only: bool,
+    ) -> Result<
+        (
+            RecordBatches,
+            Vec<AbortedTransaction>,
+            Option<PendingDownload>,
+        ),
+        ReadError,
+    > {
+        let read = RangeRead {
+            committed_only,
+            ..RangeRead::verified(committed, max_bytes, Duration::ZERO)
+        };
+        let read = self.read_range(read).await?;
+        let batches = RecordBatches::from_slices(read.batches.slices);
+        Ok((batches, read.batches.aborted, read.download))
+    }
+
     /// Slices of at least one batch below `limit`, and the offset behind them, for the broker's own use. They match their
     /// checksums: damage fails the read and fences the log, which starts its repair.
     pub(super) async fn slices(
