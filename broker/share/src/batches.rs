@@ -16,16 +16,16 @@ pub struct Batch {
     pub present: Vec<Range<i64>>,
     /// Compaction has removed some of its records.
     pub is_sparse: bool,
-    /// `None` if it has no record to deliver.
-    pub bytes: Option<Bytes>,
+    /// Empty if it has no record to deliver.
+    pub slices: Vec<Bytes>,
 }
 
 impl Batch {
     /// Narrows `present` to the records of a sparse batch. Otherwise its gaps would be locked and delivered, and a consumer
     /// would need a fetch for each few of them. Decompresses the batch.
     pub fn exclude_gaps(&mut self) {
-        let bytes = self.bytes.as_ref().filter(|_| self.is_sparse);
-        let Some(Ok(records)) = bytes.map(|b| Records::open(b, DECOMPRESSED_BYTES_MAX)) else {
+        let bytes = self.is_sparse.then(|| Bytes::from(self.slices.concat()));
+        let Some(Ok(records)) = bytes.map(|b| Records::open(&b, DECOMPRESSED_BYTES_MAX)) else {
             return;
         };
         let mut present: Vec<Range<i64>> = Vec::new();
@@ -43,13 +43,13 @@ impl Batch {
 /// # Errors
 /// If a batch's header is malformed.
 pub fn classify(
-    batches: RecordBatches,
+    mut batches: RecordBatches,
     mut aborted: Vec<AbortedTransaction>,
 ) -> Result<Vec<Batch>, BatchError> {
     aborted.sort_by_key(|transaction| transaction.first_offset);
     let (mut aborted, mut aborting) = (aborted.into_iter().peekable(), HashSet::new());
-    let classified = batches.map(|batch| {
-        let (header, bytes) = batch?;
+    let classified = std::iter::from_fn(|| batches.next_wire_slices()).map(|batch| {
+        let (header, slices) = batch?;
         while let Some(begun) = aborted.next_if(|t| t.first_offset <= header.last_offset()) {
             aborting.insert(begun.producer_id);
         }
@@ -64,7 +64,7 @@ pub fn classify(
             present: Vec::from_iter(has_records.then(|| offsets.clone())),
             is_sparse: has_records && i64::from(header.record_count) < offsets.end - offsets.start,
             offsets,
-            bytes: has_records.then_some(bytes),
+            slices: if has_records { slices } else { Vec::new() },
         })
     });
     classified.collect()

@@ -84,7 +84,7 @@ pub struct SharePartition {
 /// What one fetch has acquired in one partition.
 #[derive(Debug, Default)]
 pub struct AcquiredRecords {
-    /// Whole batches, which can include records that were not acquired.
+    /// The slices of whole batches, which can include records that were not acquired.
     pub batches: Vec<Bytes>,
     pub ranges: Vec<AcquiredRange>,
     /// The offset behind the batches that were considered. Batches must be in order, and none may be sent twice.
@@ -535,7 +535,7 @@ fn acquire_batches(
     settings: &ShareSettings,
 ) {
     for batch in batches {
-        let size = batch.bytes.as_ref().map_or(0, Bytes::len);
+        let size: usize = batch.slices.iter().map(Bytes::len).sum();
         if budget.records.has_acquired && size > budget.bytes {
             budget.bytes = 0;
         }
@@ -552,9 +552,9 @@ fn acquire_batches(
         }
         records.skip(acquired.cursor..batch.offsets.end);
         acquired.cursor = batch.offsets.end;
-        if let Some(bytes) = batch.bytes.filter(|_| !ranges.is_empty()) {
+        if !ranges.is_empty() {
             budget.bytes = budget.bytes.saturating_sub(size);
-            acquired.batches.push(bytes);
+            acquired.batches.extend(batch.slices);
         }
         for range in ranges {
             match acquired.ranges.last_mut() {

@@ -27,6 +27,7 @@ pub mod fetch;
 pub mod leader;
 pub mod produce;
 pub mod record_batch;
+pub mod share_fetch;
 
 pub mod assignor;
 pub mod consumer_group_records;

@@ -49,6 +49,7 @@ pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as Fe
 pub use repacking::Repacking;
 pub use request_time::RequestTimer;
 
+use bytes::Bytes;
 use logd_base::access::Principal;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::topic::ConfigEntry;
@@ -56,6 +57,7 @@ use logd_network::Throttles;
 use logd_network::authorizer::Authorizer;
 use logd_proto::api::served::{ApiKey, Request, Response};
 use logd_proto::leader::{CurrentLeader, NodeEndpoint};
+use logd_proto::messages::ShareFetchResponse;
 use logd_proto::{ErrorCode, StrBytes, Uuid};
 use logd_replication::cluster::Cluster;
 use logd_replication::partition::{Leadership, Partition, Registry, epoch_of};
@@ -89,6 +91,8 @@ pub struct Context {
 #[derive(Debug)]
 pub enum Answer {
     Respond(Response),
+    /// With the records of each of its partitions, as slices of the log.
+    ShareFetch(ShareFetchResponse, Vec<Vec<Bytes>>),
     /// A produce that wants no answer. Nothing is read from its connection for so long.
     Nothing(Duration),
     /// There is no way to tell the client but to close the connection.
@@ -290,7 +294,7 @@ impl Handler for Api {
             Request::ListTransactions(r) => later(transactions::list(services, context, r)),
             Request::ShareGroupHeartbeat(r) => later(share::heartbeat(services, context, r)),
             Request::ShareGroupDescribe(r) => later(share::describe(services, context, r)),
-            Request::ShareFetch(r) => later(share::fetch(services, context, r)),
+            Request::ShareFetch(r) => Box::pin(share::fetch(services, context, r)),
             Request::ShareAcknowledge(r) => later(share::acknowledge(services, context, r)),
             Request::DescribeShareGroupOffsets(r) => {
                 later(share::describe_offsets(services, context, r))

@@ -21,9 +21,10 @@ use logd_network::{
     record_tls_client,
 };
 use logd_proto::api::served::{
-    ApiKey, HeaderError, Request, RequestHeader, split_request, unsupported_api_versions,
+    ApiKey, HeaderError, Request, RequestHeader, Response, split_request, unsupported_api_versions,
 };
 use logd_proto::frame::{FrameError, SIZE_BYTES};
+use logd_proto::share_fetch;
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::future::Future;
@@ -427,26 +428,33 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
                 metrics::request_answered(api, begun.elapsed());
             }
             drop(memory);
-            match answer {
-                Answer::Respond(mut response) => {
-                    let settled = (api == ApiKey::Produce).then(Instant::now);
-                    let muted = timer.throttle(&mut response, version);
-                    let encoded = timer.measure(|| response.encode(version, correlation_id))?;
-                    timer.finish();
-                    Ok(EncodedResponse {
-                        chunks: encoded.into_chunks(),
-                        muted,
-                        settled,
-                    })
-                }
+            let (mut response, records) = match answer {
+                Answer::Respond(response) => (response, Vec::new()),
+                Answer::ShareFetch(response, records) => (response.into(), records),
                 // As in Kafka, the time of a request without a response is not charged.
-                Answer::Nothing(muted) => Ok(EncodedResponse {
-                    settled: None,
-                    muted,
-                    chunks: Vec::new(),
-                }),
-                Answer::Close => Err(CloseReason::Refused),
-            }
+                Answer::Nothing(muted) => {
+                    return Ok(EncodedResponse {
+                        settled: None,
+                        muted,
+                        chunks: Vec::new(),
+                    });
+                }
+                Answer::Close => return Err(CloseReason::Refused),
+            };
+            let settled = (api == ApiKey::Produce).then(Instant::now);
+            let muted = timer.throttle(&mut response, version);
+            let encoded = timer.measure(|| match response {
+                Response::ShareFetch(response) => {
+                    share_fetch::encode_response(&response, records, version, correlation_id)
+                }
+                other => other.encode(version, correlation_id),
+            })?;
+            timer.finish();
+            Ok(EncodedResponse {
+                chunks: encoded.into_chunks(),
+                muted,
+                settled,
+            })
         }))
     }
 

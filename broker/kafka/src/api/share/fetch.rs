@@ -2,8 +2,9 @@
 
 use super::super::fetch::downloads_max;
 use super::super::permission::Question;
-use super::super::{Context, Services, throttle};
+use super::super::{Answer, Context, Services, throttle};
 use super::{admit, check_id, check_member_id, status};
+use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use logd_base::access::{CONSUMED, Kind, Operation};
 use logd_base::config::start::ShareSettings;
@@ -278,22 +279,23 @@ pub async fn fetch(
     services: Arc<Services>,
     context: Context,
     request: ShareFetchRequest,
-) -> ShareFetchResponse {
+) -> Answer {
     let (begun, mut fetching) = (Instant::now(), Duration::ZERO);
     let outcome = serve_fetch(&services, &context, &request, &mut fetching).await;
     metrics::request_answered(ApiKey::ShareFetch, begun.elapsed().saturating_sub(fetching));
     let (error_code, error_message) = status(&outcome);
     match outcome {
-        Ok(response) => response,
+        Ok(answer) => answer,
         Err(error) => {
             // Clients retry at once.
             if error.code == ErrorCode::ShareSessionLimitReached {
                 drop(tokio::time::timeout(max_wait(&request), services.stop()).await);
             }
-            message!(ShareFetchResponse {
+            let response = message!(ShareFetchResponse {
                 error_code,
                 error_message
-            })
+            });
+            Answer::Respond(response.into())
         }
     }
 }
@@ -347,7 +349,7 @@ async fn serve_fetch(
     context: &Context,
     request: &ShareFetchRequest,
     fetching: &mut Duration,
-) -> Result<ShareFetchResponse, ShareError> {
+) -> Result<Answer, ShareError> {
     let (mut limits, epoch) = (
         limits(services, context, request)?,
         request.share_session_epoch,
@@ -393,15 +395,17 @@ async fn serve_fetch(
             .entry(*id)
             .or_insert_with(|| Ok(AcquiredRecords::default()));
     }
-    let mut bytes = 0;
+    let (mut bytes, mut records) = (0, Vec::new());
     let partitions = results.into_iter().map(|(id, result)| {
         let confirmed = confirmations.remove(&id).unwrap_or(Ok(()));
         let partition =
-            partition_response(id.1, session.leader_hint(id, &result), result, &confirmed);
-        if let (size @ 1.., Some(source)) = (
-            partition.records.len(),
-            services.partitions.get(&id.0, id.1),
-        ) {
+            partition_response(id.1, session.leader_hint(id, &result), &result, &confirmed);
+        let slices = result.unwrap_or_default().batches;
+        let size: usize = slices.iter().map(Bytes::len).sum();
+        records.push(slices);
+        if size > 0
+            && let Some(source) = services.partitions.get(&id.0, id.1)
+        {
             source.traffic().fetched(size as u64);
             bytes += size;
         }
@@ -420,24 +424,25 @@ async fn serve_fetch(
     let wait = services
         .throttles
         .charge(quotas, throttle::names(context), CONSUMED, bytes);
-    Ok(message!(ShareFetchResponse {
+    let response = message!(ShareFetchResponse {
         throttle_time_ms: throttle::told(wait),
         responses: topics.collect(),
         acquisition_lock_timeout_ms: session.lock_timeout_ms(),
         node_endpoints: wire_endpoints!(fetched::NodeEndpoint, session.endpoints),
-    }))
+    });
+    Ok(Answer::ShareFetch(response, records))
 }
 
 fn partition_response(
     partition_index: i32,
     (leader_id, leader_epoch): (i32, i32),
-    result: Result<AcquiredRecords, ShareError>,
+    result: &Result<AcquiredRecords, ShareError>,
     confirmed: &Result<(), ShareError>,
 ) -> fetched::PartitionData {
-    let (error_code, error_message) = status(&result);
+    let (error_code, error_message) = status(result);
     let (acknowledge_error_code, acknowledge_error_message) = status(confirmed);
-    let acquired = result.unwrap_or_default();
-    let ranges = acquired.ranges.iter().map(|range| {
+    let ranges = result.iter().flat_map(|acquired| &acquired.ranges);
+    let ranges = ranges.map(|range| {
         message!(fetched::AcquiredRecords {
             first_offset: range.offsets.start,
             last_offset: range.offsets.end - 1,
@@ -454,10 +459,6 @@ fn partition_response(
             leader_id,
             leader_epoch
         }),
-        records: match &acquired.batches[..] {
-            [only] => only.clone(),
-            batches => batches.concat().into(),
-        },
         acquired_records: ranges.collect(),
     })
 }

@@ -23,6 +23,14 @@ impl RecordBatches {
         self.0.into()
     }
 
+    /// As [`Iterator::next`], with the batch as slices for a socket, which need no copy.
+    pub fn next_wire_slices(&mut self) -> Option<Result<(BatchHeader, Vec<Bytes>), BatchError>> {
+        if self.0.iter().all(Bytes::is_empty) {
+            return None;
+        }
+        Some(self.pop_batch().inspect_err(|_| self.0.clear()))
+    }
+
     /// The first `length` bytes, or all if there are fewer. Copies only across a slice boundary.
     fn peek(&self, length: usize) -> Bytes {
         if let Some(first) = self.0.front().filter(|first| first.len() >= length) {
@@ -38,24 +46,21 @@ impl RecordBatches {
         joined.freeze()
     }
 
-    fn advance(&mut self, mut length: usize) {
-        while let Some(first) = self.0.pop_front() {
-            if first.len() > length {
-                return self.0.push_front(first.slice(length..));
-            }
-            length -= first.len();
-        }
-    }
-
-    fn pop_batch(&mut self) -> Result<(BatchHeader, Bytes), BatchError> {
+    fn pop_batch(&mut self) -> Result<(BatchHeader, Vec<Bytes>), BatchError> {
         let header = BatchHeader::parse(&self.peek(HEADER_BYTES))?;
-        let batch = self.peek(header.size());
-        let (needed, got) = (header.size(), batch.len());
-        if got < needed {
-            return Err(BatchError::Truncated { needed, got });
+        let (needed, mut got, mut slices) = (header.size(), 0, Vec::with_capacity(2));
+        while got < needed {
+            let mut slice = self
+                .0
+                .pop_front()
+                .ok_or(BatchError::Truncated { needed, got })?;
+            if slice.len() > needed - got {
+                self.0.push_front(slice.split_off(needed - got));
+            }
+            got += slice.len();
+            slices.push(slice);
         }
-        self.advance(needed);
-        Ok((header, batch))
+        Ok((header, slices))
     }
 }
 
@@ -63,10 +68,15 @@ impl Iterator for RecordBatches {
     type Item = Result<(BatchHeader, Bytes), BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.0.iter().all(Bytes::is_empty) {
-            return None;
-        }
-        Some(self.pop_batch().inspect_err(|_| self.0.clear()))
+        let batch = self.next_wire_slices()?;
+        Some(batch.map(|(header, slices)| (header, one_piece(slices))))
+    }
+}
+
+pub(super) fn one_piece(slices: Vec<Bytes>) -> Bytes {
+    match <[Bytes; 1]>::try_from(slices) {
+        Ok([only]) => only,
+        Err(several) => several.concat().into(),
     }
 }
 

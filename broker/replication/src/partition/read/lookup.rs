@@ -1,5 +1,6 @@
 //! From a time to an offset: the segment index finds the batch, the batch's records find the record.
 
+use super::batches::one_piece;
 use super::remote::TimeQuery;
 use super::{LogReader, ReadError};
 use crate::partition::replica::LogOffsets;
@@ -198,12 +199,5 @@ impl Search {
             }
         }
         Ok(best)
-    }
-}
-
-fn one_piece(slices: Vec<Bytes>) -> Bytes {
-    match <[Bytes; 1]>::try_from(slices) {
-        Ok([only]) => only,
-        Err(several) => several.concat().into(),
     }
 }
