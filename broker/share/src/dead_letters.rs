@@ -4,17 +4,16 @@
 
 use crate::context::BrokerContext;
 use crate::delivery::FailedRange;
+use crate::failed_records::{COPY_BYTES_MAX, FailedRecords, ROUND_BYTES_MAX, RecordCopy};
 use crate::format::FailureCause;
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_base::config::start::ShareSettings;
 use logd_base::metrics::{self, ShareEvent};
 use logd_client::error::SendError;
 use logd_client::{ClientBuilder, Producer, Record};
 use logd_proto::ErrorCode;
-use logd_proto::record_batch::{self, Records};
 use logd_replication::cluster::{CreateTopicError, NewTopic};
-use logd_replication::partition::{Partition, RecordBatches};
+use logd_replication::partition::Partition;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,12 +21,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const OPT_IN: &str = "errors.deadletterqueue.group.enable";
-
-/// One round stops reading at so many bytes.
-const ROUND_BYTES_MAX: usize = 1 << 20;
-
-/// A larger record or decompressed batch is not copied.
-const COPY_BYTES_MAX: usize = 16 << 20;
 
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -43,14 +36,6 @@ pub trait DeadLetterSink: Send + Sync {
         failed: &'a [FailedRange],
         settings: &'a ShareSettings,
     ) -> BoxFuture<'a, DeadLetterOutcome>;
-}
-
-/// What a dead letter repeats of its record. The default is nothing.
-#[derive(Default)]
-struct RecordCopy {
-    key: Option<Bytes>,
-    /// Without its key.
-    record: Record,
 }
 
 enum ProducerSlot {
@@ -139,12 +124,22 @@ impl DeadLetterWriter {
             .ok_or("the broker is starting or stopping")?;
         let mut sent = Vec::new();
         let send = async {
-            let mut bytes = 0;
-            for range in failed {
-                let copies = settings.dead_letter_copies_record;
-                let (offsets, originals) = read(source, &range.offsets, copies, &mut bytes).await?;
-                let mut next = offsets.start;
-                for (offset, original) in originals {
+            let (mut found, mut bytes) = (FailedRecords::default(), 0);
+            let copies = settings.dead_letter_copies_record;
+            let (mut rest, mut next) = (failed, 0);
+            while let [range, later @ ..] = rest {
+                next = range.offsets.start.max(next);
+                if next >= found.end {
+                    if bytes >= ROUND_BYTES_MAX {
+                        break;
+                    }
+                    let reading =
+                        FailedRecords::read(source, next..range.offsets.end, rest, copies);
+                    found = reading.await.map_err(|e| e.to_string())?;
+                    bytes += found.bytes;
+                }
+                let end = found.end.min(range.offsets.end);
+                while let Some((offset, original)) = found.pop_before(end) {
                     let describe = |RecordCopy { key, mut record }| {
                         // A compacted topic refuses a whole batch for one record without a key.
                         let origin = || format!("{}-{}-{offset}", source.topic(), source.index());
@@ -162,9 +157,9 @@ impl DeadLetterWriter {
                     // Offsets without a record need no letter.
                     done.push(std::mem::replace(&mut next, offset + 1)..offset);
                 }
-                done.push(next..offsets.end);
-                if bytes >= ROUND_BYTES_MAX {
-                    break;
+                done.push(std::mem::replace(&mut next, end)..end);
+                if end == range.offsets.end {
+                    rest = later;
                 }
             }
             Ok(())
@@ -223,78 +218,6 @@ impl DeadLetterWriter {
             false => Err(format!("it needs the setting {OPT_IN}=true")),
         }
     }
-}
-
-/// The offset of each record in a first part of `failed`, with its copy if one is wanted and possible. Adds to `bytes`.
-async fn read(
-    source: &Partition,
-    failed: &Range<i64>,
-    copies: bool,
-    bytes: &mut usize,
-) -> Result<(Range<i64>, Vec<(i64, RecordCopy)>), String> {
-    let deleted = failed.start..failed.end.min(source.offsets().log_start);
-    if !deleted.is_empty() {
-        return Ok((deleted.clone(), without_copies(deleted).collect()));
-    }
-    let reading = source.reader().read_local(failed.clone(), ROUND_BYTES_MAX);
-    let batches = reading.await.map_err(|e| e.to_string())?;
-    let failed = failed.clone();
-    let unpacking = tokio::task::spawn_blocking(move || unpack(batches, failed, copies));
-    let (offsets, originals, size) = unpacking.await.map_err(|e| e.to_string())??;
-    *bytes += size;
-    Ok((offsets, originals))
-}
-
-fn without_copies(offsets: Range<i64>) -> impl Iterator<Item = (i64, RecordCopy)> {
-    offsets.map(|offset| (offset, RecordCopy::default()))
-}
-
-type Unpacked = (Range<i64>, Vec<(i64, RecordCopy)>, usize);
-
-fn unpack(batches: RecordBatches, failed: Range<i64>, copies: bool) -> Result<Unpacked, String> {
-    let (mut originals, mut bytes, mut end) = (Vec::new(), 0, failed.end);
-    for batch in batches {
-        let (header, batch) = batch.map_err(|e| e.to_string())?;
-        end = header.next_offset().min(failed.end);
-        let offsets = header.base_offset.max(failed.start)..end;
-        let unpacked = Records::open(&batch, COPY_BYTES_MAX).and_then(|records| {
-            bytes += records.bytes();
-            let all = records.iter().collect::<Result<Vec<_>, _>>()?;
-            let wanted = all.iter().filter(|record| offsets.contains(&record.offset));
-            let original = |record| {
-                if copies {
-                    copy(record)
-                } else {
-                    RecordCopy::default()
-                }
-            };
-            Ok(wanted
-                .map(|record| (record.offset, original(record)))
-                .collect::<Vec<_>>())
-        });
-        originals.extend(unpacked.unwrap_or_else(|_| without_copies(offsets).collect()));
-        if bytes >= ROUND_BYTES_MAX {
-            break;
-        }
-    }
-    Ok((failed.start..end, originals, bytes))
-}
-
-/// The timestamp is not copied, so that the topic's retention counts from the failure.
-fn copy(original: &record_batch::Record<'_>) -> RecordCopy {
-    let mut record = original
-        .value
-        .map(Bytes::copy_from_slice)
-        .map_or_else(Record::default, Record::value);
-    for header in original.headers.iter() {
-        let name = String::from_utf8_lossy(header.key);
-        record = match header.value {
-            Some(value) => record.header(name, Bytes::copy_from_slice(value)),
-            None => record.null_header(name),
-        };
-    }
-    let key = original.key.map(Bytes::copy_from_slice);
-    RecordCopy { key, record }
 }
 
 fn with_headers(

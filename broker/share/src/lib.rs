@@ -8,6 +8,7 @@ mod budget;
 mod context;
 mod coordinator;
 mod dead_letters;
+mod failed_records;
 mod fetch;
 mod manager;
 mod partition;

@@ -166,6 +166,37 @@ async fn a_compacted_dead_letter_topic_takes_records_without_a_key() {
 }
 
 #[tokio::test]
+async fn failed_ranges_within_and_across_batches_get_one_dead_letter_per_record() {
+    let (broker, mut admin) = queue(&[
+        ("errors.deadletterqueue.topic.name", "dlq.jobs"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ])
+    .await;
+    let opt_in = [("errors.deadletterqueue.group.enable", "true")];
+    create(&mut admin, "dlq.jobs", 1, &opt_in).await;
+    for _ in 0..3 {
+        append(&mut admin, 0, 5).await;
+    }
+    let mut worker = Worker::join(broker.kafka, "a").await;
+    assert_eq!(worker.next(15).await, [(0, 14, 1)]);
+    let rejected = [(1, 1), (3, 6), (8, 8), (12, 12)].map(|(first, last)| (first, last, REJECT));
+    assert_eq!(worker.acknowledge(&rejected).await, ErrorCode::None);
+    until_seen(
+        "the dead letters",
+        async || offsets(&mut admin).await,
+        |all| *all == [(0, 8)],
+    )
+    .await;
+    let client = Client::builder([broker.bootstrap()]).build();
+    let mut consumer = client.consumer().build();
+    consumer.assign("dlq.jobs", 0, StartAt::Offset(0));
+    for offset in [1, 3, 4, 5, 6, 8, 12] {
+        let letter = consumer.next_batch_of(1).await.unwrap().remove(0);
+        assert_eq!(letter.value.unwrap(), format!("job-{}", offset % 5));
+    }
+}
+
+#[tokio::test]
 async fn a_disconnect_releases_the_locks_and_sessions_check_epochs_and_their_number() {
     let (broker, mut admin) = queue(&[("share.record.lock.duration.ms", "60000")]).await;
     append(&mut admin, 0, 3).await;
