@@ -175,6 +175,18 @@ groups:
           description: "Failed records stay unfinished, and their partition stops at its lock limit. The broker's log names the group, the topic and the cause."
           runbook: "docs/alerts.md#logddeadlettersfail"
 
+      # increase() misses a counter whose first sample is above zero.
+      - alert: LogdQueueDiscardsRecords
+        expr: >-
+          increase(logd_share_discarded_records_total{job="logd",reason!="rejected"}[1h]) > 0
+          or (logd_share_discarded_records_total{job="logd",reason!="rejected"} > 0
+          unless last_over_time(logd_share_discarded_records_total{job="logd"}[1h] offset 1h))
+        labels: { severity: warning }
+        annotations:
+          summary: "A share group on {{ $labels.instance }} has discarded records ({{ $labels.reason }})"
+          description: "No consumer accepted them, and they have no dead letters. The broker's log names the group and the partition."
+          runbook: "docs/alerts.md#logdqueuediscardsrecords"
+
       # Per partition: the lag has not fallen for 30 minutes, and is over ten times its minimum of the last 24 hours.
       # The second condition resolves the alert for an abandoned group within a day.
       - alert: LogdGroupFallsBehind

@@ -252,6 +252,31 @@ tests:
               description: "Failed records stay unfinished, and their partition stops at its lock limit. The broker's log names the group, the topic and the cause."
               runbook: docs/alerts.md#logddeadlettersfail
 
+  - name: discarded queue records, also in a counter's first sample, but not rejected ones
+    interval: 1m
+    input_series:
+      - { series: 'logd_share_discarded_records_total{job="logd",instance="a",reason="delivery_limit"}', values: "0x64 3x70" }
+      - { series: 'logd_share_discarded_records_total{job="logd",instance="a",reason="deleted"}', values: "0x135" }
+      - { series: 'logd_share_discarded_records_total{job="logd",instance="a",reason="rejected"}', values: "0+5x135" }
+      - { series: 'logd_share_discarded_records_total{job="logd",instance="b",reason="deleted"}', values: "_x65 90x70" }
+    alert_rule_test:
+      - alertname: LogdQueueDiscardsRecords
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { job: logd, instance: a, reason: delivery_limit, severity: warning }
+            exp_annotations:
+              summary: "A share group on a has discarded records (delivery_limit)"
+              description: "No consumer accepted them, and they have no dead letters. The broker's log names the group and the partition."
+              runbook: docs/alerts.md#logdqueuediscardsrecords
+          - exp_labels: { job: logd, instance: b, reason: deleted, severity: warning }
+            exp_annotations:
+              summary: "A share group on b has discarded records (deleted)"
+              description: "No consumer accepted them, and they have no dead letters. The broker's log names the group and the partition."
+              runbook: docs/alerts.md#logdqueuediscardsrecords
+      - alertname: LogdQueueDiscardsRecords
+        eval_time: 130m
+        exp_alerts: []
+
   - name: groups that fall behind, and others that do not
     interval: 1m
     input_series:

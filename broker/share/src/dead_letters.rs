@@ -31,6 +31,7 @@ pub type DeadLetterOutcome = (Vec<Range<i64>>, Result<(), String>);
 pub trait DeadLetterSink: Send + Sync {
     fn write<'a>(
         &'a self,
+        topic: &'a str,
         group: &'a str,
         source: &'a Partition,
         failed: &'a [FailedRange],
@@ -52,17 +53,13 @@ pub struct DeadLetterWriter {
 impl DeadLetterSink for DeadLetterWriter {
     fn write<'a>(
         &'a self,
+        topic: &'a str,
         group: &'a str,
         source: &'a Partition,
         failed: &'a [FailedRange],
         settings: &'a ShareSettings,
     ) -> BoxFuture<'a, DeadLetterOutcome> {
         Box::pin(async move {
-            // A dead letter that fails in its turn would otherwise cause another one, without end.
-            let topic = settings.dead_letter_topic.as_deref();
-            let Some(topic) = topic.filter(|topic| *topic != source.topic()) else {
-                return (failed.iter().map(|f| f.offsets.clone()).collect(), Ok(()));
-            };
             let mut done = Vec::new();
             let writing = self.write_to(topic, group, source, failed, settings, &mut done);
             let outcome = writing.await;

@@ -6,6 +6,7 @@
 use crate::error::ShareError;
 use crate::format::{FailureCause, Snapshot, StoredRange};
 use logd_base::config::start::ShareSettings;
+use logd_base::metrics::DiscardedRecords;
 use logd_coordinator::Millis;
 use logd_proto::ErrorCode;
 use std::collections::BTreeMap;
@@ -101,6 +102,7 @@ pub struct DeliveryState {
     unfinished: i64,
     /// Counts the changes that must be saved.
     changes: u64,
+    discarded: DiscardedRecords,
 }
 
 impl DeliveryState {
@@ -163,6 +165,11 @@ impl DeliveryState {
         self.changes
     }
 
+    /// What was discarded since the last call.
+    pub fn take_discarded(&mut self) -> DiscardedRecords {
+        std::mem::take(&mut self.discarded)
+    }
+
     /// The first offset at or after `from` that could be acquired, if the log has it.
     pub fn next_offset(&self, from: i64, settings: &ShareSettings) -> Option<i64> {
         let mut ranges = self.overlapping(from..i64::MAX);
@@ -181,6 +188,13 @@ impl DeliveryState {
             Some(range).filter(|range| range.state != RecordState::Available)
         });
         self.changes += u64::from(before != (self.end, self.unfinished));
+    }
+
+    /// Skips the offsets that the log no longer has.
+    pub fn discard_deleted(&mut self, log_start: i64) {
+        let finished = self.end - self.unfinished;
+        self.skip(0..log_start);
+        self.discarded.deleted += self.end - self.unfinished - finished;
     }
 
     /// Locks the available records of one batch.
@@ -276,12 +290,17 @@ impl DeliveryState {
         }
         let deadline = now + settings.lock_duration_ms;
         for Acknowledgement { offsets, kind } in acknowledgements {
-            self.update(offsets.clone(), |range| match kind {
+            let finished = self.update(offsets.clone(), |range| match kind {
                 AcknowledgeType::Gap | AcknowledgeType::Accept => None,
                 AcknowledgeType::Release => range.released(settings),
                 AcknowledgeType::Reject => range.failed(FailureCause::Rejected, settings),
                 AcknowledgeType::Renew => range.with(RecordState::Acquired { owner, deadline }),
             });
+            match kind {
+                AcknowledgeType::Release => self.discarded.delivery_limit += finished,
+                AcknowledgeType::Reject => self.discarded.rejected += finished,
+                _ => {}
+            }
             self.changes += u64::from(*kind != AcknowledgeType::Renew);
         }
         Ok(())
@@ -340,7 +359,7 @@ impl DeliveryState {
         let mut count = 0;
         for (offsets, _) in ended {
             count += offsets.end - offsets.start;
-            self.update(offsets, |range| range.released(settings));
+            self.discarded.delivery_limit += self.update(offsets, |range| range.released(settings));
             self.changes += 1;
         }
         count
@@ -367,6 +386,18 @@ impl DeliveryState {
         self.changes += 1;
     }
 
+    /// Finishes all failed records without dead letters.
+    pub fn discard_failed(&mut self) {
+        for FailedRange { offsets, cause, .. } in self.failed().collect::<Vec<_>>() {
+            let count = offsets.end - offsets.start;
+            match cause {
+                FailureCause::Rejected => self.discarded.rejected += count,
+                FailureCause::DeliveryLimit => self.discarded.delivery_limit += count,
+            }
+            self.archive(offsets);
+        }
+    }
+
     /// The ranges that overlap `offsets`, each with the overlap.
     fn overlapping(&self, offsets: Range<i64>) -> impl Iterator<Item = (Range<i64>, RecordRange)> {
         let before = self.ranges.range(..=offsets.start).next_back();
@@ -382,8 +413,13 @@ impl DeliveryState {
             .filter(|(overlap, _)| !overlap.is_empty())
     }
 
-    /// Replaces the state of the unfinished records among `offsets`. `None` finishes them.
-    fn update(&mut self, offsets: Range<i64>, change: impl Fn(RecordRange) -> Option<RecordRange>) {
+    /// Replaces the state of the unfinished records among `offsets`. `None` finishes them, and their number is returned.
+    fn update(
+        &mut self,
+        offsets: Range<i64>,
+        change: impl Fn(RecordRange) -> Option<RecordRange>,
+    ) -> i64 {
+        let before = self.unfinished;
         let affected: Vec<_> = self.overlapping(offsets).collect();
         for (overlap, _) in affected {
             self.split_at(overlap.start);
@@ -393,6 +429,7 @@ impl DeliveryState {
                 None => self.unfinished -= overlap.end - overlap.start,
             }
         }
+        before - self.unfinished
     }
 
     fn split_at(&mut self, offset: i64) {

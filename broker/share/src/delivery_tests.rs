@@ -101,6 +101,37 @@ fn offsets_that_a_forced_recovery_has_reused_are_delivered() {
     assert_eq!(acquire(&mut restored, 0..10, 1), [(0..2, 1), (4..10, 1)]);
 }
 
+#[test]
+fn records_that_end_without_acceptance_or_a_dead_letter_count_as_discarded() {
+    for dead_letter_topic in [None, Some("dlq.t".to_owned())] {
+        let settings = ShareSettings {
+            delivery_limit: 1,
+            dead_letter_topic,
+            ..settings(2_000)
+        };
+        let mut state = DeliveryState::default();
+        acquire(&mut state, 0..10, 1);
+        acquire(&mut state, 10..30, 2);
+        let all = [(0..1, Accept), (1..3, Reject), (3..6, Release)]
+            .map(|(offsets, kind)| Acknowledgement { offsets, kind });
+        state.acknowledge(&all, (1, 0), &settings).unwrap();
+        state.release_all(1, &settings);
+        if settings.dead_letter_topic.is_some() {
+            assert_eq!(state.take_discarded(), Default::default());
+            state.discard_failed();
+        }
+        acknowledge(&mut state, 10..15, Release, 2).unwrap();
+        state.skip(30..32);
+        state.discard_deleted(40);
+        state.discard_deleted(40);
+        let counts = state.take_discarded();
+        assert_eq!(
+            (counts.rejected, counts.delivery_limit, counts.deleted),
+            (2, 3 + 4, 5 + 8)
+        );
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum ModelState {
     Available,

@@ -16,7 +16,7 @@ use crate::format::PartitionValue;
 use crate::{Name, PartitionId};
 use bytes::Bytes;
 use logd_base::config::start::ShareSettings;
-use logd_base::metrics::{self, ShareEvent};
+use logd_base::metrics::{self, DiscardedRecords, ShareEvent};
 use logd_proto::ErrorCode;
 use logd_replication::partition::{Partition, PendingDownload, ReadError};
 use parking_lot::Mutex;
@@ -25,10 +25,12 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How often the leadership is checked. Also the shortest lock duration, so no new lock expires between two checks.
 const CHECK_INTERVAL_MS: i64 = 1_000;
+
+const DISCARD_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 const STATE_RETRY: Duration = Duration::from_millis(100);
 const DEAD_LETTER_RETRY: Duration = Duration::from_secs(2);
@@ -61,10 +63,12 @@ struct PartitionState {
     consumers: usize,
     /// Why it serves no more.
     closed: Option<ShareError>,
+    discard_logged_at: Option<Instant>,
 }
 
 pub struct SharePartition {
     group: Name,
+    topic: Name,
     id: PartitionId,
     leader_epoch: i32,
     /// Weak, so that an idle session does not keep a deleted replica's files open.
@@ -100,6 +104,7 @@ impl SharePartition {
     ) -> Self {
         Self {
             group,
+            topic: source.topic().into(),
             id: (source.topic_id(), source.index()),
             leader_epoch,
             source: Arc::downgrade(source),
@@ -171,7 +176,25 @@ impl SharePartition {
             state.version += 1;
             self.has_changes.notify_one();
         }
+        let discarded = records.take_discarded();
+        if discarded != DiscardedRecords::default() {
+            self.report_discarded(discarded, &mut state.discard_logged_at);
+        }
         Ok((output, state.version))
+    }
+
+    /// Rejections are only counted, because the application knows of them.
+    fn report_discarded(&self, discarded: DiscardedRecords, logged_at: &mut Option<Instant>) {
+        metrics::share_records_discarded(discarded);
+        let (at_delivery_limit, deleted) = (discarded.delivery_limit, discarded.deleted);
+        let is_due = logged_at.is_none_or(|at| at.elapsed() >= DISCARD_LOG_INTERVAL);
+        if at_delivery_limit + deleted > 0 && is_due {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(
+                group = ?self.group, topic = &*self.topic, partition = self.id.1, at_delivery_limit, deleted,
+                "a share group discarded records without dead letters; this is logged once a minute"
+            );
+        }
     }
 
     fn wake_next_fetch(&self, settings: &ShareSettings) {
@@ -270,8 +293,17 @@ impl SharePartition {
                 continue;
             }
             let (source, settings) = (self.source()?, self.settings());
+            // A dead letter that fails in its turn would otherwise cause another one, without end.
+            let topic = settings.dead_letter_topic.as_deref();
+            let Some(topic) = topic.filter(|topic| *topic != source.topic()) else {
+                self.update(DeliveryState::discard_failed)?;
+                self.wake_next_fetch(&settings);
+                continue;
+            };
             let writer = &self.services.dead_letters;
-            let (written, outcome) = writer.write(&self.group, &source, &failed, &settings).await;
+            let (written, outcome) = writer
+                .write(topic, &self.group, &source, &failed, &settings)
+                .await;
             drop(source);
             self.update(|records| {
                 written
@@ -450,7 +482,7 @@ impl PartitionConsumer {
             }
             let (log_start, end) = (source.offsets().log_start, readable_end(&source, settings));
             let (next, _) = partition.update(|records| {
-                records.skip(0..log_start);
+                records.discard_deleted(log_start);
                 records.next_offset(acquired.cursor, settings)
             })?;
             let Some(from) = next.filter(|next| *next < end) else {

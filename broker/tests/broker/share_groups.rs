@@ -41,6 +41,8 @@ async fn confirmed_acknowledgements_and_delivery_counts_survive_a_kill() {
     );
     assert_eq!(b.acknowledge(&[(5, 7, ACCEPT)]).await, ErrorCode::None);
     assert_eq!(offsets(&mut admin).await, [(1, 5)]);
+    let discarded = r#"logd_share_discarded_records_total{reason="rejected"}"#;
+    assert_eq!(broker.metric(discarded), 1.0);
 
     broker.kill_and_restart();
     a.reconnect(broker.kafka).await;

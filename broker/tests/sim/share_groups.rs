@@ -94,6 +94,7 @@ impl DeadLetterSink for SimShareHost {
     fn write<'a>(
         &'a self,
         _: &'a str,
+        _: &'a str,
         source: &'a Partition,
         failed: &'a [FailedRange],
         _: &'a ShareSettings,

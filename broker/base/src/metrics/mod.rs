@@ -35,7 +35,10 @@ pub use remote::{
     set_remote_gauges,
 };
 pub use s3::S3Metrics;
-pub use share::{ShareEvent, dead_letter_failed, share_records, share_sessions_changed};
+pub use share::{
+    DiscardedRecords, ShareEvent, dead_letter_failed, share_records, share_records_discarded,
+    share_sessions_changed,
+};
 pub use table::{Kind, Metric, TABLE};
 pub use topics::TopicTraffic;
 pub use transactions::{

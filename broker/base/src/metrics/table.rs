@@ -196,6 +196,8 @@ declare_metrics! {
     // Share groups. Absent until one is used.
     /// records of share groups in the partitions led by this broker: delivered, accepted, released, rejected, expired (the lock) or dead_lettered
     SHARE_RECORDS: Counter = "logd_share_records_total", labels ["event"];
+    /// records that a share group gave up without a dead letter: rejected, at the delivery_limit, or deleted from the log while unfinished
+    SHARE_DISCARDED: Counter = "logd_share_discarded_records_total", labels ["reason"];
     /// open share sessions
     SHARE_SESSIONS: Gauge = "logd_share_sessions";
     /// failed attempts to write dead letters; the broker's log has the cause
