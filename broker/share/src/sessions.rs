@@ -8,12 +8,16 @@ use logd_proto::ErrorCode;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use tokio::time::Instant;
 
 pub const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
 
 /// A session keeps partitions that do not exist here, because its client names each only once.
 const PARTITIONS_MAX: usize = 10_000;
+
+/// A connection has at most so many sessions, and at most half of the broker's. Clients use one.
+const SESSIONS_PER_CONNECTION_MAX: usize = 16;
 
 /// Dropping it releases the member's locks.
 pub struct Session {
@@ -47,11 +51,16 @@ impl Session {
         consumers.retain(|id, consumer| fetched.contains(id) || consumer.holds_locks());
         Ok(fetched.iter().copied().collect())
     }
+
+    fn holds_locks(&self) -> bool {
+        self.consumers.lock().values().any(|c| c.holds_locks())
+    }
 }
 
 struct SessionEntry {
     connection: u64,
     next_epoch: i32,
+    used_at: Instant,
     session: Arc<Session>,
 }
 
@@ -63,7 +72,7 @@ impl SessionTable {
     /// Opens, continues or closes a session, as its epoch says.
     ///
     /// # Errors
-    /// If the session is unknown, the epoch is not its next, or there are `limit` sessions already.
+    /// If the session is unknown, the epoch is not its next, the connection has too many sessions, or the broker has `limit`.
     pub fn begin_request(
         &self,
         key: (Name, Name),
@@ -72,6 +81,16 @@ impl SessionTable {
         limit: usize,
     ) -> Result<Arc<Session>, ShareError> {
         let mut table = self.0.lock();
+        let joins_connection = match table.get(&key) {
+            Some(entry) => {
+                entry.connection != connection && [INITIAL_EPOCH, entry.next_epoch].contains(&epoch)
+            }
+            None => epoch == INITIAL_EPOCH,
+        };
+        if joins_connection {
+            let own_limit = (limit / 2).clamp(1, SESSIONS_PER_CONNECTION_MAX);
+            evict_if_full(&mut table, connection, own_limit)?;
+        }
         if epoch == INITIAL_EPOCH && !table.contains_key(&key) {
             if table.len() >= limit {
                 let why = format!(
@@ -87,6 +106,7 @@ impl SessionTable {
             let entry = SessionEntry {
                 connection,
                 next_epoch: epoch,
+                used_at: Instant::now(),
                 session,
             };
             table.insert(key.clone(), entry);
@@ -111,6 +131,7 @@ impl SessionTable {
             _ if epoch == entry.next_epoch => {}
             _ => return Err(ErrorCode::InvalidShareSessionEpoch.into()),
         }
+        entry.used_at = Instant::now();
         (entry.connection, entry.next_epoch) = (connection, epoch.checked_add(1).unwrap_or(1));
         Ok(session)
     }
@@ -120,6 +141,53 @@ impl SessionTable {
         let closed: Vec<_> = self.0.lock().extract_if(is_closed).collect();
         if !closed.is_empty() {
             metrics::share_sessions_changed(-(closed.len() as i64));
+        }
+    }
+}
+
+/// Closes the least recently used session of a connection that has `limit`, so that a client that changes its member ID can
+/// continue. Sessions with locks stay, because releasing those would use up deliveries.
+fn evict_if_full(
+    table: &mut HashMap<(Name, Name), SessionEntry>,
+    connection: u64,
+    limit: usize,
+) -> Result<(), ShareError> {
+    let own = table.iter().filter(|(_, e)| e.connection == connection);
+    if own.clone().count() < limit {
+        return Ok(());
+    }
+    let idle = own.filter(|(_, entry)| !entry.session.holds_locks());
+    let oldest = idle.min_by_key(|(_, entry)| entry.used_at);
+    let Some(key) = oldest.map(|(key, _)| key.clone()) else {
+        let why =
+            format!("this connection has {limit} share sessions; use one connection per member");
+        return Err(ShareError::new(ErrorCode::ShareSessionLimitReached, why));
+    };
+    table.remove(&key);
+    metrics::share_sessions_changed(-1);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_keeps_its_recent_sessions_wherever_they_were_opened() {
+        for opened_on in [1, 2] {
+            let table = SessionTable::default();
+            let request = |member: usize, epoch, connection| {
+                let key = ("g".into(), member.to_string().into());
+                table.begin_request(key, epoch, connection, 40).is_ok()
+            };
+            for member in 0..50 {
+                assert!(request(member, INITIAL_EPOCH, opened_on) && request(member, 1, 1));
+                tokio::time::advance(Duration::from_millis(1)).await;
+            }
+            let open = (0..50).filter(|member| request(*member, 2, 1));
+            assert!(open.eq(50 - SESSIONS_PER_CONNECTION_MAX..50));
+            assert!(request(50, INITIAL_EPOCH, 3));
         }
     }
 }

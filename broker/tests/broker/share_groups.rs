@@ -206,10 +206,14 @@ async fn a_disconnect_releases_the_locks_and_sessions_check_epochs_and_their_num
         Worker::join(broker.kafka, "a").await,
         Worker::join(broker.kafka, "b").await,
     );
+    assert_eq!(a.next(10).await, [(0, 2, 1)]);
+    let on_a_full_connection = ask(&mut a.socket, &b.request(1), 2).await;
     assert_eq!(
-        (a.next(10).await, b.fetch(10).await),
-        (vec![(0, 2, 1)], vec![])
+        on_a_full_connection.error_code,
+        ErrorCode::ShareSessionLimitReached.code()
     );
+    b.session_epoch = 0;
+    assert_eq!(b.fetch(10).await, []);
     let mut c = Worker::join(broker.kafka, "c").await;
     for expected in [
         ErrorCode::ShareSessionLimitReached,
