@@ -1,6 +1,7 @@
 //! Writes a record to the group's dead-letter topic for each one that was rejected or ran out of deliveries (KIP-1191).
 //!
-//! The broker produces with its own rights, so the topic must opt in and have the configured prefix.
+//! The broker produces with its own rights, so the topic must opt in and have the configured prefix. ACLs are checked when a
+//! group is configured.
 
 use crate::context::BrokerContext;
 use crate::delivery::FailedRange;

@@ -237,6 +237,7 @@ pub fn alter_configs(error: &AlterConfigsError) -> ErrorCode {
         | AlterConfigsError::UnknownType(_)
         | AlterConfigsError::NoBroker(_) => ErrorCode::InvalidRequest,
         AlterConfigsError::Denied(kind) => denied(*kind),
+        AlterConfigsError::DeadLetterTopicDenied(_) => denied(Kind::Topic),
         AlterConfigsError::SuperUsersOnly(_) => denied(Kind::Cluster),
         AlterConfigsError::Broker(error) => alter_brokers(error),
         AlterConfigsError::Group(error) => alter_group(error),

@@ -1,10 +1,12 @@
 //! The requests of share groups.
 
 use super::NAME;
-use crate::common::requests::ask;
+use crate::common::access::{DENY, acl, allow, closed_broker, connect_as, create_acls};
+use crate::common::requests::{alter_or_try, ask};
+use logd::access::{Kind, Operation};
 use logd_proto::api::served::ApiKey;
 use logd_proto::messages::*;
-use logd_proto::{StrBytes, Uuid, message};
+use logd_proto::{ErrorCode, StrBytes, Uuid, message};
 use tokio::net::TcpStream;
 
 /// Asked as the administrator, because a client without permissions would not learn it.
@@ -134,4 +136,51 @@ pub(super) async fn first_error(api: ApiKey, socket: &mut TcpStream) -> i16 {
         }
     };
     part.filter(|_| whole == 0).unwrap_or(whole)
+}
+
+#[tokio::test]
+async fn directing_dead_letters_to_a_topic_needs_write_on_it() {
+    const USER: u8 = 7;
+    const TOPIC: &str = "errors.deadletterqueue.topic.name";
+    const COPY: &str = "errors.deadletterqueue.copy.record.enable";
+    let (broker, mut admin) = closed_broker().await;
+    let acls = vec![
+        allow(USER, Operation::AlterConfigs, Kind::Group, "g"),
+        allow(USER, Operation::Write, Kind::Topic, "*"),
+        acl(USER, DENY, Operation::Write, Kind::Topic, "dlq.denied"),
+    ];
+    create_acls(&mut admin, acls).await;
+    let mut user = connect_as(&broker, USER).await;
+    let denied = ErrorCode::TopicAuthorizationFailed.code();
+    for (existing, topic, copy, expected) in [
+        ("", "dlq.denied", "false", denied),
+        ("dlq.own", " dlq.denied ", "false", denied),
+        ("dlq.denied", "dlq.denied", "TRUE", denied),
+        ("dlq.denied", "dlq.denied", "false", 0),
+        ("dlq.denied", "dlq.own", "true", 0),
+        ("dlq.denied", "", "true", 0),
+    ] {
+        let before = [(TOPIC, 0, Some(existing)), (COPY, 1, None)];
+        assert_eq!(
+            alter_or_try(&mut admin, (32, "g"), &before, false).await.0,
+            0
+        );
+        let changes = [(TOPIC, 0, Some(topic)), (COPY, 0, Some(copy))];
+        let changed = &changes[usize::from(topic == existing)..];
+        let (incremental, _) = alter_or_try(&mut user, (32, "g"), changed, true).await;
+        let configs = changes.map(|(name, _, value)| {
+            message!(alter_configs_request::AlterableConfig {
+                name: name.into(),
+                value: value.map(StrBytes::from)
+            })
+        });
+        let resources = vec![message!(alter_configs_request::AlterConfigsResource {
+            resource_type: 32,
+            resource_name: "g".into(),
+            configs: configs.into()
+        })];
+        let replaced = ask(&mut user, &message!(AlterConfigsRequest { resources }), 2).await;
+        let codes = [incremental, replaced.responses[0].error_code];
+        assert_eq!(codes, [expected; 2], "{existing:?} to {changes:?}");
+    }
 }

@@ -4,7 +4,8 @@
 
 use super::super::{Context, Services, errors, private_topics};
 use super::{BROKER, GROUP, TOPIC, broker_named, guarded};
-use logd_base::access::{Kind, Operation};
+use logd_base::access::{Kind, Operation, Resource};
+use logd_base::config::group;
 use logd_base::config::live::name_of;
 use logd_proto::messages::incremental_alter_configs_request::AlterableConfig;
 use logd_proto::messages::{
@@ -29,6 +30,8 @@ const SUBTRACT: i8 = 3;
 pub enum AlterConfigsError {
     #[error("this needs AlterConfigs on it, which you do not have")]
     Denied(Kind),
+    #[error("sending dead letters to topic {0:?} needs Write on it, which you do not have")]
+    DeadLetterTopicDenied(String),
     #[error("{0} controls access: only super users (`auth.super_users`) can change it")]
     SuperUsersOnly(String),
     #[error(transparent)]
@@ -206,6 +209,12 @@ fn check_permission(
     {
         return Err(AlterConfigsError::Denied(needed.kind));
     }
+    if wanted.kind == GROUP
+        && let Some(topic) = new_dead_letter_target(services, wanted)
+        && !services.may(context, Operation::Write, Resource::topic(&topic))
+    {
+        return Err(AlterConfigsError::DeadLetterTopicDenied(topic));
+    }
     if wanted.kind != BROKER || services.is_super_user(context) {
         return Ok(());
     }
@@ -215,6 +224,34 @@ fn check_permission(
         Some(name) => Err(AlterConfigsError::SuperUsersOnly(name)),
         None => Ok(()),
     }
+}
+
+/// The topic to which a change would begin to send a group's dead letters, or copies of its records. The broker writes them
+/// with its own rights.
+fn new_dead_letter_target(services: &Services, wanted: &Wanted) -> Option<String> {
+    let (view, settings) = (services.cluster.view(), services.settings.snapshot());
+    let defaults = settings.config.group_defaults();
+    let stored = view.groups.get(wanted.name.as_str());
+    let mut altered = stored
+        .filter(|_| !wanted.replace)
+        .cloned()
+        .unwrap_or_default();
+    for (name, operation, value) in &wanted.asked {
+        match value.as_deref().filter(|_| *operation == SET) {
+            Some(value) => {
+                let checked = group::check(name, value, &defaults);
+                altered.insert(
+                    name.to_string(),
+                    checked.unwrap_or_else(|_| value.trim().to_owned()),
+                )
+            }
+            None => altered.remove(name.as_str()),
+        };
+    }
+    let [before, after] = [stored, Some(&altered)].map(|set| settings.config.share.for_group(set));
+    let is_new = after.dead_letter_topic != before.dead_letter_topic
+        || after.dead_letter_copies_record && !before.dead_letter_copies_record;
+    after.dead_letter_topic.filter(|_| is_new)
 }
 
 /// A setting that only super users change, if there is one among those that would change. `set`: what is set now. A
