@@ -21,6 +21,7 @@ mod level;
 mod list_offsets;
 mod log_dirs;
 mod metadata;
+mod metadata_changes;
 mod operations;
 mod orders;
 mod partitions;
@@ -187,26 +188,6 @@ fn later<R: Into<Response>>(future: impl Future<Output = R> + Send + 'static) ->
     Box::pin(async move { Answer::Respond(future.await.into()) })
 }
 
-/// The requests that Kafka forwards to its controller, which validates them against all earlier changes.
-fn changes_metadata(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::CreateTopics(_)
-            | Request::DeleteTopics(_)
-            | Request::CreatePartitions(_)
-            | Request::AlterConfigs(_)
-            | Request::IncrementalAlterConfigs(_)
-            | Request::AlterPartitionReassignments(_)
-            | Request::ElectLeaders(_)
-            | Request::CreateAcls(_)
-            | Request::DeleteAcls(_)
-            | Request::AlterClientQuotas(_)
-            | Request::AlterUserScramCredentials(_)
-            | Request::UnregisterBroker(_)
-            | Request::UpdateFeatures(_)
-    )
-}
-
 impl Handler for Api {
     fn has_produce_quota(&self, context: &Context) -> bool {
         self.0.has_produce_quota(context)
@@ -230,7 +211,9 @@ impl Handler for Api {
     async fn take(&self, context: Context, request: Request) -> Answering {
         let services = self.0.clone();
         let order = Order::of(&request).map(|order| (order, context.clone()));
-        let metadata = changes_metadata(&request).then(|| services.cluster.metadata.clone());
+        let permits = |operation, kind| services.may_use_some(&context, operation, kind);
+        let metadata = metadata_changes::needs_catch_up(request.api(), permits)
+            .then(|| services.cluster.metadata.clone());
         let answering = match request {
             Request::ApiVersions(r) => {
                 let cluster = &services.cluster;

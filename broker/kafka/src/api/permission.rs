@@ -135,9 +135,16 @@ impl Services {
 
     /// Whether there is any topic that the client may write to: then it may have a producer id.
     pub(super) fn may_write_anywhere(&self, context: &Context) -> bool {
+        self.may_use_some(context, Operation::Write, Kind::Topic)
+    }
+
+    /// Whether the client has a permission on any resource of a kind. Records no denial.
+    pub(super) fn may_use_some(&self, context: &Context, operation: Operation, kind: Kind) -> bool {
         let asker = context.requester().asker();
-        self.authorizer
-            .permits_some(asker, Operation::Write, Kind::Topic)
+        match kind {
+            Kind::Cluster => self.authorizer.permits(asker, operation, Resource::CLUSTER),
+            _ => self.authorizer.permits_some(asker, operation, kind),
+        }
     }
 
     /// Whether the client may change what decides who may do what.
