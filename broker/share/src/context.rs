@@ -13,6 +13,10 @@ use std::sync::Arc;
 pub trait ShareHost: Send + Sync {
     /// Monotonic, and counts from the Unix epoch.
     fn now(&self) -> Millis;
+    /// The system clock, for comparisons with the timestamps of records.
+    fn wall_time(&self) -> Millis {
+        self.now()
+    }
     fn random(&self) -> u64;
     fn settings(&self, group: &str) -> ShareSettings;
     /// After it succeeds, [`Self::settings`] has every change to a group that was confirmed before the call.
@@ -31,6 +35,11 @@ pub struct BrokerContext {
 impl ShareHost for BrokerContext {
     fn now(&self) -> Millis {
         (self.clock)()
+    }
+
+    fn wall_time(&self) -> Millis {
+        let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        elapsed.as_millis().try_into().unwrap_or(Millis::MAX)
     }
 
     fn random(&self) -> u64 {

@@ -61,6 +61,8 @@ struct PartitionState {
     /// Rises with each change that must be saved, and with each new consumer.
     version: u64,
     consumers: usize,
+    /// The load chooses the start offset. It continues without consumers, because a later load would find a later end.
+    chooses_start: bool,
     /// Why it serves no more.
     closed: Option<ShareError>,
     discard_logged_at: Option<Instant>,
@@ -358,7 +360,7 @@ impl SharePartition {
         let mut state = self.state.lock();
         let is_done =
             |records: &DeliveryState| state.version == saved && records.failed().next().is_none();
-        if state.consumers == 0 && state.records.as_ref().is_none_or(is_done) {
+        if state.consumers == 0 && state.records.as_ref().map_or(!state.chooses_start, is_done) {
             return Err(state.closed.insert(ShareError::NOT_LEADER).clone());
         }
         Ok(())

@@ -8,9 +8,10 @@ use logd_base::config::start::OffsetReset;
 use logd_proto::ErrorCode;
 use logd_replication::partition::TimeQuery;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 const RETRY: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl SharePartition {
     /// Returns the token that permits saving.
@@ -45,7 +46,7 @@ impl SharePartition {
     }
 
     async fn stored_state(&self) -> Result<(PartitionValue, bool), ShareError> {
-        let (coordinator, mut has_warned) = (&self.services.coordinator, false);
+        let (coordinator, mut warn_at) = (&self.services.coordinator, Instant::now());
         loop {
             let loading = coordinator.load(&self.group, self.id, self.leader_epoch);
             match loading.await {
@@ -54,7 +55,8 @@ impl SharePartition {
                     let source = self.source()?;
                     source.reader().check_epoch(self.leader_epoch).await?;
                     // No later leader exists, so the state belongs to another log.
-                    if !std::mem::replace(&mut has_warned, true) {
+                    if Instant::now() >= warn_at {
+                        warn_at = Instant::now() + WARNING_INTERVAL;
                         tracing::warn!(
                             group = ?self.group, topic = source.topic(), partition = source.index(),
                             "a share group gets no records, because its state is newer than the partition, as after a restore \
@@ -72,6 +74,7 @@ impl SharePartition {
     async fn initial_offset(&self, latest: i64) -> Result<i64, ShareError> {
         let (broker, mut has_warned) = (&self.services.broker, false);
         let source = self.source()?;
+        self.state.lock().chooses_start = true;
         while let Err(error) = broker.read_barrier().await {
             if !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(
@@ -85,7 +88,7 @@ impl SharePartition {
             OffsetReset::Earliest => source.offsets().log_start,
             OffsetReset::Latest => latest,
             OffsetReset::ByDuration(ms) => {
-                let since = TimeQuery::At(broker.now().saturating_sub(ms).max(0));
+                let since = TimeQuery::At(broker.wall_time().saturating_sub(ms).max(0));
                 let found = source.reader().offset_for_time(since).await?;
                 found.map_or(latest, |found| found.offset)
             }
