@@ -57,7 +57,7 @@ impl FailedRecords {
         let mut found = unpacking.await.map_err(|_| ReadError::Interrupted)??;
         if found.end <= offset {
             // An empty read can also be one whose segment has moved meanwhile.
-            if reader.has_batch_in(offsets.clone()) {
+            if !reader.is_gap(offsets.clone())? {
                 return Err(ReadError::MissingBatch { offset });
             }
             found.end = offsets.end;

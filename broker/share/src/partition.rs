@@ -298,8 +298,13 @@ impl SharePartition {
             // A dead letter that fails in its turn would otherwise cause another one, without end.
             let topic = settings.dead_letter_topic.as_deref();
             let Some(topic) = topic.filter(|topic| *topic != source.topic()) else {
-                self.update(DeliveryState::discard_failed)?;
-                self.wake_next_fetch(&settings);
+                // An earlier leader may have known of a topic that this broker has yet to learn of.
+                if topic.is_none() && self.services.broker.read_barrier().await.is_err() {
+                    sleep(DEAD_LETTER_RETRY).await;
+                } else if self.settings().dead_letter_topic == settings.dead_letter_topic {
+                    self.update(DeliveryState::discard_failed)?;
+                    self.wake_next_fetch(&settings);
+                }
                 continue;
             };
             let writer = &self.services.dead_letters;

@@ -155,7 +155,7 @@ async fn alter_all(
         let done = if twice.contains(&(wanted.kind, wanted.name.clone())) {
             Err(AlterConfigsError::Twice)
         } else {
-            match check_permission(services, context, &wanted) {
+            match check_permission(services, context, &wanted).await {
                 Ok(()) => alter(services, &wanted, validate_only).await,
                 Err(error) => Err(error),
             }
@@ -198,7 +198,7 @@ fn twice(all: &[Wanted]) -> BTreeSet<(i8, StrBytes)> {
     keys.filter(|key| !seen.insert(key.clone())).collect()
 }
 
-fn check_permission(
+async fn check_permission(
     services: &Services,
     context: &Context,
     wanted: &Wanted,
@@ -208,6 +208,11 @@ fn check_permission(
         || wanted.kind == TOPIC && !services.may_configure(context, &wanted.name)
     {
         return Err(AlterConfigsError::Denied(needed.kind));
+    }
+    if wanted.kind == GROUP && !services.is_super_user(context) {
+        // The permissions that the change needs depend on the group's current settings.
+        let barrier = services.cluster.metadata.read_barrier();
+        barrier.await.map_err(AlterGroupError::Unavailable)?;
     }
     if wanted.kind == GROUP
         && let Some(topic) = new_dead_letter_target(services, wanted)
