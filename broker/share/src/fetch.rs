@@ -15,6 +15,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// A fetch with an error for one partition waits this long at most. Not zero, because its client would spin.
 const ERROR_WAIT: Duration = Duration::from_millis(100);
 
+/// A fetch without records waits at least this long for a download, or its client would spin.
+const DOWNLOAD_WAIT_MIN: Duration = Duration::from_millis(250);
+
 /// How often a fetch that has fewer than its minimum bytes looks for more.
 const TOP_UP_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -76,6 +79,7 @@ pub async fn fetch(
         downloads_max: limits.downloads_max,
     };
     let (mut deadline, mut stop) = (Instant::now() + limits.max_wait, pin!(stop));
+    let download_deadline = Instant::now() + DOWNLOAD_WAIT_MIN;
     loop {
         if !budget.records.has_acquired {
             budget.deadline = Instant::now() + hold;
@@ -102,6 +106,8 @@ pub async fn fetch(
         }
         if has_acquired {
             deadline = deadline.min(budget.deadline);
+        } else if !budget.downloads.is_empty() {
+            deadline = deadline.max(download_deadline);
         }
         let has_enough = has_acquired && limits.max_bytes - budget.bytes >= limits.min_bytes;
         if has_enough || !budget.allows_read() || now >= deadline {
