@@ -77,6 +77,10 @@ fn bad_lines_are_named_and_the_others_are_stored() {
     let kept = broker.run_with(&[&RESTORE[..], &["--keep-partitions"]].concat(), lines);
     kept.code(1).says("line 1: topic copy has no partition 7");
     kept.says("line 5: --keep-partitions requires the field");
+    for start in ["\n[", "[{\"value\":\"a\"},", "{\"records\": ["] {
+        let document = format!("{start}\n{{\"value\":\"b\"}}\n]\n");
+        broker.run_with(&RESTORE, &document).code(1).says("jq -c");
+    }
     assert_eq!(records(&dump(&broker, "copy")).len(), 2);
 
     for flags in ["-kx", "-K,", "--csv", "-Z", "--exact", "--whole=-"] {

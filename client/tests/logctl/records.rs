@@ -383,6 +383,14 @@ fn csv_dialects_neither_lose_nor_gain_rows() {
     let unnamed = broker.run_with(&["produce", "unnamed", "--skip-header"], "\nfirst\n");
     unnamed.code(0);
     assert_eq!(values(&broker, "unnamed"), ["first"]);
+
+    broker
+        .run(&["topic", "create", "keyed", "-c", "cleanup.policy=compact"])
+        .code(0);
+    let keyed = [&["produce", "keyed"], &options[..]].concat();
+    let blank = broker.run_with(&keyed, "\"\";\"\"\na;Ann\n\nb;Bob\n\n");
+    blank.code(0).says("line 3 is blank");
+    assert_eq!(values(&broker, "keyed"), ["Ann", "Bob"]);
 }
 
 #[test]

@@ -49,6 +49,15 @@ struct JsonHeader {
     value_encoding: Option<String>,
 }
 
+/// Whether the input's first line opens an array or an indented object. Some of its later lines could pass for records.
+pub(super) fn begins_document(line: &[u8]) -> bool {
+    match line.trim_ascii() {
+        [b'[' | b'{'] | [b'{', .., b'['] => true,
+        [b'[', rest @ ..] => rest.trim_ascii_start().starts_with(b"{"),
+        _ => false,
+    }
+}
+
 /// Returns the record and the partition that the line names; `None` for a blank line. A record without a timestamp gets
 /// `now_ms`.
 pub(super) fn parse(line: &[u8], now_ms: i64) -> Result<Option<(Record, Option<i32>)>, String> {

@@ -14,6 +14,7 @@ mod outcome;
 mod restore;
 mod source;
 mod surprise;
+mod table;
 
 use std::path::PathBuf;
 
@@ -38,6 +39,7 @@ use limit::Limit;
 use outcome::{Origin, Refused, collect, conclude};
 use source::Input;
 use surprise::Surprises;
+use table::{RowClassifier, RowKind, TableFormat};
 
 /// Records whose fate is still to be looked at. The producer's own buffer bounds what is on its
 /// way.
@@ -226,12 +228,19 @@ pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
         partitions: info.partitions.len(),
         limit,
         reading,
-        before_first_row: options.csv || options.skip_header,
+        rows: RowClassifier::new(TableFormat {
+            csv: options.csv,
+            has_header: options.skip_header,
+            has_key_column: options.key_delimiter.is_some(),
+            exact: options.exact,
+        }),
+        before_first_json: true,
         out: context.out,
         handover,
         refused: Refused::default(),
         surprises: Surprises::default(),
         noted_line_break: false,
+        noted_blank_line: false,
     };
     let fed = tokio::select! {
         fed = feed.all(input) => fed.map(|()| Exit::Done),
@@ -264,13 +273,14 @@ struct Feed<'a> {
     partitions: usize,
     limit: Limit,
     reading: Reading,
-    /// The input is a table, and the row that may hold its column names is still to come.
-    before_first_row: bool,
+    rows: RowClassifier,
+    before_first_json: bool,
     out: Out,
     handover: mpsc::Sender<(Origin, Delivery)>,
     refused: Refused,
     surprises: Surprises,
     noted_line_break: bool,
+    noted_blank_line: bool,
 }
 
 impl Feed<'_> {
@@ -304,9 +314,6 @@ impl Feed<'_> {
 
     /// Malformed CSV can be ambiguous, so lines are neither joined nor split at a quotation mark silently.
     fn check_csv_row(&mut self, row: &[u8], origin: &Origin) {
-        if is_empty_row(row) {
-            self.surprises.add("is an empty row", origin);
-        }
         self.surprises.look_at_csv_quotes(row, origin);
         if !self.noted_line_break && row.contains(&b'\n') {
             self.noted_line_break = true;
@@ -319,67 +326,89 @@ impl Feed<'_> {
     /// A line that cannot be a record does not stop the others; a topic that is gone does.
     async fn line(&mut self, line: Line, is_csv: bool) -> Result<(), Failure> {
         let origin = Origin::Line(line.number);
-        let is_first_row = std::mem::take(&mut self.before_first_row);
-        match line.text {
-            Ok(text) if self.options.input_format == InputFormat::Json => {
-                match self.json_record(&text) {
-                    Ok(Some(record)) => return self.send(origin, record).await,
-                    Ok(None) => {}
-                    Err(reason) => self.refused.add(&origin, &reason),
+        let text = match line.text {
+            Ok(text) => text,
+            Err(unfit) => {
+                self.rows.skip_unreadable();
+                match unfit {
+                    Unfit::OpenQuote => self
+                        .refused
+                        .add(&origin, &"its quotation mark is never closed"),
+                    Unfit::TooLong(bytes) => self.refused.add(&origin, &self.limit.refusal(bytes)),
                 }
-                Ok(())
+                return Ok(());
             }
-            Ok(text)
-                if is_first_row
-                    && !self.options.exact
-                    && is_preamble(&text, self.options.csv && self.options.skip_header) =>
-            {
-                self.before_first_row = true;
-                self.note_skipped(&origin, &text);
-                Ok(())
-            }
-            Ok(text) if is_first_row && self.options.skip_header => {
+        };
+        if self.options.input_format == InputFormat::Json {
+            return self.json_line(&text, origin).await;
+        }
+        match self.rows.classify(&text) {
+            RowKind::Preamble => self.note_skipped(&origin, &text),
+            RowKind::Header => {
                 if text.trim_ascii_end().contains(&b'\r') {
                     self.surprises
                         .look_at_line(text.trim_ascii_end(), &origin, false);
                 }
                 self.note_skipped(&origin, &text);
-                Ok(())
             }
-            Ok(text) => {
-                if is_first_row {
-                    self.surprises.look_at_first_row(&text, &origin);
+            RowKind::Blank => {
+                if !std::mem::replace(&mut self.noted_blank_line, true) {
+                    self.out
+                        .note(&format!("{origin} is blank; such lines are skipped"));
                 }
-                if self.options.csv {
-                    self.check_csv_row(&text, &origin);
-                }
-                if is_csv && self.options.key_delimiter.is_some() {
-                    self.surprises.look_at_unparsed_key(&text, &origin);
-                }
-                if !self.options.exact {
-                    self.surprises.look_at_line(&text, &origin, is_csv);
-                }
-                let (record, problem) = parse_line(text, self.options);
-                match problem {
-                    Some(problem) if self.options.require_key => {
-                        self.refused.add(&origin, &problem.describe());
-                        return Ok(());
-                    }
-                    Some(problem) => self.surprises.add(problem.describe(), &origin),
-                    None => {}
-                }
-                self.send(origin, record).await
             }
-            Err(Unfit::OpenQuote) => {
-                self.refused
-                    .add(&origin, &"its quotation mark is never closed");
-                Ok(())
-            }
-            Err(Unfit::TooLong(bytes)) => {
-                self.refused.add(&origin, &self.limit.refusal(bytes));
-                Ok(())
+            RowKind::Data(warning) => {
+                if let Some(warning) = warning {
+                    self.surprises.add(warning, &origin);
+                }
+                return self.data_line(text, origin, is_csv).await;
             }
         }
+        Ok(())
+    }
+
+    async fn data_line(
+        &mut self,
+        text: Bytes,
+        origin: Origin,
+        is_csv: bool,
+    ) -> Result<(), Failure> {
+        if self.options.csv {
+            self.check_csv_row(&text, &origin);
+        }
+        if is_csv && self.options.key_delimiter.is_some() {
+            self.surprises.look_at_unparsed_key(&text, &origin);
+        }
+        if !self.options.exact {
+            self.surprises.look_at_line(&text, &origin, is_csv);
+        }
+        let (record, problem) = parse_line(text, self.options);
+        match problem {
+            Some(problem) if self.options.require_key => {
+                self.refused.add(&origin, &problem.describe());
+                return Ok(());
+            }
+            Some(problem) => self.surprises.add(problem.describe(), &origin),
+            None => {}
+        }
+        self.send(origin, record).await
+    }
+
+    async fn json_line(&mut self, text: &[u8], origin: Origin) -> Result<(), Failure> {
+        if self.before_first_json && json::begins_document(text) {
+            let message = format!(
+                "{origin} begins a JSON array or an indented object; expected one JSON object per line"
+            );
+            let hint = "convert an array with `jq -c '.[]'`, and indented objects with `jq -c .`";
+            return Err(Failure::new(Exit::Failed, message).hint(hint));
+        }
+        self.before_first_json &= text.trim_ascii().is_empty();
+        match self.json_record(text) {
+            Ok(Some(record)) => return self.send(origin, record).await,
+            Ok(None) => {}
+            Err(reason) => self.refused.add(&origin, &reason),
+        }
+        Ok(())
     }
 
     /// Quotes the line, so that a title or data in place of the header is noticed.
@@ -450,21 +479,6 @@ impl Feed<'_> {
             }
         }
     }
-}
-
-/// What spreadsheets write above a table: Excel's `sep=,`, or an empty row before the header.
-fn is_preamble(line: &[u8], has_header: bool) -> bool {
-    let unquoted = line.strip_prefix(b"\"").unwrap_or(line);
-    let rest = match unquoted.split_at_checked("sep=,".len()) {
-        Some((start, rest)) if start[..4].eq_ignore_ascii_case(b"sep=") => rest,
-        _ if has_header => line,
-        _ => return false,
-    };
-    is_empty_row(rest)
-}
-
-fn is_empty_row(row: &[u8]) -> bool {
-    row.iter().all(|byte| b",;\" \t\r".contains(byte))
 }
 
 /// Builds the record for a line.

@@ -12,7 +12,6 @@ const CR_INSIDE: &str =
 const OPEN: &str =
     "leaves a quotation mark open; --csv stores rows whose cells have line ends whole";
 const UNPAIRED: &str = "has an unpaired quotation mark inside a field, which is read as text";
-const HEADER: &str = "was produced as a record; if it holds column names, use --skip-header";
 const QUOTED_KEY: &str = "has a quoted key; use --csv to apply CSV quoting rules to keys";
 
 /// The first record for each surprise.
@@ -37,14 +36,6 @@ impl Surprises {
     pub(super) fn look_at_file(&mut self, file: &[u8], origin: &Origin) {
         if std::str::from_utf8(file).is_err() && is_text(file) {
             self.add(FOREIGN, origin);
-        }
-    }
-
-    /// The first CSV row may be a header unless one of its fields starts with a digit.
-    pub(super) fn look_at_first_row(&mut self, row: &[u8], origin: &Origin) {
-        let mut fields = row.split(|byte| b",;\t\"".contains(byte));
-        if !fields.any(|field| field.trim_ascii().first().is_some_and(u8::is_ascii_digit)) {
-            self.add(HEADER, origin);
         }
     }
 
