@@ -28,6 +28,8 @@ fn printed(shell: &str, arguments: &[&str], script: &str) -> String {
 #[test]
 fn bash_completes() {
     let script = r#"
+        export LOGCTL_OUTPUT=json
+        [[ $("$LOGCTL" completion bash -o json) == '{'* ]] || exit 1
         source <("$LOGCTL" completion bash)
         complete -p logctl > /dev/null || exit 1
         COMP_WORDS=(logctl topic cr) COMP_CWORD=2

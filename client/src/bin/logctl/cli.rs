@@ -5,9 +5,10 @@
 use std::sync::LazyLock;
 
 use clap::builder::Resettable;
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::context::Global;
+use crate::context::{Global, Output};
 use crate::operator::Rpc;
 use crate::{
     acl, bench, bucket, ca, cluster, consume, debug, dev, group, lock, node, object, partition,
@@ -183,8 +184,19 @@ pub enum Command {
 /// Parses the command line of this process. Ends the process if the line is wrong or asks for help.
 pub fn parse() -> Cli {
     let matches = usage::parsed(without_empty_variables(Cli::command()), std::env::args_os());
-    let parsed = matches.and_then(|matches| Cli::from_arg_matches(&matches));
+    let parsed = matches.and_then(|matches| from_matches(&matches));
     parsed.unwrap_or_else(|error| error.exit())
+}
+
+fn from_matches(matches: &ArgMatches) -> Result<Cli, clap::Error> {
+    let mut cli = Cli::from_arg_matches(matches)?;
+    // A shell's startup file may both export LOGCTL_OUTPUT and source the completion script.
+    if matches!(cli.command, Command::Completion(_))
+        && matches.value_source("output") == Some(ValueSource::EnvVariable)
+    {
+        cli.global.output = Output::Table;
+    }
+    Ok(cli)
 }
 
 /// An empty environment variable counts as not set: scripts and unit files cannot always leave one
@@ -200,7 +212,6 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::context::Output;
 
     #[test]
     fn the_command_line_is_well_formed() {

@@ -5,10 +5,12 @@
 
 use clap::{Args, CommandFactory, ValueEnum};
 use clap_complete::aot;
+use serde::Serialize;
 
 use crate::cli::Cli;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::output::Shown;
 
 /// Shells that are tested.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -31,6 +33,17 @@ pub struct Options {
     shell: Shell,
 }
 
+#[derive(Debug, Serialize)]
+struct CompletionScript {
+    script: String,
+}
+
+impl Shown for CompletionScript {
+    fn table(&self) -> String {
+        self.script.clone()
+    }
+}
+
 pub fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let shell = match options.shell {
         Shell::Bash => aot::Shell::Bash,
@@ -39,6 +52,7 @@ pub fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     };
     let mut script = Vec::new();
     aot::generate(shell, &mut Cli::command(), "logctl", &mut script);
-    context.out.data(&script)?;
+    let script = String::from_utf8_lossy(&script).into_owned();
+    context.out.show(&CompletionScript { script })?;
     Ok(Exit::Done)
 }

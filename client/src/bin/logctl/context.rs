@@ -41,7 +41,14 @@ pub struct Global {
     #[command(flatten)]
     pub access: access::Options,
     /// Output format; wide is a table with all columns, and csv is for `consume` and `tail` only
-    #[arg(short, long, value_enum, default_value_t, global = true)]
+    #[arg(
+        short,
+        long,
+        value_enum,
+        default_value_t,
+        env = "LOGCTL_OUTPUT",
+        global = true
+    )]
     pub output: Output,
     /// Timeout including retries, such as 500ms, 10s or 2m [default: 10s; 2m for record delivery]
     #[arg(long, value_name = "TIME", value_parser = args::duration, global = true)]

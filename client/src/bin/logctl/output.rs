@@ -1,7 +1,8 @@
 //! Output: data to stdout as a table or as JSON, everything else to stderr.
 //!
 //! Promise: tables have UPPERCASE headers, no boxes, and `-` for what is absent; no byte of a name can
-//! control the terminal. JSON has snake_case names and raw numbers, and only grows.
+//! control the terminal. JSON has snake_case names and raw numbers, and only grows. Scripts read piped tables by
+//! position, so a released column is never moved or hidden, and a new one goes at the end.
 //!
 //! Not here: what the tables say, which each command decides.
 

@@ -22,6 +22,16 @@ pub struct Options {
     default: Vec<String>,
 }
 
+/// Has the field names of `topic alter`.
+#[derive(Debug, Serialize)]
+struct GroupSettingChange<'a> {
+    group: &'a str,
+    name: &'a str,
+    /// Null for a return to the default.
+    new: Option<&'a str>,
+    status: &'static str,
+}
+
 #[derive(Debug, Serialize)]
 struct GroupSettingRow {
     name: String,
@@ -66,6 +76,13 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     let (admin, group) = (context.connect().await?.admin(), &options.group);
     if !changes.is_empty() {
         admin.alter_group_settings(group, &changes).await?;
+        let changed = changes.iter().map(|(name, new)| GroupSettingChange {
+            group,
+            name,
+            new: new.as_deref(),
+            status: "changed",
+        });
+        context.out.show_json(&Vec::from_iter(changed))?;
         let keys = Vec::from_iter(changes.keys().map(String::as_str)).join(", ");
         context
             .out
