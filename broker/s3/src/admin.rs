@@ -1,5 +1,6 @@
 //! The service `S3Admin`: access keys, and buckets with their usage and limits.
 
+use crate::host_usage::HostUsage;
 use crate::store::{BucketInfo, Condition, ListQuery, ObjectStore, PAGE_MAX, StoreError};
 use logd_base::access::{
     AUDIT, AccessKey, AccessKeyChange, AccessKeyError, MasterSecret, Principal, shortened,
@@ -24,6 +25,7 @@ const USER_BYTES_MAX: usize = 1024;
 const ID_ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 
 pub struct AdminParts {
+    pub host_usage: HostUsage,
     pub store: Arc<dyn ObjectStore>,
     pub master_secret: Option<MasterSecret>,
     pub settings: DynamicConfig,
@@ -216,6 +218,8 @@ impl S3Admin for S3AdminService {
                 shortened(&name)
             )));
         }
+        let unused = s3.host_usage.check_new_bucket(&name).await;
+        unused.map_err(|error| Status::failed_precondition(error.to_string()))?;
         let created = s3.store.create_bucket(&name, max_bytes).await;
         created.map_err(store_status)?;
         s3.describe(&name).await

@@ -7,7 +7,8 @@ use crate::cors::CorsPolicy;
 use crate::errors::unsupported;
 use crate::handlers::Handlers;
 use crate::head::{RequestHead, strip_for_operation};
-use crate::hosts::{HostGuard, HostNames};
+use crate::host_usage::HostUsage;
+use crate::hosts::{CheckedHost, HostGuard, HostNames};
 use crate::integrity::ExpectedDigests;
 use crate::keep_alive::{KEEP_ALIVE_INTERVAL, keep_alive};
 use crate::operations::Operation;
@@ -37,6 +38,7 @@ pub struct EndpointSettings {
 /// Answers S3 requests.
 pub struct Endpoint {
     cors: CorsPolicy,
+    hosts: Arc<HostGuard>,
     signatures: SignatureVerifier,
     service: S3Service,
 }
@@ -56,6 +58,8 @@ struct Arrival {
     /// Of a signature that has been verified.
     access_key_id: Option<String>,
     operation: OnceLock<&'static str>,
+    /// Set only if the path names a bucket.
+    host: OnceLock<CheckedHost>,
 }
 
 impl Endpoint {
@@ -65,6 +69,7 @@ impl Endpoint {
         secrets: Arc<dyn Secrets>,
         hashing: Handle,
         settings: EndpointSettings,
+        host_usage: HostUsage,
     ) -> Self {
         let mut builder = S3ServiceBuilder::new(Handlers);
         let signatures = SignatureVerifier::new(SecretLookup(secrets.clone()), &settings.hosts);
@@ -73,14 +78,15 @@ impl Endpoint {
         if !settings.hosts.domains.is_empty() {
             builder.set_host(settings.hosts.clone());
         }
-        let hosts = HostGuard::new(settings.hosts, store.clone());
+        let hosts = Arc::new(HostGuard::new(settings.hosts, store.clone(), host_usage));
         builder.set_access(Authorization {
             store,
             hashing,
-            hosts,
+            hosts: hosts.clone(),
         });
         Self {
             cors: CorsPolicy(settings.cors_origins),
+            hosts,
             signatures,
             service: builder.build(),
         }
@@ -138,6 +144,7 @@ impl Endpoint {
             connection,
             access_key_id: verified.access_key_id,
             operation: OnceLock::new(),
+            host: OnceLock::new(),
         });
         parts.extensions.insert(arrival.clone());
         let is_copy =
@@ -157,6 +164,11 @@ impl Endpoint {
             true => keep_alive(pending, KEEP_ALIVE_INTERVAL).await,
             false => pending.await,
         };
+        if let Some(host) = arrival.host.get()
+            && (response.status().is_success() || response.status() == StatusCode::NOT_MODIFIED)
+        {
+            self.hosts.record_use(host);
+        }
         if continue_skipped || !arrival.body.is_consumed() {
             close_after(&mut response);
         }
@@ -235,7 +247,7 @@ fn escape_control_characters(xml: &[u8]) -> Vec<u8> {
 struct Authorization {
     store: Arc<dyn ObjectStore>,
     hashing: Handle,
-    hosts: HostGuard,
+    hosts: Arc<HostGuard>,
 }
 
 #[async_trait]
@@ -265,7 +277,11 @@ impl S3Access for Authorization {
         }
         let host = context.head.header("host").unwrap_or_default();
         let new_bucket = bucket.filter(|_| operation.name == "CreateBucket");
-        self.hosts.check(host, new_bucket).await?;
+        if let Some(checked) = self.hosts.check(host, new_bucket).await?
+            && bucket.is_some()
+        {
+            arrival.host.get_or_init(|| checked);
+        }
         context.head.check_supported(operation)?;
         // s3s would pass on the framing as data.
         if context.body.has_signed_chunks() && !context.is_signed {

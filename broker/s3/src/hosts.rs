@@ -3,21 +3,21 @@
 //! SDKs put the bucket before the endpoint's name unless they are told otherwise. Such a request cannot be told from one with
 //! the bucket in its path, unless the endpoint knows its own name.
 
+use crate::host_usage::{HostUsage, begins_with_bucket};
 use crate::is_bucket_name;
 use crate::store::{ObjectStore, StoreError};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use s3s::host::{S3Host, VirtualHost};
 use s3s::{S3Error, S3Result, s3_error};
-use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// For this long, an unknown host that began with no bucket's name is not looked up again.
+/// For this long, a host name that is in use is not looked up again.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
-const CHECKED_HOSTS_MAX: usize = 256;
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The endpoint's host names, in lower case and without a port.
 #[derive(Clone, Debug, Default)]
@@ -69,35 +69,52 @@ impl S3Host for HostNames {
     }
 }
 
+/// An unknown host name that began with no bucket's name.
+pub(crate) struct CheckedHost {
+    name: String,
+    at: Instant,
+}
+
 /// Refuses requests whose unknown host name begins with the name of a bucket.
 pub(crate) struct HostGuard {
     names: HostNames,
     store: Arc<dyn ObjectStore>,
-    checked: Mutex<HashMap<String, Instant>>,
+    usage: HostUsage,
+    warned_at: Mutex<Option<Instant>>,
 }
 
 impl HostGuard {
-    pub fn new(names: HostNames, store: Arc<dyn ObjectStore>) -> Self {
+    pub fn new(names: HostNames, store: Arc<dyn ObjectStore>, usage: HostUsage) -> Self {
         Self {
             names,
             store,
-            checked: Mutex::default(),
+            usage,
+            warned_at: Mutex::default(),
         }
     }
 
     /// `new_bucket` is the one that the request would create. It counts too: it would lock out all clients of this host.
-    pub async fn check(&self, host: &str, new_bucket: Option<&str>) -> S3Result {
+    /// Returns the host if it was looked up.
+    pub async fn check(
+        &self,
+        host: &str,
+        new_bucket: Option<&str>,
+    ) -> S3Result<Option<CheckedHost>> {
+        if let Some(bucket) = new_bucket {
+            let unused = self.usage.check_new_bucket(bucket).await;
+            unused.map_err(|error| s3_error!(InvalidRequest, "{error}"))?;
+        }
         let Addressing::Unknown(name) = self.names.addressing(host) else {
-            return Ok(());
+            return Ok(None);
         };
         if let Some(bucket) = new_bucket
-            && name.starts_with(&format!("{bucket}."))
+            && begins_with_bucket(&name, bucket)
         {
             return Err(ambiguous(&name, bucket));
         }
-        let checked_at = self.checked.lock().get(&name).copied();
-        if checked_at.is_some_and(|at| at.elapsed() < RECHECK_AFTER) {
-            return Ok(());
+        let (at, checked_at) = (Instant::now(), self.usage.last_recorded(&name));
+        if checked_at.is_some_and(|last| at.duration_since(last) < RECHECK_AFTER) {
+            return Ok(None);
         }
         // A bucket's name may have dots.
         let prefixes = name.match_indices('.').map(|(dot, _)| &name[..dot]);
@@ -107,17 +124,33 @@ impl HostGuard {
             .collect();
         for found in join_all(lookups).await {
             match found {
-                Ok(bucket) => return Err(ambiguous(&name, &bucket.name)),
+                Ok(bucket) => {
+                    self.warn(&name, &bucket.name);
+                    return Err(ambiguous(&name, &bucket.name));
+                }
                 Err(StoreError::NoSuchBucket) => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        let mut checked = self.checked.lock();
-        if checked.len() >= CHECKED_HOSTS_MAX {
-            checked.clear();
+        Ok(Some(CheckedHost { name, at }))
+    }
+
+    /// Only for a request that succeeded on the bucket in its path. Any other may be meant for a bucket in the host name that
+    /// does not exist yet.
+    pub fn record_use(&self, host: &CheckedHost) {
+        self.usage.record(&host.name, host.at);
+    }
+
+    fn warn(&self, host: &str, bucket: &str) {
+        let mut warned_at = self.warned_at.lock();
+        if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(
+                host,
+                bucket,
+                "refusing S3 requests whose host name begins with a bucket's name; add the endpoint's host name to s3.domains"
+            );
         }
-        checked.insert(name, Instant::now());
-        Ok(())
     }
 }
 

@@ -19,6 +19,7 @@ mod endpoint;
 mod errors;
 mod handlers;
 mod head;
+mod host_usage;
 mod hosts;
 mod integrity;
 mod keep_alive;

@@ -4,6 +4,7 @@
 //! broker may hold the store's replicas.
 
 use crate::admin::{AdminParts, S3AdminService};
+use crate::host_usage::HostUsage;
 use crate::objects::ClusterObjectStore;
 use crate::server::{LISTENER, S3Site, SecurityParts};
 use crate::{EndpointSettings, HostNames};
@@ -106,7 +107,9 @@ impl OptionalService for S3Service {
         _: &[Box<dyn OptionalService>],
     ) -> Result<(), ServiceError> {
         let (broker, store) = (context.broker, self.store().clone());
+        let host_usage = HostUsage::start(broker);
         self.admin.open(AdminParts {
+            host_usage: host_usage.clone(),
             store: store.clone(),
             master_secret: self.master_secret.clone(),
             settings: broker.settings.clone(),
@@ -122,7 +125,13 @@ impl OptionalService for S3Service {
             limits: context.server.limits().clone(),
             quotas: ProtocolQuotas::new(LISTENER, broker.cluster.watch()),
         };
-        let site = S3Site::new(store, security, context.certificates.cloned(), settings);
+        let site = S3Site::new(
+            store,
+            security,
+            context.certificates.cloned(),
+            settings,
+            host_usage,
+        );
         let site = site.map_err(|error| {
             ServiceError::Other(format!("the S3 endpoint cannot start its threads: {error}"))
         })?;

@@ -2,6 +2,7 @@
 
 use super::hashing::HashingThreads;
 use super::security::{LISTENER, S3Connection, S3Security, SecurityParts};
+use crate::host_usage::HostUsage;
 use crate::store::ObjectStore;
 use crate::{Answer, Endpoint, EndpointSettings};
 use axum::body::Body;
@@ -40,6 +41,7 @@ impl S3Site {
         security: SecurityParts,
         certificates: Option<Certificates>,
         settings: EndpointSettings,
+        host_usage: HostUsage,
     ) -> io::Result<Self> {
         let security = Arc::new(S3Security::new(security));
         if let Err(error) = security.check_master_secret() {
@@ -47,7 +49,7 @@ impl S3Site {
         }
         let (threads, hashing) = HashingThreads::start()?;
         Ok(Self {
-            endpoint: Endpoint::new(store, security.clone(), hashing, settings),
+            endpoint: Endpoint::new(store, security.clone(), hashing, settings, host_usage),
             security,
             certificates,
             _hashing: threads,

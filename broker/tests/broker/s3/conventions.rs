@@ -1,7 +1,11 @@
 //! What SDKs, tools and browsers send without being asked to.
 
-use super::client::{Key, sha256_hex};
-use super::{OneBroker, create_bucket};
+use super::client::{Key, S3, sha256_hex};
+use super::{OneBroker, create_bucket, operator};
+use crate::common::members::{Member, place, until_seen};
+use crate::secure_cluster::code;
+use logd_proto::rpc::s3::{CreateBucketRequest, DescribeBucketRequest};
+use tonic::Code;
 
 #[tokio::test]
 async fn a_bucket_in_the_host_name_is_served_or_refused() {
@@ -33,6 +37,57 @@ async fn no_bucket_is_created_that_would_make_its_endpoint_ambiguous() {
     assert_eq!(create("/storage").outcome().await, "400 InvalidRequest");
     assert_eq!(s3.get("/storage").outcome().await, "404 NoSuchBucket");
     create("/store").ok().await;
+    assert_eq!(s3.put("/storage", "").outcome().await, "400 InvalidRequest");
+    assert_eq!(
+        create_as_operator(&broker.member, "storage.other").await,
+        Code::FailedPrecondition
+    );
+
+    // An SDK looks for its bucket before that exists. This neither reserves the name nor lets its next request through.
+    let host = "uploads.other.test";
+    s3.get("/").header("host", host).ok().await;
+    assert_eq!(
+        s3.get("/key").header("host", host).outcome().await,
+        "404 NoSuchBucket"
+    );
+    s3.put("/uploads", "").ok().await;
+    assert_eq!(
+        s3.put("/box/k", "").header("host", host).outcome().await,
+        "400 InvalidRequest"
+    );
+}
+
+async fn create_as_operator(member: &Member, name: &str) -> Code {
+    let request = CreateBucketRequest {
+        name: name.into(),
+        max_bytes: None,
+    };
+    code(operator(member).await.create_bucket(request).await)
+}
+
+async fn list_through(s3: &S3, host: &str) -> String {
+    s3.get("/box").header("host", host).outcome().await
+}
+
+#[tokio::test]
+async fn a_host_name_in_use_at_another_broker_is_protected_from_level_15() {
+    for (level, expected) in [("14", Code::Ok), ("15", Code::FailedPrecondition)] {
+        let held = [("LOGD_NODE__FEATURE_LEVEL_MAX", level)];
+        let broker = OneBroker::start(&held).await;
+        assert_eq!(list_through(&broker.s3, "logd.prod.test").await, "200");
+        let other = Member::begin_set(place(), &broker.member.rpc.to_string(), "", &held);
+        other.wait();
+        let describe = async || {
+            let request = DescribeBucketRequest { name: "box".into() };
+            code(operator(&other).await.describe_bucket(request).await)
+        };
+        until_seen("the first broker's bucket", describe, |code| {
+            *code == Code::Ok
+        })
+        .await;
+        assert_eq!(create_as_operator(&other, "logd").await, expected);
+        assert_eq!(create_as_operator(&other, "prod").await, Code::Ok);
+    }
 }
 
 #[tokio::test]

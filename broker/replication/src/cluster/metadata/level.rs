@@ -55,6 +55,9 @@ impl FeatureLevel {
     /// Builds below it neither serve nor protect the topics of the object store, and know no access keys.
     pub const OBJECTS: Self = Self(9);
 
+    /// Builds below it cannot tell a peer which host names their S3 clients use.
+    pub const S3_HOST_USAGE: Self = Self(15);
+
     /// Builds below it know only quotas on bytes.
     pub const ALL_QUOTAS: Self = Self(10);
 
