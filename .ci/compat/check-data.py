@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Opens data directories of released builds with another build, and looks whether a stock client finds everything.
 
-check-data.py LOGD [one|three [RELEASE]]
+check-data.py LOGD [one|three [RELEASE]]    with logctl beside LOGD
 
 One line a check; exit status 0, or 1 if anything is missing.
 """
@@ -15,10 +15,13 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import access  # noqa: E402
+import backups  # noqa: E402
 import buckets  # noqa: E402
 import failover  # noqa: E402
 import kit  # noqa: E402
 import members  # noqa: E402
+import mirrors  # noqa: E402
+import queues  # noqa: E402
 import transactions  # noqa: E402
 import znodes  # noqa: E402
 from harness.namespaces import enter_private_network  # noqa: E402
@@ -74,7 +77,8 @@ def goes_on(admin, bootstrap, expected):
     check("an idempotent producer's batch is known", wrong or ("" if answer == (0, old["offset"]) else f"code and offset are {answer}"),
           f"sent again it is still at {old['offset']}")
     gap = (old["producer"], old["epoch"], old["sequence"] + 9, [b"gap"], old["timestamp"])
-    answer, wrong = tried(lambda: kit.produce(leader, *place, *gap))
+    # For two seconds, a new leader answers a gap with the retriable NOT_ENOUGH_REPLICAS.
+    answer, wrong = tried(lambda: kit.wait("a final answer", lambda: (got := kit.produce(leader, *place, *gap))[0] != 19 and got, 20))
     check("its next sequence is known", wrong or ("" if answer[0] == 45 else f"code and offset are {answer}"), "a gap is refused")
 
     def produce_and_read():
@@ -128,7 +132,8 @@ def compare(brokers, expected, allowed):
     for where, was in expected["settings"].items():
         differs = [wrong] if wrong else differences(was, settings.get(where, {}))
         compared(f"settings of {'all brokers' if where == 'cluster' else f'broker {where}'}", differs, ", ".join(was), allowed)
-    for part, target in ((access, bootstrap), (transactions, bootstrap), (members, bootstrap), (znodes, brokers), (buckets, brokers)):
+    for part, target in ((access, bootstrap), (transactions, bootstrap), (members, bootstrap), (znodes, brokers), (buckets, brokers),
+                         (queues, bootstrap), (mirrors, brokers), (backups, brokers)):
         if part.__name__ in expected:  # a recording has the parts that its release had
             part.compare(target, expected[part.__name__])
     goes_on(admin, bootstrap, expected)
@@ -155,6 +160,9 @@ def open_and_compare(logd, archive):
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
         manifest = kit.unpack(archive, folder)
         env = CALM | manifest.get("env", {})
+        if "backups" in expected:
+            backups.restore(logd, Path(folder), env, expected)
+            env |= backups.settings(Path(folder) / backups.BUCKET) | mirrors.settings(Path(folder) / mirrors.LINKS)
         brokers = [kit.Broker(logd, Path(folder) / b["folder"], b["rpc"], manifest["seeds"], env) for b in manifest["brokers"]]
         if "s3_key_file" in manifest:
             brokers = [broker.with_services(Path(folder) / manifest["s3_key_file"]) for broker in brokers]
@@ -181,12 +189,17 @@ def main():
     logd = Path(sys.argv[1]).resolve()
     which, release = [*sys.argv[2:], "*", "*"][:2]
     archives = sorted(kit.HERE.glob(f"data-{release}-{which}.tar.xz"))
-    enter_private_network()  # the data names its brokers' ports
-    for archive in archives:
-        print(f"== {archive.name}")
-        open_and_compare(logd, archive)
-    print(f"{kit.failures} of the checks failed" if kit.failures else "everything is there")
-    sys.exit(1 if kit.failures or not archives else 0)
+    if len(archives) == 1:
+        enter_private_network()  # the data names its brokers' ports
+        print(f"== {archives[0].name}")
+        open_and_compare(logd, archives[0])
+        sys.exit(1 if kit.failures else 0)
+    if not archives:
+        sys.exit(f"there is no data-{release}-{which}.tar.xz")
+    names = [archive.name.removesuffix(".tar.xz").split("-") for archive in archives]
+    failed = kit.run_each([str(logd), size, release] for _, release, size in names)
+    print(f"{failed} recordings failed" if failed else "everything is there")
+    sys.exit(1 if failed else 0)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
 """Upgrades three brokers of a released build, one by one, while stock clients use them; goes back once on the way.
 
-check-upgrade.py LOGD BUILDS [RELEASE]    from that release, or each whose programs are in that folder, as logd-RELEASE.xz and logctl-RELEASE.xz
+check-upgrade.py LOGD BUILDS [RELEASE [SCENARIO]]
+
+Starts from that release, or each whose programs are in BUILDS as logd-RELEASE.xz and logctl-RELEASE.xz. The scenarios are upgrade,
+mixed, rollback and rollback-single.
 
 One line a check; exit status 0 or 1.
 """
@@ -16,7 +19,6 @@ import tempfile
 import threading
 import time
 from collections import defaultdict
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -29,19 +31,19 @@ import share_protocol  # noqa: E402
 import tiering  # noqa: E402
 import two_replicas  # noqa: E402
 from harness.process import clean_environment, stop_all  # noqa: E402
-from kit import check, tried  # noqa: E402
+from kit import check, tried, wait  # noqa: E402
 from upgrade_clients import AuthenticatedTransactions  # noqa: E402
 from upgrade_services import Services  # noqa: E402
 
-RELEASES_AT_ONCE = 3  # an upgrade mostly waits
 OFFSETS_PARTITIONS = 6
 ENV = {  # so that groups start at once, and compaction happens while we look
     "LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0",
     "LOGD_STORAGE__COMPACTION_CHECK_INTERVAL_MS": "1000",
     "LOGD_TOPICS__OFFSETS_PARTITIONS": str(OFFSETS_PARTITIONS),
 }
-WITHOUT_TRANSACTIONS_AND_LOGINS = WITHOUT_REMOTE_LAG = {"logd-9b1067b"}
+WITHOUT_TRANSACTIONS_AND_LOGINS = WITHOUT_REMOTE_LAG = WITHOUT_LEVEL_HOLD = {"logd-9b1067b"}
 WITHOUT_SERVICES = {f"logd-{release}" for release in ("9b1067b", "7423c59", "910e0d3", "451de78", "18fdd17")}
+WITHOUT_TIERING_AND_MIRRORING = WITHOUT_SERVICES | {"logd-748e095"}
 # One partition, so that the transaction coordinator can be moved to the broker under test.
 TRANSACTIONS_ENV = access.ENV | {"LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "1"}
 ORDERS, LATEST, GROUP = "orders", "latest", "billing"
@@ -61,10 +63,10 @@ def unpacked(archive, folder):
 
 
 class Cluster:
-    """Three brokers that keep their addresses and directories, whichever build runs there."""
+    """Brokers that keep their addresses and directories, whichever build runs there."""
 
-    def __init__(self, folder, old, logctl):
-        self.logctl, self.rpc = logctl, [f"127.0.0.1:{kit.free_port()}" for _ in range(3)]
+    def __init__(self, folder, old, logctl, size):
+        self.logctl, self.rpc = logctl, [f"127.0.0.1:{kit.free_port()}" for _ in range(size)]
         self.has_transactions = old.name not in WITHOUT_TRANSACTIONS_AND_LOGINS
         env = ENV | TRANSACTIONS_ENV if self.has_transactions else ENV
         self.brokers = [kit.Broker(old, Path(folder) / f"broker-{n + 1}", rpc, self.rpc, env) for n, rpc in enumerate(self.rpc)]
@@ -81,19 +83,21 @@ class Cluster:
     def found(self):
         """Until all vote on metadata, and use what all of them understand."""
         for broker in self.brokers:
-            broker.start()
+            self.launch(broker, self.old)
         for broker in self.brokers:
             broker.wait_ready(PATIENCE)
         self.admin = kit.admin_of(self.bootstrap)
-        wait("all brokers vote on metadata", lambda: {m["role"] for m in self.ask("cluster quorum")["members"]} == {"leader", "voter"})
+        roles = ["leader"] + ["voter"] * (len(self.brokers) - 1)
+        wait("all brokers vote on metadata", lambda: sorted(m["role"] for m in self.ask("cluster quorum")["members"]) == roles)
         wait("the feature level is that of the builds", self.is_level)
         self.tell("cluster health --wait healthy")
+        self.disks = self.each("disk")
         return self
 
     def tell(self, line):
         """What a command of the old build's logctl says, which may talk to any broker."""
-        where = ["--brokers", self.bootstrap, "--rpc", ",".join(self.rpc), "--timeout", f"{PATIENCE}s", "-o", "json"]
-        answer = subprocess.run([self.logctl, *line.split(), *where], capture_output=True, text=True, env=clean_environment())
+        env = clean_environment({"LOGCTL_BROKERS": self.bootstrap, "LOGCTL_RPC": ",".join(self.rpc)})
+        answer = subprocess.run([self.logctl, *line.split(), "--timeout", f"{PATIENCE}s", "-o", "json"], capture_output=True, text=True, env=env)
         if answer.returncode:
             raise RuntimeError(f"logctl {line} ends with {answer.returncode}: {' '.join((answer.stderr or answer.stdout).split())}")
         return answer.stdout
@@ -129,17 +133,21 @@ class Cluster:
             node = self.each("node_id")[self.brokers.index(broker)]
             wait("it coordinates transactions", lambda: self.tell(f"partition transfer-leader __transaction_state/0 --to {node}"))
 
+    def launch(self, broker, logd):
+        """Starts the given build with the settings that it knows."""
+        settings = tiering.settings(self.bucket) | mirroring.settings(self.links)
+        broker.logd, broker.env = str(logd), {name: value for name, value in broker.env.items() if name not in settings}
+        if Path(logd).name not in WITHOUT_TIERING_AND_MIRRORING:
+            broker.env |= settings
+        return broker.start()
+
     def start(self, broker, logd):
         """The given build on the directory that is there. What is wrong then, with the last line of its log."""
-        broker.logd, begun, disks = str(logd), broker.log_path.stat().st_size, self.each("disk")
-        new_settings = tiering.settings(self.bucket) | mirroring.settings(self.links)
-        broker.env = {name: value for name, value in broker.env.items() if name not in new_settings}
-        if broker.logd != str(self.old):
-            broker.env |= new_settings
+        begun = broker.log_path.stat().st_size
         try:
-            broker.start().wait_ready(PATIENCE)
+            self.launch(broker, logd).wait_ready(PATIENCE)
             self.tell("cluster health --wait healthy")
-            if self.each("disk") != disks:  # the others fill it again, which would hide it
+            if self.each("disk") != self.disks:  # the others fill it again, which would hide it
                 raise RuntimeError("it has begun anew, without the data that was there")
             return ""
         except (RuntimeError, AssertionError) as error:
@@ -157,19 +165,22 @@ class Cluster:
             return f"the build before ended with {code} when it was told to stop"
         return self.start(broker, logd)
 
+    def rolling_restart(self, logd):
+        for broker in self.brokers:
+            if wrong := self.restart(broker, logd):
+                raise RuntimeError(f"{broker.name}, started as {logd.name}: {wrong}")
+
+    def kill_and_start_all(self, logd):
+        for broker in self.brokers:
+            broker.kill()
+        for broker in self.brokers:
+            self.launch(broker, logd)
+        for broker in self.brokers:
+            broker.wait_ready(PATIENCE)
+        self.tell("cluster health --wait healthy")
+
     def stop(self):
         return stop_all(self.brokers)
-
-
-def wait(what, holds, seconds=PATIENCE):
-    deadline = time.monotonic() + seconds
-    while True:
-        found, wrong = tried(holds)
-        if found:
-            return
-        if time.monotonic() > deadline:
-            raise RuntimeError(f"after {seconds} s still not so: {what}{wrong and f' ({wrong})'}")
-        time.sleep(0.2)
 
 
 def key_of(number):
@@ -398,6 +409,43 @@ def mixed(cluster, old, new):
         clients.finish()
 
 
+def rollback(cluster, old, new):
+    """The procedure of docs/upgrading.md, with a crash of all brokers before the way back."""
+    level, values = cluster.found().level(), []
+    has_tiering_and_mirroring = level >= mirroring.LEVEL and len(cluster.brokers) == 3
+
+    def check_records(when):
+        def append():
+            return kit.produce(kit.leader_of(cluster.admin, ORDERS, 0), ORDERS, 0, *producer, len(values), [when.encode()], int(time.time() * 1000))
+
+        wait("a record is acknowledged", lambda: append() == (0, len(values)))
+        values.append(when.encode())
+        found = wait("the topic is read", lambda: kit.read(cluster.bootstrap, ORDERS, [0]))[0]["records"]
+        now = {"level": cluster.level(), "records": [record.value() for record in found]}
+        check(when, kit.differs(now, {"level": level, "records": values}), f"level {level}, all records, and the same producer goes on")
+
+    cluster.tell(f"topic create {ORDERS} -p 1")
+    producer = wait("a producer id", lambda: kit.new_producer(cluster.brokers[0].kafka))
+    cluster.tell(f"cluster config set node.feature_level_max={level}")
+    check_records("the level is held")
+    cluster.rolling_restart(new)
+    check_records("all brokers are upgraded")
+    if has_tiering_and_mirroring:  # the old build must open what the new one stores for them
+        share_protocol.check_usable(cluster, ORDERS)
+        tiering.check_usable(cluster)
+        mirroring.check_usable(cluster)
+    cluster.kill_and_start_all(new)
+    check_records("all brokers are killed and restarted")
+    cluster.rolling_restart(old)
+    check_records("all brokers are rolled back")
+    if has_tiering_and_mirroring:
+        for line in (f"group describe {share_protocol.GROUP}", f"mirror status {mirroring.LINK}", "backup now", "backup verify"):
+            check(f"the old build's `{line}`", tried(lambda: cluster.tell(line))[1], "succeeds")
+    cluster.rolling_restart(new)
+    cluster.tell("cluster config unset node.feature_level_max")
+    check("without the hold", tried(lambda: wait("the level is that of the new build", cluster.is_level))[1], "the level rises")
+
+
 def move(cluster, clients, broker):
     ids = cluster.each("node_id")
     first = ids.pop(cluster.brokers.index(broker))
@@ -416,9 +464,13 @@ def lose(cluster, clients, broker):
     clients.check_restarted(broker)
 
 
-def run(act, old, new, logctl):
+# With their numbers of brokers. A single broker always starts as the controller; one of three only sometimes does.
+SCENARIOS = {"upgrade": (upgrade, 3), "mixed": (mixed, 3), "rollback": (rollback, 3), "rollback-single": (rollback, 1)}
+
+
+def run(act, size, old, new, logctl):
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
-        cluster = Cluster(folder, old, logctl)
+        cluster = Cluster(folder, old, logctl, size)
         failed = kit.failures
         try:
             _, wrong = tried(lambda: act(cluster, old, new))
@@ -433,37 +485,29 @@ def run(act, old, new, logctl):
                 print(f"     {broker.data.name}: {line}")
 
 
-def from_release(new, builds, release):
+def from_release(new, builds, release, scenario):
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
         old, logctl = (unpacked(builds / f"{name}-{release}.xz", folder) for name in ("logd", "logctl"))
-        print(f"== from {release}, one broker at a time")
-        run(upgrade, old, new, logctl)
-        print(f"== one broker of {release}, two new ones")
-        run(mixed, old, new, logctl)
+        print(f"== from {release}: {scenario}")
+        run(*SCENARIOS[scenario], old, new, logctl)
     return not kit.failures
 
 
-def in_subprocess(release):
-    """Its output is printed in one piece."""
-    done = subprocess.run([sys.executable, *sys.argv, release], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    print(done.stdout + (f"FAIL from {release}: exit status {done.returncode}\n" if done.returncode else ""), end="", flush=True)
-    return done.returncode == 0
-
-
 def main():
-    if len(sys.argv) not in (3, 4):
+    if len(sys.argv) not in (3, 4, 5) or not set(sys.argv[4:]) <= SCENARIOS.keys():
         sys.exit(__doc__)
     new, builds = Path(sys.argv[1]).resolve(), Path(sys.argv[2])
-    if len(sys.argv) == 4:
+    if len(sys.argv) == 5:
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # not without ending the brokers
-        sys.exit(0 if from_release(new, builds, sys.argv[3]) else 1)
-    releases = sorted(archive.stem.removeprefix("logd-") for archive in builds.glob("logd-*.xz"))
+        sys.exit(0 if from_release(new, builds, *sys.argv[3:]) else 1)
+    releases = sys.argv[3:] or sorted(archive.stem.removeprefix("logd-") for archive in builds.glob("logd-*.xz"))
     if not releases:
         sys.exit(f"no logd-*.xz in {builds}: .ci/compat/old-builds provides them")
-    with ThreadPoolExecutor(RELEASES_AT_ONCE) as pool:
-        passed = list(pool.map(in_subprocess, releases))
-    print("it can be upgraded" if all(passed) else f"the checks of {passed.count(False)} releases failed")
-    sys.exit(0 if all(passed) else 1)
+    runs = [[*sys.argv[1:3], release, name] for release in releases for name, (act, _) in SCENARIOS.items()
+            if act is not rollback or f"logd-{release}" not in WITHOUT_LEVEL_HOLD]
+    failed = kit.run_each(runs)
+    print(f"{failed} scenarios failed" if failed else "it can be upgraded")
+    sys.exit(1 if failed else 0)
 
 
 if __name__ == "__main__":

@@ -10,6 +10,7 @@ import tarfile
 import time
 import urllib.error
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness.ports import free_port
@@ -19,6 +20,7 @@ from harness.wire import Connection, batch, string
 
 HERE = Path(__file__).resolve().parent
 failures = 0  # of checks
+RUNS_AT_ONCE = 3  # they mostly wait
 FOREVER = 10**15  # a time in milliseconds that no test outlives
 SOURCES = {1: "topic", 2: "node", 3: "cluster", 8: "group"}  # of configurations that somebody set
 
@@ -63,6 +65,14 @@ class Broker(Process):
         url = f"http://{self.admin}/readyz"
         until(seconds, lambda: f"ready ({get(url)[2].strip()}):\n{self.log_tail(15)}", lambda: self.assert_alive() or get(url)[0] == 200, pause=0.1)
         return self
+
+    def logctl(self, *words):
+        """The JSON output of the logctl that lies beside this broker's program."""
+        command = [Path(self.logd).with_name("logctl"), *words, "--brokers", self.kafka, "--rpc", self.rpc, "--timeout", "2m", "-q", "-o", "json"]
+        done = subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, env=clean_environment())
+        if done.returncode:
+            raise RuntimeError(f"logctl {' '.join(words)} exits with {done.returncode}: {' '.join((done.stderr or done.stdout).split())}")
+        return json.loads(done.stdout)
 
     def complaints(self, lines=5):
         """The last warnings and errors of its log."""
@@ -143,6 +153,30 @@ def tried(look):
         return look(), ""
     except Exception as error:  # whatever it is, it is a finding, and the others are looked at all the same
         return None, f"{type(error).__name__}: {error}"
+
+
+def wait(what, holds, seconds=60):
+    """Returns the first true result of `holds`. An exception counts as false."""
+    deadline = time.monotonic() + seconds
+    while True:
+        found, wrong = tried(holds)
+        if found:
+            return found
+        if time.monotonic() > deadline:
+            raise RuntimeError(f"after {seconds} s still not so: {what}{wrong and f' ({wrong})'}")
+        time.sleep(0.2)
+
+
+def run_each(argument_lists):
+    """Runs this script once with each list of arguments, and prints each run's output in one piece. Returns how many failed."""
+
+    def fails(arguments):
+        done = subprocess.run([sys.executable, sys.argv[0], *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        print(done.stdout + (f"FAIL {' '.join(arguments)}: exit status {done.returncode}\n" if done.returncode else ""), end="", flush=True)
+        return done.returncode != 0
+
+    with ThreadPoolExecutor(RUNS_AT_ONCE) as pool:
+        return sum(pool.map(fails, argument_lists))
 
 
 class Exceptions:

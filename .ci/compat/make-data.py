@@ -16,10 +16,13 @@ from pathlib import Path
 sys.dont_write_bytecode = True
 
 import access  # noqa: E402
+import backups  # noqa: E402
 import buckets  # noqa: E402
 import failover  # noqa: E402
 import kit  # noqa: E402
 import members  # noqa: E402
+import mirrors  # noqa: E402
+import queues  # noqa: E402
 import transactions  # noqa: E402
 import znodes  # noqa: E402
 from harness.process import clean_environment, stop_all  # noqa: E402
@@ -297,6 +300,9 @@ def make(which, logd, logctl, release):
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
         folder = Path(folder)
         env = BUSY | KEPT_ENV | ({"LOGD_TOPICS__OFFSETS_PARTITIONS": "6", "LOGD_TOPICS__TRANSACTIONS_PARTITIONS": "6"} if ports else {})
+        for name in (backups.BUCKET, mirrors.LINKS):
+            (folder / name).mkdir()
+        env |= backups.settings(folder / backups.BUCKET) | mirrors.settings(folder / mirrors.LINKS)
         key_file = kit.write_s3_key(folder)
         brokers = [kit.Broker(logd, folder / str(n + 1), rpc, seeds, env).with_services(key_file) for n, rpc in enumerate(seeds or [None])]
         try:
@@ -334,7 +340,7 @@ def live(which, brokers, logctl):
             act(user)
             number = 1 + (act is second)
             access.grant(user, number)
-            for part in (members, znodes, buckets, *([failover] if which == "three" else [])):
+            for part in (members, znodes, buckets, queues, mirrors, backups, *([failover] if which == "three" else [])):
                 part.use(user, number)
             transactions.ended(user, number)
             for rules, then in ((1, "commit"), (2, "commit"), (number, "abort"), (3 - number, "fence")):
@@ -349,7 +355,7 @@ def live(which, brokers, logctl):
     for batch, offset in ((first_batch, 0), (last_batch, 2)):
         assert kit.produce(address, "last", 0, producer, epoch, *batch) == (0, offset)
     user.topic("bulk", 2, segment_bytes=2 << 20)
-    expected = {part.__name__: part.record(user) for part in (members, znodes, buckets)}
+    expected = {part.__name__: part.record(user) for part in (members, znodes, buckets, queues, mirrors, backups)}
     expected |= kit.everything(user.bootstrap, len(brokers))
     for name in still_open:
         del expected["topics"][name], expected["groups"][name]

@@ -15,7 +15,7 @@ TOPIC = "upgraded-tiered"
 
 
 def settings(bucket: pathlib.Path) -> dict[str, str]:
-    """Only for the new build: older ones do not know them."""
+    """Builds below that level do not know them."""
     return {"LOGD_REMOTE__URL": bucket.as_uri(), "LOGD_REMOTE__UPLOAD_INTERVAL_MS": "200"}
 
 
