@@ -7,7 +7,7 @@
 //! next goes on where this broker stopped.
 //! Not here: which brokers are wanted (`targets`), and files (`reconcile`).
 
-use super::voters::{Step, partition_step};
+use super::voters::{Step, partition_step, restore_targets};
 use crate::cluster::failover::host::TwoReplicaFailover;
 use crate::cluster::leaders::claims::ClaimQueue;
 use crate::cluster::leaders::manager::LeadershipManager;
@@ -146,6 +146,10 @@ impl ReassignmentTask {
                 false => copying += usize::from(!now.learners.is_empty()),
             }
             let is_ready = |disk| alive(disk) && (!failed_over || self.failover.may_promote(disk));
+            let wanted = match state.remote.restores.contains_key(&TopicId(key.0)) && !failed_over {
+                true => restore_targets(&now, wanted, alive),
+                false => wanted,
+            };
             match partition_step(&now, &wanted, me, is_ready) {
                 Some(step @ Step::AddLearner(_)) if now.learners.is_empty() => {
                     begun.push(Due { partition, step });

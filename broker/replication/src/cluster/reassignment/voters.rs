@@ -92,6 +92,22 @@ pub fn partition_step(
     }
 }
 
+/// The members that a restored partition should have for now. It takes no writes while it has one voter, so it grows to the
+/// live replicas if they are a majority, and adds the others when they return. No voter is omitted.
+pub fn restore_targets(
+    now: &Members,
+    wanted: Vec<DiskId>,
+    alive: impl Fn(DiskId) -> bool,
+) -> Vec<DiskId> {
+    let mut available = wanted.clone();
+    available.retain(|disk| now.voters.contains(disk) || alive(*disk));
+    let only_grows = now.voters.iter().all(|voter| wanted.contains(voter));
+    match only_grows && 2 * available.len() > wanted.len() {
+        true => available,
+        false => wanted,
+    }
+}
+
 /// A change of voters needs a majority of the new ones; without it the group would stand between two.
 fn vote(now: &Members, voters: BTreeSet<DiskId>, there: impl Fn(&DiskId) -> bool) -> Option<Step> {
     let present = voters.iter().filter(|r| there(r)).count();
