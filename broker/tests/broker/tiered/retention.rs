@@ -70,6 +70,8 @@ async fn retention_disabling_and_deletion_empty_the_bucket() {
             .unwrap_err()
             .contains(disable[1].0)
     );
+    let as_backup = alter(&broker, "t", &[disable[0], disable[1], BACKUP]).await;
+    assert!(as_backup.unwrap_err().contains("is backed up"));
     alter(&broker, "t", &disable).await.unwrap();
     until_gone(&bucket, "/data/").await;
     assert_has(&broker, "t", &written[local_start as usize - 100..]).await;

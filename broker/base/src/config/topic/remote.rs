@@ -51,7 +51,7 @@ impl RemotePolicy {
 
     /// Whether the operator has given up the records that are only in the bucket.
     pub fn discards_remote_tier(&self) -> bool {
-        !self.is_tiered && self.deletes_on_disable
+        !self.is_tiered && !self.is_backed_up && self.deletes_on_disable
     }
 
     pub(super) fn check(&self, before: &Self, is_compacted: bool) -> Result<(), String> {
@@ -59,6 +59,12 @@ impl RemotePolicy {
             return Err(format!(
                 "disabling {TIERED} deletes the records that are only in the bucket: confirm it with \
                  remote.log.delete.on.disable=true, or only stop uploads with remote.log.copy.disable=true"
+            ));
+        }
+        if before.is_tiered && !self.is_tiered && self.is_backed_up {
+            return Err(format!(
+                "disabling {TIERED} deletes the records that are only in the bucket, but the topic is backed up: confirm it \
+                 with {BACKUP}=false, or keep them, and all new records on the brokers, with local.retention.ms and .bytes at -2"
             ));
         }
         if !self.is_tiered {
