@@ -10,7 +10,7 @@ use crate::remote_partition::download;
 use bytes::Bytes;
 use logd_replication::raft::Throttle;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -23,6 +23,8 @@ const COPIED_BYTES_MAX: usize = 512 << 10;
 
 /// Downloads that may wait for memory or for their turn.
 const LOADING_MAX: usize = 1_024;
+
+const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a download waits for memory. Nothing signals that a response has been sent, so it polls.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -79,6 +81,8 @@ struct CacheState {
     reserved: usize,
     read_ahead: usize,
     loading: usize,
+    /// Downloads get memory in the order of their arrival, so that a large one is not starved.
+    memory_queue: VecDeque<(Key, usize)>,
     warned_at: Option<Instant>,
 }
 
@@ -88,6 +92,22 @@ impl CacheState {
             self.reserved -= slot.reserved;
             self.read_ahead -= slot.read_ahead;
         }
+    }
+
+    /// Whether a queued download has its memory. The first one also reserves for those behind it.
+    fn poll_memory(&mut self, key: &Key, budget: usize) -> bool {
+        if self
+            .memory_queue
+            .front()
+            .is_some_and(|(first, _)| first == key)
+        {
+            while let Some((next, bytes)) = self.memory_queue.front().cloned()
+                && self.try_reserve(&next, bytes, budget)
+            {
+                self.memory_queue.pop_front();
+            }
+        }
+        self.memory_queue.iter().all(|(waiting, _)| waiting != key)
     }
 
     /// Evicts the least recently used sections, the unread ones last.
@@ -115,8 +135,6 @@ pub struct SectionCache {
     budget: usize,
     throttle: Throttle,
     requests: Semaphore,
-    /// Downloads get memory in the order of their arrival, so that a large one is not starved.
-    memory_queue: tokio::sync::Mutex<()>,
     state: Mutex<CacheState>,
 }
 
@@ -131,7 +149,6 @@ impl SectionCache {
             budget,
             throttle,
             requests: Semaphore::new(REQUESTS_MAX),
-            memory_queue: tokio::sync::Mutex::default(),
             state: Mutex::default(),
         })
     }
@@ -243,18 +260,28 @@ impl SectionCache {
         self.throttle
             .take(section.range.end - section.range.start)
             .await;
-        let _turn = self.requests.acquire_many(self.permits_for(section)).await;
+        let turn = timeout(
+            TURN_TIMEOUT,
+            self.requests.acquire_many(self.permits_for(section)),
+        )
+        .await;
+        let _turn = turn
+            .map_err(|_| RemoteError::failed("the bucket is too slow for the waiting downloads"))?;
+        let key = key_of(section);
+        self.state
+            .lock()
+            .memory_queue
+            .push_back((key.clone(), self.charge_of(section)));
         let reserve = async {
-            let _first = self.memory_queue.lock().await;
-            while !self.state.lock().try_reserve(
-                &key_of(section),
-                self.charge_of(section),
-                self.budget,
-            ) {
+            while !self.state.lock().poll_memory(&key, self.budget) {
                 sleep(MEMORY_POLL_INTERVAL).await;
             }
         };
         let reserved = timeout(MEMORY_TIMEOUT, reserve).await;
+        self.state
+            .lock()
+            .memory_queue
+            .retain(|(waiting, _)| *waiting != key);
         reserved.map_err(|_| RemoteError::failed("all of remote.cache_bytes is in use"))?;
         let payload = download(&*self.bucket, section).await?;
         Ok(match payload.len() <= COPIED_BYTES_MAX {

@@ -1,5 +1,6 @@
 //! What tiered storage needs of an object store. Conditional writes are not among it.
 
+mod deadline;
 mod providers;
 mod store;
 mod url;

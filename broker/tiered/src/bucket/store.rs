@@ -1,5 +1,6 @@
 //! [`Bucket`] on the `object_store` crate, with deadlines, metrics and credentials that can rotate.
 
+use super::deadline::{TRANSFER_TIMEOUT_MAX, TransferDeadline};
 use super::url::BucketUrl;
 use super::{Bucket, ListedObject, providers};
 use crate::error::{RemoteError, Result};
@@ -18,12 +19,15 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-/// Requests for more than this are bulk transfers.
-const SMALL_BYTES_MAX: u64 = 4 << 20;
+/// Requests for more than this are bulk transfers. A consumer's block is not one.
+const SMALL_GET_BYTES_MAX: u64 = 2 << 20;
+const SMALL_PUT_BYTES_MAX: u64 = 256 << 10;
 const SMALL_TIMEOUT: Duration = Duration::from_secs(15);
-const BULK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// For a whole operation, with its retries or pages. The file system has no other limit.
+/// A copy within the bucket gets the time of a transfer of this size.
+const COPY_BYTES: u64 = 32 << 20;
+
+/// For a whole small operation, with its retries or pages. The file system has no other limit.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(300);
 
 const SIZE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -71,7 +75,7 @@ impl Clients {
             };
             Ok(Some(Self {
                 small: build(SMALL_TIMEOUT)?,
-                bulk: build(BULK_TIMEOUT)?,
+                bulk: build(TRANSFER_TIMEOUT_MAX)?,
                 checked_at: Instant::now(),
                 credentials,
             }))
@@ -84,6 +88,8 @@ pub struct StoreBucket {
     url: BucketUrl,
     config: RemoteConfig,
     clients: Mutex<Clients>,
+    /// Of downloads and of uploads, because a link can be asymmetric.
+    deadlines: [Mutex<TransferDeadline>; 2],
 }
 
 impl std::fmt::Debug for StoreBucket {
@@ -100,6 +106,7 @@ impl StoreBucket {
             url: url.clone(),
             config: config.clone(),
             clients: Mutex::new(clients.expect("no credentials were known")),
+            deadlines: Default::default(),
         })
     }
 
@@ -146,7 +153,14 @@ impl StoreBucket {
     where
         F: Future<Output = object_store::Result<T>> + Send + 'static,
     {
-        let is_bulk = bytes > SMALL_BYTES_MAX;
+        let (is_bulk, deadline) = match operation {
+            "put" => (bytes > SMALL_PUT_BYTES_MAX, &self.deadlines[1]),
+            _ => (bytes > SMALL_GET_BYTES_MAX, &self.deadlines[0]),
+        };
+        let limit = match is_bulk {
+            true => deadline.lock().timeout(bytes),
+            false => OPERATION_TIMEOUT,
+        };
         let attempt = async {
             let request = request(self.client(is_bulk).await, parse(path)?);
             // Dropping the set cancels the request.
@@ -165,12 +179,18 @@ impl StoreBucket {
         };
         let late = |_| {
             Err(RemoteError::Failed(format!(
-                "{operation} of {path} took more than {OPERATION_TIMEOUT:?}"
+                "{operation} of {path} took more than {limit:?}"
             )))
         };
-        let result = timeout(OPERATION_TIMEOUT, attempt)
-            .await
-            .unwrap_or_else(late);
+        let started = Instant::now();
+        let result = timeout(limit, attempt).await;
+        match &result {
+            _ if !is_bulk || operation == "copy" => {}
+            Ok(Ok(_)) => deadline.lock().succeeded(bytes, started.elapsed()),
+            Ok(Err(_)) => {}
+            Err(_) => deadline.lock().missed(bytes, limit),
+        }
+        let result = result.unwrap_or_else(late);
         metrics::remote_request(operation, result.is_ok());
         result
     }
@@ -240,7 +260,7 @@ impl Bucket for StoreBucket {
 
     async fn copy(&self, from: &str, to: &str) -> Result<()> {
         let to = parse(to)?;
-        self.run("copy", from, u64::MAX, |store, from| async move {
+        self.run("copy", from, COPY_BYTES, |store, from| async move {
             store.copy(&from, &to).await
         })
         .await
