@@ -4,6 +4,7 @@
 //!
 //! Not here: connections, deadlines, and what the calls do.
 
+pub mod backup_completeness;
 pub mod exchange;
 
 /// The version of the broker-to-broker protocol this build speaks. 2 knows that the metadata group may have been

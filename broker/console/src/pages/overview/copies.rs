@@ -6,9 +6,12 @@ use crate::render::Notices;
 pub(super) async fn warn(viewer: &Viewer, notices: &Notices) {
     let (upload, mirror) =
         tokio::join!(upload_error(viewer, notices), mirror_error(viewer, notices));
-    for (subject, error) in [("Remote storage", upload), ("Mirroring", mirror)] {
+    for (subject, error) in [
+        ("Remote storage needs attention", upload),
+        ("Mirroring is failing", mirror),
+    ] {
         if let Some(error) = error {
-            notices.warn(format!("{subject} is failing: {error}"));
+            notices.warn(format!("{subject}: {error}"));
         }
     }
 }
@@ -20,10 +23,7 @@ async fn upload_error(viewer: &Viewer, notices: &Notices) -> Option<String> {
     let status = notices
         .fetch("the upload status", viewer.backup_status(""))
         .await?;
-    status.errors.first().cloned().or_else(|| {
-        let failing = status.partitions.iter().find(|p| !p.error.is_empty())?;
-        Some(format!("topic {}: {}", failing.topic, failing.error))
-    })
+    Some(status.problems().into_iter().next()?.message)
 }
 
 async fn mirror_error(viewer: &Viewer, notices: &Notices) -> Option<String> {

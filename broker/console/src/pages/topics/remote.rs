@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use logd_proto::rpc::backup::{PartitionStatus, UploadMode};
+use logd_proto::rpc::backup::PartitionStatus;
+use logd_proto::rpc::backup_completeness::UploadState;
 use serde::Serialize;
 
 use crate::Viewer;
@@ -26,18 +27,13 @@ pub(super) struct RemoteRow {
 
 impl RemoteRow {
     fn new(p: &PartitionStatus) -> Self {
-        let (state, kind) = if !p.error.is_empty() {
-            ("failing", "bad")
-        } else if p.leader.is_none() {
-            ("no leader responded", "warn")
-        } else if p.mode() == UploadMode::Stopped {
-            ("disabled", "neutral")
-        } else if p.last_stable < p.high_watermark {
-            ("waiting for an open transaction", "info")
-        } else if p.remote_end < p.last_stable || p.remote_start < p.log_start {
-            ("waiting for the next upload", "info")
-        } else {
-            ("current", "ok")
+        let (state, kind) = match p.state() {
+            UploadState::Current => ("current", "ok"),
+            UploadState::Waiting => ("waiting for the next upload", "info"),
+            UploadState::OpenTransaction => ("waiting for an open transaction", "info"),
+            UploadState::Stopped => ("disabled", "neutral"),
+            UploadState::Unknown => ("no leader responded", "warn"),
+            _ => ("failing", "bad"),
         };
         Self {
             local_start: p.leader.map(|_| p.local_start),

@@ -1,0 +1,267 @@
+//! When a backup is complete. Pure, and shared by `logctl`, the console and the metrics.
+//!
+//! A backup is complete if a restore would bring every acknowledged record of the uploaded topics, and the current metadata.
+//! What is unknown counts as missing. Records that wait for their regular upload make it incomplete, but are no [`Problem`].
+
+use super::backup::{PartitionStatus, StatusResponse, TopicRestore, UploadMode};
+
+/// Begins an entry of [`StatusResponse::errors`] that names lost offsets.
+pub const DATA_LOSS: &str = "data loss: ";
+
+/// Begins an error that leaves garbage in the bucket, and does not affect the backup.
+pub const DELETION_FAILED: &str = "deleting unused objects: ";
+
+/// Begins the error of a restored topic that has a majority of its replicas, and waits for stopped brokers.
+pub const UNDER_REPLICATED: &str = "under-replicated: ";
+
+/// Uploads are overdue this long after the upload interval, as in the alert `LogdRemoteUploadLag`.
+const OVERDUE_MS: i64 = 900_000;
+
+/// A partition's uploads, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum UploadState {
+    /// The bucket has the whole log.
+    Current,
+    /// The next upload will make it current.
+    Waiting,
+    /// Uploads stop at the last stable offset.
+    OpenTransaction,
+    /// The settings disable uploads.
+    Stopped,
+    /// No leader responded.
+    Unknown,
+    /// The last attempt failed.
+    Failing,
+}
+
+impl UploadState {
+    /// The name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Current => "current",
+            Self::Waiting => "waiting",
+            Self::OpenTransaction => "open_transaction",
+            Self::Stopped => "stopped",
+            Self::Unknown => "unknown",
+            Self::Failing => "failing",
+        }
+    }
+}
+
+/// From most to least urgent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum ProblemKind {
+    /// Records are lost, and no operator has acknowledged it.
+    Loss,
+    /// A restore still depends on its source.
+    Restoring,
+    /// A broker cannot upload.
+    Failing,
+    /// A leader or the controller did not respond.
+    Unknown,
+    /// Records have waited much longer than the upload interval.
+    Overdue,
+    /// Unused objects cannot be deleted.
+    Deletion,
+}
+
+/// Something that an operator should look at.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    /// How urgent it is.
+    pub kind: ProblemKind,
+    /// Names the topic or broker, and the cause.
+    pub message: String,
+}
+
+impl Problem {
+    /// Whether the backup is incomplete because of it.
+    pub fn affects_backup(&self) -> bool {
+        self.kind != ProblemKind::Deletion
+    }
+}
+
+impl ProblemKind {
+    /// Classifies an error of a status or of one of its partitions.
+    pub fn of_error(error: &str) -> Self {
+        if error.starts_with(DATA_LOSS) {
+            Self::Loss
+        } else if error.starts_with(DELETION_FAILED) {
+            Self::Deletion
+        } else {
+            Self::Failing
+        }
+    }
+}
+
+impl PartitionStatus {
+    /// Whether the bucket has a catalog, and that has reached this log start and this end.
+    pub fn has_uploaded(&self, log_start: i64, end: i64) -> bool {
+        let lacks_catalog = self.uploaded_ms == 0 && self.lag_ms > 0 && self.lag_bytes == 0;
+        self.remote_start >= log_start && self.remote_end >= end && !lacks_catalog
+    }
+
+    /// The worst state that applies.
+    pub fn state(&self) -> UploadState {
+        if !self.error.is_empty() && ProblemKind::of_error(&self.error) != ProblemKind::Deletion {
+            UploadState::Failing
+        } else if self.leader.is_none() {
+            UploadState::Unknown
+        } else if self.mode == UploadMode::Stopped as i32 {
+            UploadState::Stopped
+        } else if self.last_stable < self.high_watermark {
+            UploadState::OpenTransaction
+        } else if self.has_uploaded(self.log_start, self.last_stable) {
+            UploadState::Current
+        } else {
+            UploadState::Waiting
+        }
+    }
+
+    /// The state in words, with any error.
+    pub fn explanation(&self) -> String {
+        let state = match self.state() {
+            UploadState::Current => "current",
+            UploadState::Waiting => "waiting for the next upload",
+            UploadState::OpenTransaction => {
+                &format!("an open transaction holds back offset {}", self.last_stable)
+            }
+            UploadState::Stopped => "uploads are disabled",
+            UploadState::Unknown => "no leader responded",
+            UploadState::Failing => return format!("failing: {}", self.error),
+        };
+        match self.error.as_str() {
+            "" => state.to_owned(),
+            error => format!("{state}; {error}"),
+        }
+    }
+
+    /// The partition's name and its explanation.
+    pub fn summary(&self) -> String {
+        format!("{}/{}: {}", self.topic, self.partition, self.explanation())
+    }
+}
+
+impl TopicRestore {
+    /// Whether the restore has done all that it can until stopped brokers return.
+    pub fn is_under_replicated(&self) -> bool {
+        self.errors
+            .iter()
+            .any(|error| error.starts_with(UNDER_REPLICATED))
+    }
+}
+
+impl StatusResponse {
+    /// The most urgent first.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut add = |kind, message| problems.push(Problem { kind, message });
+        for error in self
+            .errors
+            .iter()
+            .chain([&self.bucket_error])
+            .filter(|error| !error.is_empty())
+        {
+            add(ProblemKind::of_error(error), error.clone());
+        }
+        for TopicRestore { topic, errors, .. } in &self.restores {
+            let cause = errors.first().map_or("keep its source", String::as_str);
+            add(
+                ProblemKind::Restoring,
+                format!("the restore of {topic} has not finished: {cause}"),
+            );
+        }
+        if self.metadata.is_none() {
+            add(
+                ProblemKind::Unknown,
+                "the controller did not respond".to_owned(),
+            );
+        }
+        let overdue_ms = self.upload_interval_ms.saturating_add(OVERDUE_MS);
+        for p in &self.partitions {
+            match p.state() {
+                UploadState::Failing => add(ProblemKind::Failing, p.summary()),
+                UploadState::Unknown => add(ProblemKind::Unknown, p.summary()),
+                _ if p.lag_ms > overdue_ms => {
+                    add(ProblemKind::Overdue, format!("{} (overdue)", p.summary()))
+                }
+                _ if !p.error.is_empty() => add(ProblemKind::Deletion, p.summary()),
+                _ => {}
+            }
+        }
+        problems.sort_by_key(|problem| problem.kind);
+        problems
+    }
+
+    /// Whether nothing waits for its upload, and no problem affects the backup.
+    pub fn is_complete(&self) -> bool {
+        let is_settled =
+            |p: &PartitionStatus| matches!(p.state(), UploadState::Current | UploadState::Stopped);
+        self.partitions.iter().all(is_settled)
+            && self
+                .metadata
+                .is_some_and(|metadata| metadata.uploaded_index >= metadata.index)
+            && !self.problems().iter().any(Problem::affects_backup)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ProblemKind::*;
+    use super::*;
+
+    #[test]
+    fn only_a_failing_deletion_leaves_a_backup_complete() {
+        let check =
+            |change: fn(&mut StatusResponse), expected: &[ProblemKind], is_complete: bool| {
+                let mut status = StatusResponse {
+                    partitions: vec![PartitionStatus {
+                        mode: UploadMode::Backup.into(),
+                        leader: Some(1),
+                        ..Default::default()
+                    }],
+                    metadata: Some(Default::default()),
+                    ..Default::default()
+                };
+                change(&mut status);
+                let kinds: Vec<_> = status
+                    .problems()
+                    .iter()
+                    .map(|problem| problem.kind)
+                    .collect();
+                assert_eq!(
+                    (&kinds[..], status.is_complete()),
+                    (expected, is_complete),
+                    "{status:?}"
+                );
+            };
+        check(|_| {}, &[], true);
+        check(
+            |s| s.partitions[0].error = DELETION_FAILED.into(),
+            &[Deletion],
+            true,
+        );
+        check(|s| s.partitions[0].log_start = 1, &[], false);
+        check(|s| s.partitions[0].last_stable = 1, &[], false);
+        check(|s| s.partitions[0].high_watermark = 1, &[], false);
+        check(|s| s.partitions[0].lag_ms = 1, &[], false);
+        check(|s| s.metadata.as_mut().unwrap().index = 1, &[], false);
+        check(
+            |s| s.partitions[0].lag_ms = OVERDUE_MS + 1,
+            &[Overdue],
+            false,
+        );
+        check(|s| s.partitions[0].leader = None, &[Unknown], false);
+        check(|s| s.metadata = None, &[Unknown], false);
+        check(|s| s.bucket_error = "gone".into(), &[Failing], false);
+        check(|s| s.restores.push(Default::default()), &[Restoring], false);
+        check(
+            |s| s.errors = vec!["denied".into(), DATA_LOSS.into()],
+            &[Loss, Failing],
+            false,
+        );
+    }
+}
