@@ -117,6 +117,7 @@ def damaged_objects(options: argparse.Namespace, endpoint: Endpoint) -> None:
             verified = cluster.try_logctl("backup", "verify", TIERED)
             assert verified.returncode and key.rpartition("/")[2] in verified.stdout + verified.stderr, f"{key}: {verified.stdout}{verified.stderr}"
         client.put_object(Bucket=BUCKET, Key=key, Body=intact)
+        until(DEADLINE, "a verification clears the loss", lambda: cluster.try_logctl("backup", "verify", TIERED).returncode == 0)
         check_recovers(twins)
 
 

@@ -4,10 +4,12 @@ use crate::context::{TaskId, TieredContext};
 use crate::error::{RemoteError, Result};
 use crate::remote_partition::{RemotePartition, log_key};
 use crate::status::{cluster_status, local_status};
-use crate::{metadata_backup, restore};
+use crate::{losses, metadata_backup, restore};
 use futures_util::future::{OptionFuture, join_all};
 use logd_proto::rpc::backup::backup_server::Backup;
 use logd_proto::rpc::backup::{self as api};
+use logd_proto::rpc::backup_completeness::UploadState;
+use logd_replication::cluster::{FeatureLevel, RemoteCommand};
 use logd_service::{OperatorAuthorizer, OperatorPermission};
 use logd_storage::LogKey;
 use std::fmt::Debug;
@@ -105,38 +107,46 @@ async fn verify(
     context: &TieredContext,
     key: LogKey,
     from: i64,
-    uploaded_end: i64,
+    uploaded_end: Option<i64>,
     found: &mut api::VerifyResponse,
     damaged_offsets: &mut Vec<i64>,
 ) -> Result<()> {
     let _turn = context.bulk_reads.acquire().await;
     context.directory.check_probe(context.probe()?).await?;
-    if from == 0
-        && key.partition == 0
-        && metadata_backup::read_newest(&context.directory)
-            .await?
-            .is_none()
-    {
-        found
-            .damaged
-            .push("the cluster's metadata is missing".to_owned());
+    if from == 0 && key.partition == 0 {
+        match metadata_backup::verify(&context.directory).await {
+            Err(error) if error.is_data_loss() => {
+                found
+                    .damaged
+                    .push(format!("the cluster's metadata: {error}"));
+                // Any command makes the controller upload a new snapshot, and this one is always harmless.
+                context.propose(RemoteCommand::EndRestores).await?;
+            }
+            verified => verified?,
+        }
     }
     let remote = RemotePartition::new(&context.directory, key);
-    let catalog = remote.newest_catalog().await?.unwrap_or_default();
-    if catalog.manifest.remote.end < uploaded_end {
+    let catalog = remote.newest_catalog().await?;
+    if catalog.as_ref().map(|catalog| catalog.manifest.remote.end) < uploaded_end {
         damaged_offsets.push(0);
         found.damaged.push(format!(
-            "the catalog up to offset {uploaded_end} is missing from {}",
+            "the catalog up to offset {} is missing from {}",
+            uploaded_end.unwrap_or(0),
             remote.0.path
         ));
     }
+    let catalog = catalog.unwrap_or_default();
     let (objects, deadline) = (
         remote.objects(&catalog, from, VERIFY_OBJECTS_MAX).await?,
         Instant::now() + VERIFY_DURATION,
     );
     for object in &objects {
-        match remote.read_object(object).await {
-            Ok(_) => {}
+        let offsets = found.next_offset.unwrap_or(from)..object.records.end;
+        match remote
+            .verify_object(object, catalog.manifest.remote.start)
+            .await
+        {
+            Ok(()) => losses::clear_damage(context, key, offsets).await?,
             Err(error) if error.is_data_loss() => {
                 found.damaged.push(error.into());
                 damaged_offsets.push(object.records.start);
@@ -189,7 +199,7 @@ impl Backup for BackupService {
             )));
         }
         // The bucket alone cannot show that its newest catalog is gone.
-        let mut uploaded_end = 0;
+        let mut uploaded_end = None;
         if from_offset == 0 {
             let leaders = status(
                 context,
@@ -205,7 +215,13 @@ impl Backup for BackupService {
                 .partitions
                 .iter()
                 .find(|p| p.partition == partition)
-                .map_or(0, |p| p.remote_end);
+                // Older builds write no catalog for an empty partition.
+                .filter(|p| {
+                    p.remote_end > 0
+                        || (p.state() == UploadState::Current
+                            && view.features >= FeatureLevel::BACKUP_LOSSES)
+                })
+                .map(|p| p.remote_end);
         }
         let (mut found, mut offsets) = (api::VerifyResponse::default(), Vec::new());
         match verify(
@@ -274,9 +290,70 @@ impl Backup for BackupService {
         request: Request<api::RestoreRequest>,
     ) -> RpcResult<api::RestoreResponse> {
         let context = self.authorize(&request, OperatorPermission::SuperUser)?;
-        restore::begin(context, request.get_ref())
+        let options = api::RestoreWithOptionsRequest {
+            restore: Some(request.into_inner()),
+            ..Default::default()
+        };
+        Box::pin(restore::begin(context, &options))
             .await
             .map(Response::new)
+    }
+
+    async fn restore_with_options(
+        &self,
+        request: Request<api::RestoreWithOptionsRequest>,
+    ) -> RpcResult<api::RestoreResponse> {
+        let context = self.authorize(&request, OperatorPermission::SuperUser)?;
+        Box::pin(restore::begin(context, request.get_ref()))
+            .await
+            .map(Response::new)
+    }
+
+    async fn list_restore_points(
+        &self,
+        request: Request<api::ListRestorePointsRequest>,
+    ) -> RpcResult<api::ListRestorePointsResponse> {
+        let context = self.authorize(&request, OperatorPermission::SuperUser)?;
+        restore::list_points(context, request.get_ref())
+            .await
+            .map(Response::new)
+    }
+
+    async fn skip_damaged(
+        &self,
+        request: Request<api::SkipDamagedRequest>,
+    ) -> RpcResult<api::SkipDamagedResponse> {
+        let context = self.authorize(&request, OperatorPermission::SuperUser)?;
+        let topics = restore::skip_damaged(context, &request.get_ref().topic).await?;
+        Ok(Response::new(api::SkipDamagedResponse { topics }))
+    }
+
+    async fn acknowledge_losses(
+        &self,
+        request: Request<api::AcknowledgeLossesRequest>,
+    ) -> RpcResult<api::AcknowledgeLossesResponse> {
+        let context = self.authorize(&request, OperatorPermission::Alter)?;
+        context.cluster.metadata.catch_up().await;
+        let (view, name) = (context.cluster.view(), &request.get_ref().topic);
+        if !name.is_empty() && view.topic(name).is_none() {
+            return Err(unknown_topic(name));
+        }
+        let known = losses::of_topic(&view, name);
+        if !known.is_empty() {
+            context.propose(RemoteCommand::ForgetLosses(known)).await?;
+        }
+        Ok(Response::new(api::AcknowledgeLossesResponse {
+            losses: losses::describe(&view, name),
+        }))
+    }
+
+    async fn list_led_partitions(
+        &self,
+        request: Request<api::ListLedPartitionsRequest>,
+    ) -> RpcResult<api::ListLedPartitionsResponse> {
+        let partitions =
+            restore::led_partitions(self.authorize(&request, OperatorPermission::Describe)?);
+        Ok(Response::new(api::ListLedPartitionsResponse { partitions }))
     }
 
     async fn check_bucket(

@@ -118,7 +118,11 @@ impl TieredContext {
         let bucket = match (url.provider, &url.bucket) == (self.url.provider, &self.url.bucket) {
             true => self.directory.bucket.clone(),
             false => {
-                Arc::new(StoreBucket::open(url, &self.settings.snapshot().config.remote).await?)
+                // The source is only read, and may be of another provider.
+                let mut config = self.settings.snapshot().config.remote.clone();
+                (config.encryption, config.kms_key_id) = (None, None);
+                config.virtual_hosted &= url.provider == self.url.provider;
+                Arc::new(StoreBucket::open(url, &config).await?)
             }
         };
         Ok(Directory {

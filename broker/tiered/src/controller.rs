@@ -70,9 +70,15 @@ impl MetadataUploader {
             self.needs_pruning = true;
         }
         if self.needs_pruning {
-            metadata_backup::prune(&context.directory, now - config.delete_delay_ms).await?;
             let unknown = unknown_prefixes(context).await?;
+            let has_forgotten_topics = !unknown.is_empty();
             task.progress.lock().unknown_prefixes = unknown;
+            let pruned = metadata_backup::prune(
+                &context.directory,
+                now - config.delete_delay_ms,
+                has_forgotten_topics,
+            );
+            pruned.await.map_err(RemoteError::in_deletion)?;
             self.needs_pruning = false;
         }
         Ok(())
@@ -174,13 +180,7 @@ impl TopicPurger {
             } else {
                 delay_ms.min(EMPTY_TOPIC_DELAY_MS)
             };
-            let is_source = context
-                .cluster
-                .view()
-                .remote
-                .restores
-                .values()
-                .any(|restore| restore.source_topic == topic.id);
+            let is_source = context.cluster.view().remote.is_source(topic.id.0);
             if now_ms() - deletion.at_ms < delay_ms || is_source {
                 continue;
             }

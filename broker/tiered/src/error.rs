@@ -1,6 +1,7 @@
 //! Errors, worded for operators.
 
 use logd_base::metrics;
+use logd_proto::rpc::backup_completeness::DELETION_FAILED;
 use std::fmt::Display;
 use tonic::Status;
 
@@ -27,6 +28,11 @@ impl RemoteError {
             path: path.to_owned(),
             why: why.to_string(),
         }
+    }
+
+    /// Marks a failure that does not affect the backup.
+    pub(crate) fn in_deletion(self) -> Self {
+        Self::Failed(format!("{DELETION_FAILED}{self}"))
     }
 
     pub(crate) fn is_data_loss(&self) -> bool {

@@ -7,10 +7,10 @@
 use crate::error::{RemoteError, Result};
 use bytes::{Buf, BufMut, Bytes};
 use logd_proto::fetch::AbortedTransaction;
-use logd_proto::record_batch::{BatchError, BatchHeader};
+use logd_proto::record_batch::{BatchError, BatchHeader, Marker};
 use logd_replication::partition::{Manifest, ObjectId, RangeSummary, RecordBatches};
 use prost::Message;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 
 const VERSION: u8 = 1;
@@ -180,9 +180,68 @@ pub struct Catalog {
     pub pages: Vec<Entry>,
     #[prost(message, repeated, tag = 5)]
     pub objects: Vec<Entry>,
+    /// `None` in catalogs of release 0.1.1, which ignores and drops it.
+    #[prost(message, optional, tag = 6)]
+    pub unfinished: Option<UnfinishedTransactions>,
+}
+
+/// The last batch of a transaction whose outcome is known, but whose marker comes later.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct UnfinishedTransaction {
+    #[prost(int32, tag = 1)]
+    pub producer_epoch: i32,
+    #[prost(int64, tag = 2)]
+    pub next_offset: i64,
+    #[prost(int64, tag = 3)]
+    pub timestamp: i64,
+    #[prost(bool, tag = 4)]
+    pub is_aborted: bool,
+}
+
+impl UnfinishedTransaction {
+    pub fn marker(&self, producer_id: i64) -> Result<Bytes> {
+        let marker = Marker {
+            commits: !self.is_aborted,
+            coordinator_epoch: 0,
+        };
+        marker
+            .batch((producer_id, self.producer_epoch as i16), self.timestamp)
+            .map_err(RemoteError::failed)
+    }
+}
+
+/// Where transactions overlap, the last stable offset can lie between one's records and its marker.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct UnfinishedTransactions {
+    #[prost(btree_map = "int64, message", tag = 1)]
+    pub by_producer: BTreeMap<i64, UnfinishedTransaction>,
+}
+
+impl UnfinishedTransactions {
+    /// Takes the log's next batch, and returns the previous one of its transaction.
+    pub fn observe(
+        &mut self,
+        header: &BatchHeader,
+        is_aborted: bool,
+    ) -> Option<UnfinishedTransaction> {
+        if header.attributes.is_control() {
+            self.by_producer.remove(&header.producer_id)
+        } else if header.attributes.is_transactional() {
+            let last = UnfinishedTransaction {
+                producer_epoch: header.producer_epoch.into(),
+                next_offset: header.next_offset(),
+                timestamp: header.max_timestamp,
+                is_aborted,
+            };
+            self.by_producer.insert(header.producer_id, last)
+        } else {
+            None
+        }
+    }
 }
 
 /// Collects the sections of an object, without copying them.
+#[derive(Clone)]
 pub struct ObjectBuilder {
     pub id: ObjectId,
     pub parts: Vec<Bytes>,
@@ -229,6 +288,27 @@ impl ObjectBuilder {
         }
     }
 
+    /// A data object with the payloads of other objects' blocks, and its entry.
+    pub fn from_blocks(
+        version: (u32, u64),
+        blocks: Vec<(Entry, Bytes)>,
+        uploaded_ms: i64,
+    ) -> (Self, Entry) {
+        let mut object = Self::new(new_object_id(version));
+        let index = blocks
+            .into_iter()
+            .map(|(block, payload)| Entry {
+                records: block.records,
+                ..object.push_section(vec![payload])
+            })
+            .collect();
+        let entry = Entry {
+            uploaded_ms,
+            ..object.push_list(index)
+        };
+        (object, entry)
+    }
+
     /// Adds the last section of a page or a data object, and returns the entry for the whole object.
     pub fn push_list(&mut self, entries: Vec<Entry>) -> Entry {
         let records = summarize(entries.iter().map(|entry| entry.records)).unwrap_or_default();
@@ -259,20 +339,26 @@ pub fn decode_block(
         .chunks_exact(16)
         .map(|mut pair| (pair.get_i64(), pair.get_i64()))
         .collect();
-    let mut aborting = HashSet::new();
+    let mut is_aborted = abort_tracker(starts);
     RecordBatches::from_slices(vec![batches]).map(move |batch| {
         let (header, bytes) = batch?;
+        Ok(StoredBatch {
+            header,
+            bytes,
+            is_aborted: is_aborted(&header),
+        })
+    })
+}
+
+/// Tells of each batch of a block, in order, whether it was aborted. `starts` has producer IDs and first offsets.
+pub fn abort_tracker(starts: HashSet<(i64, i64)>) -> impl FnMut(&BatchHeader) -> bool {
+    let mut aborting = HashSet::new();
+    move |header| {
         if header.attributes.is_control() {
             aborting.remove(&header.producer_id);
         } else if starts.contains(&(header.producer_id, header.base_offset)) {
             aborting.insert(header.producer_id);
         }
-        let is_aborted =
-            header.attributes.is_transactional() && aborting.contains(&header.producer_id);
-        Ok(StoredBatch {
-            header,
-            bytes,
-            is_aborted,
-        })
-    })
+        header.attributes.is_transactional() && aborting.contains(&header.producer_id)
+    }
 }

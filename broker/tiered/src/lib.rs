@@ -8,6 +8,7 @@
 //! | `archiver` | On a partition's leader: uploads, retention and deletion |
 //! | `controller` | On the controller: the probe, the metadata's backup, deleted topics |
 //! | `restore` | Chooses a backup, and writes each partition's first replica |
+//! | `losses` | Lost offsets, which the metadata keeps until they are acknowledged |
 //! | `supervisor`, `admin`, `service` | Runs these tasks, answers operators, starts it all |
 
 mod admin;
@@ -18,6 +19,7 @@ mod context;
 mod controller;
 mod error;
 mod format;
+mod losses;
 mod metadata_backup;
 mod ownership;
 mod reader;

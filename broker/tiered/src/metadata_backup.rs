@@ -1,10 +1,11 @@
 //! Snapshots of the cluster's metadata, in `CLUSTER-ID/metadata/`. They are named by its generation and log index.
 
-use crate::bucket::Directory;
+use crate::bucket::{Directory, ListedObject};
 use crate::error::{RemoteError, Result};
 use crate::format::{ObjectBuilder, Section, new_object_id, object_name};
 use crate::remote_partition::{download, list_objects};
 use logd_replication::cluster::ClusterState;
+use logd_replication::partition::ObjectId;
 
 pub const DIRECTORY: &str = "metadata";
 
@@ -15,35 +16,53 @@ pub async fn write(cluster: &Directory, state: &ClusterState) -> Result<()> {
     cluster.bucket.put(&path, object.parts).await
 }
 
+pub async fn list(cluster: &Directory) -> Result<Vec<(ObjectId, ListedObject)>> {
+    list_objects(&cluster.join(DIRECTORY)).await
+}
+
+/// The last snapshot before each forced recovery. They have the names and settings of the topics that it forgot.
+pub fn before_recoveries(listed: &[(ObjectId, ListedObject)]) -> Vec<(ObjectId, ListedObject)> {
+    let ends = listed
+        .windows(2)
+        .filter(|pair| pair[0].0.generation < pair[1].0.generation);
+    ends.map(|pair| pair[0].clone()).collect()
+}
+
 /// Deletes the snapshots that were superseded before a time.
-pub async fn prune(cluster: &Directory, before_ms: i64) -> Result<()> {
-    let listed = list_objects(&cluster.join(DIRECTORY)).await?;
+pub async fn prune(cluster: &Directory, before_ms: i64, has_forgotten_topics: bool) -> Result<()> {
+    let mut listed = list(cluster).await?;
+    let kept = before_recoveries(&listed);
     let superseded = listed
         .iter()
         .rposition(|(_, object)| object.modified_ms <= before_ms);
-    let paths = listed
-        .into_iter()
-        .take(superseded.unwrap_or(0))
-        .map(|(_, object)| object.path);
+    listed.truncate(superseded.unwrap_or(0));
+    listed.retain(|snapshot| !(has_forgotten_topics && kept.contains(snapshot)));
+    let paths = listed.into_iter().map(|(_, object)| object.path);
     cluster.bucket.delete(paths.collect()).await
 }
 
-/// With the time of its upload. `None` if the directory is not a cluster's.
-pub async fn read_newest(cluster: &Directory) -> Result<Option<(ClusterState, i64)>> {
-    let Some((id, object)) = list_objects(&cluster.join(DIRECTORY)).await?.pop() else {
-        return Ok(None);
-    };
+/// Fails unless the newest snapshot is intact.
+pub async fn verify(cluster: &Directory) -> Result<()> {
+    let newest = list(cluster).await?.pop();
+    let (id, object) = newest.ok_or_else(|| RemoteError::Missing(cluster.path_of(DIRECTORY)))?;
+    read(cluster, id, &object).await.map(drop)
+}
+
+pub async fn read(
+    cluster: &Directory,
+    id: ObjectId,
+    object: &ListedObject,
+) -> Result<ClusterState> {
     let section = Section {
-        path: object.path,
+        path: object.path.clone(),
         nonce: id.nonce,
         range: 0..object.bytes,
     };
     let state = ClusterState::decode(&download(&*cluster.bucket, &section).await?);
-    let state = state.map_err(|why| {
+    state.map_err(|why| {
         RemoteError::Failed(format!(
             "object {} may need a newer logd: {why}",
             section.path
         ))
-    })?;
-    Ok(Some((state, object.modified_ms)))
+    })
 }

@@ -2,7 +2,7 @@
 
 use crate::bucket::Directory;
 use crate::cache::SectionCache;
-use crate::error::Result;
+use crate::error::{RemoteError, Result};
 use crate::format::{Catalog, Entry, EntryList, Section, batch_summary, decode_block};
 use crate::remote_partition::{DATA, PAGE, RemotePartition};
 use async_trait::async_trait;
@@ -15,6 +15,7 @@ use logd_replication::partition::{
 };
 use logd_replication::raft::Throttle;
 use logd_storage::LogKey;
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
@@ -29,6 +30,8 @@ pub struct RemoteReader {
     blocks: Arc<SectionCache>,
     /// Catalogs, pages and object indexes. If blocks could evict them, an overloaded reader would never reach its block.
     indexes: Arc<SectionCache>,
+    /// The offset at which a read of each partition last found damage, for its archiver.
+    damaged: Mutex<BTreeMap<LogKey, i64>>,
 }
 
 impl std::fmt::Debug for RemoteReader {
@@ -49,6 +52,7 @@ impl RemoteReader {
         Self {
             blocks: cache(cache_bytes / 4 * 3),
             indexes: cache(cache_bytes / 8),
+            damaged: Mutex::default(),
             cluster,
         }
     }
@@ -78,6 +82,65 @@ impl RemoteReader {
         Ok(section
             .decode::<EntryList>(self.indexes.get(&section).await?)?
             .entries)
+    }
+
+    async fn read_batches(
+        &self,
+        log: RemoteLog,
+        read: RemoteRead,
+    ) -> Result<Option<RemoteBatches>> {
+        let offset = read.offsets.start;
+        let (partition, catalog) = self.catalog(&log).await?;
+        let objects = match from_offset(&catalog.pages, offset).first() {
+            Some(page) => self.entries(partition.section(PAGE, page)).await?,
+            None => catalog.objects,
+        };
+        let Some(object) = from_offset(&objects, offset).first() else {
+            return Ok(None);
+        };
+        let blocks = self.entries(partition.section(DATA, object)).await?;
+        let mut collector = BatchCollector::new(read);
+        for block in from_offset(&blocks, offset) {
+            let section = partition.block_section(object, block);
+            let payload = match collector.bytes {
+                0 => self.blocks.get(&section).await?,
+                // Only the first block is waited for.
+                _ => match self
+                    .blocks
+                    .contains(&section)
+                    .then(|| self.blocks.get(&section).now_or_never())
+                {
+                    Some(Some(Ok(payload))) => payload,
+                    _ => break,
+                },
+            };
+            if !collector
+                .add(block, &payload)
+                .map_err(|error| section.damaged(error))?
+            {
+                break;
+            }
+        }
+        let is_before = |entry: &&Entry| entry.records.end <= offset;
+        let is_sequential = match blocks.iter().rfind(is_before) {
+            Some(block) => self
+                .blocks
+                .contains(&partition.block_section(object, block)),
+            None => objects
+                .iter()
+                .rfind(is_before)
+                .is_some_and(|object| self.indexes.contains(&partition.section(DATA, object))),
+        };
+        let ahead = match is_sequential {
+            true => READ_AHEAD_SEQUENTIAL,
+            false => READ_AHEAD_FIRST,
+        };
+        self.read_ahead(&partition, &objects, collector.found.next_offset, ahead);
+        Ok(Some(collector.found))
+    }
+
+    pub(crate) fn take_damage(&self, key: LogKey) -> Option<i64> {
+        self.damaged.lock().remove(&key)
     }
 
     /// Starts the downloads of the next blocks after an offset, or of the indexes that list them.
@@ -227,53 +290,11 @@ impl RemoteStorage for RemoteReader {
         read: RemoteRead,
     ) -> Result<Option<RemoteBatches>, String> {
         let offset = read.offsets.start;
-        let (partition, catalog) = self.catalog(&log).await?;
-        let objects = match from_offset(&catalog.pages, offset).first() {
-            Some(page) => self.entries(partition.section(PAGE, page)).await?,
-            None => catalog.objects,
-        };
-        let Some(object) = from_offset(&objects, offset).first() else {
-            return Ok(None);
-        };
-        let blocks = self.entries(partition.section(DATA, object)).await?;
-        let mut collector = BatchCollector::new(read);
-        for block in from_offset(&blocks, offset) {
-            let section = partition.block_section(object, block);
-            let payload = match collector.bytes {
-                0 => self.blocks.get(&section).await?,
-                // Only the first block is waited for.
-                _ => match self
-                    .blocks
-                    .contains(&section)
-                    .then(|| self.blocks.get(&section).now_or_never())
-                {
-                    Some(Some(Ok(payload))) => payload,
-                    _ => break,
-                },
-            };
-            if !collector
-                .add(block, &payload)
-                .map_err(|error| section.damaged(error))?
-            {
-                break;
-            }
+        let result = self.read_batches(log, read).await;
+        if result.as_ref().is_err_and(RemoteError::is_data_loss) {
+            self.damaged.lock().insert(log.key, offset);
         }
-        let is_before = |entry: &&Entry| entry.records.end <= offset;
-        let is_sequential = match blocks.iter().rfind(is_before) {
-            Some(block) => self
-                .blocks
-                .contains(&partition.block_section(object, block)),
-            None => objects
-                .iter()
-                .rfind(is_before)
-                .is_some_and(|object| self.indexes.contains(&partition.section(DATA, object))),
-        };
-        let ahead = match is_sequential {
-            true => READ_AHEAD_SEQUENTIAL,
-            false => READ_AHEAD_FIRST,
-        };
-        self.read_ahead(&partition, &objects, collector.found.next_offset, ahead);
-        Ok(Some(collector.found))
+        Ok(result?)
     }
 
     async fn find_batch(
@@ -322,6 +343,15 @@ impl RemoteStorage for RemoteReader {
             .iter()
             .map(|start| (start.epoch, start.offset))
             .collect())
+    }
+
+    async fn missing_markers(&self, log: RemoteLog) -> Result<Vec<Bytes>, String> {
+        let (_, catalog) = self.catalog(&log).await?;
+        let unfinished = catalog.unfinished.unwrap_or_default().by_producer;
+        unfinished
+            .iter()
+            .map(|(id, last)| Ok(last.marker(*id)?))
+            .collect()
     }
 
     async fn newest_manifest(&self, key: LogKey, probe: u64) -> Result<Option<Manifest>, String> {

@@ -125,10 +125,13 @@ impl RemotePartition {
         }
     }
 
+    pub async fn newest_catalog(&self) -> Result<Option<Catalog>> {
+        self.newest_of(&self.list(CATALOG).await?).await
+    }
+
     /// Failed attempts can leave several catalogs of one revision. The last leader's is at least as complete as the
     /// committed one.
-    pub async fn newest_catalog(&self) -> Result<Option<Catalog>> {
-        let listed = self.list(CATALOG).await?;
+    pub async fn newest_of(&self, listed: &[(ObjectId, ListedObject)]) -> Result<Option<Catalog>> {
         let newest = listed.last().map(|(id, _)| id.version());
         let mut candidates = Vec::new();
         for (id, object) in listed.iter().filter(|(id, _)| Some(id.version()) == newest) {
@@ -143,11 +146,17 @@ impl RemotePartition {
         }))
     }
 
-    async fn read_page(&self, page: &Entry) -> Result<Vec<Entry>> {
-        Ok(self
+    pub async fn read_page(&self, page: &Entry) -> Result<Vec<Entry>> {
+        let mut objects = self
             .read::<EntryList>(self.section(PAGE, page))
             .await?
-            .entries)
+            .entries;
+        // A repair may have truncated the page's entry.
+        objects.retain(|object| object.records.start < page.records.end);
+        if let Some(last) = objects.last_mut() {
+            last.records.end = page.records.end;
+        }
+        Ok(objects)
     }
 
     /// The first `most` data objects of a catalog that end after an offset.
@@ -174,34 +183,82 @@ impl RemotePartition {
         Ok(objects)
     }
 
-    /// Fails if a data object is missing or truncated: its index is at its end.
-    pub async fn check_index(&self, object: &Entry) -> Result<()> {
-        download(&*self.0.bucket, &self.section(DATA, object))
-            .await
-            .map(drop)
+    /// The data objects that a catalog still leads to, and the pages that are missing or damaged.
+    pub async fn reachable_objects(&self, catalog: &Catalog) -> Result<(Vec<Entry>, Vec<Entry>)> {
+        let (mut objects, mut lost_pages) = (Vec::new(), Vec::new());
+        for page in &catalog.pages {
+            match self.read_page(page).await {
+                Err(error) if error.is_data_loss() => lost_pages.push(*page),
+                listed => objects.extend(listed?),
+            }
+        }
+        objects.extend(&catalog.objects);
+        objects.retain(|object| object.records.end > catalog.manifest.remote.start);
+        Ok((objects, lost_pages))
     }
 
-    /// Downloads a data object whole, and verifies it.
-    pub async fn read_object(&self, object: &Entry) -> Result<DataObject> {
+    /// Verifies a data object's index, which is at its end, and the blocks that have any of these offsets. Damage is not counted.
+    pub async fn check_blocks(&self, object: &Entry, offsets: Range<i64>) -> Result<()> {
+        let index = self.section(DATA, object);
+        let payload = index.verify(self.0.bucket.get(&index.path, index.range.clone()).await?)?;
+        let mut blocks = index.decode::<EntryList>(payload)?.entries;
+        blocks.retain(|block| {
+            block.records.start.max(offsets.start) < block.records.end.min(offsets.end)
+        });
+        let Some((first, last)) = blocks.first().zip(blocks.last()) else {
+            return Ok(());
+        };
+        let bytes = self
+            .0
+            .bucket
+            .get(&index.path, first.position..last.end_position())
+            .await?;
+        for block in &blocks {
+            payload_in(&bytes, first.position, &self.block_section(object, block))?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// Downloads a data object whole, and fails if a retained block is damaged.
+    pub async fn verify_object(&self, object: &Entry, log_start: i64) -> Result<()> {
+        self.read_object(object, log_start)
+            .await?
+            .check()
+            .inspect_err(RemoteError::count)
+    }
+
+    /// Downloads a data object whole. Damage is part of the result, and is not counted.
+    pub async fn read_object(&self, object: &Entry, log_start: i64) -> Result<DataObject> {
         let index = self.section(DATA, object);
         let read = async {
             if index.range.end > SECTION_BYTES_MAX {
                 return Err(index.damaged("its size in the catalog is impossible"));
             }
             let bytes = self.0.bucket.get(&index.path, 0..index.range.end).await?;
-            let payload = |section: &Section| match section.range.end <= bytes.len() as u64 {
-                true => section
-                    .verify(bytes.slice(section.range.start as usize..section.range.end as usize)),
-                false => Err(section.damaged("a block lies beyond its end")),
-            };
             let mut blocks = Vec::new();
-            for block in index.decode::<EntryList>(payload(&index)?)?.entries {
-                blocks.push((block, payload(&self.block_section(object, &block))?));
+            for block in index
+                .decode::<EntryList>(payload_in(&bytes, 0, &index)?)?
+                .entries
+            {
+                if block.records.end <= log_start || block.records.start >= object.records.end {
+                    continue;
+                }
+                blocks.push((
+                    block,
+                    payload_in(&bytes, 0, &self.block_section(object, &block)),
+                ));
                 tokio::task::yield_now().await;
             }
             Ok(DataObject { bytes, blocks })
         };
-        read.await.inspect_err(RemoteError::count)
+        match read.await {
+            Err(error) if error.is_data_loss() => Ok(DataObject {
+                bytes: Bytes::new(),
+                blocks: vec![(*object, Err(error))],
+            }),
+            read => read,
+        }
     }
 
     /// Writes a catalog for these offsets, without the objects below them. Completes its manifest, and returns it.
@@ -215,6 +272,11 @@ impl RemotePartition {
         let is_retained = |entry: &Entry| entry.records.end > start;
         catalog.pages.retain(is_retained);
         catalog.objects.retain(is_retained);
+        if let Some(unfinished) = &mut catalog.unfinished {
+            unfinished
+                .by_producer
+                .retain(|_, last| last.next_offset > start);
+        }
         let begun = catalog
             .epochs
             .partition_point(|epoch| epoch.offset <= start);
@@ -259,8 +321,26 @@ impl RemotePartition {
     }
 }
 
+/// Verifies a section within the `bytes` that an object has from `position` on.
+fn payload_in(bytes: &Bytes, position: u64, section: &Section) -> Result<Bytes> {
+    let Range { start, end } = section.range;
+    match start >= position && end - position <= bytes.len() as u64 {
+        true => section.verify(bytes.slice((start - position) as usize..(end - position) as usize)),
+        false => Err(section.damaged("a block lies beyond its end")),
+    }
+}
+
 pub struct DataObject {
     pub bytes: Bytes,
-    /// With their payloads.
-    pub blocks: Vec<(Entry, Bytes)>,
+    /// Those with retained records, and their payloads. An object without a readable index is one damaged block.
+    pub blocks: Vec<(Entry, Result<Bytes>)>,
+}
+
+impl DataObject {
+    /// Fails with the first damage.
+    pub fn check(&self) -> Result<()> {
+        self.blocks
+            .iter()
+            .try_for_each(|(_, payload)| payload.clone().map(drop))
+    }
 }

@@ -1,13 +1,15 @@
 //! The state of uploads and restores, for operators and metrics. Sends no request to the bucket.
 
 use crate::context::{TaskId, TaskState, TieredContext, upload_mode};
+use crate::losses;
 use logd_base::metrics::{self, RemoteGauges};
 use logd_proto::Uuid;
 use logd_proto::rpc::backup::{self as api, UploadMode};
+use logd_proto::rpc::backup_completeness::{ProblemKind, UNDER_REPLICATED};
 use logd_replication::cluster::{Topic, TopicId, TopicRestore};
 use logd_replication::partition::Partition;
 use logd_service::now_ms;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const RESTORE_ERRORS_MAX: usize = 5;
 
@@ -111,8 +113,9 @@ fn partition_status(
     } else {
         manifest.remote.start
     };
-    let lags =
-        mode != UploadMode::Stopped && remote_end.max(offsets.log_start) < offsets.high_watermark;
+    let lags = mode != UploadMode::Stopped
+        && (manifest.catalog.is_none()
+            || remote_end.max(offsets.log_start) < offsets.high_watermark);
     let lag_bytes = if lags {
         tier.bytes_from(remote_end.max(offsets.log_start))
     } else {
@@ -139,19 +142,38 @@ fn partition_status(
         lag_bytes,
         lag_ms: progress
             .waiting_since
-            .map_or(0, |(_, since)| (now - since).max(0)),
+            .map_or(0, |(_, since)| (now - since).max(1)),
         uploaded_ms: manifest.uploaded_ms,
         error: progress.error.clone().unwrap_or_default(),
     })
 }
 
 pub fn publish_gauges(context: &TieredContext) {
-    let led = local_status(context, "", false).partitions;
+    let (mut status, view) = (local_status(context, "", false), context.cluster.view());
+    status.upload_interval_ms = context.settings.snapshot().config.remote.upload_interval_ms;
+    // The controller counts what concerns the whole cluster.
+    status.restores.clear();
+    if status
+        .metadata
+        .replace(api::MetadataStatus::default())
+        .is_some()
+    {
+        status.errors.extend(losses::describe(&view, ""));
+        status
+            .restores
+            .resize_with(view.remote.restores.len(), Default::default);
+    }
+    let (problems, led) = (status.problems(), &status.partitions);
     metrics::set_remote_gauges(RemoteGauges {
         stored_bytes: led.iter().map(|p| p.remote_bytes).sum(),
         lag_bytes: led.iter().map(|p| p.lag_bytes).sum(),
         lag_ms: led.iter().map(|p| p.lag_ms).max().unwrap_or(0),
-        interval_ms: context.settings.snapshot().config.remote.upload_interval_ms,
+        interval_ms: status.upload_interval_ms,
+        problems: problems.iter().filter(|p| p.affects_backup()).count(),
+        losses: problems
+            .iter()
+            .filter(|p| p.kind == ProblemKind::Loss)
+            .count(),
         failing_tasks: context
             .tasks
             .lock()
@@ -196,6 +218,7 @@ pub fn cluster_status(
             .errors
             .extend(context.probe().err().map(String::from));
     }
+    status.errors.extend(losses::describe(&view, name));
     let mut topics: Vec<_> = view
         .topics
         .values()
@@ -263,6 +286,33 @@ fn restore_status(
         status.copied_bytes = status.bytes.min(status.copied_bytes + copy.copied_bytes);
         status.errors.extend(copy.errors.iter().cloned());
     }
+    status.errors.extend(stopped_brokers(context, topic));
     status.errors.truncate(RESTORE_ERRORS_MAX);
     status
+}
+
+/// Names the stopped brokers that a restored topic waits for.
+fn stopped_brokers(context: &TieredContext, topic: &Topic) -> Option<String> {
+    let (mut stopped, mut is_available) = (BTreeSet::new(), true);
+    for index in topic.moves.keys() {
+        let target = topic.target(*index)?;
+        let (live, down): (Vec<i32>, Vec<i32>) = target
+            .iter()
+            .partition(|node| context.cluster.liveness.is_alive(**node));
+        let claim = context.cluster.leaders.get(&topic.id, *index);
+        is_available &= live.len() > down.len()
+            && claim.is_some_and(|claim| claim.settled_at > 0 && claim.in_sync.len() >= live.len());
+        stopped.extend(down);
+    }
+    let prefix = if is_available { UNDER_REPLICATED } else { "" };
+    let names: Vec<_> = stopped
+        .iter()
+        .map(|node| format!("broker {node}"))
+        .collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "{prefix}waiting for {} to return, or for a reassignment",
+            names.join(" and ")
+        )
+    })
 }

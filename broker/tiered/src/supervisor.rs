@@ -5,10 +5,10 @@ use crate::context::{LocalObjectLookup, TaskId, TaskState, TieredContext, upload
 use crate::controller::{MetadataUploader, TopicPurger};
 use crate::error::{RemoteError, Result};
 use crate::remote_partition::log_key;
-use crate::{restore, status};
+use crate::{losses, restore, status};
 use logd_proto::Uuid;
 use logd_proto::rpc::backup::UploadMode;
-use logd_replication::cluster::FeatureLevel;
+use logd_replication::cluster::{FeatureLevel, LossCause};
 use logd_replication::partition::Partition;
 use logd_service::now_ms;
 use logd_storage::LogKey;
@@ -16,12 +16,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 /// How often a task checks for work, unless there are many partitions.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
+
+/// A consumer retries at a damaged object, and each inspection downloads all of it.
+const INSPECTION_INTERVAL: Duration = Duration::from_secs(600);
 
 pub async fn run(context: Arc<TieredContext>, local_objects: Option<LocalObjectLookup>) {
     let (mut running, mut handles) = (JoinSet::new(), BTreeMap::<TaskId, AbortHandle>::new());
@@ -142,11 +145,19 @@ impl Task {
 async fn run_task(id: TaskId, mut task: Task, local_objects: Option<LocalObjectLookup>) {
     match id {
         TaskId::Archive(key, _) => archive(task, key).await,
-        TaskId::Restore(key) => loop {
-            let result =
-                Box::pin(restore::restore_partition(&task.context, key, &task.state)).await;
-            task.end_round(&format!("restore of {key}"), result).await;
-        },
+        TaskId::Restore(key) => {
+            let mut attempts = restore::Attempts::default();
+            loop {
+                let result = Box::pin(restore::restore_partition(
+                    &task.context,
+                    key,
+                    &task.state,
+                    &mut attempts,
+                ))
+                .await;
+                task.end_round(&format!("restore of {key}"), result).await;
+            }
+        }
         TaskId::BackUpMetadata => {
             let mut uploader = MetadataUploader::new(local_objects);
             loop {
@@ -158,7 +169,11 @@ async fn run_task(id: TaskId, mut task: Task, local_objects: Option<LocalObjectL
             let mut purger = TopicPurger::default();
             loop {
                 let result = Box::pin(purger.round(&task.context)).await;
-                task.end_round("removal of deleted topics", result).await;
+                task.end_round(
+                    "removal of deleted topics",
+                    result.map_err(RemoteError::in_deletion),
+                )
+                .await;
             }
         }
     }
@@ -180,6 +195,7 @@ async fn archive(mut task: Task, key: LogKey) {
     );
     // A bucket that refuses deletions is reported, but does not slow down uploads.
     let mut collection = Ok(());
+    let mut next_inspection = Instant::now();
     while partition.raft().is_serving() {
         let round = async {
             let Some(inputs) = archive_inputs(&context, &partition, &task.state)? else {
@@ -188,12 +204,24 @@ async fn archive(mut task: Task, key: LogKey) {
             for offset in std::mem::take(&mut task.state.progress.lock().damaged) {
                 archiver.report_damage(offset);
             }
-            let published = archiver.round(&inputs).await;
-            if let Some(result) = archiver.collect_garbage(&inputs).await {
-                collection = result.map_err(|error| {
-                    RemoteError::Failed(format!("deleting unused objects: {error}"))
-                });
+            if let Some(offset) = context.reader.take_damage(key)
+                && Instant::now() >= next_inspection
+            {
+                next_inspection = Instant::now() + INSPECTION_INTERVAL;
+                archiver.report_damage(offset);
             }
+            let published = archiver.round(&inputs).await;
+            // A restore may read an old catalog for longer than the delete delay.
+            let is_source = context
+                .cluster
+                .view()
+                .remote
+                .is_source(partition.topic_id());
+            if !is_source && let Some(result) = archiver.collect_garbage(&inputs).await {
+                collection = result.map_err(RemoteError::in_deletion);
+            }
+            losses::record(&context, key, LossCause::Damaged, &archiver.lost).await?;
+            archiver.lost.clear();
             published
         };
         let result = Box::pin(round).await;

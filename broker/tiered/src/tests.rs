@@ -25,11 +25,11 @@ use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
 
-fn config() -> RemoteConfig {
+pub fn config() -> RemoteConfig {
     Config::try_from(RawConfig::default()).unwrap().remote
 }
 
-async fn directory() -> (tempfile::TempDir, Directory) {
+pub async fn directory() -> (tempfile::TempDir, Directory) {
     let dir = tempfile::tempdir().unwrap();
     let url: BucketUrl = format!("file://{}", dir.path().display()).parse().unwrap();
     let cluster = Directory {
@@ -123,6 +123,7 @@ fn the_stored_format_does_not_change() {
         epochs,
         pages: vec![block],
         objects: vec![entry],
+        unfinished: None,
     };
     object.push_section(vec![catalog.encode_to_vec().into()]);
     let hex = format!("{:x}", Bytes::from(object.parts.concat()));
@@ -347,12 +348,12 @@ async fn every_reader_advances_when_the_cache_is_too_small_for_all() {
     assert!(finished.is_ok(), "downloads evict what their readers need");
 }
 
-const TIERED: &[(&str, &str)] = &[
+pub const TIERED: &[(&str, &str)] = &[
     ("remote.storage.enable", "true"),
     ("local.retention.ms", "1"),
 ];
 
-fn inputs(settings: &[(&str, &str)], metadata: (u32, u64)) -> ArchiveInputs {
+pub fn inputs(settings: &[(&str, &str)], metadata: (u32, u64)) -> ArchiveInputs {
     let config = TopicConfig::parse(
         &settings
             .iter()
@@ -378,7 +379,7 @@ fn inputs(settings: &[(&str, &str)], metadata: (u32, u64)) -> ArchiveInputs {
     }
 }
 
-async fn append(partition: &Partition) {
+pub async fn append(partition: &Partition) {
     partition
         .raft()
         .propose_seldom(Proposal::data(batch(0, 5), 1, 5))
@@ -386,7 +387,7 @@ async fn append(partition: &Partition) {
         .unwrap();
 }
 
-async fn leader(cluster: &Directory) -> (tempfile::TempDir, Arc<Partition>, Archiver) {
+pub async fn leader(cluster: &Directory) -> (tempfile::TempDir, Arc<Partition>, Archiver) {
     let (dir, partition) = test_support::open().await;
     append(&partition).await;
     (
@@ -409,6 +410,7 @@ async fn only_a_newer_explicit_setting_discards_the_remote_tier() {
         (&[][..], (0, 21), 0),
         (disabled, (0, 19), 0),
         (disabled, (1, 30), 0),
+        (&[disabled[0], ("logd.backup.enable", "true")], (0, 21), 0),
         (disabled, (0, 21), 1),
     ] {
         archiver.round(&inputs(settings, metadata)).await.unwrap();

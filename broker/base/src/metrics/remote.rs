@@ -1,9 +1,9 @@
 //! Tiered storage and backup.
 
 use super::table::{
-    REMOTE_CACHE_BYTES, REMOTE_DAMAGED_OBJECTS, REMOTE_DOWNLOADED_BYTES, REMOTE_FAILING_TASKS,
-    REMOTE_INTERVAL_SECONDS, REMOTE_LAG_BYTES, REMOTE_LAG_SECONDS, REMOTE_REQUESTS,
-    REMOTE_STORED_BYTES, REMOTE_UPLOADED_BYTES,
+    REMOTE_BACKUP_PROBLEMS, REMOTE_CACHE_BYTES, REMOTE_DAMAGED_OBJECTS, REMOTE_DOWNLOADED_BYTES,
+    REMOTE_FAILING_TASKS, REMOTE_INTERVAL_SECONDS, REMOTE_LAG_BYTES, REMOTE_LAG_SECONDS,
+    REMOTE_LOSSES, REMOTE_REQUESTS, REMOTE_STORED_BYTES, REMOTE_UPLOADED_BYTES,
 };
 use super::{CORE, counter, gauge};
 
@@ -14,6 +14,8 @@ pub struct RemoteGauges {
     pub lag_ms: i64,
     pub interval_ms: i64,
     pub failing_tasks: usize,
+    pub problems: usize,
+    pub losses: usize,
     pub cache_bytes: usize,
 }
 
@@ -24,6 +26,8 @@ pub fn set_remote_gauges(now: RemoteGauges) {
         (&REMOTE_LAG_SECONDS, now.lag_ms as f64 / 1e3),
         (&REMOTE_INTERVAL_SECONDS, now.interval_ms as f64 / 1e3),
         (&REMOTE_FAILING_TASKS, now.failing_tasks as f64),
+        (&REMOTE_BACKUP_PROBLEMS, now.problems as f64),
+        (&REMOTE_LOSSES, now.losses as f64),
         (&REMOTE_CACHE_BYTES, now.cache_bytes as f64),
     ] {
         gauge(&CORE.recorder, metric, &[]).set(value);

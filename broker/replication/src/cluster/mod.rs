@@ -88,7 +88,10 @@ pub use metadata::machine::{METADATA_LOG, METADATA_TOPIC, Metadata, Outgrown, Vi
 pub use metadata::mirror_state::{LinkOptions, MirrorLink, MirrorState, MirrorTopic};
 pub use metadata::placement::PlacementError;
 pub use metadata::remote::finished_restores;
-pub use metadata::remote_state::{ClusterBackup, PinnedBucket, TopicDefinition, TopicRestore};
+pub use metadata::remote_state::{
+    ClusterBackup, LossCause, PinnedBucket, RemoteLoss, ReplacedResources, TopicDefinition,
+    TopicRestore,
+};
 pub use metadata::state::{ClusterState, GroupSettings, Topic};
 pub use metadata::targets::Moving;
 pub use metadata_client::{MemberState, MetadataClient, QuorumState};

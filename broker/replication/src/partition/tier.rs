@@ -4,9 +4,13 @@ use super::manifest::Manifest;
 use super::producer::{ProducerStates, TransactionStates};
 use super::replica::{LocalReplica, epoch_of};
 use super::state::{self, TIERED};
+use super::{RemoteLog, RemoteStorage};
 use crate::raft::{DiskId, ForceError, Proposal, ProposeError, force_alone_saying, replace_log};
-use logd_storage::{Incoming, Log, ReadError, SegmentInfo};
+use bytes::Bytes;
+use logd_proto::record_batch::{BatchHeader, HEADER_BYTES, patched_header};
+use logd_storage::{Entry, EntryId, Incoming, Kind, Log, ReadError, SegmentInfo};
 use prost::Message;
+use std::io;
 use std::ops::Range;
 
 /// The part of a partition that is on this broker's disk, and its boundary with the bucket.
@@ -148,21 +152,59 @@ impl RestoredLog {
 }
 
 /// Makes the survivor of a forced recovery the only voter, and returns its term. It adopts `manifest` by its first command.
-/// If the bucket has records that its log lacks, it restarts empty at their end.
+/// If the bucket has records that its log lacks, it restarts at their end, with the markers that they lack.
 ///
 /// # Errors
-/// If the log is empty, or cannot be written. The call can be repeated.
+/// If the log is empty, or cannot be written, or the bucket fails. The call can be repeated.
 pub async fn promote_survivor(
     log: &Log,
     disk: DiskId,
     term: u64,
     manifest: Option<Manifest>,
     epochs_after: i32,
+    bucket: Option<&dyn RemoteStorage>,
 ) -> Result<u64, ForceError> {
     if let Some(ahead) = manifest
-        && !continues(log, &ahead, epochs_after).map_err(std::io::Error::other)?
+        && !continues(log, &ahead, epochs_after).map_err(io::Error::other)?
     {
         RestoredLog::remote(ahead).install(log, disk).await?;
     }
-    force_alone_saying(log, disk, term, manifest.as_ref().map(command)).await
+    let ends_with_log =
+        |copy: &Manifest| copy.catalog.is_some() && copy.remote.end == log.bounds().end_offset;
+    let markers = match manifest.filter(ends_with_log).zip(bucket) {
+        Some((manifest, bucket)) => {
+            let markers = bucket.missing_markers(RemoteLog {
+                key: log.key(),
+                manifest,
+            });
+            markers.await.map_err(io::Error::other)?
+        }
+        None => Vec::new(),
+    };
+    let term = force_alone_saying(log, disk, term, manifest.as_ref().map(command)).await?;
+    append_markers(log, markers, term, epoch_of(term, epochs_after)).await?;
+    Ok(term)
+}
+
+/// Appends to a closed replica's log, durably.
+async fn append_markers(log: &Log, markers: Vec<Bytes>, term: u64, epoch: i32) -> io::Result<()> {
+    let (bounds, mut entries) = (log.bounds(), Vec::new());
+    let positions = (bounds.last.map_or(0, |last| last.index + 1)..).zip(bounds.end_offset..);
+    for ((index, base_offset), batch) in positions.zip(markers) {
+        let header = BatchHeader::parse(&batch).map_err(io::Error::other)?;
+        let head = patched_header(&batch, base_offset, epoch).expect("the header was parsed");
+        entries.push(Entry {
+            id: EntryId { term, index },
+            kind: Kind::Data,
+            base_offset,
+            records: 1,
+            max_timestamp: header.max_timestamp,
+            head: Bytes::copy_from_slice(&head),
+            body: batch.slice(HEADER_BYTES..),
+        });
+    }
+    let (done, flushed) = tokio::sync::oneshot::channel();
+    log.append(entries, Box::new(|result| _ = done.send(result)))
+        .map_err(io::Error::other)?;
+    flushed.await.map_err(io::Error::other)?
 }

@@ -156,7 +156,9 @@ pub async fn until_partition(
 pub async fn back_up(broker: &Member) {
     let is_current = |status: &StatusResponse| {
         let is_uploaded = |p: &PartitionStatus| {
-            p.leader.is_some() && (p.remote_start, p.remote_end) == (p.log_start, p.last_stable)
+            p.leader.is_some()
+                && (p.remote_start, p.remote_end) == (p.log_start, p.last_stable)
+                && p.has_uploaded(0, 0)
         };
         status.partitions.iter().all(is_uploaded)
             && status.metadata.is_some_and(|m| m.index == m.uploaded_index)

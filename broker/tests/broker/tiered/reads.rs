@@ -7,8 +7,15 @@ use crate::common::requests::*;
 use crate::common::transactional::{Hand, Rules};
 use crate::share_groups::fixture as share;
 use logd_proto::messages::*;
-use logd_proto::rpc::backup::VerifyRequest;
+use logd_proto::rpc::backup::{StatusResponse, VerifyRequest};
 use logd_proto::{ErrorCode, message};
+
+fn is_lost(status: &StatusResponse) -> bool {
+    status
+        .errors
+        .concat()
+        .contains("data loss: t/0: offsets 0 to")
+}
 
 /// Two producers' overlapping transactions, which span objects and segments.
 pub async fn write_transactions(broker: &Member, topic: &str) {
@@ -152,6 +159,7 @@ async fn a_damaged_object_stops_consumers_until_it_is_repaired() {
             metric(broker.admin, "logd_remote_damaged_objects_total") > 0.0,
             "{cause}"
         );
+        until_status(&broker, "the loss", is_lost).await;
         let request = VerifyRequest {
             topic: "t".into(),
             ..VerifyRequest::default()
@@ -168,7 +176,18 @@ async fn a_damaged_object_stops_consumers_until_it_is_repaired() {
             "{damaged:?}"
         );
     }
+    broker.kill();
     std::fs::write(&path, whole).unwrap();
+    broker.restart();
+    assert!(is_lost(
+        &until_status(&broker, "the controller", |s| s.metadata.is_some()).await
+    ));
+    let request = VerifyRequest {
+        topic: "t".into(),
+        ..VerifyRequest::default()
+    };
+    admin(&broker).await.verify(request).await.unwrap();
+    until_status(&broker, "the loss to clear", |s| !is_lost(s)).await;
     assert_has(&broker, "t", &written).await;
 }
 

@@ -1,6 +1,7 @@
 //! New replicas and forced recovery of tiered partitions.
 
 use super::fixture::*;
+use super::restore::{markers, write_overlapping_transactions};
 use crate::common::members::{Member, until_seen};
 use crate::common::metric;
 use crate::common::requests::listed;
@@ -50,7 +51,7 @@ async fn a_forced_recovery_keeps_what_the_bucket_or_the_survivor_has() {
         |(voters, _)| voters.len() == 5,
     )
     .await;
-    for topic in ["behind", "current", "given-up", "backed-up"] {
+    for topic in ["behind", "current", "given-up", "open", "backed-up"] {
         let config = if topic == "backed-up" {
             &[BACKUP][..]
         } else {
@@ -74,6 +75,8 @@ async fn a_forced_recovery_keeps_what_the_bucket_or_the_survivor_has() {
     for topic in ["behind", "backed-up"] {
         write(&cluster[0], topic, batches(20)).await;
     }
+    write_overlapping_transactions(&cluster[0], "open").await;
+    until_partition(&cluster[0], "open", "the markers", |p| p.last_stable == 22).await;
     back_up(&cluster[0]).await;
     let behind = read_all(&cluster[0], "behind", 1 << 20).await;
     let current = read_all(&cluster[0], "current", 1 << 20).await;
@@ -118,6 +121,11 @@ async fn a_forced_recovery_keeps_what_the_bucket_or_the_survivor_has() {
             expected.len() as i64
         );
     }
+    recover(survivor, "open").await.unwrap();
+    let mut outcomes = markers(&read_all(survivor, "open", 1 << 20).await);
+    outcomes.sort_unstable();
+    assert_eq!(outcomes, [false, true]);
+    assert_eq!(write(survivor, "open", batches(1)).await, 24);
     // A mere backup follows the survivor, once the operator agrees.
     assert!(
         recover(survivor, "backed-up")

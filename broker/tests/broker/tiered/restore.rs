@@ -8,10 +8,33 @@ use crate::common::transactional::{Hand, Rules, again};
 use crate::share_groups::fixture as share;
 use bytes::Bytes;
 use logd_proto::messages::*;
-use logd_proto::record_batch::{BatchBuilder, Records};
+use logd_proto::record_batch::{BatchBuilder, Marker, Records};
 use logd_proto::rpc::backup::RestoreRequest;
 use logd_proto::{ErrorCode, message};
 use tonic::Code;
+
+/// An aborted and a committed transaction, whose markers follow the record of the open one that is returned.
+pub async fn write_overlapping_transactions(broker: &Member, topic: &str) -> Hand {
+    let mut producers = Vec::new();
+    for id in ["aborts", "commits", "stays open"] {
+        let mut producer = Hand::begin(broker.kafka, id, Rules::Old).await;
+        assert_eq!(producer.write(topic, id).await, 0);
+        producers.push(producer);
+    }
+    producers[0].complete(false).await;
+    producers[1].complete(true).await;
+    producers.remove(2)
+}
+
+/// Whether each marker commits.
+pub fn markers(batches: &[ReadBatch]) -> Vec<bool> {
+    let markers = batches
+        .iter()
+        .filter(|batch| batch.0.attributes.is_control());
+    markers
+        .map(|batch| Marker::read(&batch.1).expect("a marker").commits)
+        .collect()
+}
 
 async fn leader_of<'a>(cluster: &'a [Member], topic: &str) -> &'a Member {
     let is_settled = |all: &Vec<crate::common::members::PartitionView>| {
@@ -70,16 +93,12 @@ async fn a_deleted_topic_comes_back_with_its_bytes_and_continues() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_that_ends_inside_transactions_keeps_their_outcomes() {
     let bucket = Bucket::new();
-    let broker = bucket.broker(&[]).await;
+    let broker = bucket
+        .broker(&[("LOGD_REMOTE__VERIFY_BEFORE_DELETE", "false")])
+        .await;
     for (topic, config) in [("a", TIERED[1]), ("b", BACKUP)] {
         broker.create_with(topic, &[&[1]], &[config]).await;
-        let mut producers = Vec::new();
-        for id in ["aborts", "commits", "stays open"] {
-            producers.push(Hand::begin(broker.kafka, id, Rules::Old).await);
-            assert_eq!(producers.last_mut().unwrap().write(topic, id).await, 0);
-        }
-        producers[0].complete(false).await;
-        producers[1].complete(true).await;
+        let mut open = write_overlapping_transactions(&broker, topic).await;
         until_partition(&broker, topic, "the stable part", |p| p.remote_end == 2).await;
         let copy = format!("{topic}-copy");
         restore(&broker, "", topic, &copy).await.unwrap();
@@ -90,7 +109,8 @@ async fn a_backup_that_ends_inside_transactions_keeps_their_outcomes() {
             records.map(|batch| batch.2).collect::<Vec<_>>(),
             [true, false, false]
         );
-        producers[2].complete(false).await;
+        assert_eq!(markers(&read), [false, true]);
+        open.complete(false).await;
     }
 }
 
@@ -264,13 +284,7 @@ async fn groups_that_were_ahead_of_the_backup_continue_at_its_end() {
             async || ask(&mut socket, &request, 7).await.topics[0].partitions[0].error_code;
         until_seen("the commit", commit, |code| *code == 0).await;
     }
-    until_status(&lost, "the groups' upload", |s| {
-        s.partitions
-            .iter()
-            .all(|p| p.leader.is_some() && p.lag_bytes == 0)
-            && s.metadata.is_some_and(|m| m.index == m.uploaded_index)
-    })
-    .await;
+    until_status(&lost, "the groups' upload", |s| s.is_complete()).await;
     drop(lost);
 
     let elsewhere = Bucket::new();
@@ -327,4 +341,40 @@ async fn expired_records_and_lost_catalogs_are_reported() {
         restore(&broker, "", "t", "copy").await.unwrap_err().code(),
         Code::DataLoss
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_topic_takes_writes_while_one_of_its_brokers_is_down() {
+    let bucket = Bucket::new();
+    let mut cluster = bucket.cluster(3, &[]).await;
+    cluster[0].create_with("t", &[&[1, 2, 3]], &[BACKUP]).await;
+    write(&cluster[0], "t", batches(3)).await;
+    back_up(&cluster[0]).await;
+    cluster[2].kill();
+    until_seen(
+        "the failure",
+        || cluster[0].brokers(),
+        |live| live.len() == 2,
+    )
+    .await;
+    let request = RestoreRequest {
+        topic: "t".into(),
+        new_name: "copy".into(),
+        ..RestoreRequest::default()
+    };
+    admin(&cluster[0]).await.restore(request).await.unwrap();
+    let status = until_status(&cluster[0], "two replicas", |s| {
+        s.restores.iter().any(|r| r.is_under_replicated())
+    })
+    .await;
+    assert!(status.restores[0].errors[0].contains("broker 3") && !status.is_complete());
+    let leader = until_partition(&cluster[0], "copy", "a leader", |_| true)
+        .await
+        .leader();
+    assert_eq!(
+        write(&cluster[leader as usize - 1], "copy", batches(1)).await,
+        3
+    );
+    cluster[2].restart();
+    until_status(&cluster[0], "the third replica", |s| s.restores.is_empty()).await;
 }

@@ -5,6 +5,10 @@
 
 mod garbage;
 mod policy;
+mod publish;
+mod repair;
+#[cfg(test)]
+mod tests;
 mod upload;
 
 pub use policy::ArchiveInputs;
@@ -12,23 +16,22 @@ pub use upload::UploadLimits;
 
 use crate::bucket::Directory;
 use crate::error::{RemoteError, Result};
-use crate::format::{Catalog, Entry};
-use crate::remote_partition::{DATA, PAGE_ENTRIES, RemotePartition};
+use crate::format::Entry;
+use crate::remote_partition::{PAGE_ENTRIES, RemotePartition};
 use logd_proto::rpc::backup::UploadMode;
-use logd_replication::partition::{Manifest, ObjectId, Partition};
-use policy::{CatalogChange, TierState, evictable_segments, expired_objects};
+use logd_replication::partition::{Manifest, Partition};
+use policy::{TierState, evictable_segments, expired_objects};
+use publish::UploadedRange;
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
-use tracing::{info, warn};
-use upload::RangeUpload;
+use tracing::info;
 
 /// How long local retention waits for a live follower, which needs a snapshot afterwards.
 const FOLLOWER_WAIT_MS: i64 = 600_000;
 
 /// More than a round uploads, so that local retention keeps up.
 const VERIFIED_OBJECTS_PER_ROUND: usize = 16;
-
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const COLLECTION_INTERVAL_MS_MAX: i64 = 3_600_000;
 
@@ -41,9 +44,16 @@ pub struct Archiver {
     /// No other cluster had written to the directory when it was last listed.
     is_sole_writer: bool,
     follower_lags_since_ms: Option<i64>,
-    /// The object that was verified last. Several segments can end in it.
-    verified: Option<ObjectId>,
-    /// The first offset of a damaged object whose records are still local.
+    due_end: i64,
+    /// Data objects whose catalog has failed. The next round does not send them again.
+    uploaded: Option<UploadedRange>,
+    /// Data objects of failed rounds, which no catalog names.
+    orphans: Vec<Entry>,
+    /// Offsets in objects that were reported as damaged, and are not inspected yet.
+    suspects: BTreeSet<i64>,
+    /// Damaged offsets that have no local copy, until the caller has recorded them.
+    pub(crate) lost: Vec<Range<i64>>,
+    /// The first damaged offset that is still local.
     damaged_from: Option<i64>,
     /// The version of the catalog up to which garbage is deleted, and the time of the last attempt.
     collected: Option<(u32, u64)>,
@@ -61,7 +71,11 @@ impl Archiver {
             limits,
             is_sole_writer: false,
             follower_lags_since_ms: None,
-            verified: None,
+            due_end: 0,
+            uploaded: None,
+            orphans: Vec::new(),
+            suspects: BTreeSet::new(),
+            lost: Vec::new(),
             damaged_from: None,
             collected: None,
             collected_at_ms: None,
@@ -73,24 +87,16 @@ impl Archiver {
     /// # Errors
     /// The first failure. Retention goes on while uploads fail, and the other way round.
     pub async fn round(&mut self, inputs: &ArchiveInputs) -> Result<bool> {
+        let inspected = Box::pin(self.inspect_damage(inputs)).await;
         let expired = self.expire(inputs).await;
-        let published = self.publish(inputs).await;
+        let published = Box::pin(self.publish(inputs)).await;
         let evicted = self.evict_local(inputs).await;
-        published.and_then(|published| expired.and(evicted).map(|()| published))
-    }
-
-    /// Has the next round upload everything from an object's first offset again, if the brokers still have it.
-    pub fn report_damage(&mut self, offset: i64) {
-        let state = self.state();
-        if offset.max(state.offsets.log_start) >= state.local_start {
-            warn!(
-                topic = self.partition.topic(),
-                partition = self.partition.index(),
-                offset,
-                "the copy in the bucket is damaged; uploading it again"
-            );
-            self.damaged_from = Some(offset.min(self.damaged_from.unwrap_or(offset)));
+        let result =
+            published.and_then(|published| inspected.and(expired).and(evicted).map(|()| published));
+        if result.as_ref().is_err_and(RemoteError::is_data_loss) {
+            self.report_damage(repair::CATALOG_OR_PAGE);
         }
+        result
     }
 
     /// Deletes unused objects; `None` if that is not due.
@@ -134,6 +140,7 @@ impl Archiver {
                 .bytes_from(from)
                 .saturating_sub(tier.bytes_from(offsets.last_stable)),
             uncompacted_start: tier.uncompacted_start(),
+            due_end: self.due_end,
         }
     }
 
@@ -177,120 +184,6 @@ impl Archiver {
         Ok(())
     }
 
-    async fn publish(&mut self, inputs: &ArchiveInputs) -> Result<bool> {
-        let state = self.state();
-        let damaged = self
-            .damaged_from
-            .filter(|_| inputs.mode != UploadMode::Stopped);
-        let repair = damaged.map(|offset| match state.has_remote_tier() {
-            true => CatalogChange::Rewind(offset),
-            false => CatalogChange::Replace,
-        });
-        let Some(change) = repair.or_else(|| state.next_change(inputs)) else {
-            return Ok(false);
-        };
-        if state.has_remote_tier()
-            && state.may_have_diverged()
-            && !self.partition.tier().continues(&state.manifest)
-        {
-            return Err(RemoteError::failed(
-                "after a forced recovery the bucket has other records than the log; restore the topic under a new name",
-            ));
-        }
-        let _turn = self.limits.rounds.clone().acquire_owned().await;
-        self.check_bucket(&state, inputs).await?;
-        let manifest = match self.write(change, &state, inputs).await {
-            Err(error)
-                if error.is_data_loss()
-                    && !state.has_remote_tier()
-                    && inputs.mode != UploadMode::Stopped =>
-            {
-                warn!(topic = self.partition.topic(), partition = self.partition.index(), %error, "uploading the partition again");
-                self.write(CatalogChange::Replace, &state, inputs).await?
-            }
-            written => written?,
-        };
-        self.commit(&manifest).await?;
-        self.damaged_from = None;
-        Ok(true)
-    }
-
-    /// Writes the objects and the catalog of the next revision.
-    async fn write(
-        &self,
-        change: CatalogChange,
-        state: &TierState,
-        inputs: &ArchiveInputs,
-    ) -> Result<Manifest> {
-        let (mut catalog, from, objects) = match change {
-            CatalogChange::Append(objects) => (
-                self.remote.catalog_of(&state.manifest).await?,
-                state.upload_start(),
-                objects,
-            ),
-            CatalogChange::Rewind(offset) => {
-                let mut catalog = self.remote.catalog_of(&state.manifest).await?;
-                catalog.objects = self.remote.objects(&catalog, 0, usize::MAX).await?;
-                catalog
-                    .objects
-                    .retain(|object| object.records.end <= offset);
-                catalog.pages.clear();
-                let end = catalog
-                    .objects
-                    .last()
-                    .map_or(0, |object| object.records.end);
-                (catalog, end.max(state.offsets.log_start), usize::MAX)
-            }
-            CatalogChange::Replace => (Catalog::default(), state.offsets.log_start, usize::MAX),
-            CatalogChange::Clear => (Catalog::default(), state.offsets.log_start, 0),
-        };
-        catalog.leader_epoch = self.leader_epoch;
-        catalog.manifest = Manifest {
-            uploaded_ms: inputs.now_ms,
-            ..next_manifest(state, inputs)
-        };
-        // A copy that spans a compaction could have a record without its tombstone, or a key's value in neither version.
-        let paused =
-            (change == CatalogChange::Replace).then(|| self.partition.cursors().pause_compaction());
-        let known_objects = catalog.objects.len();
-        let upload = RangeUpload {
-            reader: self.partition.reader(),
-            remote: &self.remote,
-            limits: &self.limits,
-            catalog: &mut catalog,
-            offsets: from..self.partition.offsets().last_stable,
-            object_bytes: inputs.object_bytes,
-        };
-        let uploaded = upload.run(objects).await;
-        if uploaded.is_err() {
-            // Garbage collection reaches this revision only after a success, and each attempt uses new names.
-            let unused = catalog.objects[known_objects..]
-                .iter()
-                .map(|object| self.remote.path(DATA, object.object));
-            _ = tokio::time::timeout(
-                CLEANUP_TIMEOUT,
-                self.cluster.bucket.delete(unused.collect()),
-            )
-            .await;
-        }
-        let end = uploaded?;
-        // Retention may have removed records during the upload, so the catalog needs the log start offset of now.
-        let now = self.state();
-        if paused.is_none() && end > from && !now.has_remote_tier() && now.uncompacted_start > from
-        {
-            return Box::pin(self.write(CatalogChange::Replace, state, inputs)).await;
-        }
-        drop(paused);
-        // A restore may use even an uncommitted catalog, and a follower's log can be replaced while it is read.
-        let leadership = self.partition.leadership();
-        if !leadership.serving || leadership.epoch != self.leader_epoch {
-            return Err(RemoteError::failed("the leader has changed"));
-        }
-        self.remote
-            .write_catalog(catalog, now.offsets.log_start..end)
-            .await
-    }
-
     /// Applies `local.retention.*`. Each replica drops its files at its next retention check.
     async fn evict_local(&mut self, inputs: &ArchiveInputs) -> Result<()> {
         if inputs.mode != UploadMode::Tiered {
@@ -309,7 +202,11 @@ impl Archiver {
             uploaded.manifest.remote.end = state.offsets.last_stable;
             segments = evictable_segments(all, &uploaded, policy, inputs.now_ms);
         }
-        if segments.is_empty() || state.may_have_diverged() || self.damaged_from.is_some() {
+        if segments.is_empty()
+            || state.may_have_diverged()
+            || self.damaged_from.is_some()
+            || !self.suspects.is_empty()
+        {
             self.follower_lags_since_ms = None;
             return Ok(());
         }
@@ -324,11 +221,9 @@ impl Archiver {
         };
         let _turn = self.limits.rounds.clone().acquire_owned().await;
         self.check_bucket(&state, inputs).await?;
-        let local_start = self.verify_objects(&state, last.next_offset, inputs).await;
-        if local_start.as_ref().is_err_and(RemoteError::is_data_loss) && !state.has_remote_tier() {
-            self.damaged_from = Some(0);
-        }
-        let local_start = local_start?;
+        let local_start = self
+            .verify_objects(&state, last.next_offset, inputs)
+            .await?;
         self.follower_lags_since_ms = None;
         self.commit(&Manifest {
             local_start,
@@ -337,7 +232,7 @@ impl Archiver {
         .await
     }
 
-    /// Checks the objects that are about to become the only copy, and returns how far it got. They may be days old.
+    /// Checks the blocks that are about to become the only copy, and returns how far it got. They may be days old.
     async fn verify_objects(
         &mut self,
         state: &TierState,
@@ -353,17 +248,18 @@ impl Archiver {
             .iter()
             .take_while(|object| object.records.start < end)
         {
-            let checked = if inputs.verifies_objects && self.verified != Some(object.object) {
+            let checked = if inputs.verifies_objects {
                 let _slot = self.limits.objects.acquire().await;
-                self.remote.read_object(object).await.map(drop)
+                self.remote
+                    .check_blocks(object, state.local_start..end.min(object.records.end))
+                    .await
             } else {
-                self.remote.check_index(object).await
+                self.remote.check_blocks(object, 0..0).await
             };
             if checked.as_ref().is_err_and(RemoteError::is_data_loss) {
                 self.report_damage(object.records.start);
             }
-            checked?;
-            self.verified = Some(object.object);
+            checked.inspect_err(RemoteError::count)?;
         }
         Ok(objects
             .get(VERIFIED_OBJECTS_PER_ROUND - 1)

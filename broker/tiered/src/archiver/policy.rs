@@ -37,6 +37,8 @@ pub struct TierState {
     pub waiting_bytes: u64,
     /// 0 unless the topic is or was compacted.
     pub uncompacted_start: i64,
+    /// The records below this offset have waited long enough. A backlog takes several catalogs.
+    pub due_end: i64,
 }
 
 /// How the next catalog differs from the current one. Each also omits what is below the log start offset.
@@ -69,8 +71,7 @@ impl TierState {
 
     /// Whether the settings ask for the copy as it is.
     pub fn is_enabled(&self, inputs: &ArchiveInputs) -> bool {
-        inputs.config.remote().is_tiered
-            || (inputs.mode == UploadMode::Backup && !self.has_remote_tier())
+        inputs.config.remote().is_tiered || inputs.mode == UploadMode::Backup
     }
 
     /// Whether tiering was disabled after the last upload. This broker's metadata may lag, or may have lost changes in a
@@ -82,11 +83,16 @@ impl TierState {
             && index >= self.manifest.metadata_index
     }
 
+    /// Whether even a small object is uploaded now.
+    pub fn is_due(&self, inputs: &ArchiveInputs) -> bool {
+        inputs.is_requested
+            || inputs.now_ms.abs_diff(self.manifest.uploaded_ms)
+                >= inputs.upload_interval_ms.unsigned_abs()
+    }
+
     pub fn next_change(&self, inputs: &ArchiveInputs) -> Option<CatalogChange> {
         let (manifest, log_start) = (&self.manifest, self.offsets.log_start);
-        let is_time = inputs.is_requested
-            || inputs.now_ms.abs_diff(manifest.uploaded_ms)
-                >= inputs.upload_interval_ms.unsigned_abs();
+        let is_time = self.is_due(inputs);
         let is_outdated = manifest.catalog.is_some_and(|catalog| {
             catalog.generation != self.generation
                 || (self.is_enabled(inputs) && manifest.metadata_generation < inputs.metadata.0)
@@ -108,7 +114,9 @@ impl TierState {
             let trims = has_objects && needs_catalog && !(is_all_local && self.may_have_diverged());
             return trims.then_some(CatalogChange::Append(0));
         }
-        let objects = match is_time && self.upload_start() < self.offsets.last_stable {
+        let is_behind = self.upload_start() < self.due_end;
+        let objects = match (is_time || is_behind) && self.upload_start() < self.offsets.last_stable
+        {
             true => OBJECTS_PER_CATALOG,
             false => OBJECTS_PER_CATALOG.min((self.waiting_bytes / inputs.object_bytes) as usize),
         };
@@ -119,7 +127,9 @@ impl TierState {
         if is_all_local && (self.may_have_diverged() || is_overtaken || is_bloated) {
             return Some(CatalogChange::Replace);
         }
-        (objects > 0 || needs_catalog).then_some(CatalogChange::Append(objects))
+        // Even an empty partition gets a catalog, so that a restore can tell it from a lost one.
+        (objects > 0 || needs_catalog || manifest.catalog.is_none())
+            .then_some(CatalogChange::Append(objects))
     }
 }
 

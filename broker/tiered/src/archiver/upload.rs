@@ -5,13 +5,15 @@
 
 use crate::error::{RemoteError, Result};
 use crate::format::{
-    Catalog, Entry, EpochStart, ObjectBuilder, batch_summary, new_object_id, summarize,
+    Catalog, Entry, EpochStart, ObjectBuilder, abort_tracker, batch_summary, new_object_id,
+    summarize,
 };
 use crate::remote_partition::{DATA, RemotePartition};
 use logd_replication::partition::LogReader;
 use logd_replication::raft::Throttle;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -23,6 +25,13 @@ const BLOCK_SLICES_MAX: usize = 8;
 
 /// A read is empty while it searches for a distant transaction marker, and the next one continues the search.
 const EMPTY_READS_MAX: usize = 64;
+
+/// The pauses before a PUT is repeated, if its failure would void the whole upload.
+const RETRY_PAUSES: [Duration; 3] = [
+    Duration::from_millis(250),
+    Duration::from_secs(1),
+    Duration::from_secs(4),
+];
 
 /// Shared by a broker's partitions, which are served in the order of their arrival.
 #[derive(Debug, Clone)]
@@ -53,32 +62,69 @@ pub struct RangeUpload<'a> {
     /// What is left to upload. It ends at or below the last stable offset.
     pub offsets: Range<i64>,
     pub object_bytes: u64,
+    /// Whether the objects before a failed one are of use.
+    pub may_end_early: bool,
+    /// Gets the objects that may have been written, but are not in the catalog.
+    pub orphans: &'a mut Vec<Entry>,
 }
 
 impl RangeUpload<'_> {
     /// Uploads at most `objects`, and returns the offset after them once all are in the bucket.
     pub async fn run(mut self, objects: usize) -> Result<i64> {
-        let mut puts = JoinSet::<Result<()>>::new();
-        for _ in 0..objects {
+        let (mut puts, mut results) = (JoinSet::new(), Vec::<(usize, Result<()>)>::new());
+        let (known_objects, mut states_before) = (self.catalog.objects.len(), Vec::new());
+        let pauses: &[Duration] = if self.may_end_early {
+            &[]
+        } else {
+            &RETRY_PAUSES
+        };
+        for number in 0..objects {
             if self.offsets.is_empty() {
                 break;
             }
             let slot = self.limits.objects.clone().acquire_owned().await;
             while let Some(done) = puts.try_join_next() {
-                done.map_err(RemoteError::failed)??;
+                results.push(done.map_err(RemoteError::failed)?);
             }
-            if let Some(object) = self.read_object().await? {
-                let remote = self.remote.clone();
-                puts.spawn(async move {
-                    let _slot = slot;
-                    remote.put(DATA, object).await
-                });
+            if results.iter().any(|(_, result)| result.is_err()) {
+                break;
+            }
+            states_before.push((
+                self.offsets.start,
+                self.catalog.epochs.len(),
+                self.catalog.unfinished.clone(),
+            ));
+            match self.read_object().await {
+                Ok(Some(object)) => {
+                    let remote = self.remote.clone();
+                    puts.spawn(async move {
+                        let _slot = slot;
+                        (number, put(&remote, object, pauses).await)
+                    });
+                }
+                Ok(None) => break,
+                Err(error) => results.push((number, Err(error))),
             }
         }
         while let Some(done) = puts.join_next().await {
-            done.map_err(RemoteError::failed)??;
+            results.push(done.map_err(RemoteError::failed)?);
         }
-        Ok(self.offsets.start)
+        let failures = results
+            .into_iter()
+            .filter_map(|(number, result)| Some((number, result.err()?)));
+        let Some((failed, error)) = failures.min_by_key(|(number, _)| *number) else {
+            return Ok(self.offsets.start);
+        };
+        let kept = if self.may_end_early { failed } else { 0 };
+        self.orphans
+            .extend(self.catalog.objects.drain(known_objects + kept..));
+        if kept == 0 {
+            return Err(error);
+        }
+        let (end, epochs, unfinished) = states_before.swap_remove(kept);
+        self.catalog.epochs.truncate(epochs);
+        self.catalog.unfinished = unfinished;
+        Ok(end)
     }
 
     async fn read_object(&mut self) -> Result<Option<ObjectBuilder>> {
@@ -118,8 +164,18 @@ impl RangeUpload<'_> {
                 false => aborted,
             };
             let mut records = None;
+            let mut is_aborted = abort_tracker(
+                aborted
+                    .iter()
+                    .map(|a| (a.producer_id, a.first_offset))
+                    .collect(),
+            );
             for batch in batches.clone() {
                 let (header, _) = batch.map_err(RemoteError::failed)?;
+                self.catalog
+                    .unfinished
+                    .get_or_insert_default()
+                    .observe(&header, is_aborted(&header));
                 let (epoch, offset) = (header.partition_leader_epoch, header.base_offset);
                 if self
                     .catalog
@@ -154,4 +210,15 @@ impl RangeUpload<'_> {
             self.offsets.start
         )))
     }
+}
+
+/// Every attempt has the same name and bytes, so one that lands late does no harm.
+async fn put(remote: &RemotePartition, object: ObjectBuilder, pauses: &[Duration]) -> Result<()> {
+    for pause in pauses {
+        if remote.put(DATA, object.clone()).await.is_ok() {
+            return Ok(());
+        }
+        tokio::time::sleep(*pause).await;
+    }
+    remote.put(DATA, object).await
 }

@@ -41,6 +41,11 @@ pub fn build(
     credentials: Option<&str>,
     timeout: Duration,
 ) -> BuildResult<Arc<dyn ObjectStore>> {
+    if url.provider != Provider::S3
+        && (config.virtual_hosted || config.encryption.is_some() || config.kms_key_id.is_some())
+    {
+        return Err("remote.virtual_hosted, remote.encryption and remote.kms_key_id apply only to s3:// buckets".into());
+    }
     let retry = RetryConfig {
         max_retries: RETRIES,
         retry_timeout: RETRY_TIMEOUT,
@@ -54,7 +59,7 @@ pub fn build(
                 .with_automatic_cleanup(true),
         ),
         Provider::S3 => {
-            let builder = s3(config, credentials)?.with_bucket_name(&url.bucket);
+            let builder = s3(&url.bucket, config, credentials)?;
             Arc::new(
                 builder
                     .with_client_options(options()?)
@@ -114,7 +119,11 @@ fn client_options(config: &RemoteConfig) -> BuildResult<ClientOptions> {
     }
 }
 
-fn s3(config: &RemoteConfig, credentials: Option<&str>) -> BuildResult<AmazonS3Builder> {
+fn s3(
+    bucket: &str,
+    config: &RemoteConfig,
+    credentials: Option<&str>,
+) -> BuildResult<AmazonS3Builder> {
     let mut builder = match credentials.map(KeyFile::parse).transpose()? {
         None => AmazonS3Builder::from_env(),
         Some(keys) => {
@@ -128,13 +137,42 @@ fn s3(config: &RemoteConfig, credentials: Option<&str>) -> BuildResult<AmazonS3B
         }
     };
     if let Some(endpoint) = &config.endpoint {
-        builder = builder.with_endpoint(endpoint);
+        builder = builder.with_endpoint(match config.virtual_hosted {
+            true => virtual_host(endpoint, bucket)?,
+            false => endpoint.clone(),
+        });
+    }
+    if config.virtual_hosted {
+        builder = builder.with_virtual_hosted_style_request(true);
+    }
+    if let Some(encryption) = &config.encryption {
+        builder = builder.with_config("aws_server_side_encryption".parse()?, encryption);
+    }
+    if let Some(key) = &config.kms_key_id {
+        if !matches!(
+            config.encryption.as_deref(),
+            Some("aws:kms" | "aws:kms:dsse")
+        ) {
+            return Err("remote.kms_key_id needs remote.encryption=aws:kms or aws:kms:dsse".into());
+        }
+        builder = builder.with_config("aws_sse_kms_key_id".parse()?, key);
     }
     if let Some(region) = &config.region {
         builder = builder.with_region(region);
     }
     // Buckets with Object Lock require a checksum. This one is computed for the signature anyway.
-    Ok(builder.with_checksum_algorithm(Checksum::SHA256))
+    Ok(builder
+        .with_bucket_name(bucket)
+        .with_checksum_algorithm(Checksum::SHA256))
+}
+
+/// `object_store` takes a virtual-hosted endpoint as it is, but a restore opens other buckets with the same settings.
+fn virtual_host(endpoint: &str, bucket: &str) -> BuildResult<String> {
+    let url = reqwest::Url::parse(endpoint).ok();
+    match url.as_ref().and_then(reqwest::Url::domain) {
+Some(_) => Ok(endpoint.trim_end_matches('/').replacen("://", &format!("://{bucket}."), 1)),
+None => Err("with remote.virtual_hosted, remote.endpoint must look like https://NAME, not an IP address".into()),
+}
 }
 
 fn gcs(config: &RemoteConfig, credentials: Option<&str>) -> GoogleCloudStorageBuilder {
@@ -196,6 +234,49 @@ impl<'a> KeyFile<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Builders send no request.
+    #[test]
+    fn addressing_and_encryption_reach_the_s3_client() {
+        let keys = Some("aws_access_key_id=a\naws_secret_access_key=b");
+        let config = RemoteConfig {
+            endpoint: Some("http://localhost:1/".into()),
+            virtual_hosted: true,
+            encryption: Some("aws:kms".into()),
+            kms_key_id: Some("key".into()),
+            ..crate::tests::config()
+        };
+        let builder = s3("logs", &config, keys).unwrap();
+        for (name, value) in [
+            ("endpoint", "http://logs.localhost:1"),
+            ("virtual_hosted_style_request", "true"),
+            ("aws_server_side_encryption", "aws:kms"),
+            ("aws_sse_kms_key_id", "key"),
+        ] {
+            assert_eq!(
+                builder.get_config_value(&name.parse().unwrap()).unwrap(),
+                value
+            );
+        }
+        let builds =
+            |url: &str, config| build(&url.parse().unwrap(), &config, keys, Duration::ZERO).is_ok();
+        assert!(builds("s3://logs", config.clone()));
+        assert!(!builds(
+            "s3://logs",
+            RemoteConfig {
+                encryption: None,
+                ..config.clone()
+            }
+        ));
+        assert!(!builds(
+            "s3://logs",
+            RemoteConfig {
+                endpoint: Some("http://127.0.0.1:1".into()),
+                ..config.clone()
+            }
+        ));
+        assert!(!builds("file:///logs", config));
+    }
 
     #[test]
     fn keys_are_read_from_profiles_and_environment_files() {

@@ -4,10 +4,9 @@ use super::offsets::OffsetClamp;
 use crate::error::{RemoteError, Result};
 use crate::format::{Entry, decode_block};
 use bytes::Bytes;
-use logd_proto::record_batch::{BatchHeader, HEADER_BYTES, Marker, patched_header};
+use logd_proto::record_batch::{BatchHeader, HEADER_BYTES, patched_header};
 use logd_replication::partition::{Manifest, RestoredLog};
 use logd_storage::{Importer, Log};
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub struct LogImport {
@@ -15,8 +14,8 @@ pub struct LogImport {
     offsets: Range<i64>,
     last_epoch: i32,
     has_transactions: bool,
-    /// By producer: the last batch of a transaction whose marker has not come yet, and whether it was aborted.
-    unfinished: BTreeMap<i64, (BatchHeader, bool)>,
+    /// After a repair, an object can overlap the next one.
+    next_offset: i64,
     clamp: Option<OffsetClamp>,
 }
 
@@ -27,7 +26,7 @@ impl LogImport {
             offsets: manifest.remote.start..manifest.remote.end,
             last_epoch: manifest.last_epoch.unwrap_or(0),
             has_transactions: false,
-            unfinished: BTreeMap::new(),
+            next_offset: manifest.remote.start,
             clamp,
         }
     }
@@ -39,16 +38,12 @@ impl LogImport {
         {
             let batch = batch.map_err(RemoteError::failed)?;
             let header = batch.header;
-            if header.next_offset() <= self.offsets.start {
+            if header.next_offset() <= self.next_offset {
                 continue;
             }
-            if header.attributes.is_control() {
-                self.unfinished.remove(&header.producer_id);
-            } else if header.attributes.is_transactional() {
-                self.has_transactions = true;
-                self.unfinished
-                    .insert(header.producer_id, (header, batch.is_aborted));
-            }
+            self.next_offset = header.next_offset();
+            self.offsets.end = self.offsets.end.max(self.next_offset);
+            self.has_transactions |= header.attributes.is_transactional();
             if let Some(clamp) = &mut self.clamp {
                 clamp.observe(&batch);
             }
@@ -57,19 +52,7 @@ impl LogImport {
         Ok(())
     }
 
-    /// A backup can end between a transaction's records and its marker. Its outcome is known, so the marker is added.
     pub fn finish(mut self) -> Result<RestoredLog> {
-        for (producer_id, (last, is_aborted)) in std::mem::take(&mut self.unfinished) {
-            let marker = Marker {
-                commits: !is_aborted,
-                coordinator_epoch: 0,
-            };
-            self.append(
-                &marker
-                    .batch((producer_id, last.producer_epoch), last.max_timestamp)
-                    .map_err(RemoteError::failed)?,
-            )?;
-        }
         for correction in self
             .clamp
             .take()

@@ -1,12 +1,22 @@
 //! Restores topics and clusters. The source is only read.
 //!
-//! `plan` chooses a catalog for every partition, and creates the topics by one metadata command. The broker of each partition's
-//! first replica then writes it (`replica`), and ordinary reassignment adds the others.
+//! `plan` finds the backup (`source`), chooses a catalog for every partition (`points`), checks this cluster (`target`), and
+//! creates the topics by one metadata command. The broker of each partition's first replica then writes it (`replica`,
+//! `transfer`), and ordinary reassignment adds the others.
 
+mod disk;
 mod import;
+mod markers;
 mod offsets;
 mod plan;
+mod points;
 mod replica;
+mod source;
+mod target;
+mod transfer;
 
-pub use plan::begin;
+pub use plan::{begin, skip_damaged};
+pub use points::list_points;
 pub use replica::restore_partition;
+pub use target::led_partitions;
+pub use transfer::Attempts;

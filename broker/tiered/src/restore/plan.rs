@@ -1,131 +1,436 @@
-//! Finds the backup that an operator means, and records its restore in the metadata.
+//! Decides what a restore brings, says what it does not, and records it in the metadata.
 
-use crate::bucket::{BucketUrl, Directory};
-use crate::context::{GROUP_TOPICS, TieredContext};
-use crate::error::RemoteError;
-use crate::metadata_backup;
-use crate::remote_partition::{DATA, RemotePartition, log_key};
+use super::points::{CONCURRENT_LOOKUPS, Shortfall, choose_catalog, too_early};
+use super::source::{SourceCluster, cluster_topics, find_cluster, find_topic};
+use super::target::check_new_cluster;
+use crate::context::TieredContext;
+use crate::losses;
+use crate::remote_partition::{RemotePartition, log_key};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use logd_base::config::start::Acls;
 use logd_base::config::topic::{Overlay, Source, TopicConfig, TopicDefaults};
 use logd_proto::rpc::backup as api;
 use logd_replication::cluster::{
-    BUILD, ClusterBackup, ClusterState, CreateTopicError, RemoteCommand, TopicDefinition,
-    TopicRecord, TopicRestore,
+    ClusterBackup, ClusterState, Command, CreateTopicError, FeatureLevel, LossCause, RemoteCommand,
+    RemoteLoss, ReplacedResources, TopicDefinition, TopicRecord, TopicRestore,
 };
 use logd_replication::partition::Manifest;
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::Status;
 
-const CONCURRENT_LOOKUPS: usize = 32;
+/// How long a cluster that has just started may take to check its bucket and to apply `resources.file`.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Subdirectories that are searched for clusters.
-const CLUSTERS_MAX: usize = 1_000;
+/// A topic of the source, with the catalog of each partition.
+type ChosenTopic = (TopicDefinition, Vec<(Manifest, Option<Shortfall>)>);
 
-/// How long a cluster that has just started may take to check its bucket.
-const PIN_TIMEOUT: Duration = Duration::from_secs(10);
-
-struct SourceCluster {
-    url: String,
-    directory: Directory,
-    state: Arc<ClusterState>,
-    uploaded_ms: i64,
+struct Planner<'a> {
+    context: &'a TieredContext,
+    request: &'a api::RestoreRequest,
+    options: &'a api::RestoreWithOptionsRequest,
+    response: api::RestoreResponse,
+    topics: Vec<(TopicRecord, TopicRestore)>,
+    losses: Vec<RemoteLoss>,
 }
 
 pub async fn begin(
     context: &TieredContext,
-    request: &api::RestoreRequest,
+    options: &api::RestoreWithOptionsRequest,
 ) -> Result<api::RestoreResponse, Status> {
+    let request = options
+        .restore
+        .as_ref()
+        .ok_or_else(|| Status::invalid_argument("the request lacks `restore`"))?;
+    if request.new_name.starts_with("__") {
+        return Err(Status::invalid_argument(
+            "names that begin with __ are for internal topics",
+        ));
+    }
     context.cluster.metadata.catch_up().await;
-    let mut view = context.cluster.watch();
-    _ = tokio::time::timeout(
-        PIN_TIMEOUT,
-        view.wait_for(|state| state.remote.bucket.is_some()),
-    )
-    .await;
+    let (mut view, has_file) = (
+        context.cluster.watch(),
+        context.settings.snapshot().config.resources.file.is_some(),
+    );
+    let started = view
+        .wait_for(|state| state.remote.bucket.is_some() && (state.resources_applied || !has_file));
+    _ = tokio::time::timeout(STARTUP_TIMEOUT, started).await;
     context
         .probe()
         .map_err(|error| Status::unavailable(format!("{error}; see `logctl backup status`")))?;
-    let with_cluster = request.topic.is_empty();
-    if with_cluster {
-        check_empty(&context.cluster.view())?;
+    if options.accept_data_loss {
+        require_losses(&context.cluster.view())?;
     }
-    let source = find_source(context, request).await?;
-    let mut definitions = match with_cluster {
-        true => cluster_topics(&source.state),
-        false => vec![one_topic(&source.state, request)?],
+    let mut planner = Planner {
+        context,
+        request,
+        options,
+        response: Default::default(),
+        topics: Vec::new(),
+        losses: Vec::new(),
     };
-    for topic in definitions.iter_mut().filter(|topic| !topic.internal) {
-        topic.overrides.extend(request.topic_settings.clone());
-    }
-    let records =
+    let cluster = match request.topic.is_empty() {
+        true => Some(Box::new(Box::pin(planner.plan_cluster()).await?)),
+        false => Box::pin(planner.plan_topic()).await.map(|()| None)?,
+    };
+    let Planner {
+        response,
+        topics,
+        losses,
+        ..
+    } = planner;
+    if !request.dry_run {
         context
-            .cluster
+            .propose(RemoteCommand::Restore {
+                topics,
+                cluster,
+                losses,
+            })
+            .await?;
+        tracing::info!(
+            from = response.url,
+            topics = response.topics.len(),
+            "a restore has begun"
+        );
+    }
+    Ok(response)
+}
+
+/// Lets the restore of a topic, or all for an empty name, omit what is damaged. Returns their names.
+pub async fn skip_damaged(context: &TieredContext, name: &str) -> Result<Vec<String>, Status> {
+    context.cluster.metadata.catch_up().await;
+    let view = context.cluster.view();
+    require_losses(&view)?;
+    let (ids, names): (Vec<_>, Vec<_>) = view
+        .remote
+        .restores
+        .iter()
+        .filter(|(_, restore)| !restore.copying.is_empty())
+        .filter_map(|(id, _)| Some((*id, view.topic_by_id(&id.0)?.name.clone())))
+        .filter(|(_, topic)| name.is_empty() || topic == name)
+        .unzip();
+    if ids.is_empty() {
+        return Err(Status::not_found(
+            "no such restore is copying records; see `logctl backup status`",
+        ));
+    }
+    context.propose(RemoteCommand::SkipDamaged(ids)).await?;
+    Ok(names)
+}
+
+fn require_losses(state: &ClusterState) -> Result<(), Status> {
+    state
+        .require_level(FeatureLevel::BACKUP_LOSSES)
+        .map_err(|why| Status::failed_precondition(format!("cannot accept data loss: {why}")))
+}
+
+impl Planner<'_> {
+    fn warn(&mut self, warning: String) {
+        self.response.warnings.push(warning);
+    }
+
+    async fn plan_topic(&mut self) -> Result<(), Status> {
+        let (source, mut topic) =
+            find_topic(self.context, &self.request.from, &self.request.topic).await?;
+        if topic.name == topic.id.to_string() {
+            self.warn(format!(
+                "the settings of {} are unknown, so it is restored with unlimited retention",
+                topic.name
+            ));
+        } else if let Some(at_ms) = self.options.at_ms {
+            let earlier =
+                SourceCluster::read(source.url.clone(), source.directory.clone(), at_ms).await?;
+            match earlier
+                .as_ref()
+                .and_then(|earlier| earlier.state.topic_by_id(&topic.id.0))
+            {
+                Some(then) => topic.overrides.clone_from(&then.overrides),
+                None => self.warn(format!(
+                    "the settings of {} at that time are unknown, so it gets its newest ones",
+                    topic.name
+                )),
+            }
+        }
+        if source.state.topics.contains_key(&topic.id.0) {
+            self.warn_of_source_losses(&source, &topic.name);
+        }
+        if !self.request.new_name.is_empty() {
+            topic.name.clone_from(&self.request.new_name);
+        }
+        // Fails early if the name is taken.
+        self.place(std::slice::from_ref(&topic), &ReplacedResources::default())?;
+        let chosen = self.choose_catalogs(&source, vec![topic]).await?;
+        let all_are = |shortfall| {
+            chosen
+                .iter()
+                .flat_map(|(_, catalogs)| catalogs)
+                .all(|(_, found)| found.as_ref() == Some(&shortfall))
+        };
+        if all_are(Shortfall::Absent) {
+            return Err(Status::not_found(format!(
+                "{} has no records of topic {}",
+                source.url, self.request.topic
+            )));
+        }
+        if all_are(Shortfall::NotYetUploaded) {
+            return Err(too_early(&self.request.topic));
+        }
+        self.add_topics(&source, chosen, &ReplacedResources::default())
+    }
+
+    async fn plan_cluster(&mut self) -> Result<ClusterBackup, Status> {
+        let context = self.context;
+        check_new_cluster(context).await?;
+        let mut source = find_cluster(context, &self.request.from, false).await?;
+        for TopicDefinition { id, name, .. } in source.unlisted_topics().await? {
+            self.warn(format!("topic {name} is in the bucket, but not in the backup's metadata; add it with `logctl topic restore {id} --as NAME`"));
+        }
+        self.warn_of_source_losses(&source, "");
+        if let Some(at_ms) = self.options.at_ms {
+            let earlier =
+                SourceCluster::read(source.url.clone(), source.directory.clone(), at_ms).await?;
+            let earlier = earlier.ok_or_else(|| too_early(&source.url))?;
+            for topic in cluster_topics(&source.state) {
+                if !earlier.state.topics.contains_key(&topic.id.0) {
+                    self.warn(format!(
+                        "topic {} is newer than the metadata of that time, and is not restored",
+                        topic.name
+                    ));
+                }
+            }
+            source = earlier;
+        }
+        let topics = stream::iter(cluster_topics(&source.state))
+            .map(|topic| source.with_all_partitions(topic));
+        let topics = topics.buffered(CONCURRENT_LOOKUPS).try_collect().await?;
+        let chosen = self.choose_catalogs(&source, topics).await?;
+        // Again, because reading the bucket can take minutes.
+        let replaces = check_new_cluster(context).await?;
+        self.add_topics(&source, chosen, &replaces.clone().unwrap_or_default())?;
+
+        let state = &source.state;
+        [
+            self.response.acls,
+            self.response.users,
+            self.response.quotas,
+        ] = [state.acls.len(), state.users.len(), state.quotas.len()].map(|count| count as u32);
+        if !state.acls.is_empty() && context.settings.snapshot().config.auth.acls != Acls::On {
+            self.warn("the backup has ACLs, but this cluster does not enforce them: every client can read the restored records until auth.acls=on".into());
+        }
+        if let Some(replaced) = &replaces {
+            let own = context.cluster.view();
+            let kept: Vec<_> = own
+                .users
+                .iter()
+                .map(|(user, _)| user)
+                .filter(|user| !replaced.users.contains(*user))
+                .collect();
+            if !kept.is_empty() {
+                self.warn(format!("these users keep this cluster's passwords, even if the source deleted them or changed those: {}", kept.join(", ")));
+            }
+            self.warn("the backup replaces what resources.file has created, and any other ACLs and quotas; `logctl apply --diff` compares the file".into());
+        }
+        // Before the restore, so that no crash leaves the restored cluster open to the file.
+        if !self.request.dry_run
+            && (state.resources_applied || replaces.is_some())
+            && !context.cluster.view().resources_applied
+        {
+            let recorded = context
+                .cluster
+                .metadata
+                .propose(Command::ResourcesApplied {})
+                .await;
+            recorded.map_err(|error| Status::unavailable(format!("the controller: {error}")))?;
+        }
+        Ok(ClusterBackup {
+            replaces,
+            ..ClusterBackup::of(state)
+        })
+    }
+
+    fn warn_of_source_losses(&mut self, source: &SourceCluster, topic: &str) {
+        for loss in losses::describe(&source.state, topic) {
+            self.warn(format!("the source has unacknowledged {loss}"));
+        }
+    }
+
+    async fn choose_catalogs(
+        &self,
+        source: &SourceCluster,
+        topics: Vec<TopicDefinition>,
+    ) -> Result<Vec<ChosenTopic>, Status> {
+        let keys: Vec<_> = topics
+            .iter()
+            .flat_map(|topic| (0..topic.partitions as i32).map(|index| log_key(topic.id.0, index)))
+            .collect();
+        let lookups = stream::iter(keys).map(|key| {
+            choose_catalog(
+                RemotePartition::new(&source.directory, key),
+                self.options.at_ms,
+            )
+        });
+        let mut catalogs = lookups
+            .buffered(CONCURRENT_LOOKUPS)
+            .try_collect::<Vec<_>>()
+            .await?
+            .into_iter();
+        let chosen = topics.into_iter().map(|topic| {
+            let catalogs = catalogs.by_ref().take(topic.partitions as usize).collect();
+            (topic, catalogs)
+        });
+        Ok(chosen.collect())
+    }
+
+    /// Applies the request's settings, and assigns the replicas.
+    fn place(
+        &self,
+        topics: &[TopicDefinition],
+        replaced: &ReplacedResources,
+    ) -> Result<Vec<TopicRecord>, Status> {
+        let (cluster, mut topics) = (&self.context.cluster, topics.to_vec());
+        for topic in topics.iter_mut().filter(|topic| !topic.internal) {
+            topic.overrides.extend(self.request.topic_settings.clone());
+        }
+        let mut records = cluster
             .topics
-            .plan_restore(&definitions)
+            .plan_restore(&topics, &replaced.topics)
             .map_err(|error| match error {
                 CreateTopicError::Exists(name) => Status::already_exists(format!(
                     "topic {name} exists; restore it under another name"
                 )),
                 other => Status::invalid_argument(other.to_string()),
             })?;
-    let mut manifests = newest_manifests(&source.directory, &definitions)
-        .await?
-        .into_iter();
-
-    let mut response = api::RestoreResponse {
-        url: source.url.clone(),
-        metadata_uploaded_ms: source.uploaded_ms,
-        ..api::RestoreResponse::default()
-    };
-    let mut topics = Vec::new();
-    for (definition, mut record) in definitions.iter().zip(records) {
-        let manifests: Vec<_> = manifests.by_ref().take(record.partitions.len()).collect();
-        if with_cluster {
-            // Groups refer to topics by ID.
-            record.id = definition.id;
-        } else if manifests.iter().all(|manifest| manifest.catalog.is_none()) {
-            return Err(Status::not_found(format!(
-                "{} has no records of topic {}",
-                source.url, request.topic
-            )));
+        // The first replica's broker does the copying.
+        for replicas in records.iter_mut().flat_map(|record| &mut record.partitions) {
+            replicas.sort_by_key(|node| !cluster.liveness.is_alive(*node));
         }
-        response
-            .topics
-            .push(describe(definition, &record, &manifests));
+        Ok(records)
+    }
+
+    fn add_topics(
+        &mut self,
+        source: &SourceCluster,
+        chosen: Vec<ChosenTopic>,
+        replaced: &ReplacedResources,
+    ) -> Result<(), Status> {
+        (self.response.url, self.response.metadata_uploaded_ms) =
+            (source.url.clone(), source.uploaded_ms);
+        if let Some(damage) = &source.damage {
+            if !self.options.accept_data_loss {
+                return Err(Status::data_loss(format!(
+                    "the newest metadata would not be restored: {damage}"
+                )));
+            }
+            self.warn(format!(
+                "older metadata is restored, so check settings and ACLs: {damage}"
+            ));
+        }
+        let with_cluster = self.request.topic.is_empty();
         let defaults = match with_cluster {
-            true => defaults_after_restore(context, &source.state),
-            false => context.settings.snapshot().topics.clone(),
+            true => topic_defaults(self.context, [&self.context.cluster.view(), &source.state]),
+            false => self.context.settings.snapshot().topics.clone(),
         };
-        response
-            .warnings
-            .extend(expiry_warning(definition, &manifests, &defaults));
-        let restore = TopicRestore {
-            source_url: source.url.clone(),
-            source_topic: definition.id,
-            copying: (0..manifests.len() as i32).collect(),
-            manifests,
-            with_cluster,
-        };
-        topics.push((record, restore));
+        let definitions: Vec<_> = chosen.iter().map(|(topic, _)| topic.clone()).collect();
+        for (topic, mut record) in chosen.iter().zip(self.place(&definitions, replaced)?) {
+            let (definition, catalogs) = topic;
+            if with_cluster {
+                // Groups refer to topics by ID.
+                record.id = definition.id;
+            }
+            self.report_shortfalls(source, topic, &record)?;
+            let manifests: Vec<_> = catalogs.iter().map(|(manifest, _)| *manifest).collect();
+            self.response
+                .topics
+                .push(describe(definition, &record, &manifests));
+            self.response
+                .warnings
+                .extend(expiry_warning(&record, &manifests, &defaults));
+            let restore = TopicRestore {
+                source_url: source.url.clone(),
+                source_topic: definition.id,
+                copying: (0..manifests.len() as i32).collect(),
+                manifests,
+                with_cluster,
+                skips_damaged: self.options.accept_data_loss,
+            };
+            self.topics.push((record, restore));
+        }
+        Ok(())
     }
-    if with_cluster {
-        let state = &source.state;
-        [response.acls, response.users, response.quotas] =
-            [state.acls.len(), state.users.len(), state.quotas.len()].map(|count| count as u32);
-    }
-    if !request.dry_run {
-        let cluster = with_cluster.then(|| Box::new(ClusterBackup::of(&source.state)));
-        context
-            .propose(RemoteCommand::Restore { topics, cluster })
-            .await?;
-        tracing::info!(
-            from = source.url,
-            topics = definitions.len(),
-            "a restore has begun"
+
+    /// Refuses a loss that the operator has not accepted, and warns of what may be none.
+    fn report_shortfalls(
+        &mut self,
+        source: &SourceCluster,
+        (topic, catalogs): &ChosenTopic,
+        record: &TopicRecord,
+    ) -> Result<(), Status> {
+        let is_uploaded = is_uploaded(
+            topic,
+            &topic_defaults(self.context, [&ClusterState::default(), &source.state]),
         );
+        let has_catalogs = catalogs
+            .iter()
+            .any(|(manifest, _)| manifest.catalog.is_some());
+        if has_catalogs && !is_uploaded {
+            self.warn(format!(
+                "the source's settings do not enable uploads of {}, so its copy may be outdated",
+                record.name
+            ));
+        }
+        // Older builds write no catalog for an empty partition.
+        let has_all_catalogs = source.state.features >= FeatureLevel::BACKUP_LOSSES
+            && is_uploaded
+            && source.state.topics.contains_key(&topic.id.0);
+        // A crash during an upload looks like a lost catalog. That must not stop the restore, but the source has more.
+        let records_unfinished = source.url != self.context.cluster_url()
+            && require_losses(&self.context.cluster.view()).is_ok();
+        let mut warnings = BTreeMap::<&str, Vec<String>>::new();
+        for (index, (manifest, shortfall)) in (0..).zip(catalogs) {
+            let (is_loss, why) = match shortfall {
+                None => continue,
+                Some(Shortfall::Absent) if !is_uploaded && !has_catalogs => continue,
+                Some(Shortfall::Absent) if has_all_catalogs => (
+                    true,
+                    "its directory is missing from the bucket, or its first upload has not finished",
+                ),
+                Some(Shortfall::Absent) => (
+                    false,
+                    "restored empty: no record was uploaded, or the directory is missing from the bucket",
+                ),
+                Some(Shortfall::NotYetUploaded) => (
+                    false,
+                    "restored empty: the first upload came after that time",
+                ),
+                Some(Shortfall::UnfinishedUpload) => (
+                    false,
+                    "the newest objects are not restored: their upload has not finished, or their catalog is missing",
+                ),
+                Some(Shortfall::LostCatalog(why)) => (true, why.as_str()),
+            };
+            let end = manifest.remote.end;
+            if is_loss && !self.options.accept_data_loss {
+                return Err(Status::data_loss(format!(
+                    "{}/{index} would lack its records from offset {end} on: {why}",
+                    record.name
+                )));
+            }
+            let is_recorded =
+                is_loss || (records_unfinished && *shortfall == Some(Shortfall::UnfinishedUpload));
+            self.losses.extend(is_recorded.then(|| {
+                losses::loss(
+                    log_key(record.id.0, index),
+                    LossCause::NotRestored,
+                    &(end..i64::MAX),
+                )
+            }));
+            warnings.entry(why).or_default().push(index.to_string());
+        }
+        for (why, partitions) in warnings {
+            self.warn(format!("{}/{}: {why}", record.name, partitions.join(",")));
+        }
+        Ok(())
     }
-    Ok(response)
 }
 
 fn describe(
@@ -147,18 +452,26 @@ fn describe(
     }
 }
 
-fn defaults_after_restore(context: &TieredContext, source: &ClusterState) -> TopicDefaults {
-    let own = context.cluster.view();
-    let layers =
-        [&own.settings.all, &source.settings.all].map(|values| (Source::AllBrokersNow, values));
+/// This broker's static defaults, below the dynamic ones of these clusters. The first takes precedence.
+fn topic_defaults(context: &TieredContext, clusters: [&ClusterState; 2]) -> TopicDefaults {
+    let layers = clusters.map(|state| (Source::AllBrokersNow, &state.settings.all));
     TopicDefaults {
         overlay: Overlay::new(layers),
         ..context.settings.snapshot().topics.clone()
     }
 }
 
+fn is_uploaded(topic: &TopicDefinition, defaults: &TopicDefaults) -> bool {
+    let policy = TopicConfig::parse(&topic.overrides).map(|config| *config.over(defaults).remote());
+    topic.internal
+        || policy.is_ok_and(|policy| match policy.is_tiered {
+            true => !policy.is_copy_disabled,
+            false => policy.is_backed_up,
+        })
+}
+
 fn expiry_warning(
-    topic: &TopicDefinition,
+    topic: &TopicRecord,
     manifests: &[Manifest],
     defaults: &TopicDefaults,
 ) -> Option<String> {
@@ -166,6 +479,13 @@ fn expiry_warning(
         .ok()?
         .over(defaults)
         .retention_policy()?;
+    let excess = |manifest: &Manifest| Some(manifest.remote.bytes) > policy.max_bytes;
+    if let Some(bytes) = policy.max_bytes.filter(|_| manifests.iter().any(excess)) {
+        return Some(format!(
+            "retention.bytes={bytes} can delete restored records of {} at once; to keep them, restore with retention.bytes=-1 and retention.ms=-1",
+            topic.name
+        ));
+    }
     let oldest = manifests
         .iter()
         .filter_map(|manifest| Some(manifest.oldest?.max_timestamp))
@@ -177,173 +497,4 @@ fn expiry_warning(
         "retention.ms={retention_ms} will delete restored records of {} at once; to keep them, restore with retention.ms=-1",
         topic.name
     ))
-}
-
-fn check_empty(state: &ClusterState) -> Result<(), Status> {
-    match cluster_topics(state)
-        .first()
-        .or(state.remote.deleted.first())
-    {
-        Some(topic) => Err(Status::already_exists(format!(
-            "a cluster can only be restored into a new one, and this one has or had the topic {}. Start with empty data \
-             directories and keep clients away, or restore single topics",
-            topic.name
-        ))),
-        None => Ok(()),
-    }
-}
-
-fn cluster_topics(state: &ClusterState) -> Vec<TopicDefinition> {
-    let restorable = state
-        .topics
-        .values()
-        .filter(|topic| !topic.internal || GROUP_TOPICS.contains(&topic.name.as_str()));
-    let mut topics: Vec<_> = restorable.map(|topic| topic.definition()).collect();
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
-    topics
-}
-
-/// The topics with this name or ID, deleted ones first.
-fn topics_named(state: &ClusterState, name: &str) -> Vec<TopicDefinition> {
-    let all = state
-        .remote
-        .deleted
-        .iter()
-        .cloned()
-        .chain(cluster_topics(state));
-    all.filter(|topic| !topic.internal && (topic.name == name || topic.id.to_string() == name))
-        .collect()
-}
-
-fn one_topic(
-    state: &ClusterState,
-    request: &api::RestoreRequest,
-) -> Result<TopicDefinition, Status> {
-    let [mut topic] = <[_; 1]>::try_from(topics_named(state, &request.topic)).map_err(|several| {
-        let ids: Vec<_> = several.iter().map(|topic| topic.id.to_string()).collect();
-        Status::invalid_argument(format!("several topics had this name; use one of their IDs in its place (oldest first): {}", ids.join(", ")))
-    })?;
-    if request.new_name.starts_with("__") {
-        return Err(Status::invalid_argument(
-            "names that begin with __ are for internal topics",
-        ));
-    }
-    if !request.new_name.is_empty() {
-        topic.name.clone_from(&request.new_name);
-    }
-    Ok(topic)
-}
-
-async fn find_source(
-    context: &TieredContext,
-    request: &api::RestoreRequest,
-) -> Result<SourceCluster, Status> {
-    let url: BucketUrl = match request.from.as_str() {
-        "" => context.url.clone(),
-        from => from
-            .parse()
-            .map_err(|why| Status::invalid_argument(format!("the backup's URL: {why}")))?,
-    };
-    let has_it = |state: &ClusterState| match request.topic.as_str() {
-        // An interrupted cluster restore leaves an incomplete backup beside its source.
-        "" => {
-            state.topics.values().any(|topic| !topic.internal)
-                && !state
-                    .remote
-                    .restores
-                    .values()
-                    .any(|restore| restore.with_cluster)
-        }
-        name => !topics_named(state, name).is_empty(),
-    };
-    let own = context.cluster.view();
-    if (request.from.is_empty() || url.to_string() == context.cluster_url()) && has_it(&own) {
-        return Ok(SourceCluster {
-            url: context.cluster_url(),
-            directory: context.directory.clone(),
-            state: own,
-            uploaded_ms: logd_service::now_ms(),
-        });
-    }
-    let root = context.open(&url).await?;
-    let mut found = Vec::from_iter(read_cluster(url.to_string(), root.clone()).await?);
-    if found.is_empty() {
-        let names = root.bucket.subdirectories(&root.path).await?;
-        if names.len() > CLUSTERS_MAX {
-            return Err(Status::invalid_argument(format!(
-                "{url} has too many directories; add the cluster's ID to it"
-            )));
-        }
-        for name in names {
-            found.extend(
-                read_cluster(format!("{url}/{name}"), root.join(name))
-                    .await?
-                    .filter(|source| has_it(&source.state)),
-            );
-        }
-    }
-    found.retain(|source| request.topic.is_empty() || has_it(&source.state));
-    found.sort_by_key(|source| source.uploaded_ms);
-    match <[_; 1]>::try_from(found) {
-        Ok([source]) if source.state.features <= BUILD => Ok(source),
-        Ok([source]) => Err(Status::invalid_argument(format!(
-            "{} needs a newer logd, with feature level {}",
-            source.url, source.state.features
-        ))),
-        Err(none) if none.is_empty() => Err(Status::not_found(match request.topic.as_str() {
-            "" => format!("{url} has no backup of a cluster with topics"),
-            name => format!("{url} has no backup of topic {name:?}"),
-        })),
-        Err(several) => {
-            let urls: Vec<_> = several.into_iter().map(|source| source.url).collect();
-            Err(Status::invalid_argument(format!(
-                "several clusters use this prefix; restore from one of these (oldest first): {}",
-                urls.join(", ")
-            )))
-        }
-    }
-}
-
-async fn read_cluster(url: String, directory: Directory) -> Result<Option<SourceCluster>, Status> {
-    let newest = metadata_backup::read_newest(&directory)
-        .await
-        .map_err(with_remedy)?;
-    Ok(newest.map(|(state, uploaded_ms)| SourceCluster {
-        url,
-        directory,
-        state: Arc::new(state),
-        uploaded_ms,
-    }))
-}
-
-fn with_remedy(error: RemoteError) -> Status {
-    match error.is_data_loss() {
-        true => Status::data_loss(format!(
-            "{error}; put it back, or delete it to restore the previous version"
-        )),
-        false => error.into(),
-    }
-}
-
-/// Of all partitions, in order.
-async fn newest_manifests(
-    cluster: &Directory,
-    topics: &[TopicDefinition],
-) -> Result<Vec<Manifest>, Status> {
-    let keys = topics
-        .iter()
-        .flat_map(|topic| (0..topic.partitions as i32).map(|index| log_key(topic.id.0, index)));
-    let lookups = stream::iter(keys.collect::<Vec<_>>()).map(|key| async move {
-        let remote = RemotePartition::new(cluster, key);
-let newest = remote.newest_catalog().await.map_err(with_remedy)?;
-if newest.is_none() && !remote.list(DATA).await?.is_empty() {
-    return Err(Status::data_loss(format!(
-        "{} has records but no catalog: it was lost, or the first upload has not finished. Delete that directory to \
-                 restore the partition empty",
-        remote.0.path
-    )));
-}
-        Ok(newest.unwrap_or_default().manifest)
-    });
-    lookups.buffered(CONCURRENT_LOOKUPS).try_collect().await
 }

@@ -20,6 +20,16 @@ settings! {
     /// Region of an S3 bucket; empty: us-east-1, or AWS_REGION with instance credentials.
     region: String = "" => (region: Option<String> = optional);
 
+    /// S3: put the bucket's name before the endpoint's host name, instead of into the path.
+    virtual_hosted: bool = false;
+
+    /// S3: server-side encryption of new objects: AES256, aws:kms or aws:kms:dsse; empty: the
+    /// bucket's default.
+    encryption: String = "" => (encryption: Option<String> = encryption_type);
+
+    /// S3: the KMS key for remote.encryption; empty: the account's default key.
+    kms_key_id: String = "" => (kms_key_id: Option<String> = optional);
+
     /// PEM file with the endpoint's certificate authorities; empty: the system's.
     ca_file: String = "" => (ca_file: Option<PathBuf> = optional);
 
@@ -38,8 +48,8 @@ settings! {
     /// Size of an object. A partition uploads as soon as this much is waiting.
     object_bytes: usize = 64 << 20, range 16 << 10..=256 << 20;
 
-    /// Download objects and compare their checksums before their records leave the brokers. false:
-    /// check only that they exist and are not truncated, which saves the traffic.
+    /// Download objects and compare their checksums before their records leave the brokers, and when a
+    /// restore copies them. false: check only that they exist and are not truncated, which saves the traffic.
     verify_before_delete: bool = true, dynamic;
 
     /// Deleted records and topics stay in the bucket this long.
@@ -72,6 +82,18 @@ fn is_instance(text: &str) -> Result<bool, ConfigError> {
             "remote.credentials",
             "...",
             "file or instance",
+        )),
+    }
+}
+
+fn encryption_type(text: &str) -> Result<Option<String>, ConfigError> {
+    match text {
+        "" => Ok(None),
+        "AES256" | "aws:kms" | "aws:kms:dsse" => Ok(Some(text.to_owned())),
+        _ => Err(ConfigError::invalid(
+            "remote.encryption",
+            text,
+            "AES256, aws:kms or aws:kms:dsse",
         )),
     }
 }

@@ -504,8 +504,12 @@ impl TopicAdmin {
     pub fn plan_restore(
         &self,
         topics: &[TopicDefinition],
+        replaced: &[(TopicId, i32)],
     ) -> Result<Vec<TopicRecord>, CreateTopicError> {
         let mut state = (*self.metadata.view()).clone();
+        for &(id, epoch) in replaced {
+            state.apply(Command::DeleteTopic { id, epoch });
+        }
         let brokers = state
             .brokers
             .keys()

@@ -6,7 +6,7 @@
 
 use super::level::{AboveLevel, FeatureLevel};
 use super::mirror_state::{LinkOptions, MirrorLink, MirrorState, MirrorTopic};
-use super::remote_state::{ClusterBackup, PinnedBucket, TopicRestore};
+use super::remote_state::{ClusterBackup, PinnedBucket, RemoteLoss, TopicRestore};
 use crate::access::{AccessKeyChange, AccessKeyError, Acl, QuotaChange, UserChange};
 use crate::partition::Manifest;
 use crate::raft::DiskId;
@@ -136,11 +136,19 @@ pub enum RemoteCommand {
     Restore {
         topics: Vec<(TopicRecord, TopicRestore)>,
         cluster: Option<Box<ClusterBackup>>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        losses: Vec<RemoteLoss>,
     },
     /// The first replica of a partition is durable.
     Copied { topic: TopicId, partition: i32 },
     /// Forgets the restores whose partitions have all their replicas.
     EndRestores,
+    /// The restores of these topics may omit what is damaged.
+    SkipDamaged(Vec<TopicId>),
+    /// The status reports these until they are forgotten.
+    RecordLosses(Vec<RemoteLoss>),
+    /// An operator has acknowledged them, or their objects are intact again.
+    ForgetLosses(Vec<RemoteLoss>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -59,7 +59,7 @@ impl Command {
     pub fn since(&self) -> FeatureLevel {
         match self {
             Command::Mirror(_) => FeatureLevel::MIRRORING,
-            Command::Remote(_) => FeatureLevel::TIERED_STORAGE,
+            Command::Remote(command) => command.since(),
             Command::Recover(forced) if forced.recovery.manifest.is_some() => FeatureLevel::TIERED_STORAGE,
             Command::Found { .. }
             | Command::RegisterBroker(_)

@@ -82,6 +82,9 @@ impl FeatureLevel {
     /// Builds below it stop a partition whose log has a manifest.
     pub const TIERED_STORAGE: Self = Self(13);
 
+    /// Builds below it record no losses of a backup, and cannot restore over declared resources.
+    pub const BACKUP_LOSSES: Self = Self(15);
+
     /// Builds below it would accept writes to a mirror topic, and renumber its batches.
     pub const MIRRORING: Self = Self(14);
 

@@ -3,14 +3,47 @@
 //! A restored partition begins as if it had been recovered by force: one replica gets the log, and the group grows from it.
 
 use super::command::{Answer, Recovery, Refusal, RemoteCommand, TopicId, TopicRecord};
+use super::level::FeatureLevel;
 use super::recoveries::{PRODUCER_IDS_APART, TERMS_APART};
-use super::remote_state::{ClusterBackup, TopicRestore};
+use super::remote_state::{ClusterBackup, RemoteLoss, ReplacedResources, TopicRestore};
 use super::state::ClusterState;
-use crate::access::QuotaChange;
+use crate::access::{QuotaChange, UserChange};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Part of the format. Each controller deletes its predecessors' tokens from the bucket.
 const OWNERS_MAX: usize = 256;
+
+/// Part of the format. Beyond so many lost ranges in a partition, the nearest two are reported as one.
+const LOST_RANGES_MAX: usize = 32;
+
+impl RemoteCommand {
+    pub(super) fn since(&self) -> FeatureLevel {
+        let is_extended = match self {
+            Self::Restore {
+                topics,
+                cluster,
+                losses,
+            } => {
+                !losses.is_empty()
+                    || topics.iter().any(|(_, restore)| restore.skips_damaged)
+                    || cluster
+                        .as_ref()
+                        .is_some_and(|cluster| cluster.replaces.is_some())
+            }
+            Self::SkipDamaged(_) | Self::RecordLosses(_) | Self::ForgetLosses(_) => true,
+            Self::PinBucket(_)
+            | Self::AddOwner(_)
+            | Self::Purged(_)
+            | Self::Copied { .. }
+            | Self::EndRestores => false,
+        };
+        match is_extended {
+            true => FeatureLevel::BACKUP_LOSSES,
+            false => FeatureLevel::TIERED_STORAGE,
+        }
+    }
+}
 
 pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> Answer {
     match command {
@@ -24,13 +57,31 @@ pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> 
             let deleted = &mut Arc::make_mut(&mut state.remote).deleted;
             deleted.retain(|topic| !topics.contains(&topic.id));
         }
-        RemoteCommand::Restore { topics, cluster } => match restored(state, topics, cluster) {
-            Ok(next) => *state = next,
+        RemoteCommand::Restore {
+            topics,
+            cluster,
+            losses,
+        } => match restored(state, topics, cluster) {
+            Ok(next) => {
+                *state = next;
+                record_losses(state, losses);
+            }
             Err(refusal) => return Answer::Refused(refusal),
         },
         RemoteCommand::Copied { topic, partition } => {
             if let Some(restore) = Arc::make_mut(&mut state.remote).restores.get_mut(&topic) {
                 restore.copying.remove(&partition);
+            }
+        }
+        RemoteCommand::SkipDamaged(topics) => {
+            for (id, restore) in &mut Arc::make_mut(&mut state.remote).restores {
+                restore.skips_damaged |= topics.contains(id);
+            }
+        }
+        RemoteCommand::RecordLosses(losses) => record_losses(state, losses),
+        RemoteCommand::ForgetLosses(losses) => {
+            for loss in &losses {
+                subtract(&mut Arc::make_mut(&mut state.remote).losses, loss);
             }
         }
         RemoteCommand::EndRestores => {
@@ -40,6 +91,75 @@ pub(super) fn apply_remote(state: &mut ClusterState, command: RemoteCommand) -> 
         }
     }
     Answer::Done
+}
+
+fn record_losses(state: &mut ClusterState, new: Vec<RemoteLoss>) {
+    let losses = &mut Arc::make_mut(&mut state.remote).losses;
+    for loss in new {
+        losses.insert(loss);
+        loop {
+            let ranges: Vec<_> = losses.range(loss.of_same_partition()).copied().collect();
+            let neighbours = ranges.iter().zip(ranges.iter().skip(1));
+            let nearest = neighbours.min_by_key(|(a, b)| b.start.saturating_sub(a.end));
+            let Some((a, b)) =
+                nearest.filter(|(a, b)| b.start <= a.end || ranges.len() > LOST_RANGES_MAX)
+            else {
+                break;
+            };
+            losses.remove(a);
+            losses.remove(b);
+            losses.insert(RemoteLoss {
+                end: a.end.max(b.end),
+                ..*a
+            });
+        }
+    }
+    losses.retain(|loss| state.topics.contains_key(&loss.topic.0));
+}
+
+fn subtract(losses: &mut BTreeSet<RemoteLoss>, found: &RemoteLoss) {
+    let overlapping: Vec<_> = losses
+        .extract_if(found.of_same_partition(), |loss| loss.overlaps(found))
+        .collect();
+    for loss in overlapping {
+        let rest = [
+            RemoteLoss {
+                end: found.start,
+                ..loss
+            },
+            RemoteLoss {
+                start: found.end,
+                ..loss
+            },
+        ];
+        losses.extend(rest.into_iter().filter(|rest| rest.start < rest.end));
+    }
+}
+
+fn remove_declared(state: &mut ClusterState, replaced: &ReplacedResources) {
+    for (id, epoch) in &replaced.topics {
+        state.delete(id.0, *epoch);
+        // A later restore by name must not find the empty topic.
+        let deleted = Arc::make_mut(&mut state.remote).deleted.last_mut();
+        if let Some(deleted) = deleted.filter(|deleted| deleted.id == *id) {
+            deleted.name = id.to_string();
+        }
+    }
+    (state.acls, state.quotas) = Default::default();
+    let users = state.users.clone();
+    for (user, mechanisms) in users
+        .iter()
+        .filter(|(user, _)| replaced.users.contains(*user))
+    {
+        for (mechanism, _) in mechanisms {
+            let removal = UserChange {
+                user: user.to_owned(),
+                mechanism: mechanism.name().to_owned(),
+                keys: None,
+            };
+            Arc::make_mut(&mut state.users).change(removal, "");
+        }
+    }
 }
 
 /// The restores that [`RemoteCommand::EndRestores`] would forget.
@@ -70,6 +190,12 @@ fn restored(
         .any(|(record, _)| state.topics.contains_key(&record.id.0))
     {
         return Ok(next);
+    }
+    if let Some(replaced) = cluster
+        .as_ref()
+        .and_then(|cluster| cluster.replaces.as_ref())
+    {
+        remove_declared(&mut next, replaced);
     }
     for (record, restore) in topics {
         restore_topic(&mut next, record, restore)?;
@@ -142,6 +268,7 @@ impl ClusterBackup {
             users: (*source.users).clone(),
             quotas: quotas.collect(),
             next_producer_id: source.next_producer_id,
+            replaces: None,
         }
     }
 

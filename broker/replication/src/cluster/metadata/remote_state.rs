@@ -1,4 +1,4 @@
-//! What the metadata stores about the bucket: its URL, deleted topics and restores. This is a format.
+//! What the metadata stores about the bucket: its URL, deleted topics, restores and losses. This is a format.
 
 use super::topic_id::TopicId;
 use crate::access::{Acl, QuotaChange, Users};
@@ -6,6 +6,7 @@ use crate::partition::Manifest;
 use logd_proto::Uuid;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoteState {
@@ -17,11 +18,21 @@ pub struct RemoteState {
     /// Topics that may still have objects, in the order of their deletion.
     pub deleted: Vec<TopicDefinition>,
     pub restores: BTreeMap<TopicId, TopicRestore>,
+    /// Not acknowledged yet. Those of deleted topics do not count.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub losses: BTreeSet<RemoteLoss>,
 }
 
 impl RemoteState {
     pub fn is_unused(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Whether an unfinished restore reads this topic's objects.
+    pub fn is_source(&self, topic: Uuid) -> bool {
+        self.restores
+            .values()
+            .any(|restore| restore.source_topic.0 == topic)
     }
 
     /// Whether a restore has yet to write the partition's first replica.
@@ -60,6 +71,9 @@ pub struct TopicRestore {
     pub copying: BTreeSet<i32>,
     /// The topics of a cluster restore end together, because group offsets are clamped to their ends.
     pub with_cluster: bool,
+    /// What is damaged is omitted, and recorded as lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skips_damaged: bool,
 }
 
 /// What a cluster restore brings besides topics.
@@ -71,4 +85,44 @@ pub struct ClusterBackup {
     pub users: Users,
     pub quotas: Vec<QuotaChange>,
     pub next_producer_id: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<ReplacedResources>,
+}
+
+/// What `resources.file` has put into a new cluster. A restore removes it, with all ACLs and quotas.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedResources {
+    /// Empty topics, with their highest leader epochs.
+    pub topics: Vec<(TopicId, i32)>,
+    pub users: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LossCause {
+    /// The object is missing or damaged, and the records have left the brokers.
+    Damaged,
+    NotRestored,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RemoteLoss {
+    pub topic: TopicId,
+    pub partition: i32,
+    pub cause: LossCause,
+    pub start: i64,
+    /// Exclusive; `i64::MAX` if it is unknown.
+    pub end: i64,
+}
+
+impl RemoteLoss {
+    /// All losses with this partition and cause.
+    pub fn of_same_partition(&self) -> RangeInclusive<Self> {
+        let [first, last] = [i64::MIN, i64::MAX].map(|start| Self { start, ..*self });
+        first..=last
+    }
+
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.of_same_partition().contains(other) && self.start < other.end && other.start < self.end
+    }
 }

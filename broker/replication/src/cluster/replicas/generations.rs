@@ -26,7 +26,7 @@ use super::notes;
 use crate::cluster::leaders::table::Claim;
 use crate::cluster::metadata::command::Recovery;
 use crate::metrics;
-use crate::partition::promote_survivor;
+use crate::partition::{RemoteStorage, promote_survivor};
 use crate::raft::DiskId;
 use logd_storage::{Disk, Log, LogKey, LogOptions};
 use serde::{Deserialize, Serialize};
@@ -204,6 +204,7 @@ pub(super) async fn bring(
     disk: Disk,
     options: LogOptions,
     replica: Replica,
+    bucket: Option<&dyn RemoteStorage>,
 ) -> Result<Option<Ready>, String> {
     let (dir, on) = (data_dir.clone(), disk.clone());
     let prepared = off_the_loop(move || prepare(&dir, &on, options, &replica)).await?;
@@ -219,10 +220,12 @@ pub(super) async fn bring(
         term,
         recovery.manifest,
         replica.epochs_after,
+        bucket,
     );
     // What was written by then does no harm: the next try does all of it again.
     let forced = tokio::time::timeout(FORCE_PATIENCE, forced).await;
-    let forced = forced.map_err(|_| format!("its disk took more than {FORCE_PATIENCE:?}"))?;
+    let forced =
+        forced.map_err(|_| format!("its disk or the bucket took more than {FORCE_PATIENCE:?}"))?;
     let term = forced.map_err(|e| format!("it cannot become the only voter: {e}"))?;
     let era = Era {
         generation: replica.told().generation,
@@ -458,7 +461,13 @@ mod tests {
 
     /// The log and its floor.
     async fn bring(dir: &Path, disk: &Disk, replica: Replica) -> Option<(Log, u64)> {
-        let brought = super::bring(dir.into(), disk.clone(), LogOptions::default(), replica);
+        let brought = super::bring(
+            dir.into(),
+            disk.clone(),
+            LogOptions::default(),
+            replica,
+            None,
+        );
         let ready = brought.await.unwrap()?;
         Some((ready.log, ready.floor))
     }

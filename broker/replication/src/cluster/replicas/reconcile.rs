@@ -22,7 +22,7 @@ use crate::cluster::metadata::failovers::Failover;
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use crate::cluster::metadata_client::MetadataClient;
 use crate::config::live::DynamicConfig;
-use crate::partition::{Partition, PartitionSpec, Registry};
+use crate::partition::{Partition, PartitionSpec, Registry, RemoteStorage};
 use crate::peers::FailureDetector;
 use crate::raft::{DiskId, Outlook};
 use futures_util::future::BoxFuture;
@@ -331,7 +331,11 @@ impl ReplicaReconciler {
                         let replica = self.replica(state, &topic, index);
                         let (spec, disk) = ((self.spec)(&topic, index), self.storage.clone());
                         let failover = state.failovers.get(&topic.id, index);
-                        opening.spawn(open(spec, disk, self.data_dir.clone(), replica, failover));
+                        let (data_dir, bucket) = (
+                            self.data_dir.clone(),
+                            self.registry.remote_storage().cloned(),
+                        );
+                        opening.spawn(open(spec, disk, data_dir, replica, failover, bucket));
                     }
                 }
             }
@@ -499,26 +503,29 @@ async fn open(
     data_dir: PathBuf,
     replica: generations::Replica,
     failover: Option<Failover>,
+    bucket: Option<Arc<dyn RemoteStorage>>,
 ) -> Opened {
     let (topic, index) = ((spec.topic.clone(), spec.topic_id), spec.index);
     let options = spec.config.log_options();
-    let opened = match generations::bring(data_dir, disk.clone(), options, replica).await {
-        Ok(Some(Ready { log, floor, era })) => {
-            let mut spec = PartitionSpec {
-                floor,
-                generation: era.generation,
-                begins: era.begins,
-                ..spec
-            };
-            if let Some(failover) = failover {
-                failover.restrict(&mut spec, &log);
+    let opened =
+        match generations::bring(data_dir, disk.clone(), options, replica, bucket.as_deref()).await
+        {
+            Ok(Some(Ready { log, floor, era })) => {
+                let mut spec = PartitionSpec {
+                    floor,
+                    generation: era.generation,
+                    begins: era.begins,
+                    ..spec
+                };
+                if let Some(failover) = failover {
+                    failover.restrict(&mut spec, &log);
+                }
+                let opened = Partition::open(spec, disk, log).await;
+                opened.map(Some).map_err(|e| e.to_string())
             }
-            let opened = Partition::open(spec, disk, log).await;
-            opened.map(Some).map_err(|e| e.to_string())
-        }
-        Ok(None) => Ok(None),
-        Err(error) => Err(error),
-    };
+            Ok(None) => Ok(None),
+            Err(error) => Err(error),
+        };
     opened.map_err(|why| Unopened { topic, index, why })
 }
 

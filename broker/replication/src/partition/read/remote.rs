@@ -58,6 +58,11 @@ pub trait RemoteStorage: std::fmt::Debug + Send + Sync {
     /// The leader epochs of the batches, each with its first offset.
     async fn epoch_starts(&self, log: RemoteLog) -> Result<Vec<(i32, i64)>, String>;
 
+    /// A marker batch for each transaction that has records in the copy, but ends after it.
+    async fn missing_markers(&self, _log: RemoteLog) -> Result<Vec<Bytes>, String> {
+        Ok(Vec::new())
+    }
+
     /// The manifest of the newest catalog in the bucket, committed or not. Fails if the cluster's probe object is not there.
     async fn newest_manifest(&self, key: LogKey, probe: u64) -> Result<Option<Manifest>, String>;
 }

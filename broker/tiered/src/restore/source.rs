@@ -1,0 +1,314 @@
+//! Finds the cluster and the topic that an operator means in a bucket.
+
+use crate::bucket::{BucketUrl, Directory};
+use crate::context::{GROUP_TOPICS, TieredContext};
+use crate::error::{RemoteError, Result};
+use crate::metadata_backup;
+use logd_proto::Uuid;
+use logd_replication::cluster::{BUILD, ClusterState, TopicDefinition, TopicId};
+use std::sync::Arc;
+use tonic::Status;
+
+/// Subdirectories that are searched for clusters.
+const CLUSTERS_MAX: usize = 1_000;
+
+/// For a topic that no snapshot of the metadata describes. The restore caps it at the number of brokers.
+const UNKNOWN_REPLICATION_FACTOR: u32 = 3;
+
+pub struct SourceCluster {
+    pub url: String,
+    pub directory: Directory,
+    pub state: Arc<ClusterState>,
+    pub uploaded_ms: i64,
+    /// Why a newer snapshot of the metadata cannot be read.
+    pub damage: Option<RemoteError>,
+}
+
+/// The topics that a cluster restore brings, by name.
+pub fn cluster_topics(state: &ClusterState) -> Vec<TopicDefinition> {
+    let restorable = state
+        .topics
+        .values()
+        .filter(|topic| !topic.internal || GROUP_TOPICS.contains(&topic.name.as_str()));
+    let mut topics: Vec<_> = restorable.map(|topic| topic.definition()).collect();
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics
+}
+
+fn with_remedy(error: RemoteError) -> Status {
+    match error.is_data_loss() {
+        true => Status::data_loss(format!(
+            "{error}; put it back, or delete it to restore the previous version"
+        )),
+        false => error.into(),
+    }
+}
+
+impl SourceCluster {
+    /// `None` if the directory has no snapshot of the metadata up to that time.
+    pub async fn read(
+        url: String,
+        directory: Directory,
+        at_ms: i64,
+    ) -> Result<Option<Self>, Status> {
+        let (mut listed, mut damage) = (metadata_backup::list(&directory).await?, None);
+        listed.retain(|(_, object)| object.modified_ms <= at_ms);
+        while let Some((id, object)) = listed.pop() {
+            match metadata_backup::read(&directory, id, &object).await {
+                Err(error) if error.is_data_loss() => damage = damage.or(Some(error)),
+                state => {
+                    return Ok(Some(Self {
+                        url,
+                        directory,
+                        state: Arc::new(state?),
+                        uploaded_ms: object.modified_ms,
+                        damage,
+                    }));
+                }
+            }
+        }
+        damage.map_or(Ok(None), |error| Err(with_remedy(error)))
+    }
+
+    /// Adds the partitions that were created after the snapshot.
+    pub async fn with_all_partitions(&self, mut topic: TopicDefinition) -> Result<TopicDefinition> {
+        let names = self
+            .directory
+            .bucket
+            .subdirectories(&self.directory.path_of(topic.id))
+            .await?;
+        let counts = names
+            .iter()
+            .filter_map(|name| Some(u32::from(name.parse::<u16>().ok()?) + 1));
+        topic.partitions = counts.fold(topic.partitions, u32::max);
+        Ok(topic)
+    }
+
+    /// The topics that have objects, but are newer than the snapshot, or were forgotten in a forced recovery. One that no
+    /// snapshot describes is named by its ID, keeps all its records, and has no partition count.
+    pub async fn unlisted_topics(&self) -> Result<Vec<TopicDefinition>, Status> {
+        let names = self
+            .directory
+            .bucket
+            .subdirectories(&self.directory.path)
+            .await?;
+        let unlisted = |name: String| {
+            let id = TopicId(Uuid::from_bytes(
+                u128::from_str_radix(&name, 16).ok()?.to_be_bytes(),
+            ));
+            let is_listed = self.state.topics.contains_key(&id.0)
+                || self.state.remote.deleted.iter().any(|topic| topic.id == id);
+            let overrides = [
+                ("retention.ms", "-1"),
+                ("retention.bytes", "-1"),
+                ("logd.backup.enable", "true"),
+            ];
+            (!is_listed && id.to_string() == name).then(|| TopicDefinition {
+                id,
+                name,
+                internal: false,
+                partitions: 0,
+                replication_factor: UNKNOWN_REPLICATION_FACTOR,
+                overrides: overrides
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .into(),
+            })
+        };
+        let mut topics: Vec<_> = names.into_iter().filter_map(unlisted).collect();
+        if topics.is_empty() {
+            return Ok(topics);
+        }
+        for (id, object) in
+            metadata_backup::before_recoveries(&metadata_backup::list(&self.directory).await?)
+        {
+            let earlier = metadata_backup::read(&self.directory, id, &object)
+                .await
+                .map_err(with_remedy)?;
+            for topic in &mut topics {
+                if let Some(known) = earlier.topic_by_id(&topic.id.0) {
+                    *topic = known.definition();
+                }
+            }
+        }
+        Ok(topics)
+    }
+
+    /// The topics with this name or ID, the existing one last.
+    async fn topics_named(&self, name: &str) -> Result<Vec<TopicDefinition>, Status> {
+        let mut topics = self.unlisted_topics().await?;
+        topics.extend(
+            self.state
+                .remote
+                .deleted
+                .iter()
+                .cloned()
+                .chain(cluster_topics(&self.state)),
+        );
+        topics.retain(|topic| {
+            !topic.internal && (topic.name == name || topic.id.to_string() == name)
+        });
+        Ok(topics)
+    }
+}
+
+fn parse_url(context: &TieredContext, from: &str) -> Result<BucketUrl, Status> {
+    match from {
+        "" => Ok(context.url.clone()),
+        from => from
+            .parse()
+            .map_err(|why| Status::invalid_argument(format!("the backup's URL: {why}"))),
+    }
+}
+
+/// The cluster at a URL, or those below it. This cluster comes first, with its current metadata.
+async fn clusters_at(
+    context: &TieredContext,
+    url: &BucketUrl,
+) -> Result<Vec<SourceCluster>, Status> {
+    let own = SourceCluster {
+        url: context.cluster_url(),
+        directory: context.directory.clone(),
+        state: context.cluster.view(),
+        uploaded_ms: logd_service::now_ms(),
+        damage: None,
+    };
+    if url.to_string() == own.url {
+        return Ok(vec![own]);
+    }
+    let root = context.open(url).await?;
+    if let Some(named) = SourceCluster::read(url.to_string(), root.clone(), i64::MAX).await? {
+        return Ok(vec![named]);
+    }
+    let names = root.bucket.subdirectories(&root.path).await?;
+    if names.len() > CLUSTERS_MAX {
+        return Err(Status::invalid_argument(format!(
+            "{url} has too many directories; add the cluster's ID to it"
+        )));
+    }
+    let mut found = Vec::from_iter((*url == context.url).then_some(own));
+    for name in names {
+        let url = format!("{url}/{name}");
+        if url != context.cluster_url() {
+            found.extend(SourceCluster::read(url, root.join(name), i64::MAX).await?);
+        }
+    }
+    Ok(found)
+}
+
+fn only_cluster(mut found: Vec<SourceCluster>, if_none: String) -> Result<SourceCluster, Status> {
+    found.sort_by_key(|source| source.uploaded_ms);
+    match <[_; 1]>::try_from(found) {
+        Ok([source]) if source.state.features <= BUILD => Ok(source),
+        Ok([source]) => Err(Status::invalid_argument(format!(
+            "{} needs a newer logd, with feature level {}",
+            source.url, source.state.features
+        ))),
+        Err(none) if none.is_empty() => Err(Status::not_found(if_none)),
+        Err(several) => {
+            let urls: Vec<_> = several.into_iter().map(|source| source.url).collect();
+            Err(Status::invalid_argument(format!(
+                "several clusters use this prefix; restore from one of these (oldest first): {}",
+                urls.join(", ")
+            )))
+        }
+    }
+}
+
+/// With `may_be_own`, this cluster is the result if there is no other.
+pub async fn find_cluster(
+    context: &TieredContext,
+    from: &str,
+    may_be_own: bool,
+) -> Result<SourceCluster, Status> {
+    let url = parse_url(context, from)?;
+    let mut found = clusters_at(context, &url).await?;
+    // An interrupted cluster restore leaves an incomplete backup beside its source.
+    found.retain(|source| {
+        source.url == url.to_string()
+            || source.damage.is_some()
+            || (source.state.topics.values().any(|topic| !topic.internal)
+                && !source
+                    .state
+                    .remote
+                    .restores
+                    .values()
+                    .any(|restore| restore.with_cluster && !restore.copying.is_empty()))
+    });
+    if !may_be_own || found.len() > 1 {
+        found.retain(|source| source.url != context.cluster_url());
+    }
+    only_cluster(
+        found,
+        format!("{url} has no backup of a cluster with topics"),
+    )
+}
+
+pub async fn find_topic(
+    context: &TieredContext,
+    from: &str,
+    name: &str,
+) -> Result<(SourceCluster, TopicDefinition), Status> {
+    let url = parse_url(context, from)?;
+    let (mut found, mut topics, mut own_ids) = (Vec::new(), Vec::new(), Vec::new());
+    for source in clusters_at(context, &url).await? {
+        let mut named = source.topics_named(name).await?;
+        // A cluster restore keeps topic IDs, and this cluster's topic continues its source's.
+        named.retain(|topic| !own_ids.contains(&topic.id));
+        if from.is_empty() && source.url == context.cluster_url() {
+            own_ids.extend(named.iter().map(|topic| topic.id));
+        }
+        if !named.is_empty() {
+            found.push(source);
+            topics = named;
+        }
+    }
+    let source = only_cluster(found, format!("{url} has no backup of topic {name:?}"))?;
+    let [topic] = <[_; 1]>::try_from(topics).map_err(|several| {
+        let ids: Vec<_> = several.iter().map(|topic| topic.id.to_string()).collect();
+        Status::invalid_argument(format!(
+            "several topics had this name; use one of their IDs in its place (oldest first): {}",
+            ids.join(", ")
+        ))
+    })?;
+    let topic = source.with_all_partitions(topic).await?;
+    Ok((source, topic))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_replication::cluster::{Command, TopicRecord};
+
+    #[tokio::test]
+    async fn topics_that_a_forced_recovery_forgot_are_found_after_the_delete_delay() {
+        let (_dir, cluster) = crate::tests::directory().await;
+        let [described, newer] = [1, 2].map(|byte| TopicId(Uuid::from_bytes([byte; 16])));
+        let (mut before, mut after) = (ClusterState::default(), ClusterState::default());
+        before.apply(Command::CreateTopic(TopicRecord::new(
+            described.0,
+            "orders".into(),
+            vec![vec![1]],
+        )));
+        after.generation = 1;
+        for (state, id) in [(before, described), (after, newer)] {
+            metadata_backup::write(&cluster, &state).await.unwrap();
+            cluster.join(id).join(2).write_probe(0).await.unwrap();
+        }
+        metadata_backup::prune(&cluster, i64::MAX, true)
+            .await
+            .unwrap();
+        let source = SourceCluster::read(String::new(), cluster.clone(), i64::MAX)
+            .await
+            .unwrap()
+            .unwrap();
+        for (name, id) in [("orders".to_owned(), described), (newer.to_string(), newer)] {
+            let topic = source.topics_named(&name).await.unwrap().remove(0);
+            let topic = source.with_all_partitions(topic).await.unwrap();
+            assert_eq!((topic.id, topic.partitions), (id, 3));
+        }
+        metadata_backup::prune(&cluster, i64::MAX, false)
+            .await
+            .unwrap();
+        assert_eq!(metadata_backup::list(&cluster).await.unwrap().len(), 1);
+    }
+}

@@ -1,0 +1,99 @@
+//! Checks that a cluster restore finds a new cluster, with at most what `resources.file` has created.
+
+use super::source::cluster_topics;
+use crate::context::TieredContext;
+use logd_base::access::Principal;
+use logd_base::config::start::Acls;
+use logd_proto::rpc::backup as api;
+use logd_replication::cluster::{FeatureLevel, ReplacedResources, TopicId};
+use std::collections::HashMap;
+use tonic::Status;
+
+fn in_use(topic: &str) -> Status {
+    Status::already_exists(format!(
+        "a cluster can only be restored into a new one, and this one has or had the topic {topic}. Start with empty data \
+         directories and keep clients away, or restore single topics"
+    ))
+}
+
+/// What the restore replaces; `None` without declared resources.
+pub async fn check_new_cluster(
+    context: &TieredContext,
+) -> Result<Option<ReplacedResources>, Status> {
+    let (view, settings) = (context.cluster.view(), context.settings.snapshot());
+    let (topics, is_declared) = (
+        cluster_topics(&view),
+        settings.config.resources.file.is_some(),
+    );
+    let used = topics.iter().find(|definition| {
+        let topic = &view.topics[&definition.id.0];
+        !is_declared || topic.internal || topic.mirror.is_some() || !topic.recoveries.is_empty()
+    });
+    if let Some(topic) = used.or(view.remote.deleted.first()) {
+        return Err(in_use(&topic.name));
+    }
+    if !is_declared {
+        return Ok(None);
+    }
+    view.require_level(FeatureLevel::BACKUP_LOSSES).map_err(|why| {
+        Status::failed_precondition(format!("cannot restore over resources.file: {why}. Or start with empty data directories, and add that setting afterwards"))
+    })?;
+    let mut led = led_partitions(context);
+    for broker in logd_service::live_peers(&context.cluster) {
+        let call = context.call(&broker, |mut client| async move {
+            client
+                .list_led_partitions(api::ListLedPartitionsRequest {})
+                .await
+        });
+        led.extend(call.await?.partitions);
+    }
+    let ends: HashMap<_, _> = led
+        .into_iter()
+        .map(|p| ((p.topic_id, p.partition), p.high_watermark))
+        .collect();
+    for topic in &topics {
+        for index in 0..topic.partitions as i32 {
+            match ends.get(&(topic.id.to_string(), index)) {
+                Some(0) => {}
+                Some(_) => return Err(in_use(&topic.name)),
+                None => {
+                    return Err(Status::unavailable(format!(
+                        "{}/{index} has no leader, so it is not known to be empty",
+                        topic.name
+                    )));
+                }
+            }
+        }
+    }
+    // The operator must keep access, and could be any user unless ACLs are enforced.
+    let auth = &settings.config.auth;
+    let is_replaced =
+        |user: &&str| auth.acls == Acls::On && !auth.policy.is_super_user(&Principal::user(user));
+    Ok(Some(ReplacedResources {
+        topics: topics
+            .iter()
+            .map(|topic| (topic.id, context.cluster.topics.highest_epoch(&topic.id.0)))
+            .collect(),
+        users: view
+            .users
+            .iter()
+            .map(|(user, _)| user)
+            .filter(is_replaced)
+            .map(str::to_owned)
+            .collect(),
+    }))
+}
+
+pub fn led_partitions(context: &TieredContext) -> Vec<api::LedPartition> {
+    let mut led = Vec::new();
+    for partition in context.registry.all() {
+        if partition.raft().is_serving() && partition.lease().is_active() {
+            led.push(api::LedPartition {
+                topic_id: TopicId(partition.topic_id()).to_string(),
+                partition: partition.index(),
+                high_watermark: partition.offsets().high_watermark,
+            });
+        }
+    }
+    led
+}
