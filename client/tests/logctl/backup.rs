@@ -15,12 +15,17 @@ fn run(broker: &Broker, line: &str) -> Ended {
     broker.run(&line.split(' ').collect::<Vec<_>>())
 }
 
+fn broker_at(folder: &TempDir, settings: &[(&'static str, &str)]) -> Broker {
+    let bucket = folder.path().join("bucket");
+    fs::create_dir_all(&bucket).expect("a folder");
+    let url = format!("file://{}", bucket.display());
+    Broker::with(&[&[("remote.url", url.as_str())], settings].concat())
+}
+
 /// The bucket is the folder's `bucket`. It has the three records of the topic `orders`.
 fn backed_up_broker() -> (TempDir, Broker) {
     let folder = tempfile::tempdir().expect("a folder");
-    let bucket = folder.path().join("bucket");
-    fs::create_dir(&bucket).expect("a folder");
-    let broker = Broker::with(&[("remote.url", &format!("file://{}", bucket.display()))]);
+    let broker = broker_at(&folder, &[]);
     run(
         &broker,
         "topic create orders -p 1 -c logd.backup.enable=true",
@@ -94,6 +99,12 @@ fn a_topic_is_backed_up_restored_and_verified() {
 
     let health = Ended::showing("the restore of stuck", || run(&broker, "cluster health"));
     assert!(!health.err.contains("partition recover"), "{health:?}");
+    run(&broker, "backup verify stuck")
+        .code(6)
+        .says("the restore of stuck has not finished");
+    run(&broker, "backup skip-damaged stuck").code(2);
+    run(&broker, "backup skip-damaged stuck --accept-data-loss").code(0);
+    Ended::showing("stuck/0: offsets 0 to", || run(&broker, "backup status"));
 }
 
 #[test]
@@ -177,4 +188,123 @@ fn a_secured_development_cluster_is_wiped_and_restored() {
     assert_eq!(run("consume orders -e"), "a\nb\na\nb\n");
     assert_eq!(run("consume orders -g billing -e"), "a\nb\n");
     assert!(run("acl list").contains("User:ann"));
+}
+
+#[test]
+fn a_mistaken_trim_and_retention_are_undone_from_a_listed_point() {
+    let (_folder, broker) = backed_up_broker();
+    let newest = |line| {
+        let points = run(&broker, line).code(0).json();
+        points["points"][0]["time"]
+            .as_str()
+            .expect("a time")
+            .to_owned()
+    };
+    let time = newest("backup points orders --limit 1 -o json")
+        .max(newest("backup points --limit 1 -o json"));
+    run(&broker, "topic trim orders --before 3 -p 0 --yes").code(0);
+    run(&broker, "topic alter orders -c retention.ms=1").code(0);
+    run(&broker, "backup now --timeout 3m").code(0);
+    run(&broker, "topic restore orders --as copy --at 2020-01-01")
+        .code(1)
+        .says("no restore point");
+    let restored = run(
+        &broker,
+        &format!("topic restore orders --as copy --at {time} --timeout 3m"),
+    );
+    assert!(!restored.code(0).err.contains("warning"), "{restored:?}");
+    run(&broker, "consume copy -e").code(0).out("a\nb\nc\n");
+}
+
+#[test]
+fn what_is_intact_is_restored_and_the_loss_is_reported_until_it_is_acknowledged() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let broker = broker_at(&folder, &[]);
+    run(
+        &broker,
+        "topic create orders -p 2 -c logd.backup.enable=true",
+    )
+    .code(0);
+    let mut first = None;
+    for line in ["lost\n", "intact\n"] {
+        broker
+            .run_with(&["produce", "orders", "-p", "0"], line)
+            .code(0);
+        run(&broker, "backup verify --timeout 3m").code(0);
+        first = first.or_else(|| data_object(folder.path()));
+    }
+    run(&broker, "topic restore orders --as copy --dry-run").code(0);
+    drop(broker);
+    let first = first.expect("an object");
+    fs::write(&first, "truncated").expect("a file");
+    fs::remove_dir_all(first.ancestors().nth(3).expect("the topic").join("1")).expect("a folder");
+
+    let held = broker_at(&folder, &[("node.feature_level_max", "14")]);
+    run(&held, "cluster restore --accept-data-loss")
+        .code(1)
+        .says("level 15");
+    drop(held);
+    let broker = broker_at(&folder, &[]);
+    run(&broker, "cluster restore")
+        .code(1)
+        .says("orders/1 would lack")
+        .says("--accept-data-loss");
+    for (name, is_tiered) in [("local", false), ("tiered", true)] {
+        run(&broker, &format!("topic restore orders --as {name} -c remote.storage.enable={is_tiered} --accept-data-loss --timeout 3m"))
+.code(0).says(&format!("{name}/0: offsets 0 to 0 were not restored")).says(&format!("{name}/1: offsets from 0 on"));
+        run(&broker, &format!("consume {name} -e"))
+            .code(0)
+            .out("intact\n");
+        run(&broker, "backup verify --timeout 3m")
+            .code(6)
+            .says("data loss");
+        run(&broker, "backup acknowledge").code(0);
+    }
+    run(&broker, "backup verify --timeout 3m").code(0);
+    run(&broker, "topic create orders").code(0);
+    run(&broker, "topic restore orders --as old").says("several clusters");
+}
+
+#[test]
+fn a_cluster_restore_replaces_declared_resources_but_no_records() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [file, password] = ["resources.toml", "password"].map(|name| folder.path().join(name));
+    let declared = r#"
+        topics = [{ name = "orders", partitions = 1, config = { retention.ms = "1d" } }, { name = "gone" }]
+        users = [{ name = "contractor", password_file = "password" }]
+        acls = [{ principal = "User:contractor", operations = ["read"], resource = "topic", names = ["orders"] }]
+    "#;
+    fs::write(&file, declared).expect("a file");
+    fs::write(password, "a long password").expect("a file");
+    let settings = [
+        ("resources.file", file.to_str().expect("UTF-8")),
+        ("auth.acls", "on"),
+        ("auth.super_users", "User:ANONYMOUS"),
+    ];
+    let lost = broker_at(&folder, &settings);
+    lost.run_with(&["produce", "orders"], "a\n").code(0);
+    run(&lost, "cluster restore")
+        .code(1)
+        .says("has or had the topic orders");
+    for line in [
+        "topic alter orders -c retention.ms=365d -c logd.backup.enable=true",
+        "topic delete gone --yes",
+        "acl delete --principal User:contractor --yes",
+        "user delete contractor",
+        "acl allow User:ann --consume orders",
+        "backup now --timeout 3m",
+    ] {
+        run(&lost, line).code(0);
+    }
+    let resources = run(&lost, "export");
+    drop(lost);
+
+    run(&broker_at(&folder, &[]), "cluster restore --dry-run")
+        .code(0)
+        .says("does not enforce them");
+    let broker = broker_at(&folder, &settings);
+    run(&broker, "cluster restore --timeout 3m").code(0);
+    run(&broker, "export").out(&resources.code(0).out);
+    run(&broker, "consume orders -e").code(0).out("a\n");
+    run(&broker, "topic restore orders --as copy --dry-run").code(0);
 }

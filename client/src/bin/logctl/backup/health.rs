@@ -4,11 +4,8 @@ use indicatif::HumanBytes;
 use logd_proto::rpc::backup as api;
 use serde::Serialize;
 
-use super::partition::{RemotePartition, UploadState, lag};
-use super::{restore, total};
-
-/// Uploads are overdue this long after the upload interval, as in the alert `LogdRemoteUploadLag`.
-const OVERDUE_MS: i64 = 15 * 60 * 1000;
+use super::partition::{RemotePartition, lag};
+use super::total;
 
 /// Sizes and lag cover the uploaded partitions whose leaders responded.
 #[derive(Clone, Debug, Eq, Serialize)]
@@ -30,16 +27,13 @@ impl PartialEq for RemoteHealth {
 
 impl From<api::StatusResponse> for RemoteHealth {
     fn from(status: api::StatusResponse) -> Self {
-        let overdue_ms = status.upload_interval_ms.saturating_add(OVERDUE_MS);
+        let warnings = status
+            .problems()
+            .into_iter()
+            .map(|problem| problem.message)
+            .collect();
         let partitions = RemotePartition::all(status.partitions);
         let uploading = || partitions.iter().filter(|p| p.is_uploading());
-        let mut warnings = status.errors;
-        warnings.extend(restore::errors(&status.restores));
-        warnings.extend(partitions.iter().filter_map(|p| match p.state() {
-            UploadState::Failing | UploadState::Unknown => Some(p.summary()),
-            UploadState::Stopped => None,
-            _ => (p.0.lag_ms > overdue_ms).then(|| format!("{} (overdue)", p.summary())),
-        }));
         Self {
             local_bytes: total(partitions.iter().map(|p| p.0.local_bytes)),
             remote_bytes: total(partitions.iter().map(|p| p.0.remote_bytes)),

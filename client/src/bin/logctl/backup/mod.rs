@@ -1,8 +1,10 @@
 //! `logctl backup`, the two restore commands, and what other commands show of tiered storage.
 
 pub mod health;
+mod losses;
 mod now;
 pub mod partition;
+mod points;
 pub mod restore;
 mod status;
 mod verify;
@@ -31,8 +33,20 @@ pub enum Action {
     Status(Scope),
     /// Upload the waiting records and the metadata, and wait for that up to --timeout [default: 24h]
     Now(Scope),
-    /// Download the uploaded records on a broker and compare their checksums; exits with 6 if any are damaged
+    /// Upload what is waiting, then compare all checksums on a broker; exits with 6 if the backup is damaged or incomplete
     Verify(Scope),
+    /// List the times to which a topic or the cluster's metadata can be restored
+    Points(points::Options),
+    /// Let running restores omit missing and damaged records, instead of waiting for them
+    SkipDamaged {
+        #[command(flatten)]
+        scope: Scope,
+        /// Confirm that those records are lost
+        #[arg(long, required = true)]
+        accept_data_loss: bool,
+    },
+    /// Stop reporting the data loss that `backup status` shows
+    Acknowledge(Scope),
 }
 
 #[derive(Debug, Args)]
@@ -47,6 +61,9 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
     match action {
         Action::Status(scope) => status::run(context, operator, scope.topic.as_deref()).await,
         Action::Now(scope) => now::run(context, operator, scope.topic.as_deref()).await,
+        Action::Points(options) => points::run(context, operator, options).await,
+        Action::SkipDamaged { scope, .. } => losses::skip_damaged(context, operator, scope).await,
+        Action::Acknowledge(scope) => losses::acknowledge(context, operator, scope).await,
         Action::Verify(scope) => verify::run(context, operator, scope.topic.as_deref()).await,
     }
 }

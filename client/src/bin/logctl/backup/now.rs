@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use super::partition::{RemotePartition, UploadState};
+use logd_proto::rpc::backup_completeness::{ProblemKind, UploadState};
+
+use super::partition::RemotePartition;
 use super::status::BackupStatus;
 use super::{COPY_TIMEOUT, fetch_status, not_uploaded, retry_unavailable, status_request};
 use crate::context::Context;
@@ -59,9 +61,8 @@ impl PendingUploads {
                     log_start: p.log_start,
                     high_watermark: p.high_watermark,
                 });
-                if p.remote_start >= target.log_start
-                    && p.remote_end >= target.high_watermark
-                    && p.error.is_empty()
+                if p.has_uploaded(target.log_start, target.high_watermark)
+                    && p.state() != UploadState::Failing
                 {
                     continue;
                 }
@@ -78,10 +79,10 @@ impl PendingUploads {
         let failing = status
             .partitions
             .iter()
-            .filter(|p| p.state() >= UploadState::Unknown);
+            .filter(|p| p.0.state() >= UploadState::Unknown);
         let mut pending = failing.filter(|p| self.partitions.contains_key(&p.name()));
         match pending.next() {
-            Some(partition) => Some(partition.summary()),
+            Some(partition) => Some(partition.0.summary()),
             None if self.is_metadata_uploaded => status
                 .partitions
                 .iter()
@@ -94,7 +95,9 @@ impl PendingUploads {
                 .errors
                 .iter()
                 .chain([&self.bucket_error])
-                .find(|error| !error.is_empty())
+                .find(|error| {
+                    !error.is_empty() && ProblemKind::of_error(error) == ProblemKind::Failing
+                })
                 .cloned(),
         }
     }
@@ -155,6 +158,15 @@ pub(super) async fn run(
     operator: &mut Operator,
     topic: Option<&str>,
 ) -> Result<Exit, Failure> {
+    context.out.show(&upload(context, operator, topic).await?)?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn upload(
+    context: &Context,
+    operator: &mut Operator,
+    topic: Option<&str>,
+) -> Result<BackupStatus, Failure> {
     operator.watching();
     let mut status = request_upload(operator, topic).await?;
     let mut requested = Instant::now();
@@ -188,8 +200,7 @@ pub(super) async fn run(
         poll,
     )
     .await?;
-    context.out.show(&status)?;
-    Ok(Exit::Done)
+    Ok(status)
 }
 
 #[cfg(test)]
@@ -249,6 +260,13 @@ mod tests {
                 "{cause}"
             );
         }
+    }
+
+    #[test]
+    fn a_denied_deletion_does_not_fail_the_backup() {
+        let status = status(Some(1), 10, 10, "deleting unused objects: denied");
+        let step = PendingUploads::new(&status).update(&status, Instant::now());
+        assert!(matches!(step, Ok(Step::Over(()))));
     }
 
     #[test]

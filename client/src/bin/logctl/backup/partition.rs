@@ -2,22 +2,11 @@
 
 use indicatif::HumanBytes;
 use logd_proto::rpc::backup::{PartitionStatus, UploadMode};
+use logd_proto::rpc::backup_completeness::UploadState;
 use serde::{Serialize, Serializer};
 
 use super::{total, upload_time};
 use crate::output::{Table, json_fields, or_dash};
-
-/// From best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum UploadState {
-    Current,
-    Waiting,
-    OpenTransaction,
-    Stopped,
-    Unknown,
-    Failing,
-}
 
 #[derive(Debug)]
 pub struct RemotePartition(pub PartitionStatus);
@@ -43,41 +32,6 @@ impl RemotePartition {
             Err(_) => "unknown",
         }
     }
-
-    pub(super) fn state(&self) -> UploadState {
-        let p = &self.0;
-        if !p.error.is_empty() {
-            UploadState::Failing
-        } else if p.leader.is_none() {
-            UploadState::Unknown
-        } else if !self.is_uploading() {
-            UploadState::Stopped
-        } else if p.last_stable < p.high_watermark {
-            UploadState::OpenTransaction
-        } else if p.remote_end < p.last_stable || p.remote_start < p.log_start {
-            UploadState::Waiting
-        } else {
-            UploadState::Current
-        }
-    }
-
-    fn explanation(&self) -> String {
-        match self.state() {
-            UploadState::Current => "current".to_owned(),
-            UploadState::Waiting => "waiting for the next upload".to_owned(),
-            UploadState::OpenTransaction => format!(
-                "an open transaction holds back offset {}",
-                self.0.last_stable
-            ),
-            UploadState::Stopped => "uploads are disabled".to_owned(),
-            UploadState::Unknown => "no leader responded".to_owned(),
-            UploadState::Failing => format!("failing: {}", self.0.error),
-        }
-    }
-
-    pub(super) fn summary(&self) -> String {
-        format!("{}: {}", self.name(), self.explanation())
-    }
 }
 
 impl Serialize for RemotePartition {
@@ -87,7 +41,7 @@ impl Serialize for RemotePartition {
             high_watermark, local_bytes, remote_bytes, lag_bytes, lag_ms, uploaded_ms, error
         );
         json["mode"] = self.mode().into();
-        json["state"] = serde_json::json!(self.state());
+        json["state"] = self.0.state().name().into();
         json.serialize(serializer)
     }
 }
@@ -134,7 +88,7 @@ pub fn table_by_partition<'a>(
         let mut cells = vec![partition.name(), partition.mode().to_owned()];
         cells.extend(offsets.map(|offset| or_dash(p.leader.map(|_| offset))));
         cells.extend(total_cells(std::slice::from_ref(partition)));
-        cells.push(partition.explanation());
+        cells.push(p.explanation());
         table.row(cells);
     }
     (!table.is_empty()).then(|| table.render())
@@ -145,14 +99,17 @@ pub(super) fn table_by_topic(partitions: &[RemotePartition]) -> Option<String> {
     let headers = [&["TOPIC", "MODE"][..], &TOTAL_HEADERS, &["STATUS"]].concat();
     let mut table = Table::new(&headers).wide_only(&["LAST-UPLOAD"]);
     for topic in partitions.chunk_by(|a, b| a.0.topic == b.0.topic) {
-        let worst = topic.iter().rev().max_by_key(|p| p.state())?;
+        let worst = topic
+            .iter()
+            .rev()
+            .max_by_key(|p| (p.0.state(), !p.0.error.is_empty()))?;
         let mut cells = vec![worst.0.topic.clone(), worst.mode().to_owned()];
         cells.extend(total_cells(topic));
-        cells.push(match worst.state() {
+        cells.push(match worst.0.state() {
             UploadState::Current | UploadState::Waiting | UploadState::Stopped => {
-                worst.explanation()
+                worst.0.explanation()
             }
-            _ => worst.summary(),
+            _ => worst.0.summary(),
         });
         table.row(cells);
     }

@@ -4,7 +4,9 @@ use std::collections::HashSet;
 
 use clap::{Args, builder::NonEmptyStringValueParser};
 use indicatif::HumanBytes;
+use logd_client::inspect::times;
 use logd_proto::rpc::backup as api;
+use logd_proto::rpc::backup_completeness::DATA_LOSS;
 use serde::{Serialize, Serializer};
 use tonic::Code;
 
@@ -25,6 +27,12 @@ pub struct Options {
     /// Replace a setting of each restored topic, such as retention.ms=-1; may be repeated
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = crate::args::topic_setting)]
     config: Vec<(String, String)>,
+    /// Restore the backup as it was at this time, such as -1h or one that `backup points` lists
+    #[arg(long, value_name = "TIME", value_parser = times::milliseconds, allow_hyphen_values = true)]
+    at: Option<i64>,
+    /// Omit missing and damaged records, and name their offsets
+    #[arg(long)]
+    accept_data_loss: bool,
     /// Show what would be restored, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -143,7 +151,19 @@ async fn run(
     let timeout = Some(context.timeout_or(BUCKET_TIMEOUT));
     let start = async {
         let response = operator.ask_backup("restore", timeout, |mut client| async move {
-            client.restore(request).await
+            match (options.at, options.accept_data_loss) {
+                // Older brokers have only this call.
+                (None, false) => client.restore(request).await,
+                (at_ms, accept_data_loss) => {
+                    client
+                        .restore_with_options(api::RestoreWithOptionsRequest {
+                            restore: Some(request),
+                            at_ms,
+                            accept_data_loss,
+                        })
+                        .await
+                }
+            }
         });
         response
             .await
@@ -169,7 +189,9 @@ async fn run(
             .note("the restore has started; follow it with `logctl backup status`");
     } else {
         let topics = &plan.response.topics;
-        wait(context, operator, topics).await?;
+        for warning in wait(context, operator, topics).await? {
+            context.out.warn(&escaped(&warning));
+        }
         context
             .out
             .note(&format!("restored {}", count(topics.len() as u64, "topic")));
@@ -186,16 +208,18 @@ fn explain(refused: Refused, is_cluster: bool) -> Failure {
             "`logctl topic restore` adds single topics to a cluster that is in use"
         }
         Some(Code::AlreadyExists) => "choose another name with --as",
+        Some(Code::DataLoss) => "--accept-data-loss restores what is intact",
         _ => return refused.into(),
     };
     Failure::from(refused).hint(hint)
 }
 
+/// Returns what was lost, and which replicas are still missing.
 async fn wait(
     context: &Context,
     operator: &mut Operator,
     topics: &[api::RestoredTopic],
-) -> Result<(), Failure> {
+) -> Result<Vec<String>, Failure> {
     operator.watching();
     let names: HashSet<&String> = topics.iter().map(|topic| &topic.name).collect();
     let mut has_started = false;
@@ -206,7 +230,15 @@ async fn wait(
         status
             .restores
             .retain(|restore| names.contains(&restore.topic));
-        if !status.restores.is_empty() {
+        let is_available = |r: &api::TopicRestore| {
+            r.is_under_replicated() || r.replicated_partitions == r.partitions
+        };
+        let only_lacks_brokers = status.restores.iter().all(is_available)
+            && status
+                .restores
+                .iter()
+                .any(api::TopicRestore::is_under_replicated);
+        if !status.restores.is_empty() && !only_lacks_brokers {
             has_started = true;
             return Ok(Step::Going(escaped(&progress(&status.restores))));
         }
@@ -214,7 +246,16 @@ async fn wait(
         let uploaded = status.partitions.iter().map(|p| &p.topic);
         let existing = uploaded.chain(&status.excluded_topics).collect();
         match names.difference(&existing).min() {
-            None => Ok(Step::Over(())),
+            None => {
+                let is_own_loss = |error: &&String| {
+                    let topic = error
+                        .strip_prefix(DATA_LOSS)
+                        .and_then(|loss| loss.split_once('/'));
+                    topic.is_some_and(|(topic, _)| names.contains(&topic.to_owned()))
+                };
+                let losses = status.errors.iter().filter(is_own_loss).cloned();
+                Ok(Step::Over(losses.chain(errors(&status.restores)).collect()))
+            }
             Some(name) if has_started => Err(Failure::new(
                 Exit::Failed,
                 format!("topic {name:?} was deleted during the restore"),
@@ -231,15 +272,10 @@ async fn wait(
     .await
 }
 
-pub(super) fn errors(restores: &[api::TopicRestore]) -> impl Iterator<Item = String> {
+fn errors(restores: &[api::TopicRestore]) -> impl Iterator<Item = String> {
     restores.iter().flat_map(|restore| {
         let errors = restore.errors.iter();
-        errors.map(|error| {
-            format!(
-                "the restore of {} is retried until the topic is deleted: {error}",
-                restore.topic
-            )
-        })
+        errors.map(|error| format!("the restore of {} continues: {error}", restore.topic))
     })
 }
 

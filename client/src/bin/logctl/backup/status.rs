@@ -1,6 +1,7 @@
 //! `logctl backup status`.
 
 use logd_proto::rpc::backup as api;
+use logd_proto::rpc::backup_completeness::{DATA_LOSS, Problem};
 use serde::{Serialize, Serializer};
 
 use super::partition::{RemotePartition, table_by_partition, table_by_topic};
@@ -21,11 +22,15 @@ pub(super) struct BackupStatus {
     pub response: api::StatusResponse,
     pub partitions: Vec<RemotePartition>,
     is_of_one_topic: bool,
+    is_complete: bool,
+    problems: Vec<Problem>,
 }
 
 impl BackupStatus {
     pub fn new(mut response: api::StatusResponse, topic: Option<&str>) -> Self {
         Self {
+            is_complete: response.is_complete(),
+            problems: response.problems(),
             partitions: RemotePartition::all(std::mem::take(&mut response.partitions)),
             response,
             is_of_one_topic: topic.is_some(),
@@ -60,6 +65,8 @@ impl Serialize for BackupStatus {
         });
         let mut json = json_fields!(response; url, excluded_topics, errors, unknown_prefixes, upload_interval_ms);
         json["partitions"] = serde_json::json!(self.partitions);
+        json["complete"] = self.is_complete.into();
+        json["problems"] = self.problems.iter().map(|p| p.message.as_str()).collect();
         json["metadata"] = metadata.into();
         json["restores"] = restores.collect();
         json["never_backed_up"] = NEVER_BACKED_UP.as_slice().into();
@@ -88,8 +95,20 @@ impl Shown for BackupStatus {
             row("restoring", format!("{}: {progress}", topic.topic));
         }
         for error in &response.errors {
-            row("error", error.clone());
+            match error.strip_prefix(DATA_LOSS) {
+                Some(loss) => row("data loss", loss.to_owned()),
+                None => row("error", error.clone()),
+            }
         }
+        let complete = match self.problems.iter().find(|p| p.affects_backup()) {
+            Some(problem) if problem.message.starts_with(DATA_LOSS) => {
+                "no, until `logctl backup acknowledge`".to_owned()
+            }
+            Some(problem) => format!("no: {}", problem.message),
+            None if self.is_complete => "yes".to_owned(),
+            None => "up to the last upload".to_owned(),
+        };
+        row("complete", complete);
         let partitions = match self.is_of_one_topic {
             true => table_by_partition(&self.partitions),
             false => table_by_topic(&self.partitions),
