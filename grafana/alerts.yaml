@@ -281,8 +281,21 @@ groups:
           description: "Backups may fall behind, and consumers of old records may stall. `logctl backup status` and the broker log show the errors."
           runbook: "docs/alerts.md#logdremotestoragefailing"
 
+      - alert: LogdRemoteDataLoss
+        expr: max by (job) (logd_remote_unacknowledged_losses{job="logd"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Records were lost in remote storage or in a restore"
+          description: "`logctl backup status` names the offsets, until `logctl backup acknowledge`."
+          runbook: "docs/alerts.md#logdremotedataloss"
+
       - alert: LogdRemoteObjectDamaged
-        expr: increase(logd_remote_damaged_objects_total{job="logd"}[1h]) > 0
+        # increase() misses a counter whose first sample is above zero, also after a restart.
+        expr: >-
+          increase(logd_remote_damaged_objects_total{job="logd"}[1h]) > 0
+          or (logd_remote_damaged_objects_total{job="logd"} > 0
+          unless last_over_time(logd_remote_damaged_objects_total{job="logd"}[1h] offset 1h))
+          or (logd_remote_damaged_objects_total{job="logd"} > 0 and logd_uptime_seconds{job="logd"} < 3600)
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} found a missing or damaged object in remote storage"

@@ -411,6 +411,31 @@ tests:
               description: "Uploads are refused when a partition of __object_index reaches 2 GiB. `logctl bucket list` shows which buckets have the most objects."
               runbook: docs/alerts.md#logdobjectindexlarge
 
+  - name: an object is found damaged before the first scrape, and its loss is acknowledged later
+    interval: 1m
+    input_series:
+      - { series: 'logd_remote_damaged_objects_total{job="logd",instance="a"}', values: "1x90" }
+      - { series: 'logd_remote_unacknowledged_losses{job="logd",instance="a"}', values: "1x80 0x9" }
+    alert_rule_test:
+      - alertname: LogdRemoteObjectDamaged
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { job: logd, instance: a, severity: critical }
+            exp_annotations:
+              summary: "a found a missing or damaged object in remote storage"
+              description: "Its records cannot be read from the bucket or restored. `logctl backup verify` names the objects."
+              runbook: docs/alerts.md#logdremoteobjectdamaged
+      - { alertname: LogdRemoteObjectDamaged, eval_time: 70m }
+      - alertname: LogdRemoteDataLoss
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: { job: logd, severity: critical }
+            exp_annotations:
+              summary: "Records were lost in remote storage or in a restore"
+              description: "`logctl backup status` names the offsets, until `logctl backup acknowledge`."
+              runbook: docs/alerts.md#logdremotedataloss
+      - { alertname: LogdRemoteDataLoss, eval_time: 85m }
+
   - name: the bucket fails briefly, then for good, and an object is damaged; broker b only reads
     interval: 1m
     input_series:
