@@ -1,6 +1,7 @@
 //! Keeps the member in its group, and gives each leader's session its partitions.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +9,11 @@ use logd_proto::messages::ShareGroupHeartbeatRequest;
 use logd_proto::{ErrorCode, Uuid, message};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::session::{self, MemberContext, Partitions};
 use crate::cluster::{DedicatedConnections, cap};
-use crate::error::{ConsumeError, RequestError};
+use crate::error::{ConsumeError, MetadataError, RequestError};
 
 const JOIN_EPOCH: i32 = 0;
 const LEAVE_EPOCH: i32 = -1;
@@ -33,12 +34,28 @@ pub(super) async fn run(
     tokio::select! {
         () = member.send_heartbeats(&assignment) => {}
         () = route(&context, assignment.subscribe(), &mut sessions) => {}
+        _ = async { tokio::join!(renew_locks(&context), member.warn_of_missing_topics()) } => {}
         () = context.closing() => {}
     }
     while sessions.join_next().await.is_some() {}
     match member.heartbeat(LEAVE_EPOCH, &mut None).await {
         Err(error) if is_not_a_member(&error) => Ok(()),
         left => left.map(drop),
+    }
+}
+
+async fn renew_locks(context: &MemberContext) {
+    let mut changes = context.prefetch.subscribe();
+    loop {
+        let mut pause = None;
+        context.prefetch.send_if_modified(|prefetch| {
+            pause = prefetch.renew(Instant::now());
+            false
+        });
+        match pause {
+            Some(pause) => sleep(pause).await,
+            None => drop(changes.changed().await),
+        }
     }
 }
 
@@ -59,11 +76,22 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
+    /// A missing topic is no error, because workers may start before it is created.
+    async fn warn_of_missing_topics(&self) {
+        for topic in &self.topics {
+            if let Err(error @ MetadataError::UnknownTopic { .. }) =
+                self.context.cluster.topic_now(topic).await
+            {
+                tracing::warn!(group = %self.context.group, %error, "waiting for the topic to be created");
+            }
+        }
+    }
+
     async fn send_heartbeats(&self, assignment: &watch::Sender<Assignment>) {
         let (retry, mut epoch, mut coordinator) = (self.context.cluster.retry, JOIN_EPOCH, None);
         let (mut failures, mut failing) = (0, Duration::ZERO);
         loop {
-            let began = tokio::time::Instant::now();
+            let began = Instant::now();
             let pause = match self.heartbeat(epoch, &mut coordinator).await {
                 Ok((next_epoch, interval, assigned)) => {
                     (epoch, failures, failing) = (next_epoch, 0, Duration::ZERO);
@@ -158,7 +186,13 @@ async fn route(
             .map(Partitions::len)
             .sum::<usize>();
         if let Ok(mut leaders) = found {
-            for broker in leaders.keys() {
+            context
+                .prefetch
+                .send_modify(|prefetch| prefetch.leaders = leaders.len());
+            // Short runs must not all begin with the same leader.
+            let (mut brokers, random) = (Vec::from_iter(leaders.keys()), RandomState::new());
+            brokers.sort_by_key(|broker| random.hash_one(broker));
+            for broker in brokers {
                 by_broker.entry(*broker).or_insert_with(|| {
                     let (sender, partitions) = watch::channel(Partitions::new());
                     sessions.spawn(session::run(context.clone(), *broker, partitions));

@@ -1,18 +1,20 @@
 //! A member of a share group (KIP-932): one task sends the heartbeats, and one for each leader fetches and acknowledges.
 
 mod member;
+mod prefetch;
 mod record;
 mod session;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures_util::{Stream, stream};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::error::ConsumeError;
+use prefetch::Prefetch;
 pub use record::{Confirmation, ShareRecord};
 use session::MemberContext;
 
@@ -24,6 +26,7 @@ pub struct ShareConsumerBuilder {
     group: String,
     topics: Vec<String>,
     max_records: usize,
+    limit: usize,
 }
 
 impl ShareConsumerBuilder {
@@ -33,6 +36,7 @@ impl ShareConsumerBuilder {
             group,
             topics: Vec::new(),
             max_records: 100,
+            limit: usize::MAX,
         }
     }
 
@@ -42,10 +46,17 @@ impl ShareConsumerBuilder {
         self
     }
 
-    /// How many records one fetch locks at most; 100 by default. Each leader can deliver that many at the same time, and the
-    /// application must acknowledge them all within the group's lock duration.
+    /// How many records are locked ahead of the application at most, on all leaders together; 100 by default. The
+    /// consumer starts with one, and locks more while the application keeps up.
     pub fn max_records(mut self, records: usize) -> Self {
         self.max_records = records;
+        self
+    }
+
+    /// How many records the application takes in all; unlimited by default. Set it in a program that exits after some
+    /// jobs: a record that is still buffered then has used up one of its deliveries.
+    pub fn limit(mut self, records: usize) -> Self {
+        self.limit = records;
         self
     }
 
@@ -63,26 +74,23 @@ impl ShareConsumerBuilder {
             member.ok_or_else(|| invalid("no random numbers are available for the member id"))?;
         // Brokers accept 36 characters.
         member.truncate(32);
-        let (records, fetched) = mpsc::unbounded_channel();
+        let max_records = self.max_records.clamp(1, i32::MAX as usize);
         let (errors, failures) = mpsc::channel(1);
         let context = Arc::new(MemberContext {
             cluster: self.cluster,
             group: self.group.into(),
             member,
-            max_records: self.max_records.clamp(1, i32::MAX as usize) as i32,
-            wants_records: watch::Sender::new(false),
+            prefetch: watch::Sender::new(Prefetch::new(max_records, self.limit, Instant::now())),
             is_closing: watch::Sender::new(false),
             leaders_changed: Notify::new(),
-            records,
             errors,
         });
         let mut task = JoinSet::new();
         task.spawn(member::run(context.clone(), self.topics));
         Ok(ShareConsumer {
+            changes: context.prefetch.subscribe(),
             context,
             task,
-            buffered: VecDeque::new(),
-            fetched,
             failures,
         })
     }
@@ -90,8 +98,9 @@ impl ShareConsumerBuilder {
 
 /// Consumes topics as a work queue. Members share partitions, and each record is acknowledged on its own, in any order.
 ///
-/// It fetches only while the application waits for a record. Dropping it releases its locks, but the group keeps the member
-/// until its session expires: call [`close`](ShareConsumer::close).
+/// It fetches only while the application waits for a record, and renews the locks of the records that it has not returned
+/// yet. Dropping it releases its locks, but the group keeps the member until its session expires: call
+/// [`close`](ShareConsumer::close).
 ///
 /// ```no_run
 /// # async fn example(client: logd_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -106,9 +115,7 @@ impl ShareConsumerBuilder {
 pub struct ShareConsumer {
     context: Arc<MemberContext>,
     task: JoinSet<Result<(), ConsumeError>>,
-    buffered: VecDeque<ShareRecord>,
-    /// Bounded by the demand: each session sends one fetch's records after `wants_records` was set.
-    fetched: mpsc::UnboundedReceiver<Vec<ShareRecord>>,
+    changes: watch::Receiver<Prefetch>,
     failures: mpsc::Receiver<ConsumeError>,
 }
 
@@ -120,29 +127,38 @@ impl ShareConsumer {
     ///
     /// # Errors
     /// Fails if a broker rejects the member, a batch is corrupt, or the coordinator is unreachable for the whole retry policy.
-    /// The consumer keeps trying, so a later call may succeed.
+    /// The consumer keeps trying, so a later call may succeed. Also fails beyond the [`limit`](ShareConsumerBuilder::limit).
     pub async fn next(&mut self) -> Result<ShareRecord, ConsumeError> {
         loop {
-            match self.buffered.pop_front() {
-                Some(record) if record.is_locked() => return Ok(record),
-                Some(_) => continue,
-                None => {}
+            if self.changes.borrow_and_update().remaining == 0 {
+                let why = "the share consumer has returned as many records as its limit allows";
+                return Err(ConsumeError::Configuration(why.into()));
             }
-            if self.fetched.is_empty() {
-                self.context.wants_records.send_replace(true);
+            let mut next = None;
+            self.context.prefetch.send_if_modified(|prefetch| {
+                let had_demand = prefetch.has_demand;
+                next = prefetch.take(Instant::now());
+                prefetch.has_demand != had_demand
+            });
+            if let Some(record) = next {
+                return Ok(record);
             }
             tokio::select! {
-                Some(records) = self.fetched.recv() => self.buffered = records.into(),
+                _ = self.changes.changed() => {}
                 Some(error) = self.failures.recv() => return Err(error),
             }
         }
     }
 
-    /// [`next`](ShareConsumer::next) as an endless stream, for combinators such as `for_each_concurrent`.
+    /// [`next`](ShareConsumer::next) as a stream, for combinators such as `for_each_concurrent`. It ends only at the
+    /// [`limit`](ShareConsumerBuilder::limit).
     pub fn stream(
         &mut self,
     ) -> impl Stream<Item = Result<ShareRecord, ConsumeError>> + Send + Unpin {
         Box::pin(stream::unfold(self, async |this| {
+            if this.changes.borrow().remaining == 0 {
+                return None;
+            }
             Some((this.next().await, this))
         }))
     }

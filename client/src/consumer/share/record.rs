@@ -122,6 +122,16 @@ pub struct Confirmation {
     code: oneshot::Receiver<ErrorCode>,
 }
 
+impl Confirmation {
+    /// `None` until the outcome is known.
+    pub(super) fn outcome(&mut self) -> Option<ErrorCode> {
+        match self.code.try_recv() {
+            Err(oneshot::error::TryRecvError::Empty) => None,
+            outcome => Some(outcome.unwrap_or(ErrorCode::ShareSessionNotFound)),
+        }
+    }
+}
+
 impl Future for Confirmation {
     type Output = Result<(), ConsumeError>;
 

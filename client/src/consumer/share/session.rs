@@ -12,9 +12,12 @@ use logd_proto::messages::{ShareFetchRequest, ShareFetchResponse};
 use logd_proto::record_batch::{Records, RecordsError, batches, verify_checksum};
 use logd_proto::{ErrorCode, Uuid, message};
 use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::{Instant, timeout};
 
+use super::prefetch::{FetchGrant, IDLE_WAIT, Prefetch};
 use super::record::{AcknowledgeType, Acknowledgement, ShareRecord};
 use crate::cluster::{Cluster, DedicatedConnections, cap};
+use crate::connection::Connection;
 use crate::error::ConsumeError;
 use crate::record::ConsumedRecord;
 
@@ -22,8 +25,13 @@ const FINAL_EPOCH: i32 = -1;
 const RECORD_LIMIT_MODE: i8 = 1;
 
 /// Acknowledgements wait behind a fetch, so it is short while the application holds records.
-const IDLE_WAIT_MS: i32 = 500;
-const BUSY_WAIT_MS: i32 = 10;
+const BUSY_WAIT: Duration = Duration::from_millis(10);
+
+/// A leader that takes longer to respond loses its grant, so that it does not stop the others.
+const GRANT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Applies if a response names none.
+const DEFAULT_LOCK_DURATION: Duration = Duration::from_secs(30);
 
 const FETCH_BYTES_MAX: i32 = 8 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
@@ -40,11 +48,9 @@ pub(super) struct MemberContext {
     pub cluster: Arc<Cluster>,
     pub group: Arc<str>,
     pub member: String,
-    pub max_records: i32,
-    pub wants_records: watch::Sender<bool>,
+    pub prefetch: watch::Sender<Prefetch>,
     pub is_closing: watch::Sender<bool>,
     pub leaders_changed: Notify,
-    pub records: mpsc::UnboundedSender<Vec<ShareRecord>>,
     pub errors: mpsc::Sender<ConsumeError>,
 }
 
@@ -52,6 +58,20 @@ impl MemberContext {
     /// Errors that arrive while one is waiting for the application are dropped.
     pub fn report(&self, error: ConsumeError) {
         drop(self.errors.try_send(error));
+    }
+
+    fn grant(&self, broker: i32) -> Option<FetchGrant> {
+        let mut grant = None;
+        self.prefetch.send_if_modified(|prefetch| {
+            grant = prefetch.grant(broker);
+            false
+        });
+        grant
+    }
+
+    fn withdraw(&self, broker: i32) {
+        self.prefetch
+            .send_if_modified(|prefetch| prefetch.withdraw(broker));
     }
 
     pub async fn closing(&self) {
@@ -88,13 +108,14 @@ pub(super) async fn run(
         };
         failures = if session.epoch > 1 { 1 } else { failures + 1 };
         drop(session);
+        context.withdraw(broker);
         tracing::debug!(broker, %error, "a share session has failed");
         if !error.is_retriable() {
             context.report(error);
         }
         context.leaders_changed.notify_one();
         let pause = context.cluster.retry.backoff(failures);
-        if tokio::time::timeout(pause, context.closing()).await.is_ok() {
+        if timeout(pause, context.closing()).await.is_ok() {
             return;
         }
     }
@@ -119,20 +140,33 @@ impl Session<'_> {
         &mut self,
         assigned: &mut watch::Receiver<Partitions>,
     ) -> Result<(), ConsumeError> {
-        let mut demand = self.context.wants_records.subscribe();
+        let mut demand = self.context.prefetch.subscribe();
         loop {
             let is_closing = *self.context.is_closing.borrow();
             let wanted = assigned.borrow_and_update().clone();
-            let fetches = *demand.borrow_and_update() && !wanted.is_empty() && !is_closing;
+            let is_active = !wanted.is_empty() && !is_closing;
+            if is_active && self.epoch == 0 {
+                // An unreachable broker must not hold a grant.
+                self.connection().await?;
+            }
+            demand.mark_unchanged();
             while let Ok(acknowledgement) = self.acknowledgements.try_recv() {
                 self.pending.push(acknowledgement);
             }
-            if fetches || !self.pending.is_empty() {
-                self.exchange(wanted, fetches).await?;
+            // A request that renews a lock cannot fetch.
+            let may_fetch = is_active && !renews(&self.pending);
+            let grant = may_fetch.then(|| self.context.grant(self.broker)).flatten();
+            let awaits_grant = may_fetch && self.pending.is_empty();
+            if grant.is_none() && !awaits_grant {
+                self.context.withdraw(self.broker);
+            }
+            if grant.is_some() || !self.pending.is_empty() {
+                self.exchange(wanted, grant.unwrap_or_default()).await?;
             } else if is_closing {
                 if self.epoch > 0 {
                     self.epoch = FINAL_EPOCH;
-                    self.exchange(Partitions::new(), false).await?;
+                    self.exchange(Partitions::new(), FetchGrant::default())
+                        .await?;
                 }
                 return Ok(());
             } else {
@@ -146,16 +180,31 @@ impl Session<'_> {
         }
     }
 
-    /// One ShareFetch, which carries the pending acknowledgements and has no budget unless it `fetches`.
-    async fn exchange(&mut self, wanted: Partitions, fetches: bool) -> Result<(), ConsumeError> {
-        let sent = take_distinct(&mut self.pending);
-        let request = self.request(&wanted, &sent, fetches);
+    async fn connection(&self) -> Result<Arc<Connection>, ConsumeError> {
         let cluster = &self.context.cluster;
-        let connection = cluster
+        Ok(cluster
             .connection(self.broker, self.connections.purpose)
-            .await?;
-        let timeout = cluster.settings.request_timeout + Duration::from_millis(IDLE_WAIT_MS as u64);
-        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+            .await?)
+    }
+
+    /// One ShareFetch, which carries the pending acknowledgements.
+    async fn exchange(
+        &mut self,
+        wanted: Partitions,
+        grant: FetchGrant,
+    ) -> Result<(), ConsumeError> {
+        let sent = take_distinct(&mut self.pending);
+        let request = self.request(&wanted, &sent, grant);
+        let connection = self.connection().await?;
+        let request_timeout = self.context.cluster.settings.request_timeout + IDLE_WAIT;
+        let mut call = std::pin::pin!(connection.call(&request, cap::NEWEST, request_timeout));
+        let response = match timeout(GRANT_TIMEOUT, &mut call).await {
+            Ok(response) => response?,
+            Err(_) => {
+                self.context.withdraw(self.broker);
+                call.await?
+            }
+        };
         let code = ErrorCode::from_code(response.error_code);
         if !code.is_none() {
             let group = self.context.group.clone();
@@ -171,7 +220,7 @@ impl Session<'_> {
         &self,
         wanted: &Partitions,
         sent: &[Acknowledgement],
-        fetches: bool,
+        grant: FetchGrant,
     ) -> ShareFetchRequest {
         let added = wanted.keys().filter(|id| !self.partitions.contains_key(id));
         let mut named: BTreeMap<_, Vec<AcknowledgementBatch>> =
@@ -225,30 +274,42 @@ impl Session<'_> {
                 partitions
             })
         });
-        let is_renew_ack = sent.iter().any(|a| a.kind == AcknowledgeType::Renew);
         let is_busy = !sent.is_empty() || self.sender.strong_count() > 1;
-        let budget = |amount| if fetches && !is_renew_ack { amount } else { 0 };
+        let max_wait = grant
+            .max_wait
+            .min(if is_busy { BUSY_WAIT } else { IDLE_WAIT });
+        let budget = |amount| if grant.records > 0 { amount } else { 0 };
         message!(ShareFetchRequest {
             group_id: Some((*self.context.group).into()),
             member_id: Some(self.context.member.as_str().into()),
             share_session_epoch: self.epoch,
-            max_wait_ms: budget(if is_busy { BUSY_WAIT_MS } else { IDLE_WAIT_MS }),
+            max_wait_ms: max_wait.as_millis() as i32,
             min_bytes: budget(1),
             max_bytes: budget(FETCH_BYTES_MAX),
-            max_records: budget(self.context.max_records),
-            batch_size: budget(self.context.max_records),
+            max_records: grant.records as i32,
+            batch_size: grant.records as i32,
             share_acquire_mode: RECORD_LIMIT_MODE,
-            is_renew_ack,
+            is_renew_ack: renews(sent),
             topics: topics.collect(),
             forgotten_topics_data,
         })
     }
 
     async fn deliver(&mut self, response: ShareFetchResponse) {
+        let received_at = Instant::now();
+        let lock_duration = match response.acquisition_lock_timeout_ms {
+            millis @ 1.. => Duration::from_millis(millis.unsigned_abs().into()),
+            _ => DEFAULT_LOCK_DURATION,
+        };
         let (mut delivered, mut has_failed) = (Vec::new(), false);
         for topic in response.responses {
             for data in topic.partitions {
                 let id = (topic.topic_id, data.partition_index);
+                if ends_locks(data.error_code) || ends_locks(data.acknowledge_error_code) {
+                    self.context
+                        .prefetch
+                        .send_modify(|prefetch| prefetch.forget(self.broker, id));
+                }
                 let Some(name) = self.partitions.get(&id).cloned() else {
                     continue;
                 };
@@ -270,10 +331,11 @@ impl Session<'_> {
         if has_failed {
             self.context.leaders_changed.notify_one();
         }
-        if !delivered.is_empty() {
-            self.context.wants_records.send_replace(false);
-            drop(self.context.records.send(delivered));
-        } else if has_failed {
+        let backs_off = has_failed && delivered.is_empty();
+        self.context.prefetch.send_modify(|prefetch| {
+            prefetch.on_fetched(self.broker, delivered, lock_duration, received_at)
+        });
+        if backs_off {
             tokio::time::sleep(self.context.cluster.retry.backoff_min).await;
         }
     }
@@ -334,6 +396,19 @@ impl Session<'_> {
             });
         }
     }
+}
+
+fn ends_locks(code: i16) -> bool {
+    matches!(
+        ErrorCode::from_code(code),
+        ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownTopicId
+    )
+}
+
+fn renews(acknowledgements: &[Acknowledgement]) -> bool {
+    acknowledgements
+        .iter()
+        .any(|a| a.kind == AcknowledgeType::Renew)
 }
 
 /// Sorts the acknowledgements of one request. A second one for the same record stays for the next.

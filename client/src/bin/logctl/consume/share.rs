@@ -10,7 +10,7 @@ use crate::failure::{Exit, Failure};
 use crate::output::{Out, count};
 use crate::signals::{Signals, reader_gone};
 
-const FETCH_RECORDS_MAX: u64 = 500;
+const FETCH_RECORDS_MAX: usize = 500;
 
 pub(super) async fn run(
     client: &Client,
@@ -21,10 +21,15 @@ pub(super) async fn run(
     if client.admin().group_offsets(group).await?.is_empty() {
         out.note("a new share group starts at the end, unless `logctl group config` has set its share.auto.offset.reset");
     }
-    let at_once = limit.map_or(FETCH_RECORDS_MAX, |limit| limit.min(FETCH_RECORDS_MAX));
+    let in_all = limit
+        .and_then(|limit| limit.try_into().ok())
+        .unwrap_or(usize::MAX);
     let builder = client.share_consumer(group).subscribe(topics);
     let mut printer = Printer {
-        consumer: builder.max_records(at_once as usize).build()?,
+        consumer: builder
+            .max_records(FETCH_RECORDS_MAX)
+            .limit(in_all)
+            .build()?,
         unconfirmed: VecDeque::new(),
         printed: 0,
         failed: 0,
