@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -111,12 +111,18 @@ impl TopicInfo {
         (self.id != [0; 16]).then_some(Uuid::from_bytes(self.id))
     }
 
+    pub(crate) fn partition(&self, index: i32) -> Option<&PartitionInfo> {
+        let at = self.partitions.binary_search_by_key(&index, |p| p.index);
+        self.partitions.get(at.ok()?)
+    }
+
+    pub(crate) fn has_partition(&self, index: i32) -> bool {
+        self.partition(index).is_some()
+    }
+
     pub(crate) fn leader_of(&self, partition: i32) -> Result<i32, MetadataError> {
         let topic = || self.name.clone();
-        let at = self
-            .partitions
-            .binary_search_by_key(&partition, |p| p.index);
-        match at.ok().and_then(|at| self.partitions.get(at)) {
+        match self.partition(partition) {
             Some(place) => place.leader.ok_or_else(|| MetadataError::NoLeader {
                 topic: topic(),
                 partition,
@@ -143,6 +149,9 @@ const NEXT_AFTER: Duration = Duration::from_secs(1);
 
 /// How long a topic is used as it was: partitions may have been added to it. As in Kafka's own clients.
 pub(crate) const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
+
+/// Enough for a new topic to reach every broker.
+const UNKNOWN_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Consumers look for new topics and partitions at least this often.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
@@ -190,6 +199,7 @@ pub(crate) struct Cluster {
     pub settings: Settings,
     pub retry: RetryPolicy,
     pub metadata_age_max: Duration,
+    pub unknown_topic_timeout: Duration,
     auto_create: bool,
     state: Mutex<State>,
     refreshing: tokio::sync::Mutex<()>,
@@ -207,6 +217,11 @@ impl Cluster {
             settings,
             retry,
             metadata_age_max: METADATA_AGE_MAX,
+            unknown_topic_timeout: if auto_create {
+                retry.give_up_after
+            } else {
+                UNKNOWN_TOPIC_TIMEOUT
+            },
             auto_create,
             state: Mutex::default(),
             refreshing: tokio::sync::Mutex::new(()),
@@ -448,8 +463,22 @@ impl Cluster {
     pub async fn topic(self: &Arc<Self>, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
         match self.remembered(name) {
             Some(info) => Ok(info),
-            None => self.retrying(|| self.refresh(name)).await,
+            None => self.await_topic(name).await,
         }
+    }
+
+    /// Fresh metadata of a topic, with retries. A missing topic gets less time than other errors, since it may be a typo.
+    pub async fn await_topic(&self, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
+        let missing_since = OnceLock::new();
+        let is_overdue =
+            || missing_since.get_or_init(Instant::now).elapsed() >= self.unknown_topic_timeout;
+        let attempt = || async {
+            match self.refresh(name).await {
+                Err(error @ MetadataError::UnknownTopic { .. }) if is_overdue() => Ok(Err(error)),
+                other => other.map(Ok),
+            }
+        };
+        self.retrying(attempt).await?
     }
 
     /// What is old is asked for anew, while the caller goes on with it.
@@ -492,11 +521,7 @@ impl Cluster {
     /// Who leads a partition, as far as is known.
     pub fn leader(&self, topic: &str, partition: i32) -> Option<i32> {
         let state = self.lock();
-        let partitions = &state.topics.get(topic)?.info.partitions;
-        let at = partitions
-            .binary_search_by_key(&partition, |p| p.index)
-            .ok()?;
-        partitions.get(at)?.leader
+        state.topics.get(topic)?.info.partition(partition)?.leader
     }
 
     /// The broker that coordinates a group.

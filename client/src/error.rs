@@ -459,7 +459,7 @@ pub enum DeliveryError {
         after: Duration,
         last: Arc<str>,
     },
-    /// An earlier batch for the partition failed permanently, so this one was failed to preserve ordering.
+    /// An earlier batch for the partition failed, and this one cannot be sent again safely.
     #[error("{topic}/{partition}: abandoned because an earlier batch failed: {cause}")]
     Behind {
         topic: Arc<str>,
@@ -516,7 +516,7 @@ pub enum TransactionError {
     #[error(transparent)]
     Offsets(#[from] ConsumeError),
     /// A write failed, so the transaction was not committed.
-    #[error("nothing was committed: {0}")]
+    #[error("nothing was committed: {}{}", .0, .0.kafka_code().map_or("", code_hint))]
     Aborted(DeliveryError),
     /// The producer is fenced: another producer started with the same transactional id, or the transaction timed
     /// out.
@@ -532,7 +532,7 @@ pub enum TransactionError {
     )]
     Unsupported,
     /// The transaction coordinator returned an error code.
-    #[error("transactional id {id:?}: {}", name(*code))]
+    #[error("transactional id {id:?}: {}{}", name(*code), code_hint(*code))]
     Refused { id: Arc<str>, code: ErrorCode },
 }
 
@@ -543,9 +543,15 @@ impl TransactionError {
             TransactionError::Request(error) => error.is_retriable(),
             TransactionError::Offsets(error) => error.is_retriable(),
             TransactionError::Refused { code, .. } => code.is_retriable(),
-            TransactionError::Aborted(_) => true,
+            TransactionError::Aborted(_) => !self.is_id_expired(),
             TransactionError::Fenced { .. } | TransactionError::Unsupported => false,
         }
+    }
+
+    /// Whether the coordinator has forgotten the transactional id (`transactional.id.expiration.ms`). That is fatal, as in
+    /// Kafka's Java client: a successor may have fenced this producer meanwhile. Build a new one.
+    pub fn is_id_expired(&self) -> bool {
+        self.kafka_code() == Some(ErrorCode::InvalidProducerIdMapping)
     }
 
     /// Whether the transaction may have been committed despite this error.
@@ -608,7 +614,7 @@ pub enum ConsumeError {
         source: Arc<RecordsError>,
     },
     /// The group coordinator returned an error code.
-    #[error("group {group:?}: {}{}", name(*code), group_hint(*code))]
+    #[error("group {group:?}: {}{}", name(*code), code_hint(*code))]
     Group { group: Arc<str>, code: ErrorCode },
     /// The group coordinator rejected a member of the consumer protocol, and said why.
     #[error("group {group:?}: {}: {message}", name(*code))]
@@ -626,15 +632,33 @@ pub enum ConsumeError {
     /// A group member sent a malformed subscription or assignment.
     #[error("group {group:?}: {what}")]
     GroupProtocol { group: Arc<str>, what: String },
+    /// The log has lost records that were already read, and no offset reset policy is set. Seek to continue.
+    #[error(
+        "{topic}/{partition}: the log was truncated below the position {offset}; continue at offset {truncated_to} to read the records written since"
+    )]
+    Truncated {
+        topic: Arc<str>,
+        partition: i32,
+        offset: i64,
+        truncated_to: i64,
+    },
+    /// The group has no committed offset, and no offset reset policy is set. Seek to continue.
+    #[error(
+        "{topic}/{partition}: the group has no committed offset; seek, or set the group's offsets"
+    )]
+    NoOffset { topic: Arc<str>, partition: i32 },
 }
 
-fn group_hint(code: ErrorCode) -> &'static str {
+fn code_hint(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::InconsistentGroupProtocol => {
             ": the other members use an assignor that this member does not offer; use the same one, or another group id"
         }
         ErrorCode::FencedInstanceId => {
             ": another process has joined with the same instance id; give each its own"
+        }
+        ErrorCode::InvalidProducerIdMapping => {
+            ": the transactional id has expired, which is fatal for this producer; build a new one"
         }
         _ => "",
     }

@@ -81,7 +81,8 @@ impl Processor {
     ///
     /// # Errors
     /// Returns [`TransactionError::Fenced`] if another instance has taken over the transactional id; this one must then
-    /// stop. After other errors the call can be repeated.
+    /// stop. An [expired id](TransactionError::is_id_expired) needs a new processor. After other errors the call can be
+    /// repeated.
     pub async fn next_batch(&mut self, limit: usize) -> Result<Batch<'_>, TransactionError> {
         // Aborts the previous transaction if it is still open.
         let transaction = self.producer.begin().await?;

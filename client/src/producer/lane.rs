@@ -2,9 +2,9 @@
 //!
 //! Promise: batches of a partition are numbered and sent in order, and sent again in order: a batch is
 //! repeated only when nothing behind it is still under way, and nothing new overtakes it. The first batch under a
-//! producer id goes alone: a partition that does not know the id takes whatever comes first. When a batch fails for
-//! good, what follows it under the same producer id fails too, because the broker would refuse the gap. Pure: the time
-//! is an argument.
+//! producer id goes alone: a partition that does not know the id takes whatever comes first. A rejected batch leaves
+//! a gap in the sequence. The batches behind it get a new producer id, but only after the broker has refused the first of
+//! them for that gap, which proves that none is stored. Pure: the time is an argument.
 //!
 //! Not here: requests and brokers ([`super::sender`]).
 
@@ -17,7 +17,7 @@ use logd_proto::ErrorCode;
 use tokio::time::Instant;
 
 use super::delivery::PendingDeliveries;
-use super::parts::parts;
+use super::parts::{parts, renumbered};
 
 /// Brokers remember the last five batches of a producer to recognise duplicates, no more.
 pub(crate) const IN_FLIGHT_MAX: usize = 5;
@@ -41,6 +41,8 @@ pub(crate) struct Flight {
     pub permits: usize,
     pub born: Instant,
     pub sent: bool,
+    /// An earlier batch with the same producer id was rejected.
+    pub follows_gap: bool,
 }
 
 #[derive(Debug)]
@@ -52,6 +54,8 @@ pub(crate) struct Lane {
     /// The identity that a failed batch made useless.
     spent: Option<Identity>,
     next_sequence: i32,
+    /// No flight can be stored with its present sequence numbers.
+    is_gap_confirmed: bool,
     not_before: Option<Instant>,
     failures: u32,
     pub last_error: String,
@@ -66,6 +70,8 @@ pub(crate) enum Verdict {
     Again,
     /// Send it again in smaller batches.
     TooLarge,
+    /// Send it again with a new producer id.
+    Renumber,
     /// It will never be in the log.
     Refused,
 }
@@ -78,9 +84,10 @@ impl Lane {
             known_as: None,
             spent: None,
             next_sequence: 0,
+            is_gap_confirmed: false,
             not_before: None,
             failures: 0,
-            last_error: String::from("none"),
+            last_error: String::from("the broker has not responded"),
         }
     }
 
@@ -120,11 +127,15 @@ impl Lane {
             self.identity = Some(current);
             self.next_sequence = 0;
         }
+        Some(self.advance(count))
+    }
+
+    fn advance(&mut self, count: usize) -> i32 {
         let first = self.next_sequence;
         // Sequence numbers continue at 0 behind the largest.
         let next = (i64::from(first) + count as i64) % (i64::from(i32::MAX) + 1);
         self.next_sequence = next as i32;
-        Some(first)
+        first
     }
 
     /// Whether the lane needs a new identity.
@@ -139,7 +150,7 @@ impl Lane {
 
     /// The batch to be sent again now: the first of those that wait, if nothing behind is under way.
     pub fn relaunch(&mut self, now: Instant) -> Option<&Flight> {
-        if self.rests_until(now).is_some() {
+        if self.is_gap_confirmed || self.rests_until(now).is_some() {
             return None;
         }
         let first = self.flights.iter().position(|flight| !flight.sent)?;
@@ -155,6 +166,11 @@ impl Lane {
     pub fn judge(&self, id: u64, code: ErrorCode) -> Verdict {
         match code {
             ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Verdict::Stored,
+            ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId
+                if self.flights.iter().any(|f| f.id == id && f.follows_gap) =>
+            {
+                Verdict::Renumber
+            }
             // Something before it is missing, and is waiting to be repeated.
             ErrorCode::OutOfOrderSequenceNumber if self.place_of(id) != Some(0) => Verdict::Again,
             ErrorCode::MessageTooLarge if self.holds_several(id) => Verdict::TooLarge,
@@ -206,6 +222,7 @@ impl Lane {
                 permits: if place == count { whole.permits } else { 0 },
                 born: whole.born,
                 sent: false,
+                follows_gap: whole.follows_gap,
             });
         }
         self.flights.append(&mut behind);
@@ -225,23 +242,63 @@ impl Lane {
         self.not_before = Some(now + wait);
     }
 
+    /// Takes a rejected flight out, and keeps those behind it.
+    pub fn skip(&mut self, id: u64) -> Option<Flight> {
+        let at = self.place_of(id)?;
+        self.flights
+            .range_mut(at..)
+            .for_each(|flight| flight.follows_gap = true);
+        self.spend();
+        self.flights.remove(at)
+    }
+
+    /// Applies [`Verdict::Renumber`].
+    pub fn confirm_gap(&mut self, id: u64) {
+        self.is_gap_confirmed |= self.place_of(id) == Some(0);
+        if let Some(flight) = self.flights.iter_mut().find(|flight| flight.id == id) {
+            flight.sent = false;
+        }
+    }
+
+    /// The first flight, if all of them wait for [`renumber`](Self::renumber).
+    pub fn awaiting_identity(&self) -> Option<u64> {
+        let is_ready = self.is_gap_confirmed && self.flights.iter().all(|flight| !flight.sent);
+        Some(self.flights.front().filter(|_| is_ready)?.id)
+    }
+
+    /// Numbers all flights from 0, with an identity that this partition has not seen.
+    pub fn renumber(&mut self, fresh: Identity) -> Result<(), Arc<str>> {
+        (self.identity, self.next_sequence, self.is_gap_confirmed) = (Some(fresh), 0, false);
+        let mut flights = std::mem::take(&mut self.flights);
+        let outcome = flights.iter_mut().try_for_each(|flight| {
+            let first = self.advance(flight.deliveries.len());
+            flight.follows_gap = false;
+            renumbered(&flight.bytes, fresh.id, fresh.epoch, first)
+                .map(|bytes| flight.bytes = bytes)
+        });
+        self.flights = flights;
+        outcome.map_err(|error| error.to_string().into())
+    }
+
     /// Takes a refused flight out, and those behind it, whose numbers now follow a gap.
     pub fn refused(&mut self, id: u64) -> Option<(Flight, Vec<Flight>)> {
         let at = self.place_of(id)?;
         let mut failed = self.flights.split_off(at);
         let first = failed.pop_front()?;
+        self.is_gap_confirmed &= at > 0;
         self.spend();
         Some((first, failed.into()))
     }
 
-    /// Takes everything out if the oldest waits to be repeated and is older than allowed.
+    /// Takes everything out if the oldest is older than allowed. It may still be stored, and the others after it.
     pub fn expire(&mut self, oldest: Instant) -> Vec<Flight> {
-        if self.waiting_since().is_none_or(|born| born > oldest) {
+        if self.oldest_born().is_none_or(|born| born > oldest) {
             return Vec::new();
         }
         self.spend();
         self.failures = 0;
         self.not_before = None;
+        self.is_gap_confirmed = false;
         self.flights.drain(..).collect()
     }
 
@@ -250,12 +307,14 @@ impl Lane {
         self.flights
     }
 
-    /// When the oldest flight was begun, if it waits to be repeated.
-    pub fn waiting_since(&self) -> Option<Instant> {
-        self.flights
-            .front()
-            .filter(|flight| !flight.sent)
-            .map(|flight| flight.born)
+    /// When the oldest flight was begun.
+    pub fn oldest_born(&self) -> Option<Instant> {
+        self.flights.front().map(|flight| flight.born)
+    }
+
+    /// Whether the oldest flight waits to be repeated.
+    pub fn has_retry(&self) -> bool {
+        self.flights.front().is_some_and(|flight| !flight.sent)
     }
 
     /// Gives the identity up: one of its numbers was used for a batch that will never be stored.
@@ -269,7 +328,7 @@ impl Lane {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_proto::record_batch::BatchBuilder;
+    use logd_proto::record_batch::{BatchBuilder, BatchHeader};
 
     const US: Identity = Identity { id: 7, epoch: 0 };
 
@@ -284,6 +343,7 @@ mod tests {
             permits: 0,
             born: Instant::now(),
             sent: true,
+            follows_gap: false,
         }
     }
 
@@ -423,12 +483,11 @@ mod tests {
     }
 
     #[test]
-    fn only_what_waits_expires() {
+    fn batches_expire_without_a_response() {
+        let earlier = Instant::now() - Duration::from_secs(1);
         let mut lane = lane_with(2);
-        let later = Instant::now() + Duration::from_secs(1);
-        assert!(lane.expire(later).is_empty(), "the answer may still come");
-        lane.again(0, String::new());
-        lane.again(1, String::new());
+        let later = Instant::now();
+        assert!(lane.expire(earlier).is_empty());
         assert_eq!(lane.expire(later).len(), 2);
         assert!(lane.needs_other_than(US));
     }
@@ -440,5 +499,44 @@ mod tests {
         lane.rest(now, Duration::from_secs(60));
         assert_eq!(relaunched(&mut lane), None);
         assert!(lane.rests_until(now).is_some());
+    }
+
+    #[test]
+    fn batches_behind_a_gap_are_renumbered_only_when_none_can_be_stored() {
+        let mut lane = lane_with(1);
+        for id in [1, 2] {
+            let mut batch = BatchBuilder::new().producer(US.id, 0, lane.number(US, 1).unwrap());
+            batch.push(0, None, None, &[]).unwrap();
+            lane.launch(Flight {
+                bytes: batch.build().unwrap(),
+                ..flight(id, 1)
+            });
+        }
+        let resent = |lane: &mut Lane| {
+            let header = BatchHeader::parse(&lane.relaunch(Instant::now())?.bytes).unwrap();
+            Some((header.producer_id, header.base_sequence))
+        };
+        lane.skip(0).unwrap();
+        lane.again(1, "the response was lost".into());
+        lane.confirm_gap(2);
+        assert_eq!(lane.awaiting_identity(), None, "1 may be stored");
+        assert_eq!(resent(&mut lane), Some((US.id, 10)));
+        assert_eq!(
+            lane.judge(1, ErrorCode::OutOfOrderSequenceNumber),
+            Verdict::Renumber
+        );
+        lane.confirm_gap(1);
+        assert_eq!(
+            (resent(&mut lane), lane.awaiting_identity()),
+            (None, Some(1))
+        );
+        let fresh = Identity { id: 8, epoch: 0 };
+        lane.renumber(fresh).unwrap();
+        assert_eq!([resent(&mut lane), resent(&mut lane)], [Some((8, 0)), None]);
+        lane.stored(1).unwrap();
+        assert_eq!(
+            (resent(&mut lane), lane.number(fresh, 1)),
+            (Some((8, 1)), Some(2))
+        );
     }
 }

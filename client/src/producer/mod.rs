@@ -30,11 +30,17 @@ use crate::error::{DeliveryError, MetadataError, SendError};
 use crate::record::Record;
 use crate::retry::{RetryPolicy, bounded};
 pub use delivery::{Delivery, RecordMetadata};
+pub use partitioner::KeyHash;
 use partitioner::{Custom, Sticky};
 use queues::{Limits, Queues};
 use scope::Scope;
 use sender::{Command, Sender};
 pub use transaction::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
+
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How often metadata is requested for a partition that may just have been added.
+const NEW_PARTITION_LOOKUPS: u32 = 3;
 
 /// The acknowledgements that a write requires (`acks`). With either value, logd responds after a majority of the
 /// replicas has fsynced the record.
@@ -75,6 +81,7 @@ pub(crate) struct Options {
     buffered_bytes_max: usize,
     idempotence: bool,
     acks: Acks,
+    key_hash: KeyHash,
     retry: RetryPolicy,
 }
 
@@ -89,7 +96,8 @@ impl ProducerBuilder {
             buffered_bytes_max: 32 << 20,
             idempotence: true,
             acks: Acks::All,
-            retry: RetryPolicy::until(Duration::from_secs(120)),
+            key_hash: KeyHash::default(),
+            retry: RetryPolicy::until(DELIVERY_TIMEOUT),
         };
         ProducerBuilder {
             cluster,
@@ -152,8 +160,14 @@ impl ProducerBuilder {
         self
     }
 
+    /// Sets how a key selects its partition (librdkafka's `partitioner`). The default is [`KeyHash::Murmur2`].
+    pub fn key_hash(mut self, hash: KeyHash) -> Self {
+        self.options.key_hash = hash;
+        self
+    }
+
     /// Chooses the partition of each record that names none (`partitioner.class`). For `None` the default applies:
-    /// murmur2 of the key, as in Kafka's Java client, or one partition per batch for records without a key.
+    /// the [`key_hash`](ProducerBuilder::key_hash), or one partition per batch for records without a key.
     pub fn partitioner(
         mut self,
         choose: impl Fn(&Record, &TopicInfo) -> Option<i32> + Send + Sync + 'static,
@@ -275,7 +289,7 @@ impl Producer {
     /// Cancel safe: a dropped future has not buffered the record.
     ///
     /// # Errors
-    /// Fails if the topic does not exist, the record is too large, or the producer is closed.
+    /// Fails if the topic or partition does not exist, the record is too large, or the producer is closed.
     pub async fn send(&self, topic: &str, record: Record) -> Result<Delivery, SendError> {
         let inner = &*self.inner;
         let bytes = record.encoded_bytes_max();
@@ -284,7 +298,10 @@ impl Producer {
             return Err(SendError::TooLarge { bytes, limit });
         }
         let info = inner.cluster.topic(topic).await?;
-        let partition = inner.place(&info, &record, bytes)?;
+        let partition = inner.place(&info, &record, bytes);
+        if !info.has_partition(partition) {
+            Box::pin(inner.find_partition(topic, partition)).await?;
+        }
         inner.reserve(bytes).await?;
         let timestamp = record.timestamp.unwrap_or_else(now_ms);
         let pushed = {
@@ -347,26 +364,35 @@ impl Producer {
 }
 
 impl Inner {
-    fn place(&self, info: &TopicInfo, record: &Record, bytes: usize) -> Result<i32, SendError> {
-        let count = info.partitions.len();
+    fn place(&self, info: &TopicInfo, record: &Record, bytes: usize) -> i32 {
         let chosen = record
             .partition
             .or_else(|| self.partitioner.as_ref()?.0(record, info));
-        let at = match (chosen, &record.key) {
-            (Some(chosen), _) => info
-                .partitions
-                .binary_search_by_key(&chosen, |p| p.index)
-                .ok(),
-            (None, Some(key)) => Some(partitioner::for_key(key, count)),
-            (None, None) => Some(self.sticky_partition(info, bytes)),
-        };
-        match at.and_then(|at| info.partitions.get(at)) {
-            Some(place) => Ok(place.index),
-            None => Err(SendError::Metadata(MetadataError::UnknownPartition {
-                topic: info.name.clone(),
-                partition: chosen.unwrap_or(-1),
-            })),
+        chosen.unwrap_or_else(|| {
+            let by_key = |key| self.options.key_hash.partition(key, info.partitions.len());
+            let at = record.key.as_deref().and_then(by_key);
+            let at = at.unwrap_or_else(|| self.sticky_partition(info, bytes));
+            info.partitions.get(at).map_or(-1, |place| place.index)
+        })
+    }
+
+    /// Looks for a partition that the cached metadata lacks.
+    async fn find_partition(&self, topic: &str, partition: i32) -> Result<(), MetadataError> {
+        for failures in 0..NEW_PARTITION_LOOKUPS {
+            if failures > 0 {
+                tokio::time::sleep(self.cluster.retry.backoff(failures)).await;
+            }
+            if self
+                .cluster
+                .await_topic(topic)
+                .await?
+                .has_partition(partition)
+            {
+                return Ok(());
+            }
         }
+        let topic = topic.to_owned();
+        Err(MetadataError::UnknownPartition { topic, partition })
     }
 
     /// The position in `info.partitions` for a record without a key.
@@ -374,7 +400,9 @@ impl Inner {
         let mut topics = self.sticky.lock().unwrap_or_else(PoisonError::into_inner);
         let sticky = match topics.get_mut(&info.name) {
             Some(sticky) => sticky,
-            None => topics.entry(info.name.clone()).or_default(),
+            None => topics
+                .entry(info.name.clone())
+                .or_insert_with(Sticky::random),
         };
         let is_led = |at: usize| info.partitions.get(at).is_some_and(|p| p.leader.is_some());
         let count = info.partitions.len();

@@ -1,11 +1,12 @@
 //! Which partition a record goes to.
 //!
-//! Promise: a key goes where Kafka's Java client would put it, so clients can share a topic. Records
+//! Promise: a key goes where Kafka's Java client or librdkafka would put it, so clients can share a topic. Records
 //! without a key fill one partition's batch before they move on to the next: full batches are cheap. They pass over
 //! partitions without a leader.
 //!
 //! Not here: a partition the caller chose.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use crate::cluster::TopicInfo;
@@ -23,10 +24,27 @@ impl std::fmt::Debug for Custom {
     }
 }
 
-/// The partition of a key among `partitions`.
-pub(crate) fn for_key(key: &[u8], partitions: usize) -> usize {
-    let positive = (murmur2(key) & 0x7fff_ffff) as usize;
-    positive.checked_rem(partitions).unwrap_or(0)
+/// How a key selects its partition. All producers of a topic must agree, or a key's records lose their order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyHash {
+    /// The default of Kafka's Java client, and librdkafka's `murmur2_random`.
+    #[default]
+    Murmur2,
+    /// librdkafka's default, `consistent_random`. An empty key counts as no key.
+    Crc32,
+}
+
+impl KeyHash {
+    /// The partition of a key among `partitions`; `None` if any will do.
+    pub(crate) fn partition(self, key: &[u8], partitions: usize) -> Option<usize> {
+        let hash = match self {
+            KeyHash::Murmur2 => murmur2(key) & 0x7fff_ffff,
+            KeyHash::Crc32 if key.is_empty() => return None,
+            KeyHash::Crc32 => crc32fast::hash(key),
+        };
+        (hash as usize).checked_rem(partitions)
+    }
 }
 
 /// Austin Appleby's MurmurHash2 with the seed that Kafka's clients agreed on.
@@ -67,6 +85,14 @@ pub(crate) struct Place {
 }
 
 impl Sticky {
+    /// Starts anywhere, so that short-lived producers spread their records.
+    pub fn random() -> Sticky {
+        Sticky {
+            turn: RandomState::new().hash_one(0) as usize,
+            bytes: 0,
+        }
+    }
+
     /// The partition for a record of `bytes`, moving on once a batch's worth went to the last one.
     pub fn next(
         &mut self,
@@ -121,7 +147,7 @@ mod tests {
     #[test]
     fn every_key_has_a_partition() {
         for key in 0..1000u32 {
-            assert!(for_key(&key.to_be_bytes(), 7) < 7);
+            assert!(KeyHash::Murmur2.partition(&key.to_be_bytes(), 7).unwrap() < 7);
         }
     }
 
@@ -148,5 +174,12 @@ mod tests {
         let places: Vec<_> = (0..4).map(|_| next(&[0, 2])).collect();
         assert_eq!(places, [(0, false), (2, true), (0, false), (2, true)]);
         assert_eq!(next(&[]), (0, false), "the next one, if none has a leader");
+    }
+
+    #[test]
+    fn crc32_keeps_its_highest_bit_and_ignores_an_empty_key() {
+        // The check value of CRC-32 is 3,421,780,262.
+        assert_eq!(KeyHash::Crc32.partition(b"123456789", 1000), Some(262));
+        assert_eq!(KeyHash::Crc32.partition(b"", 1000), None);
     }
 }

@@ -1,6 +1,6 @@
-//! A batch that is too large for its topic, in smaller ones.
+//! A batch that is too large for its topic, in smaller ones; and a batch under another producer id.
 //!
-//! Promise: the records keep their order and their numbers, so that what was sent behind them still follows.
+//! Promise: the records of parts keep their order and their numbers, so that what was sent behind them still follows.
 //!
 //! Not here: what becomes of the batch in its lane ([`super::lane`]).
 
@@ -36,13 +36,32 @@ pub(super) fn parts(batch: &Bytes, bytes_max: usize) -> Result<(Vec<Part>, usize
             let full = std::mem::replace(&mut part, begun(header, record.offset_delta));
             parts.push(built(full)?);
         }
-        let headers = record.headers.iter();
-        let headers = headers.map(|header| Ok((std::str::from_utf8(header.key)?, header.value)));
-        let headers = headers.collect::<Result<Vec<_>, std::str::Utf8Error>>()?;
-        part.push(record.timestamp, record.key, record.value, &headers)?;
+        push(&mut part, &record)?;
     }
     parts.push(built(part)?);
     Ok((parts, bytes_max))
+}
+
+/// The same records with another producer id, epoch and first sequence number.
+pub(super) fn renumbered(
+    batch: &Bytes,
+    id: i64,
+    epoch: i16,
+    sequence: i32,
+) -> Result<Bytes, Box<dyn Error>> {
+    let records = Records::open(batch, i32::MAX as usize)?;
+    let mut copy = begun(records.header(), 0).producer(id, epoch, sequence);
+    for record in &records {
+        push(&mut copy, &record?)?;
+    }
+    Ok(copy.build()?)
+}
+
+fn push(batch: &mut BatchBuilder, record: &Record<'_>) -> Result<(), Box<dyn Error>> {
+    let headers = record.headers.iter();
+    let headers = headers.map(|header| Ok((std::str::from_utf8(header.key)?, header.value)));
+    let headers = headers.collect::<Result<Vec<_>, std::str::Utf8Error>>()?;
+    Ok(batch.push(record.timestamp, record.key, record.value, &headers)?)
 }
 
 fn size(record: &Record<'_>) -> usize {

@@ -186,7 +186,7 @@ impl Sender {
         let due = queues.set_timer(now);
         drop(queues);
         let lanes = self.lanes.values().flat_map(|lane| {
-            let expires = lane.waiting_since().map(|born| born + give_up_after);
+            let expires = lane.oldest_born().map(|born| born + give_up_after);
             [lane.rests_until(now), expires]
         });
         lanes.chain([queued, due]).flatten().min()
@@ -199,10 +199,7 @@ impl Sender {
         loop {
             let mut due = self.shared.queues().due(now);
             due.sort_unstable_by_key(|(batch, _)| *batch);
-            let retries = self
-                .lanes
-                .iter()
-                .filter(|(_, lane)| lane.waiting_since().is_some());
+            let retries = self.lanes.iter().filter(|(_, lane)| lane.has_retry());
             let retries: BTreeSet<LaneKey> = retries.map(|(key, _)| key.clone()).collect();
             // A request has one batch per partition, and takes the oldest first so that no partition starves.
             due.retain(|(_, key)| !retries.contains(key));
@@ -269,6 +266,12 @@ impl Sender {
 
     /// The batch a lane may send next: a repeated one first.
     fn next_of(&mut self, key: LaneKey, now: Instant) -> Option<Item> {
+        if let Some(first) = self.lanes.get(&key).and_then(Lane::awaiting_identity) {
+            let fresh = self.identity_for(&key)?;
+            if let Err(why) = self.lanes.get_mut(&key)?.renumber(fresh) {
+                self.refuse(&key, first, DeliveryError::Encode(why));
+            }
+        }
         let lane = self.lanes.entry(key.clone()).or_insert_with(Lane::new);
         if let Some(flight) = lane.relaunch(now) {
             let (flight, bytes) = (flight.id, flight.bytes.clone());
@@ -315,6 +318,7 @@ impl Sender {
                     permits: batch.permits,
                     born: batch.born,
                     sent: true,
+                    follows_gap: false,
                 });
                 Some(Item {
                     lane: key,
@@ -378,6 +382,13 @@ impl Sender {
                 }
                 let waiting = self.shared.queues().take_all();
                 let error = DeliveryError::NoProducerId(error);
+                let stuck = self
+                    .lanes
+                    .iter()
+                    .filter_map(|(key, lane)| Some((key.clone(), lane.awaiting_identity()?)));
+                for (key, first) in Vec::from_iter(stuck) {
+                    self.refuse(&key, first, error.clone());
+                }
                 for (_, batch) in waiting {
                     self.fail(batch.deliveries, batch.permits, &error);
                 }
@@ -441,6 +452,7 @@ impl Sender {
                     .unwrap_or_else(|| crate::error::name(answer.code));
                 self.again(&key, id, why);
             }
+            Verdict::Renumber => lane.confirm_gap(id),
             Verdict::TooLarge => self.divide(&key, id),
             Verdict::Refused => {
                 let error = DeliveryError::Refused {
@@ -449,7 +461,17 @@ impl Sender {
                     code: answer.code,
                     message: answer.message,
                 };
-                self.refuse(&key, id, error);
+                // A transaction fails as a whole. After an unexplained gap, the broker cannot tell what is stored.
+                if self.shared.scope.is_some()
+                    || matches!(
+                        answer.code,
+                        ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId
+                    )
+                {
+                    self.refuse(&key, id, error);
+                } else if let Some(flight) = lane.skip(id) {
+                    self.fail(flight.deliveries, flight.permits, &error);
+                }
             }
         }
     }
@@ -516,10 +538,21 @@ impl Sender {
         };
         let mut expired = Vec::new();
         for (key, lane) in &mut self.lanes {
-            for flight in lane.expire(oldest) {
+            // An abort waits for the responses in flight, so that it does not overtake their batches.
+            let oldest = match lane.has_retry() {
+                true => Some(oldest),
+                false => now.checked_sub(self.options.retry.give_up_after),
+            };
+            for flight in oldest.map(|at| lane.expire(at)).unwrap_or_default() {
                 let error = late(key, &lane.last_error);
                 expired.push((error, flight.deliveries, flight.permits));
             }
+        }
+        // An expired batch may still arrive. A higher epoch keeps it from landing behind newer ones; a new id would not.
+        if !expired.is_empty()
+            && let Identification::Known(identity) = &mut self.identification
+        {
+            identity.epoch = identity.epoch.saturating_add(1);
         }
         let queued = self.shared.queues().take_expired(oldest);
         for (key, batch) in queued {

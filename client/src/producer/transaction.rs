@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use logd_proto::messages::{EndTxnRequest, InitProducerIdRequest};
 use logd_proto::{ErrorCode, message};
+use tokio::runtime::Handle;
+use tokio::sync::Mutex;
 
 use super::lane::Identity;
 use super::scope::Scope;
@@ -69,11 +71,13 @@ impl TransactionalProducerBuilder {
         let patience = &mut producer.options.retry.give_up_after;
         // A record that arrives later is refused anyway.
         *patience = self.timeout.min(*patience);
-        Ok(TransactionalProducer {
+        let manager = Arc::new(TransactionManager {
             producer: producer.start(Some(Arc::clone(&scope))),
             scope,
             coordinator,
-        })
+            begun: Mutex::new(0),
+        });
+        Ok(TransactionalProducer { manager })
     }
 }
 
@@ -94,9 +98,17 @@ impl TransactionalProducerBuilder {
 /// ```
 #[derive(Debug)]
 pub struct TransactionalProducer {
+    manager: Arc<TransactionManager>,
+}
+
+/// What a producer shares with the task that aborts a dropped transaction.
+#[derive(Debug)]
+struct TransactionManager {
     producer: Producer,
     scope: Arc<Scope>,
     coordinator: Coordinator,
+    /// The number of the latest transaction. Locked while a dropped one is aborted.
+    begun: Mutex<u64>,
 }
 
 impl TransactionalProducer {
@@ -106,13 +118,29 @@ impl TransactionalProducer {
     /// Cancel safe: the next call completes the remaining steps.
     ///
     /// # Errors
-    /// Fails if the previous transaction cannot be ended. [`TransactionError::Fenced`] is fatal for this producer.
+    /// Fails if the previous transaction cannot be ended. [`TransactionError::Fenced`] and an
+    /// [expired id](TransactionError::is_id_expired) are fatal for this producer.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
-        self.abort().await?;
-        Ok(Transaction { producer: self })
+        let mut begun = self.manager.begun.lock().await;
+        self.manager.abort().await?;
+        *begun += 1;
+        Ok(Transaction {
+            manager: &self.manager,
+            guard: AbortOnDrop {
+                manager: Some(Arc::clone(&self.manager)),
+                number: *begun,
+            },
+        })
     }
 
     pub(crate) async fn abort(&self) -> Result<(), TransactionError> {
+        let _exclusive = self.manager.begun.lock().await;
+        self.manager.abort().await
+    }
+}
+
+impl TransactionManager {
+    async fn abort(&self) -> Result<(), TransactionError> {
         if !self.scope.is_open() {
             return Ok(());
         }
@@ -170,11 +198,41 @@ impl TransactionalProducer {
 
 /// An open transaction.
 ///
-/// A dropped transaction is never committed; the producer's next [`begin`](TransactionalProducer::begin) aborts it.
+/// A dropped transaction is never committed. It is aborted in the background, or else by the producer's next
+/// [`begin`](TransactionalProducer::begin).
 #[derive(Debug)]
 #[must_use = "a transaction that is dropped is not committed"]
 pub struct Transaction<'a> {
-    producer: &'a mut TransactionalProducer,
+    manager: &'a TransactionManager,
+    guard: AbortOnDrop,
+}
+
+/// Borrows nothing: with `Drop` on [`Transaction`] itself, the producer would stay borrowed to the end of the scope.
+#[derive(Debug)]
+struct AbortOnDrop {
+    manager: Option<Arc<TransactionManager>>,
+    number: u64,
+}
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        let open = self
+            .manager
+            .take()
+            .filter(|manager| manager.scope.is_open());
+        let (Some(manager), Ok(runtime)) = (open, Handle::try_current()) else {
+            return;
+        };
+        let number = self.number;
+        runtime.spawn(async move {
+            let begun = manager.begun.lock().await;
+            if *begun == number
+                && let Err(error) = manager.abort().await
+            {
+                tracing::debug!(%error, "the next transaction will abort the dropped one");
+            }
+        });
+    }
 }
 
 impl Transaction<'_> {
@@ -187,8 +245,8 @@ impl Transaction<'_> {
     /// # Errors
     /// See [`Producer::send`]. The other records can still be committed.
     pub async fn send(&self, topic: &str, record: Record) -> Result<Delivery, SendError> {
-        let delivery = self.producer.producer.send(topic, record).await?;
-        self.producer.scope.open();
+        let delivery = self.manager.producer.send(topic, record).await?;
+        self.manager.scope.open();
         Ok(delivery)
     }
 
@@ -204,7 +262,7 @@ impl Transaction<'_> {
         if !consumer.has_offsets() {
             return Ok(());
         }
-        let scope = &self.producer.scope;
+        let scope = &self.manager.scope;
         let doubt = Doubt(Some(scope));
         scope.open();
         let Identity { id, epoch } = scope.identity();
@@ -222,8 +280,10 @@ impl Transaction<'_> {
     /// Returns [`TransactionError::Aborted`] if a write failed; nothing was committed. If
     /// [`is_uncertain`](TransactionError::is_uncertain) is true for the error, the transaction may have been
     /// committed.
-    pub async fn commit(self) -> Result<(), TransactionError> {
-        self.producer.commit().await
+    pub async fn commit(mut self) -> Result<(), TransactionError> {
+        let outcome = self.manager.commit().await;
+        self.guard.manager = None;
+        outcome
     }
 
     /// Aborts the transaction; `read_committed` consumers never see its records.
@@ -234,8 +294,10 @@ impl Transaction<'_> {
     /// # Errors
     /// Fails if the coordinator could not be notified. The transaction is still aborted, at the latest when it times
     /// out.
-    pub async fn abort(self) -> Result<(), TransactionError> {
-        self.producer.abort().await
+    pub async fn abort(mut self) -> Result<(), TransactionError> {
+        let outcome = self.manager.abort().await;
+        self.guard.manager = None;
+        outcome
     }
 }
 

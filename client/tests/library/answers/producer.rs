@@ -9,6 +9,7 @@ use logd_client::{Client, ErrorCode, Producer, Record, RetryPolicy};
 use logd_proto::api::Request;
 use logd_proto::message;
 use logd_proto::messages::InitProducerIdResponse;
+use logd_proto::record_batch::BatchHeader;
 
 use crate::answers::stub::{Said, Stub, metadata};
 use crate::answers::{PATIENCE, builder, in_time};
@@ -115,4 +116,55 @@ async fn a_producer_id_is_waited_for_as_long_as_the_producer_tries() {
     };
     let code = ErrorCode::CoordinatorLoadInProgress;
     assert_eq!(in_time(refused).await.kafka_code(), Some(code));
+}
+
+#[tokio::test]
+async fn the_delivery_timeout_holds_while_a_request_is_unanswered() {
+    let (sends, mut heard) = tokio::sync::mpsc::unbounded_channel();
+    let broker = Stub::start(move |request, _| match request {
+        Request::Produce(produced) => {
+            let batch = produced.topics[0].partitions[0].records.as_ref().unwrap();
+            sends.send(BatchHeader::parse(batch).unwrap()).ok();
+            Said::Nothing
+        }
+        _ => Said::Usual,
+    });
+    let client = builder(&broker).request_timeout(Duration::MAX).build();
+    let producer = client
+        .producer()
+        .retry(RetryPolicy::until(Duration::from_millis(500)))
+        .build();
+    in_time(async {
+        while heard.len() < 2 {
+            let sent = producer.send("t", Record::value("1")).await.unwrap();
+            assert!(matches!(sent.await, Err(DeliveryError::Expired { .. })));
+        }
+    })
+    .await;
+    let [first, second] = [(); 2].map(|()| heard.try_recv().unwrap());
+    assert!(
+        second.producer_epoch > first.producer_epoch,
+        "the expired batch is fenced"
+    );
+    assert_eq!(second.base_sequence, 0);
+}
+
+#[tokio::test]
+async fn an_added_partition_is_found_and_new_producers_start_anywhere() {
+    let count = AtomicUsize::new(1);
+    let broker = Stub::start(move |request, own| match request {
+        Request::Metadata(_) => {
+            let leaders = vec![1; count.swap(2, Ordering::SeqCst)];
+            Said::This(metadata(&[own], Some("t"), &leaders).into())
+        }
+        _ => Said::Usual,
+    });
+    let client = builder(&broker).build();
+    let producer = client.producer().build();
+    assert_eq!(stored_in(&producer).await, 0);
+    let sent = producer.send("t", Record::value("1").partition(1)).await;
+    assert_eq!(sent.unwrap().await.unwrap().partition, 1);
+    for partition in [0, 1] {
+        in_time(async { while stored_in(&client.producer().build()).await != partition {} }).await;
+    }
 }

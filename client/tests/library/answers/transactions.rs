@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use logd_client::error::{SendError, TransactionError};
+use logd_client::error::{DeliveryError, SendError, TransactionError};
 use logd_client::{ErrorCode, Record, RetryPolicy};
 use logd_proto::api::{Request, Response};
 use logd_proto::message;
@@ -110,4 +110,57 @@ fn nothing_is_committed_when_the_sending_task_is_gone() {
         let error = error.expect_err("the record is missing");
         assert!(matches!(error, TransactionError::Aborted(_)), "{error}");
     });
+}
+
+#[tokio::test]
+async fn a_dropped_transaction_aborts_itself_and_no_later_one() {
+    let (ends, mut ended) = tokio::sync::mpsc::unbounded_channel();
+    let broker = Stub::start(move |request, _| {
+        if let Request::EndTxn(end) = request {
+            ends.send(end.committed).unwrap();
+        }
+        Said::Usual
+    });
+    let producer = builder(&broker).build().producer().transactional("till");
+    let mut producer = producer.build().await.unwrap();
+    let dropped = producer.begin().await.unwrap();
+    drop(dropped.send("pay", Record::value("1")).await.unwrap());
+    drop(dropped);
+    assert_eq!(in_time(ended.recv()).await, Some(false));
+
+    let later = {
+        let _dropped_late = producer.begin().await.unwrap();
+        let later = producer.begin().await.unwrap();
+        drop(later.send("pay", Record::value("2")).await.unwrap());
+        later
+    };
+    later.commit().await.unwrap();
+    assert_eq!(ended.recv().await, Some(true));
+}
+
+#[tokio::test]
+async fn an_expired_transactional_id_is_reported_as_fatal() {
+    let error_code = ErrorCode::InvalidProducerIdMapping.code();
+    let broker = Stub::start(move |request, _| match request {
+        Request::EndTxn(_) => Said::This(message!(EndTxnResponse { error_code }).into()),
+        _ => Said::Usual,
+    });
+    let producer = builder(&broker).build().producer().transactional("till");
+    let mut producer = producer.build().await.unwrap();
+    let transaction = producer.begin().await.unwrap();
+    drop(transaction.send("pay", Record::value("1")).await.unwrap());
+    let of_a_write = TransactionError::Aborted(DeliveryError::Refused {
+        topic: "pay".into(),
+        partition: 0,
+        code: ErrorCode::InvalidProducerIdMapping,
+        message: None,
+    });
+    for error in [
+        of_a_write,
+        transaction.commit().await.unwrap_err(),
+        producer.begin().await.unwrap_err(),
+    ] {
+        assert!(error.is_id_expired() && !error.is_retriable(), "{error}");
+        assert!(error.to_string().contains("fatal"), "{error}");
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use logd_client::{NewTopic, Record, StartAt};
+use logd_client::{ErrorCode, NewTopic, Record, StartAt};
 
 use crate::groups::{DEADLINE, Fixture, within_deadline};
 
@@ -42,6 +42,40 @@ async fn each_delivery_reports_the_offset_of_its_own_record() {
             let key = &reported[&(record.topic, record.partition)][record.offset as usize];
             assert_eq!(record.key.unwrap(), key.as_bytes());
             remaining -= 1;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_record_that_is_too_large_fails_alone() {
+    let fixture = Fixture::new(1).await;
+    let small = NewTopic::new("small")
+        .partitions(1)
+        .config("max.message.bytes", "2000");
+    fixture.client.admin().create_topic(&small).await.unwrap();
+    let mut offsets = 0..;
+    for (idempotence, large) in [
+        (true, [0, 1, 99]),
+        (true, [20, 21, 60]),
+        (false, [0, 20, 99]),
+    ] {
+        let producer = fixture
+            .client
+            .producer()
+            .idempotence(idempotence)
+            .linger(DEADLINE)
+            .build();
+        let mut deliveries = Vec::new();
+        for n in 0..100 {
+            let record = Record::value(vec![0; if large.contains(&n) { 3000 } else { 50 }]);
+            deliveries.push(producer.send("small", record).await.unwrap());
+        }
+        assert_eq!(within_deadline(producer.close()).await.undelivered, 3);
+        for delivery in deliveries {
+            match delivery.await {
+                Ok(stored) => assert_eq!(stored.offset, offsets.next()),
+                Err(error) => assert_eq!(error.kafka_code(), Some(ErrorCode::MessageTooLarge)),
+            }
         }
     }
 }
