@@ -385,6 +385,7 @@ async fn consume_logd(workload: &Workload, target: &Target, topic: &str) -> Resu
         .max_wait(FETCH_WAIT)
         .max_bytes(FETCH_BYTES)
         .max_partition_bytes(PARTITION_FETCH_BYTES)
+        .max_buffered_bytes(usize::MAX)
         .build();
     consumer.assign_topic(topic, StartAt::End).await?;
     let idle = tokio::time::timeout(CONNECT_TIME, consumer.next_batch()).await;

@@ -49,8 +49,17 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Limits the memory of the records that are fetched ahead, after decompression (librdkafka's
+    /// `queued.max.messages.kbytes`). The default is 64 MiB. A fetch can exceed it by one batch, and small fetches
+    /// continue if paused partitions hold all of it.
+    pub fn max_buffered_bytes(mut self, bytes: usize) -> Self {
+        self.options.buffered_bytes_max = bytes;
+        self
+    }
+
     /// Sets where to continue when the position is out of range (`auto.offset.reset`). The default is to return an
-    /// error, like Kafka's `none`, because records were missed.
+    /// error, like Kafka's `none`, because records were missed. With any policy, a truncated log is read on from the
+    /// offset at which it was cut.
     pub fn on_out_of_range(mut self, reset: OffsetAt) -> Self {
         self.options.reset = Some(reset);
         self

@@ -12,6 +12,7 @@ use tokio::task::{Id, JoinSet};
 
 use super::fetch::Fetched;
 use super::seek::Found;
+use super::validation::EpochEnd;
 use crate::cluster::TopicInfo;
 use crate::error::MetadataError;
 
@@ -20,6 +21,7 @@ use crate::error::MetadataError;
 pub(super) enum Errand {
     Fetch(i32),
     LookUp(i32),
+    Validate(i32),
     Refresh(Arc<str>),
 }
 
@@ -27,6 +29,7 @@ pub(super) enum Errand {
 pub(super) enum Done {
     Fetched(Fetched),
     LookedUp(Vec<Found>),
+    Validated(Vec<EpochEnd>),
     Refreshed(Arc<str>, Result<Arc<TopicInfo>, MetadataError>),
 }
 

@@ -27,10 +27,11 @@ use logd_proto::record_batch::{
 use logd_proto::{ErrorCode, Uuid, message};
 use tokio::task::JoinError;
 
+use super::memory::Reservation;
 use super::options::{FetchOptions, PartitionKey};
 use crate::cluster::{DedicatedConnections, cap};
 use crate::error::RequestError;
-use crate::record::ConsumedRecord;
+use crate::record::{ConsumedRecord, RecordHeader};
 
 /// What the records of one answer take in memory when they are decompressed. A record that is larger alone is refused.
 const HELD_BYTES_MAX: usize = 256 << 20;
@@ -46,6 +47,8 @@ pub(super) struct Want {
     /// Keeps a recreated topic from being read at its predecessor's offset.
     pub topic_id: Option<Uuid>,
     pub offset: i64,
+    /// From the metadata, or -1. A leader in another epoch refuses the request.
+    pub leader_epoch: i32,
     /// Tells an answer apart from one to an older question.
     pub epoch: u64,
 }
@@ -65,6 +68,9 @@ pub(super) struct Taken {
     pub high_watermark: i64,
     /// A replica in the client's rack, from which to fetch instead.
     pub preferred_replica: Option<i32>,
+    /// The leader epochs of the batches, each after the offset from which it applies.
+    pub epochs: Vec<(i64, i32)>,
+    pub memory: Option<Arc<Reservation>>,
 }
 
 #[derive(Debug)]
@@ -85,12 +91,15 @@ pub(super) async fn fetch(
     connections: Arc<DedicatedConnections>,
     leader: i32,
     mut wants: Vec<Want>,
-    options: FetchOptions,
+    mut options: FetchOptions,
+    memory: Reservation,
 ) -> Fetched {
+    options.bytes_max = options.bytes_max.min(memory.response_bytes());
+    options.min_bytes = options.min_bytes.min(memory.response_bytes());
     let first = whose_turn(&wants);
     wants.rotate_left(first);
     let (result, wants) = match ask(&connections, leader, &wants, &options).await {
-        Ok(response) => unpacked(response, wants).await,
+        Ok(response) => unpacked(response, wants, memory).await,
         Err(error) => (Err(error), wants),
     };
     Fetched { wants, result }
@@ -106,7 +115,7 @@ async fn ask(
     for want in wants {
         let partition = message!(FetchPartition {
             partition: want.key.1,
-            current_leader_epoch: -1,
+            current_leader_epoch: want.leader_epoch,
             fetch_offset: want.offset,
             last_fetched_epoch: -1,
             log_start_offset: -1,
@@ -170,12 +179,13 @@ fn is_quick_to_unpack(response: &FetchResponse) -> bool {
 async fn unpacked(
     response: FetchResponse,
     wants: Vec<Want>,
+    memory: Reservation,
 ) -> (Result<Vec<Got>, RequestError>, Vec<Want>) {
     if is_quick_to_unpack(&response) {
-        return (Ok(unpack(response, &wants, HELD_BYTES_MAX)), wants);
+        return (Ok(unpack(response, &wants, HELD_BYTES_MAX, memory)), wants);
     }
     let unpacking = tokio::task::spawn_blocking(move || {
-        let got = unpack(response, &wants, HELD_BYTES_MAX);
+        let got = unpack(response, &wants, HELD_BYTES_MAX, memory);
         (Ok(got), wants)
     });
     match unpacking.await.map_err(JoinError::try_into_panic) {
@@ -186,7 +196,12 @@ async fn unpacked(
     }
 }
 
-fn unpack(response: FetchResponse, wants: &[Want], held_bytes_max: usize) -> Vec<Got> {
+fn unpack(
+    response: FetchResponse,
+    wants: &[Want],
+    held_bytes_max: usize,
+    memory: Reservation,
+) -> Vec<Got> {
     let mut answered = Vec::with_capacity(wants.len());
     let names: HashMap<Uuid, &str> = wants
         .iter()
@@ -205,10 +220,13 @@ fn unpack(response: FetchResponse, wants: &[Want], held_bytes_max: usize) -> Vec
         }
     }
     let mut room = Room::new(held_bytes_max);
+    room.reserved = memory.bytes();
+    let mut received = 0;
     let got = answered.into_iter().map(|(want, partition)| {
         let result = match ErrorCode::from_code(partition.error_code) {
             ErrorCode::None => {
                 let bytes = partition.records.unwrap_or_default();
+                received += bytes.len();
                 let aborted = Aborted::new(partition.aborted_transactions);
                 let read = read_records(bytes, want, aborted, &mut room).map_err(Trouble::Corrupt);
                 read.map(|records| Taken {
@@ -224,7 +242,12 @@ fn unpack(response: FetchResponse, wants: &[Want], held_bytes_max: usize) -> Vec
             result,
         }
     });
-    got.collect()
+    let mut got: Vec<Got> = got.collect();
+    let memory = Arc::new(memory.settle(received, room.read, room.decoded));
+    for taken in got.iter_mut().filter_map(|got| got.result.as_mut().ok()) {
+        taken.memory = Some(Arc::clone(&memory));
+    }
+    got
 }
 
 /// Which partition is asked for first: only the first that has records may go beyond the limits of an answer, and use all
@@ -241,11 +264,23 @@ fn whose_turn(wants: &[Want]) -> usize {
 struct Room {
     all: usize,
     left: usize,
+    /// No further batch is read once `read` and `decoded` exceed this.
+    reserved: usize,
+    /// The size of the batches that were read, as received.
+    read: usize,
+    /// What was allocated for their records.
+    decoded: usize,
 }
 
 impl Room {
     fn new(all: usize) -> Room {
-        Room { all, left: all }
+        Room {
+            all,
+            left: all,
+            reserved: usize::MAX,
+            read: 0,
+            decoded: 0,
+        }
     }
 
     fn take(&mut self, bytes: usize) {
@@ -301,53 +336,70 @@ fn read_records(
         ..Taken::default()
     };
     for batch in batches(bytes) {
+        if room.read + room.decoded > room.reserved {
+            break;
+        }
         let (header, bytes) = batch?;
         verify_checksum(&bytes, &header)?;
+        let mut end = header.next_offset();
         if aborted.shows(&header) {
-            let records = match Records::open(&bytes, room.left) {
+            match Records::open(&bytes, room.left) {
                 Err(RecordsError::Compression(CompressionError::TooLarge { .. })) => {
-                    return match room.is_untouched() {
-                        true => read_portion(&bytes, want, room),
-                        false => Ok(out),
-                    };
+                    if !room.is_untouched() {
+                        break;
+                    }
+                    end = read_portion(&bytes, want, room, &mut out.records)?.unwrap_or(end);
                 }
-                records => records?,
-            };
-            room.take(records.bytes());
-            take_records(&records, want, &mut out.records)?;
+                records => take_records(&records?, want, room, &mut out.records)?,
+            }
         }
-        out.next_offset = out.next_offset.max(header.next_offset());
+        if end > out.next_offset {
+            room.read += bytes.len();
+            // Offsets that compaction has removed count towards the later epoch, whose end they cannot exceed.
+            let epoch = header.partition_leader_epoch;
+            if out.epochs.last().is_none_or(|(_, last)| *last != epoch) {
+                out.epochs.push((out.next_offset, epoch));
+            }
+            out.next_offset = end;
+        }
+        if end < header.next_offset() {
+            break;
+        }
     }
     Ok(out)
 }
 
-/// Takes all the room for the first portion of a batch that has records from the offset asked for on.
-fn read_portion(batch: &Bytes, want: &Want, room: &mut Room) -> Result<Taken, RecordsError> {
+/// Takes all the room for the first portion of a batch that has records from the offset asked for on. Returns the offset
+/// after them.
+fn read_portion(
+    batch: &Bytes,
+    want: &Want,
+    room: &mut Room,
+    out: &mut Vec<ConsumedRecord>,
+) -> Result<Option<i64>, RecordsError> {
     let mut portions = Portions::open(batch, want.offset, room.left, &|_| true)?;
     room.take(room.left);
-    let end = portions.header().next_offset();
-    let mut records = Vec::new();
     if let Some(portion) = portions.next().transpose()? {
-        take_records(&portion, want, &mut records)?;
+        take_records(&portion, want, room, out)?;
     }
-    let last = records.last().map(|last| last.offset + 1);
-    Ok(Taken {
-        next_offset: last.unwrap_or(end).max(want.offset),
-        records,
-        ..Taken::default()
-    })
+    Ok(out.last().map(|last| last.offset + 1))
 }
 
 fn take_records(
     records: &Records,
     want: &Want,
+    room: &mut Room,
     out: &mut Vec<ConsumedRecord>,
 ) -> Result<(), RecordsError> {
+    room.take(records.bytes());
+    let before = out.len();
     for record in records {
         let record = record?;
         if record.offset < want.offset {
             continue;
         }
+        room.decoded +=
+            size_of::<ConsumedRecord>() + record.headers.len() * size_of::<RecordHeader>();
         out.push(ConsumedRecord::of(
             &record,
             records,
@@ -355,12 +407,16 @@ fn take_records(
             want.key.1,
         ));
     }
+    if out.len() > before && records.header().attributes.compression() != Some(Compression::None) {
+        room.decoded += records.bytes();
+    }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consumer::memory::FetchMemory;
     use logd_proto::messages::fetch_response::{FetchableTopicResponse, PartitionData};
     use logd_proto::record_batch::BatchBuilder;
 
@@ -384,6 +440,7 @@ mod tests {
             key: ("t".into(), 0),
             topic_id: None,
             offset,
+            leader_epoch: -1,
             epoch: 0,
         }
     }
@@ -544,7 +601,12 @@ mod tests {
             let response = message!(FetchResponse {
                 responses: vec![topic(&wants)],
             });
-            let got = unpack(response, &wants, 50);
+            let got = unpack(
+                response,
+                &wants,
+                50,
+                FetchMemory::new(1 << 20).reserve(1).unwrap(),
+            );
             let mut records = 0;
             for got in got {
                 let taken = got.result.unwrap();
@@ -555,5 +617,23 @@ mod tests {
             answers += 1;
         }
         assert_eq!(answers, 6);
+    }
+
+    #[test]
+    fn decompression_stops_at_the_batch_that_exceeds_the_reservation() {
+        let value = "x".repeat(10_000);
+        let bytes: Bytes = (0..10).flat_map(|at| batch(at, &[&value], false)).collect();
+        for (reserved, records) in [(0, 1), (25_000, 3), (200_000, 10)] {
+            let mut room = Room {
+                reserved,
+                ..Room::new(HELD_BYTES_MAX)
+            };
+            let taken =
+                read_records(bytes.clone(), &want(0), Aborted::new(None), &mut room).unwrap();
+            assert_eq!(
+                (taken.records.len(), taken.next_offset),
+                (records, records as i64)
+            );
+        }
     }
 }

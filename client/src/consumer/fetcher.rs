@@ -12,10 +12,12 @@ use tokio::time::Instant;
 
 use super::errands::{Done, Errand, Errands};
 use super::fetch::{Got, Trouble, Want, fetch};
+use super::memory::{FetchMemory, Reservation};
 use super::options::{FetchOptions, PartitionKey, Position, Positions, StartAt};
 use super::partition::{Backoff, FetchPosition, PartitionState};
 use super::seek::{Found, Sought, look_up};
 use super::stream::one_by_one;
+use super::validation::{EpochEnd, epoch_ends};
 use crate::cluster::{Cluster, DedicatedConnections, TopicInfo};
 use crate::error::{ConsumeError, MetadataError};
 use crate::offsets::OffsetAt;
@@ -39,6 +41,13 @@ pub struct Consumer {
     /// The partitions that may have records to return, in turn.
     ready: VecDeque<PartitionKey>,
     errands: Errands,
+    pub(super) memory: Arc<FetchMemory>,
+    /// Covers the records that were returned last, until the next call.
+    pub(super) returned: Option<Arc<Reservation>>,
+    /// The memory in use when a fetch had to wait for some.
+    blocked_at: Option<usize>,
+    /// The broker that got memory last. The others come first next time.
+    last_served: i32,
     /// Whether anything has changed that may allow a new request.
     has_work: bool,
     /// Topics whose metadata must be refreshed.
@@ -56,6 +65,8 @@ pub struct Consumer {
 struct Plan {
     wants: Vec<Want>,
     sought: Vec<Sought>,
+    /// Positions that a new leader must confirm, with their leader epochs.
+    unvalidated: Vec<(Want, i32)>,
     holds_back: bool,
 }
 
@@ -63,6 +74,10 @@ impl Consumer {
     pub(super) fn new(cluster: Arc<Cluster>, options: FetchOptions) -> Consumer {
         Consumer {
             connections: Arc::new(DedicatedConnections::new(&cluster)),
+            memory: FetchMemory::new(options.buffered_bytes_max),
+            returned: None,
+            blocked_at: None,
+            last_served: -1,
             cluster,
             options,
             partitions: BTreeMap::new(),
@@ -93,7 +108,12 @@ impl Consumer {
     }
 
     /// `topic_id` names the topic that an offset in `start` belongs to.
-    pub(super) fn assign_in(&mut self, key: PartitionKey, start: StartAt, topic_id: Option<Uuid>) {
+    pub(super) fn assign_in(
+        &mut self,
+        key: PartitionKey,
+        start: StartAt,
+        topic_id: Option<Uuid>,
+    ) -> &mut PartitionState {
         let is_paused = self
             .partitions
             .remove(&key)
@@ -104,8 +124,8 @@ impl Consumer {
         state.topic_id = topic_id
             .filter(|_| self.options.assigns_by_id || matches!(start, StartAt::Offset(1..)));
         self.next_epoch += 1;
-        self.partitions.insert(key, state);
         self.has_work = true;
+        self.partitions.entry(key).or_insert(state)
     }
 
     /// Assigns all current partitions of a topic. See [`follow_topic`](Consumer::follow_topic) for partitions that
@@ -133,10 +153,7 @@ impl Consumer {
     /// # Errors
     /// Fails if the topic does not exist.
     pub async fn follow_topic(&mut self, topic: &str, start: StartAt) -> Result<(), ConsumeError> {
-        let info = self
-            .cluster
-            .retrying(|| self.cluster.refresh(topic))
-            .await?;
+        let info = self.cluster.await_topic(topic).await?;
         for partition in &info.partitions {
             self.assign(topic, partition.index, start);
         }
@@ -216,8 +233,8 @@ impl Consumer {
     /// Cancel safe: records that were not returned stay buffered for the next call.
     ///
     /// # Errors
-    /// Fails if a partition cannot be fetched after retries or its position is out of range. The next call continues
-    /// with the other partitions.
+    /// Fails if a partition cannot be fetched after retries or its position is out of range or truncated. The next call
+    /// continues with the other partitions.
     pub async fn next_batch(&mut self) -> Result<Vec<ConsumedRecord>, ConsumeError> {
         self.next_batch_of(usize::MAX).await
     }
@@ -238,15 +255,21 @@ impl Consumer {
         loop {
             if let Some(records) = self.take_buffered(limit) {
                 // Fetch ahead while the caller works.
-                if self.has_work {
-                    self.send_requests();
+                if self.has_work
+                    || self
+                        .blocked_at
+                        .is_some_and(|used| self.memory.used() < used)
+                {
+                    self.send_requests(false);
                 }
                 return Ok(records);
             }
-            self.send_requests();
+            self.send_requests(true);
+            self.check_positions()?;
             let wake_at = self.next_attempt();
             tokio::select! {
                 Some(done) = self.errands.next() => self.on_response(done)?,
+                () = self.memory.changed.notified(), if self.blocked_at.is_some() => {}
                 () = tokio::time::sleep_until(wake_at) => {}
             }
         }
@@ -278,19 +301,32 @@ impl Consumer {
     /// arrived since.
     pub(super) fn positions(&self) -> Positions {
         let known = self.partitions.iter().filter_map(|(key, state)| {
-            let (offset, topic_id) = (state.position()?, self.topic_id(key));
-            Some((key.clone(), Position { offset, topic_id }))
+            Some((key.clone(), self.position_at(key, state.position()?)))
         });
         known.collect()
     }
 
     pub(super) fn start_position(&self, key: &PartitionKey) -> Option<Position> {
-        let (offset, topic_id) = (self.partitions.get(key)?.start?, self.topic_id(key));
-        Some(Position { offset, topic_id })
+        Some(self.position_at(key, self.partitions.get(key)?.start?))
+    }
+
+    pub(super) fn position_at(&self, key: &PartitionKey, offset: i64) -> Position {
+        let state = self.partitions.get(key);
+        Position {
+            offset,
+            topic_id: self.topic_id(key),
+            leader_epoch: state.and_then(|state| state.leader_epoch_at(offset)),
+        }
+    }
+
+    /// The lowest offset to which the log was truncated since the last call.
+    pub(super) fn take_truncation(&mut self, key: &PartitionKey) -> Option<i64> {
+        self.partitions.get_mut(key)?.truncated_to.take()
     }
 
     /// Returns records of one partition if that needs no waiting.
     pub(super) fn take_buffered(&mut self, limit: usize) -> Option<Vec<ConsumedRecord>> {
+        self.returned = None;
         while let Some(key) = self.ready.pop_front() {
             let Some(state) = self
                 .partitions
@@ -299,34 +335,82 @@ impl Consumer {
             else {
                 continue;
             };
+            let memory = state.next_reservation();
             let records = state.take(limit.max(1));
             if state.has_records() {
                 self.ready.push_front(key);
             }
             if !records.is_empty() {
+                self.returned = memory;
                 return Some(records);
             }
         }
         None
     }
 
-    fn send_requests(&mut self) {
+    /// Reports a partition that waits for a seek.
+    fn check_positions(&mut self) -> Result<(), ConsumeError> {
+        let missing = self.partitions.iter().find(|(_, state)| {
+            state.fetch_position == FetchPosition::Missing
+                && !state.is_paused
+                && state
+                    .backoff
+                    .is_none_or(|backoff| backoff.until <= Instant::now())
+        });
+        let Some(key) = missing.map(|(key, _)| key.clone()) else {
+            return Ok(());
+        };
+        let (topic, partition) = key.clone();
+        self.back_off(&key, ConsumeError::NoOffset { topic, partition })
+    }
+
+    fn reserve(&mut self, brokers: usize, is_drained: bool) -> Option<Reservation> {
+        let mut memory = self.memory.reserve(brokers);
+        if memory.is_none() && is_drained {
+            memory = self.memory.overdraw(self.partitions.len());
+        }
+        if memory.is_none() {
+            self.blocked_at = Some(self.memory.used());
+        }
+        memory
+    }
+
+    /// `is_drained` says that no buffered record can be returned.
+    fn send_requests(&mut self, is_drained: bool) {
         let now = Instant::now();
-        self.has_work = false;
+        (self.has_work, self.blocked_at) = (false, None);
         if self.next_discovery <= now {
             self.next_discovery = now + self.cluster.discovery_interval();
             self.stale.extend(self.followed.keys().cloned());
         }
-        for (broker, plan) in self.plan(now) {
-            if !plan.wants.is_empty() {
+        let mut plans = Vec::from_iter(self.plan(now));
+        plans.sort_by_key(|(broker, _)| *broker <= self.last_served);
+        let brokers = plans.len();
+        for (broker, plan) in plans {
+            if !plan.wants.is_empty()
+                && let Some(memory) = self.reserve(brokers, is_drained)
+            {
+                self.last_served = broker;
                 let mut options = self.options.clone();
                 options.rack.take_if(|_| now < self.followers_allowed_at);
                 if plan.holds_back {
                     options.max_wait = options.max_wait.min(WAIT_BESIDE_PAUSED);
                 }
-                let fetch = fetch(Arc::clone(&self.connections), broker, plan.wants, options);
+                let fetch = fetch(
+                    Arc::clone(&self.connections),
+                    broker,
+                    plan.wants,
+                    options,
+                    memory,
+                );
                 self.errands
                     .begin(Errand::Fetch(broker), async { Done::Fetched(fetch.await) });
+            }
+            if !plan.unvalidated.is_empty() && !self.errands.has(&Errand::Validate(broker)) {
+                let ends = epoch_ends(Arc::clone(&self.cluster), broker, plan.unvalidated);
+                self.errands.begin(Errand::Validate(broker), async {
+                    Done::Validated(ends.await)
+                });
             }
             if !plan.sought.is_empty() {
                 let cluster = Arc::clone(&self.cluster);
@@ -373,16 +457,29 @@ impl Consumer {
                     let follower = state.preferred_replica.filter(|(_, until)| *until > now);
                     let broker = follower.map_or(leader, |(id, _)| id);
                     let plan = plans.entry(broker).or_default();
+                    let topic_id = state.topic_id.or(info.uuid());
+                    // The epochs of a recreated topic say nothing about this position.
+                    let partition = info.partition(key.1).filter(|_| topic_id == info.uuid());
+                    let leader_epoch = partition.map_or(-1, |partition| partition.leader_epoch);
+                    let want = Want {
+                        key,
+                        topic_id,
+                        offset,
+                        leader_epoch,
+                        epoch,
+                    };
                     if state.is_held_back() {
                         plan.holds_back = true;
+                    } else if let Some(last) = state.leader_epochs.to_validate(offset, leader_epoch)
+                    {
+                        plan.holds_back = true;
+                        plans
+                            .entry(leader)
+                            .or_default()
+                            .unvalidated
+                            .push((want, last));
                     } else if !self.errands.has(&Errand::Fetch(broker)) {
-                        let topic_id = state.topic_id.or(info.uuid());
-                        plan.wants.push(Want {
-                            key,
-                            topic_id,
-                            offset,
-                            epoch,
-                        });
+                        plan.wants.push(want);
                     }
                 }
                 FetchPosition::Unresolved(at) if !self.errands.has(&Errand::LookUp(leader)) => {
@@ -392,7 +489,7 @@ impl Consumer {
                         .sought
                         .push(Sought { key, at, epoch });
                 }
-                FetchPosition::Unresolved(_) => {}
+                FetchPosition::Unresolved(_) | FetchPosition::Missing => {}
             }
         }
         plans
@@ -441,6 +538,11 @@ impl Consumer {
                     first_error = first_error.and(self.on_offset(found));
                 }
             }
+            Done::Validated(all) => {
+                for end in all {
+                    first_error = first_error.and(self.on_epoch_end(end));
+                }
+            }
             Done::Refreshed(topic, refreshed) => first_error = self.on_metadata(&topic, refreshed),
         }
         first_error
@@ -462,6 +564,7 @@ impl Consumer {
             key,
             topic_id,
             offset,
+            leader_epoch,
             epoch,
         } = want;
         let (reset, metadata_age) = (self.options.reset, self.cluster.metadata_age_max);
@@ -472,6 +575,7 @@ impl Consumer {
         match result {
             Ok(taken) => {
                 state.topic_id = topic_id;
+                state.leader_epochs.validated_in = Some(leader_epoch);
                 if let Some(follower) = taken.preferred_replica {
                     state.preferred_replica = Some((follower, Instant::now() + metadata_age));
                 }
@@ -523,6 +627,47 @@ impl Consumer {
                 )
             }
         }
+    }
+
+    fn on_epoch_end(&mut self, (want, end): EpochEnd) -> Result<(), ConsumeError> {
+        let may_reset = self.options.reset.is_some();
+        let Some(state) = self.awaiting(&want.key, want.epoch, FetchPosition::At(want.offset))
+        else {
+            return Ok(());
+        };
+        let ((topic, partition), offset) =
+            (want.key.clone(), state.position().unwrap_or(want.offset));
+        match end {
+            Err(error) => return self.on_broker_error(&want.key, error),
+            Ok(Some(truncated_to)) if truncated_to < offset && !may_reset => {
+                let error = ConsumeError::Truncated {
+                    topic,
+                    partition,
+                    offset,
+                    truncated_to,
+                };
+                return self.back_off(&want.key, error);
+            }
+            Ok(Some(end)) if end < want.offset => {
+                tracing::warn!(%topic, partition, offset, end, "the log was truncated; reading the records written since");
+                state.truncate(end);
+            }
+            Ok(Some(_)) => {}
+            Ok(None) if !may_reset => {
+                let error = ConsumeError::OutOfRange {
+                    topic,
+                    partition,
+                    offset,
+                };
+                return self.back_off(&want.key, error);
+            }
+            // The offset may have been copied from another cluster.
+            Ok(None) => {
+                tracing::warn!(%topic, partition, offset, "the leader does not know the position's epoch; truncation cannot be detected")
+            }
+        }
+        state.leader_epochs.validated_in = Some(want.leader_epoch);
+        Ok(())
     }
 
     fn on_offset(&mut self, (Sought { key, at, epoch }, found): Found) -> Result<(), ConsumeError> {
@@ -643,6 +788,15 @@ impl Consumer {
         let Some(state) = self.partitions.get_mut(key) else {
             return Ok(());
         };
+        let is_unknown = matches!(
+            error,
+            ConsumeError::Metadata(MetadataError::UnknownTopic { .. })
+        );
+        let timeout = match is_unknown && state.topic_id.is_none() && state.high_watermark.is_none()
+        {
+            true => retry.give_up_after.min(self.cluster.unknown_topic_timeout),
+            false => retry.give_up_after,
+        };
         let backoff = state.backoff.get_or_insert(Backoff {
             failing_since: now,
             failures: 0,
@@ -650,7 +804,7 @@ impl Consumer {
         });
         backoff.failures = backoff.failures.saturating_add(1);
         backoff.until = now + retry.backoff(backoff.failures);
-        if error.is_retriable() && now.duration_since(backoff.failing_since) < retry.give_up_after {
+        if error.is_retriable() && now.duration_since(backoff.failing_since) < timeout {
             tracing::debug!(%error, "will try again");
             self.trouble = Some((key.clone(), error));
             return Ok(());

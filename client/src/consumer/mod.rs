@@ -7,12 +7,16 @@ pub(crate) mod group;
 pub(crate) mod share;
 
 mod builder;
+mod epochs;
 mod errands;
 mod fetcher;
+mod memory;
 mod options;
 mod partition;
+mod poll_timer;
 mod seek;
 mod stream;
+mod validation;
 
 #[cfg(test)]
 mod tests;

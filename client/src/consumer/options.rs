@@ -15,6 +15,8 @@ pub(crate) type PartitionKey = (Arc<str>, i32);
 pub(crate) struct Position {
     pub offset: i64,
     pub topic_id: Option<Uuid>,
+    /// Of the record before the offset.
+    pub leader_epoch: Option<i32>,
 }
 
 pub(crate) type Positions = BTreeMap<PartitionKey, Position>;
@@ -49,6 +51,7 @@ pub(crate) struct FetchOptions {
     pub min_bytes: i32,
     pub bytes_max: i32,
     pub partition_bytes_max: i32,
+    pub buffered_bytes_max: usize,
     pub reset: Option<OffsetAt>,
     pub committed_only: bool,
     pub rack: Option<Arc<str>>,
@@ -63,6 +66,7 @@ impl Default for FetchOptions {
             min_bytes: 1,
             bytes_max: 16 << 20,
             partition_bytes_max: 1 << 20,
+            buffered_bytes_max: 64 << 20,
             reset: None,
             committed_only: false,
             rack: None,

@@ -1,11 +1,14 @@
 //! The fetch position and the buffered records of one assigned partition.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use logd_proto::Uuid;
 use tokio::time::Instant;
 
+use super::epochs::LeaderEpochs;
 use super::fetch::Taken;
+use super::memory::Reservation;
 use super::options::StartAt;
 use crate::offsets::OffsetAt;
 use crate::record::ConsumedRecord;
@@ -19,6 +22,8 @@ pub(super) enum FetchPosition {
     At(i64),
     /// Needs a ListOffsets request.
     Unresolved(OffsetAt),
+    /// Needs a seek.
+    Missing,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +31,15 @@ pub(super) struct Backoff {
     pub failing_since: Instant,
     pub failures: u32,
     pub until: Instant,
+}
+
+/// A partition's part of one response.
+#[derive(Debug)]
+struct BufferedFetch {
+    records: VecDeque<ConsumedRecord>,
+    /// Follows the records and any transaction markers.
+    next_offset: i64,
+    memory: Option<Arc<Reservation>>,
 }
 
 #[derive(Debug)]
@@ -45,8 +59,10 @@ pub(super) struct PartitionState {
     pub backoff: Option<Backoff>,
     /// The follower to fetch from, and when to ask the leader again.
     pub preferred_replica: Option<(i32, Instant)>,
-    /// The records of each response, with the offset that follows them and any transaction markers.
-    buffered: VecDeque<(VecDeque<ConsumedRecord>, i64)>,
+    pub leader_epochs: LeaderEpochs,
+    /// Returned records from this offset on are no longer in the log.
+    pub truncated_to: Option<i64>,
+    buffered: VecDeque<BufferedFetch>,
     metrics: PartitionMetrics,
 }
 
@@ -68,6 +84,8 @@ impl PartitionState {
             is_paused: false,
             backoff: None,
             preferred_replica: None,
+            leader_epochs: LeaderEpochs::default(),
+            truncated_to: None,
             buffered: VecDeque::new(),
             metrics,
         }
@@ -88,9 +106,15 @@ impl PartitionState {
     pub fn on_fetched(&mut self, from: i64, taken: Taken) {
         self.fetch_position = FetchPosition::At(taken.next_offset);
         self.high_watermark = Some(taken.high_watermark);
+        for (offset, epoch) in taken.epochs {
+            self.leader_epochs.push(offset, epoch);
+        }
         if taken.next_offset > from {
-            self.buffered
-                .push_back((taken.records.into(), taken.next_offset));
+            self.buffered.push_back(BufferedFetch {
+                records: taken.records.into(),
+                next_offset: taken.next_offset,
+                memory: taken.memory,
+            });
         }
         self.report_lag();
     }
@@ -98,25 +122,62 @@ impl PartitionState {
     /// The position must not pass buffered records, so it moves when they have been returned.
     pub fn on_resolved(&mut self, offset: i64) {
         self.fetch_position = FetchPosition::At(offset);
+        self.leader_epochs = LeaderEpochs::default();
         match self.buffered.back_mut() {
-            Some((_, next_offset)) => *next_offset = offset,
+            Some(last) => last.next_offset = offset,
             None => (self.start, self.delivered) = (Some(offset), None),
         }
     }
 
+    /// The log was cut at `end`, below the fetch position. Reading continues there at the latest.
+    pub fn truncate(&mut self, end: i64) {
+        let position = self.position().map_or(end, |position| position.min(end));
+        self.buffered.clear();
+        self.leader_epochs.truncate(position);
+        self.fetch_position = FetchPosition::At(position);
+        self.start = self.start.map(|start| start.min(position));
+        self.delivered = Some(position);
+        self.truncated_to = Some(self.truncated_to.map_or(end, |earlier| earlier.min(end)));
+    }
+
+    /// The leader epoch to commit with an offset, if the record before it was fetched or the log ends there.
+    pub fn leader_epoch_at(&self, offset: i64) -> Option<i32> {
+        let is_fetched = matches!(self.fetch_position, FetchPosition::At(end) if offset <= end);
+        // Elsewhere, the leader's epoch could be above that of the next record.
+        let is_at_end = self.high_watermark == Some(offset);
+        let of_leader = self
+            .leader_epochs
+            .validated_in
+            .filter(|epoch| is_at_end && *epoch >= 0);
+        self.leader_epochs
+            .before(offset)
+            .or(of_leader)
+            .filter(|_| is_fetched)
+    }
+
+    /// The reservation of the records that [`take`](Self::take) returns next.
+    pub fn next_reservation(&self) -> Option<Arc<Reservation>> {
+        self.buffered.front()?.memory.clone()
+    }
+
     /// Removes up to `limit` buffered records. The result is empty if the response had only markers.
     pub fn take(&mut self, limit: usize) -> Vec<ConsumedRecord> {
-        let Some((mut records, next_offset)) = self.buffered.pop_front() else {
+        let Some(mut fetch) = self.buffered.pop_front() else {
             return Vec::new();
         };
-        self.delivered = Some(records.get(limit).map_or(next_offset, |next| next.offset));
-        let taken: Vec<_> = match records.len() > limit {
+        self.delivered = Some(
+            fetch
+                .records
+                .get(limit)
+                .map_or(fetch.next_offset, |next| next.offset),
+        );
+        let taken: Vec<_> = match fetch.records.len() > limit {
             true => {
-                let taken = records.drain(..limit).collect();
-                self.buffered.push_front((records, next_offset));
+                let taken = fetch.records.drain(..limit).collect();
+                self.buffered.push_front(fetch);
                 taken
             }
-            false => records.into(),
+            false => fetch.records.into(),
         };
         self.metrics.consumed.increment(taken.len() as u64);
         self.report_lag();
@@ -168,5 +229,29 @@ mod tests {
         state.on_resolved(100);
         assert_eq!(state.position(), Some(5));
         assert_eq!((state.take(9).len(), state.position()), (3, Some(100)));
+    }
+
+    #[test]
+    fn a_truncation_skips_no_buffered_record() {
+        for (end, next) in [(8, 7), (6, 6), (2, 2)] {
+            let mut state = fetched(5..10, 10);
+            state.take(2);
+            state.truncate(end);
+            assert_eq!(
+                (state.position(), state.fetch_position),
+                (Some(next), FetchPosition::At(next))
+            );
+            assert!(!state.has_records());
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_quiet_partition_is_committed_with_the_epoch_of_its_leader() {
+        let mut state = fetched(5..5, 5);
+        (state.high_watermark, state.leader_epochs.validated_in) = (Some(5), Some(3));
+        assert_eq!(
+            [4, 5, 6].map(|at| state.leader_epoch_at(at)),
+            [None, Some(3), None]
+        );
     }
 }

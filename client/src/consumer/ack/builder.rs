@@ -26,6 +26,7 @@ impl GroupConsumerBuilder {
             span: 10_000,
             commit_interval: Duration::from_secs(1),
             drain_timeout: Duration::from_secs(20),
+            is_merged: false,
         };
         AckConsumerBuilder {
             group: self,
@@ -62,15 +63,20 @@ impl AckConsumerBuilder {
     /// # Errors
     /// See [`GroupConsumerBuilder::build`]. Also fails if auto-commit is enabled.
     pub async fn build(self) -> Result<AckConsumer, ConsumeError> {
-        Ok(AckConsumer::new(self.build_partitioned().await?))
+        let consumer = self.group.build_for("the acknowledgement mode").await?;
+        Ok(AckConsumer::start(consumer, self.options))
     }
 
     /// Builds one stream per assigned partition, and starts to join the group.
     ///
     /// # Errors
-    /// See [`build`](AckConsumerBuilder::build).
+    /// See [`build`](AckConsumerBuilder::build). Also fails if a maximum poll interval is set.
     pub async fn build_partitioned(self) -> Result<PartitionStreams, ConsumeError> {
         let consumer = self.group.build_for("the acknowledgement mode").await?;
+        if consumer.poll_timer().is_some() {
+            let why = "partition streams pause by not polling: set max_poll_interval(None)";
+            return Err(ConsumeError::Configuration(why.into()));
+        }
         Ok(PartitionStreams::start(consumer, self.options))
     }
 }

@@ -16,8 +16,7 @@ use crate::record::ConsumedRecord;
 use crate::retry::RetryPolicy;
 use crate::telemetry;
 
-/// A partition is not fetched while its queue holds records of this many fetches. A limit in bytes would not do: one
-/// small record keeps its whole response in memory.
+/// A partition is not fetched while its queue holds records of this many fetches. That leaves memory for the others.
 const QUEUED_FETCHES_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,6 +44,12 @@ pub(super) struct State {
 }
 
 impl State {
+    /// Also frees the queued records, because the application may keep the stream or a message.
+    pub fn give_up(&mut self, ownership: Ownership) {
+        self.ownership = ownership;
+        self.window.clear();
+    }
+
     pub fn is_backlogged(&self) -> bool {
         self.window.queued_fetches() >= QUEUED_FETCHES_MAX
     }

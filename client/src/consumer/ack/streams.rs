@@ -13,6 +13,8 @@ use super::inbox::Inbox;
 use super::queue::{Message, PartitionStream};
 use super::task::{Options, Task};
 use crate::consumer::group::GroupConsumer;
+use crate::consumer::memory::FetchMemory;
+use crate::consumer::poll_timer::PollTimer;
 use crate::error::ConsumeError;
 
 /// A group member for concurrent handlers: a [`Stream`] of [`Message`]s that are acknowledged in any order.
@@ -44,13 +46,35 @@ use crate::error::ConsumeError;
 pub struct AckConsumer {
     partitions: PartitionStreams,
     merged: SelectAll<PartitionStream>,
+    memory: Arc<FetchMemory>,
+    poll_timer: Option<PollTimer>,
 }
 
 impl AckConsumer {
-    pub(super) fn new(partitions: PartitionStreams) -> AckConsumer {
+    pub(super) fn start(consumer: GroupConsumer, mut options: Options) -> AckConsumer {
+        options.is_merged = true;
         AckConsumer {
-            partitions,
+            memory: Arc::clone(&consumer.fetcher.memory),
+            poll_timer: consumer.poll_timer().cloned(),
+            partitions: PartitionStreams::start(consumer, options),
             merged: SelectAll::new(),
+        }
+    }
+
+    fn poll_message(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Message, ConsumeError>>> {
+        while let Poll::Ready(next) = self.partitions.poll_next_unpin(context) {
+            match next.transpose()? {
+                Some(partition) => self.merged.push(partition),
+                None => return Poll::Ready(None),
+            }
+        }
+        match self.merged.poll_next_unpin(context) {
+            Poll::Ready(Some(message)) => Poll::Ready(Some(Ok(message))),
+            // Without partitions, the next assignment wakes this stream.
+            Poll::Ready(None) | Poll::Pending => Poll::Pending,
         }
     }
 
@@ -71,17 +95,12 @@ impl Stream for AckConsumer {
     type Item = Result<Message, ConsumeError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        while let Poll::Ready(next) = self.partitions.poll_next_unpin(context) {
-            match next.transpose()? {
-                Some(partition) => self.merged.push(partition),
-                None => return Poll::Ready(None),
-            }
+        let next = self.poll_message(context);
+        self.memory.set_backlog(next.is_ready());
+        if let Some(timer) = &self.poll_timer {
+            timer.set_polling(next.is_pending());
         }
-        match self.merged.poll_next_unpin(context) {
-            Poll::Ready(Some(message)) => Poll::Ready(Some(Ok(message))),
-            // Without partitions, the next assignment wakes this stream.
-            Poll::Ready(None) | Poll::Pending => Poll::Pending,
-        }
+        next
     }
 }
 

@@ -23,6 +23,8 @@ pub(super) struct Options {
     pub span: usize,
     pub commit_interval: Duration,
     pub drain_timeout: Duration,
+    /// One stream serves all partitions, so a record of any of them keeps the application busy.
+    pub is_merged: bool,
 }
 
 /// The partitions' queues. Dropping them ends all streams, also if the task panics or its runtime shuts down.
@@ -34,7 +36,7 @@ struct Queues {
 impl Drop for Queues {
     fn drop(&mut self) {
         for queue in self.by_key.values() {
-            queue.update(|state| state.ownership = Ownership::Lost);
+            queue.update(|state| state.give_up(Ownership::Lost));
         }
         self.inbox.close();
     }
@@ -130,8 +132,9 @@ impl Task {
             return wake_at.min(self.next_commit);
         }
         self.next_commit = now + self.options.commit_interval;
+        let offsets = self.uncommitted();
         self.committing
-            .spawn(self.consumer.detached_commit(self.uncommitted()));
+            .spawn(self.consumer.detached_commit(offsets, BTreeMap::new()));
         wake_at
     }
 
@@ -167,7 +170,7 @@ impl Task {
             }
             Change::Lost(_) => {
                 for queue in std::mem::take(&mut self.queues.by_key).values() {
-                    queue.update(|state| state.ownership = Ownership::Lost);
+                    queue.update(|state| state.give_up(Ownership::Lost));
                 }
                 (self.revocation, self.committing) = (Revocation::None, JoinSet::new());
                 self.committed.clear();
@@ -182,17 +185,25 @@ impl Task {
         let Some(queue) = key.and_then(|key| self.queues.by_key.get(&key)) else {
             return;
         };
+        // The latest poll may have been cancelled. An application that still waits is woken below, and polls again.
+        if let Some(timer) = self.consumer.poll_timer() {
+            timer.start();
+        }
         let (key, fetcher) = (&queue.key, &mut self.consumer.fetcher);
         let topic_id = fetcher.topic_id(key);
         let has_committed_offset = self
             .committed
             .get(key)
             .is_some_and(|at| at.topic_id == topic_id);
+        fetcher.memory.set_backlog(self.options.is_merged);
         let is_backlogged = queue.update(|state| {
             if std::mem::replace(&mut state.topic_id, topic_id) != topic_id {
                 state.window.clear();
             }
-            state.window.push(records);
+            if let Some(end) = fetcher.take_truncation(key) {
+                state.window.truncate(end);
+            }
+            state.window.push(records, fetcher.returned.take());
             (state.has_committed_offset, state.is_fetch_paused) =
                 (has_committed_offset, state.is_backlogged());
             state.is_fetch_paused
@@ -219,18 +230,21 @@ impl Task {
     }
 
     /// The end of each partition's finished prefix, where that differs from the last commit.
-    fn uncommitted(&self) -> Positions {
-        let mut positions = self.consumer.fetcher.positions();
+    fn uncommitted(&mut self) -> Positions {
+        let fetcher = &mut self.consumer.fetcher;
+        let mut positions = fetcher.positions();
         for (key, queue) in &self.queues.by_key {
-            let state = queue.state();
+            let mut state = queue.state();
+            if let Some(end) = fetcher.take_truncation(key) {
+                state.window.truncate(end);
+                self.progress.notify_one();
+            }
             if let Some(offset) = state.window.first_unfinished() {
-                positions.insert(
-                    key.clone(),
-                    Position {
-                        offset,
-                        topic_id: state.topic_id,
-                    },
-                );
+                let position = Position {
+                    topic_id: state.topic_id,
+                    ..fetcher.position_at(key, offset)
+                };
+                positions.insert(key.clone(), position);
             }
         }
         positions.retain(|key, position| self.committed.get(key) != Some(position));
@@ -277,7 +291,7 @@ impl Task {
         });
         for (key, queue) in revoked {
             let unfinished = queue.update(|state| {
-                state.ownership = Ownership::Released;
+                state.give_up(Ownership::Released);
                 state.window.in_flight()
             });
             if unfinished > 0 {
@@ -319,7 +333,11 @@ impl Task {
         while !self.is_drained() && timeout_at(deadline, self.progress.notified()).await.is_ok() {}
         // An earlier commit must not be retried after the last one.
         self.committing.shutdown().await;
-        let (_, committed) = self.consumer.detached_commit(self.uncommitted()).await;
+        let offsets = self.uncommitted();
+        let (_, committed) = self
+            .consumer
+            .detached_commit(offsets, BTreeMap::new())
+            .await;
         self.remove_revoked();
         let left = self.consumer.leave().await;
         committed.and(left)

@@ -1,7 +1,9 @@
 //! Tracks a partition's records from their fetch to their acknowledgement. Pure.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
+use crate::consumer::memory::Reservation;
 use crate::record::ConsumedRecord;
 
 /// A record that was handed to the application. Offsets have gaps, so it is identified by a sequence number.
@@ -15,7 +17,7 @@ pub(super) struct DeliveredRecord {
 #[derive(Debug, Default)]
 pub(super) struct Window {
     /// The records of each fetch that are not delivered yet. No entry is empty.
-    queued: VecDeque<VecDeque<ConsumedRecord>>,
+    queued: VecDeque<(VecDeque<ConsumedRecord>, Option<Arc<Reservation>>)>,
     /// The offsets of the delivered records, from the oldest unacknowledged one on. `None` is acknowledged.
     pending: VecDeque<Option<i64>>,
     first_sequence: u64,
@@ -26,9 +28,9 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub fn push(&mut self, records: Vec<ConsumedRecord>) {
+    pub fn push(&mut self, records: Vec<ConsumedRecord>, memory: Option<Arc<Reservation>>) {
         if !records.is_empty() {
-            self.queued.push_back(records.into());
+            self.queued.push_back((records.into(), memory));
         }
     }
 
@@ -41,6 +43,17 @@ impl Window {
         };
     }
 
+    /// The log has other records from `end` on. An unfinished record beyond it must not let a commit pass them.
+    pub fn truncate(&mut self, end: i64) {
+        for offset in self.pending.iter_mut().flatten() {
+            *offset = end.min(*offset);
+        }
+        self.queued.retain_mut(|(records, _)| {
+            records.retain(|record| record.offset < end);
+            !records.is_empty()
+        });
+    }
+
     /// Delivers returned records first, and none that lies `span` records or more after the oldest unacknowledged one.
     pub fn take(&mut self, span: usize) -> Option<DeliveredRecord> {
         let delivered = match self.returned.pop_first() {
@@ -50,8 +63,8 @@ impl Window {
             },
             None if self.is_full(span) => return None,
             None => {
-                let record = self.queued.front_mut()?.pop_front()?;
-                self.queued.pop_front_if(|records| records.is_empty());
+                let record = self.queued.front_mut()?.0.pop_front()?;
+                self.queued.pop_front_if(|(records, _)| records.is_empty());
                 let sequence = self.first_sequence + self.pending.len() as u64;
                 self.pending.push_back(Some(record.offset));
                 DeliveredRecord {
@@ -96,7 +109,7 @@ impl Window {
         self.pending.front().copied().flatten().or(self
             .queued
             .front()
-            .and_then(VecDeque::front)
+            .and_then(|(records, _)| records.front())
             .map(|record| record.offset))
     }
 
@@ -134,7 +147,7 @@ mod tests {
                         // Compaction and transaction markers leave gaps.
                         next_offset += 1 + number as i64;
                         unfinished.insert(next_offset);
-                        window.push(vec![record(next_offset)]);
+                        window.push(vec![record(next_offset)], None);
                     }
                     1 => held.extend(window.take(span)),
                     2 if number < held.len() => {
@@ -161,12 +174,24 @@ mod tests {
     #[test]
     fn an_acknowledgement_from_before_a_clear_finishes_no_newer_record() {
         let mut window = Window::default();
-        window.push(vec![record(7)]);
+        window.push(vec![record(7)], None);
         let old = window.take(9).unwrap();
         window.clear();
-        window.push(vec![record(0)]);
+        window.push(vec![record(0)], None);
         window.take(9).unwrap();
         window.acknowledge(old.sequence);
         assert_eq!(window.first_unfinished(), Some(0));
+    }
+
+    #[test]
+    fn records_from_before_a_truncation_commit_none_of_their_replacements() {
+        let mut window = Window::default();
+        window.push(vec![record(7), record(8)], None);
+        let old = window.take(9).unwrap();
+        window.truncate(5);
+        window.push(vec![record(5)], None);
+        assert_eq!(window.first_unfinished(), Some(5));
+        window.acknowledge(old.sequence);
+        assert_eq!(window.first_unfinished(), Some(5));
     }
 }

@@ -30,7 +30,8 @@ impl GroupConsumerBuilder {
             protocol: GroupProtocol::default(),
             remote_assignor: None,
             instance_id: None,
-            start: OffsetAt::End,
+            start: Some(OffsetAt::End),
+            max_poll_interval: None,
             session_timeout: Duration::from_secs(30),
             rebalance_timeout: Duration::from_secs(60),
             commit_interval: None,
@@ -76,7 +77,23 @@ impl GroupConsumerBuilder {
     /// (`auto.offset.reset`). The default is [`OffsetAt::End`], which is Kafka's `latest`; partitions that are created
     /// after this consumer are then still read from their first record.
     pub fn start_at(mut self, start: OffsetAt) -> Self {
-        self.config.start = start;
+        self.config.start = Some(start);
+        self
+    }
+
+    /// Returns an error for a partition whose committed offset is missing, out of range or truncated, until the
+    /// application [seeks](GroupConsumer::seek) (`auto.offset.reset=none`). Replaces
+    /// [`start_at`](GroupConsumerBuilder::start_at).
+    pub fn no_offset_reset(mut self) -> Self {
+        self.config.start = None;
+        self
+    }
+
+    /// Makes the member leave its group if the application does not poll for this long, and rejoin at the next poll
+    /// (`max.poll.interval.ms`). By default there is no limit. [`PartitionStreams`](crate::PartitionStreams) need `None`,
+    /// because they pause a partition by not polling.
+    pub fn max_poll_interval(mut self, interval: impl Into<Option<Duration>>) -> Self {
+        self.config.max_poll_interval = interval.into().map(bounded);
         self
     }
 
@@ -91,8 +108,7 @@ impl GroupConsumerBuilder {
     }
 
     /// Sets how long a rebalance waits for this member to finish processing and rejoin. The default is 60 seconds.
-    /// Java uses `max.poll.interval.ms` for this; unlike Java, this client keeps its partitions between rebalances
-    /// even if it stops polling.
+    /// Java uses `max.poll.interval.ms` for this and for [`max_poll_interval`](GroupConsumerBuilder::max_poll_interval).
     pub fn rebalance_timeout(mut self, timeout: Duration) -> Self {
         self.config.rebalance_timeout = bounded(timeout);
         self
@@ -135,6 +151,14 @@ impl GroupConsumerBuilder {
         self
     }
 
+    /// Limits the memory of the records that are fetched ahead, after decompression (librdkafka's
+    /// `queued.max.messages.kbytes`). The default is 64 MiB. A fetch can exceed it by one batch, and small fetches
+    /// continue if paused partitions hold all of it.
+    pub fn max_buffered_bytes(mut self, bytes: usize) -> Self {
+        self.config.fetch.buffered_bytes_max = bytes;
+        self
+    }
+
     /// Names this client's rack, so that brokers can direct it to a follower there (`client.rack`). By default it
     /// fetches from leaders.
     pub fn rack(mut self, rack: impl Into<String>) -> Self {
@@ -159,6 +183,11 @@ impl GroupConsumerBuilder {
         if config.remote_assignor.is_some() && config.protocol != GroupProtocol::Consumer {
             return Err(ConsumeError::Configuration(
                 "remote_assignor needs GroupProtocol::Consumer".into(),
+            ));
+        }
+        if config.max_poll_interval == Some(Duration::ZERO) {
+            return Err(ConsumeError::Configuration(
+                "max_poll_interval must be above zero".into(),
             ));
         }
         let pattern = config.compile_pattern();

@@ -31,7 +31,9 @@ pub(super) struct Config {
     pub protocol: GroupProtocol,
     pub remote_assignor: Option<String>,
     pub instance_id: Option<String>,
-    pub start: OffsetAt,
+    /// `None` is `auto.offset.reset=none`.
+    pub start: Option<OffsetAt>,
+    pub max_poll_interval: Option<Duration>,
     pub session_timeout: Duration,
     pub rebalance_timeout: Duration,
     pub commit_interval: Option<Duration>,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::Stream;
 use logd_proto::ErrorCode;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
@@ -16,11 +17,13 @@ use tracing::Instrument;
 
 use super::config::GroupProtocol;
 use super::membership::{Assignment, Membership};
-use super::offsets::{self, is_membership_error};
+use super::offsets::{self, CommitMetadata, StoredOffset, is_membership_error};
 use super::session;
 use super::start::{StartPolicy, refresh_topics};
 use crate::consumer::fetcher::Consumer;
 use crate::consumer::options::{PartitionKey, Position, Positions, StartAt};
+use crate::consumer::partition::FetchPosition;
+use crate::consumer::poll_timer::PollTimer;
 use crate::consumer::stream::one_by_one;
 use crate::error::ConsumeError;
 use crate::offsets::OffsetAt;
@@ -58,13 +61,13 @@ pub(in crate::consumer) enum Change {
 type Commit = (Positions, Result<(), ConsumeError>);
 type Loaded = (
     Vec<PartitionKey>,
-    Result<BTreeMap<PartitionKey, i64>, ConsumeError>,
+    Result<BTreeMap<PartitionKey, StoredOffset>, ConsumeError>,
 );
 
 /// A member of a consumer group. Heartbeats continue in the background while the application processes records.
 ///
-/// If it is dropped without [`close`](GroupConsumer::close), the group waits for the session timeout before it
-/// reassigns the partitions.
+/// If it is dropped without [`close`](GroupConsumer::close), it commits nothing and leaves the group in the
+/// background, for as long as the runtime lives.
 #[derive(Debug)]
 pub struct GroupConsumer {
     pub(in crate::consumer) fetcher: Consumer,
@@ -97,7 +100,7 @@ pub struct GroupConsumer {
 impl GroupConsumer {
     pub(super) fn new(membership: Membership, start: StartPolicy) -> GroupConsumer {
         let mut options = membership.config.fetch.clone();
-        options.reset = Some(membership.config.start);
+        options.reset = membership.config.start;
         options.assigns_by_id = membership.config.protocol == GroupProtocol::Consumer;
         GroupConsumer {
             fetcher: Consumer::new(Arc::clone(&membership.cluster), options),
@@ -230,20 +233,49 @@ impl GroupConsumer {
         &mut self,
         offsets: &[(&str, i32, i64)],
     ) -> Result<(), ConsumeError> {
-        let positions = offsets.iter().map(|&(topic, partition, offset)| {
-            let key = self.assigned_key(topic, partition)?;
-            if offset < 0 {
-                return Err(ConsumeError::OutOfRange {
-                    topic: key.0,
-                    partition,
-                    offset,
-                });
-            }
-            let topic_id = self.fetcher.topic_id(&key);
-            Ok((key, Position { offset, topic_id }))
-        });
+        let positions = offsets
+            .iter()
+            .map(|&(topic, partition, offset)| self.chosen_position(topic, partition, offset));
         let positions = positions.collect::<Result<_, _>>()?;
         self.commit_changed(positions).await
+    }
+
+    /// Like [`commit_offsets`](GroupConsumer::commit_offsets), with a text for each offset that
+    /// [`committed`](GroupConsumer::committed) returns. The partition's next commit replaces it.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the change may or may not have been applied.
+    ///
+    /// # Errors
+    /// See `commit_offsets`. Also fails if a text exceeds the broker's `offset.metadata.max.bytes`.
+    pub async fn commit_with_metadata(
+        &mut self,
+        offsets: &[(&str, i32, i64, &str)],
+    ) -> Result<(), ConsumeError> {
+        let (mut positions, mut metadata) = (Positions::new(), CommitMetadata::new());
+        for &(topic, partition, offset, text) in offsets {
+            let (key, position) = self.chosen_position(topic, partition, offset)?;
+            metadata.insert(key.clone(), text.to_owned());
+            positions.insert(key, position);
+        }
+        self.finish_commit().await;
+        self.send_commit(positions, metadata).await
+    }
+
+    /// Returns the group's committed offset of any partition, and its metadata.
+    ///
+    /// # Cancel safety
+    /// Cancel safe.
+    ///
+    /// # Errors
+    /// Fails if the group coordinator does not respond or rejects the request.
+    pub async fn committed(
+        &self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Option<(i64, String)>, ConsumeError> {
+        let mut found = offsets::fetch(&self.membership, &[(topic.into(), partition)]).await?;
+        Ok(found.pop_first().map(|(_, at)| (at.offset, at.metadata)))
     }
 
     /// Changes the position in an assigned partition.
@@ -321,7 +353,7 @@ impl GroupConsumer {
     /// Commits offsets if auto-commit is enabled, then leaves the group.
     ///
     /// # Cancel safety
-    /// If cancelled, the remaining steps are skipped and the member is removed after its session timeout.
+    /// If cancelled, the commit may be skipped, and the member may remain until its session timeout.
     ///
     /// # Errors
     /// Fails if the commit or the request to leave fails.
@@ -343,12 +375,22 @@ impl GroupConsumer {
     /// # Errors
     /// Fails if the request to leave fails.
     pub async fn leave(mut self) -> Result<(), ConsumeError> {
-        self.committing.shutdown().await;
-        self.session_task.shutdown().await;
-        let member_id = self.membership.identity().member_id.clone();
-        match self.has_started {
-            true => session::leave(&self.membership, &member_id).await,
-            false => Ok(()),
+        self.detached_leave().await
+    }
+
+    fn detached_leave(&mut self) -> impl Future<Output = Result<(), ConsumeError>> + use<> {
+        let mut committing = std::mem::take(&mut self.committing);
+        let mut session_task = std::mem::take(&mut self.session_task);
+        let has_started = std::mem::take(&mut self.has_started);
+        let membership = Arc::clone(&self.membership);
+        async move {
+            committing.shutdown().await;
+            session_task.shutdown().await;
+            let member_id = membership.identity().member_id.clone();
+            match has_started {
+                true => session::leave(&membership, &member_id).await,
+                false => Ok(()),
+            }
         }
     }
 
@@ -376,6 +418,7 @@ impl GroupConsumer {
             &self.membership,
             self.session,
             &self.fetcher.positions(),
+            &CommitMetadata::new(),
             transaction,
         )
         .await
@@ -383,7 +426,7 @@ impl GroupConsumer {
 
     /// Commits the start positions of partitions without a committed offset, so that no successor starts later.
     pub(crate) async fn commit_starts(&mut self) -> Result<(), ConsumeError> {
-        if self.membership.config.start == OffsetAt::Start {
+        if self.membership.config.start == Some(OffsetAt::Start) {
             return Ok(());
         }
         self.finish_commit().await;
@@ -412,6 +455,10 @@ impl GroupConsumer {
         self.membership.config.rebalance_timeout
     }
 
+    pub(in crate::consumer) fn poll_timer(&self) -> Option<&PollTimer> {
+        self.membership.poll_timer.as_ref()
+    }
+
     pub(in crate::consumer) fn is_fenced(&self) -> bool {
         self.fenced.is_some()
     }
@@ -420,10 +467,11 @@ impl GroupConsumer {
     pub(in crate::consumer) fn detached_commit(
         &self,
         offsets: Positions,
+        metadata: CommitMetadata,
     ) -> impl Future<Output = Commit> + use<> {
         let (membership, session) = (Arc::clone(&self.membership), self.session);
         async move {
-            let result = offsets::commit(&membership, session, &offsets, None).await;
+            let result = offsets::commit(&membership, session, &offsets, &metadata, None).await;
             (offsets, result)
         }
     }
@@ -489,6 +537,7 @@ impl GroupConsumer {
         &mut self,
         limit: Option<usize>,
     ) -> Result<Option<Change>, ConsumeError> {
+        let _polling = self.poll_timer().map(PollTimer::enter);
         let interval = self.membership.config.commit_interval;
         if !self.revoking.is_empty() {
             if interval.is_some()
@@ -576,19 +625,58 @@ impl GroupConsumer {
         }
     }
 
-    fn read_from(&mut self, partitions: &[PartitionKey], committed: &BTreeMap<PartitionKey, i64>) {
+    fn chosen_position(
+        &self,
+        topic: &str,
+        partition: i32,
+        offset: i64,
+    ) -> Result<(PartitionKey, Position), ConsumeError> {
+        let key = self.assigned_key(topic, partition)?;
+        if offset < 0 {
+            return Err(ConsumeError::OutOfRange {
+                topic: key.0,
+                partition,
+                offset,
+            });
+        }
+        let position = self.fetcher.position_at(&key, offset);
+        Ok((key, position))
+    }
+
+    fn read_from(
+        &mut self,
+        partitions: &[PartitionKey],
+        committed: &BTreeMap<PartitionKey, StoredOffset>,
+    ) {
         for key in partitions {
             self.forget(key);
             let topic_id = self.fetcher.topic_id(key);
-            let start = match committed.get(key) {
-                Some(&offset) => {
-                    self.committed
-                        .insert(key.clone(), Position { offset, topic_id });
-                    StartAt::Offset(offset)
-                }
-                None => self.start.start_of(key, topic_id),
-            };
-            self.fetcher.assign_in(key.clone(), start, topic_id);
+            if let Some(&StoredOffset {
+                offset,
+                leader_epoch,
+                ..
+            }) = committed.get(key)
+            {
+                self.committed.insert(
+                    key.clone(),
+                    Position {
+                        offset,
+                        topic_id,
+                        leader_epoch,
+                    },
+                );
+                let state = self
+                    .fetcher
+                    .assign_in(key.clone(), StartAt::Offset(offset), topic_id);
+                state
+                    .leader_epochs
+                    .push(offset - 1, leader_epoch.unwrap_or(-1));
+            } else if let Some(start) = self.start.start_of(key, topic_id) {
+                self.fetcher.assign_in(key.clone(), start, topic_id);
+            } else {
+                let state = self.fetcher.assign_in(key.clone(), StartAt::End, topic_id);
+                state.fetch_position = FetchPosition::Missing;
+            }
         }
     }
 
@@ -614,14 +702,20 @@ impl GroupConsumer {
             // This call repeats a cancelled one.
             Some((tried, Err(error))) if tried == offsets => Err(error),
             _ if offsets.is_empty() => Ok(()),
-            _ => {
-                let commit = self.detached_commit(offsets);
-                self.committing.spawn(commit);
-                self.finish_commit()
-                    .await
-                    .map_or(Ok(()), |(_, result)| result)
-            }
+            _ => self.send_commit(offsets, CommitMetadata::new()).await,
         }
+    }
+
+    async fn send_commit(
+        &mut self,
+        offsets: Positions,
+        metadata: CommitMetadata,
+    ) -> Result<(), ConsumeError> {
+        let commit = self.detached_commit(offsets, metadata);
+        self.committing.spawn(commit);
+        self.finish_commit()
+            .await
+            .map_or(Ok(()), |(_, result)| result)
     }
 
     async fn finish_commit(&mut self) -> Option<Commit> {
@@ -635,6 +729,18 @@ impl GroupConsumer {
             Err(_) => self.committed.retain(|key, _| !offsets.contains_key(key)),
         }
         Some((offsets, result))
+    }
+}
+
+impl Drop for GroupConsumer {
+    fn drop(&mut self) {
+        if self.has_started
+            && !self.is_fenced()
+            && let Ok(runtime) = Handle::try_current()
+        {
+            // If this fails, the session expires instead.
+            runtime.spawn(self.detached_leave());
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use super::config::{Config, GroupProtocol};
 use super::coordinator::Coordinator;
 use crate::cluster::Cluster;
 use crate::consumer::options::PartitionKey;
+use crate::consumer::poll_timer::PollTimer;
 use crate::error::ConsumeError;
 
 /// The generation of a member that has not joined.
@@ -43,7 +44,7 @@ pub(super) struct Assignment {
 pub(super) enum SessionEnd {
     /// The member rejoins by itself.
     Lost(ConsumeError),
-    /// The application did not accept an assignment within the rebalance timeout.
+    /// The application did not accept an assignment within the rebalance timeout, or exceeded its poll interval.
     Stalled,
     /// The application gets the error.
     Failed(ConsumeError),
@@ -54,6 +55,7 @@ pub(super) struct Membership {
     pub cluster: Arc<Cluster>,
     pub config: Config,
     pub pattern: Option<Regex>,
+    pub poll_timer: Option<PollTimer>,
     /// For joins and heartbeats.
     pub coordinator: Coordinator,
     /// For offsets and for leaving, which must not wait behind a join.
@@ -80,6 +82,7 @@ impl Membership {
         };
         let coordinator = Coordinator::new(&cluster, &config.group);
         Ok(Membership {
+            poll_timer: config.max_poll_interval.map(PollTimer::new),
             offset_coordinator: coordinator.with_own_connection(),
             coordinator,
             identity: Mutex::new(Identity {

@@ -20,7 +20,7 @@ use super::assignment::by_topic;
 use super::config::GroupProtocol;
 use super::membership::{Identity, Membership};
 use crate::cluster::cap;
-use crate::consumer::options::{PartitionKey, Positions};
+use crate::consumer::options::{PartitionKey, Position, Positions};
 use crate::error::ConsumeError;
 use crate::telemetry;
 
@@ -29,6 +29,17 @@ const UNKNOWN_TOPIC_RETRIES: u32 = 5;
 
 /// A transactional id, a producer id and a producer epoch.
 pub(super) type Transaction<'a> = (&'a str, i64, i16);
+
+/// The application's text for some of a commit's offsets.
+pub(super) type CommitMetadata = BTreeMap<PartitionKey, String>;
+
+/// A committed offset, as the coordinator returns it.
+#[derive(Debug)]
+pub(super) struct StoredOffset {
+    pub offset: i64,
+    pub leader_epoch: Option<i32>,
+    pub metadata: String,
+}
 
 /// Whether a commit was refused because the member's generation or session is over.
 pub(crate) fn is_membership_error(code: Option<ErrorCode>) -> bool {
@@ -50,11 +61,12 @@ pub(super) async fn commit(
     membership: &Membership,
     session: u64,
     offsets: &Positions,
+    metadata: &CommitMetadata,
     transaction: Option<Transaction<'_>>,
 ) -> Result<(), ConsumeError> {
     let group = &membership.config.group;
     let span = tracing::debug_span!("commit", %group, partitions = offsets.len());
-    let result = commit_with_retries(membership, session, offsets.clone(), transaction)
+    let result = commit_with_retries(membership, session, offsets.clone(), metadata, transaction)
         .instrument(span)
         .await;
     telemetry::committed(group, result.is_ok());
@@ -65,6 +77,7 @@ async fn commit_with_retries(
     membership: &Membership,
     session: u64,
     mut offsets: Positions,
+    metadata: &CommitMetadata,
     transaction: Option<Transaction<'_>>,
 ) -> Result<(), ConsumeError> {
     let retry = membership.cluster.retry;
@@ -96,7 +109,7 @@ async fn commit_with_retries(
             Some(transaction) => {
                 send_transactional(membership, identity, &offsets, transaction).await
             }
-            None => send(membership, identity, &offsets).await,
+            None => send(membership, identity, &offsets, metadata).await,
         };
         let Err(error) = sent else { break };
         let may_pass = match error.kafka_code() {
@@ -156,26 +169,29 @@ async fn remove_deleted_topics(membership: &Membership, offsets: &mut Positions)
 
 type Topic = (Arc<str>, Option<Uuid>);
 
-fn topics<P>(offsets: &Positions, partition: impl Fn(i32, i64) -> P) -> Vec<(Topic, Vec<P>)> {
-    by_topic(offsets.iter().map(|((topic, index), at)| {
-        (
-            (Arc::clone(topic), at.topic_id),
-            partition(*index, at.offset),
-        )
-    }))
+fn topics<P>(
+    offsets: &Positions,
+    partition: impl Fn(&PartitionKey, &Position) -> P,
+) -> Vec<(Topic, Vec<P>)> {
+    by_topic(
+        offsets
+            .iter()
+            .map(|(key, at)| ((Arc::clone(&key.0), at.topic_id), partition(key, at))),
+    )
 }
 
 async fn send(
     membership: &Membership,
     identity: Identity,
     offsets: &Positions,
+    metadata: &CommitMetadata,
 ) -> Result<(), ConsumeError> {
-    let topics = topics(offsets, |partition_index, committed_offset| {
+    let topics = topics(offsets, |key, at| {
         message!(OffsetCommitRequestPartition {
-            partition_index,
-            committed_offset,
-            committed_leader_epoch: -1,
-            committed_metadata: Some("".into()),
+            partition_index: key.1,
+            committed_offset: at.offset,
+            committed_leader_epoch: at.leader_epoch.unwrap_or(-1),
+            committed_metadata: Some(metadata.get(key).map_or("", String::as_str).into()),
         })
     });
     let topics = topics.into_iter().map(|((name, id), partitions)| {
@@ -212,11 +228,11 @@ async fn send_transactional(
     offsets: &Positions,
     (transactional_id, producer_id, producer_epoch): Transaction<'_>,
 ) -> Result<(), ConsumeError> {
-    let topics = topics(offsets, |partition_index, committed_offset| {
+    let topics = topics(offsets, |key, at| {
         message!(TxnOffsetCommitRequestPartition {
-            partition_index,
-            committed_offset,
-            committed_leader_epoch: -1,
+            partition_index: key.1,
+            committed_offset: at.offset,
+            committed_leader_epoch: at.leader_epoch.unwrap_or(-1),
             committed_metadata: Some("".into()),
         })
     });
@@ -253,7 +269,7 @@ async fn send_transactional(
 pub(super) async fn fetch(
     membership: &Membership,
     partitions: &[PartitionKey],
-) -> Result<BTreeMap<PartitionKey, i64>, ConsumeError> {
+) -> Result<BTreeMap<PartitionKey, StoredOffset>, ConsumeError> {
     if partitions.is_empty() {
         return Ok(BTreeMap::new());
     }
@@ -276,7 +292,7 @@ pub(super) async fn fetch(
 async fn fetch_once(
     membership: &Membership,
     partitions: &[PartitionKey],
-) -> Result<BTreeMap<PartitionKey, i64>, ConsumeError> {
+) -> Result<BTreeMap<PartitionKey, StoredOffset>, ConsumeError> {
     let topics = by_topic(partitions.iter().cloned()).into_iter();
     let topics = topics.map(|(name, partition_indexes)| {
         message!(OffsetFetchRequestTopic {
@@ -302,7 +318,12 @@ async fn fetch_once(
             if partition.committed_offset >= 0 {
                 committed.insert(
                     (Arc::clone(&name), partition.partition_index),
-                    partition.committed_offset,
+                    StoredOffset {
+                        offset: partition.committed_offset,
+                        leader_epoch: Some(partition.committed_leader_epoch)
+                            .filter(|epoch| *epoch >= 0),
+                        metadata: partition.metadata.as_deref().unwrap_or_default().to_owned(),
+                    },
                 );
             }
         }

@@ -14,9 +14,21 @@ pub(super) async fn run(membership: Arc<Membership>) -> ConsumeError {
     loop {
         // An application that has stopped polling must not get partitions again.
         membership.until_accepted().await;
-        let end = match membership.config.protocol {
-            GroupProtocol::Consumer => heartbeat::run_session(&membership).await,
-            _ => classic::run_session(&membership).await,
+        let session = Box::pin(async {
+            match membership.config.protocol {
+                GroupProtocol::Consumer => heartbeat::run_session(&membership).await,
+                _ => classic::run_session(&membership).await,
+            }
+        });
+        let end = match &membership.poll_timer {
+            Some(timer) => {
+                timer.until_polled().await;
+                tokio::select! {
+                    end = session => end,
+                    () = timer.until_expired() => SessionEnd::Stalled,
+                }
+            }
+            None => session.await,
         };
         let member_id = membership.end_session();
         match end {
@@ -25,7 +37,7 @@ pub(super) async fn run(membership: Arc<Membership>) -> ConsumeError {
             }
             SessionEnd::Stalled => {
                 tracing::warn!(
-                    "the application did not poll within the rebalance timeout; leaving the group until it does"
+                    "the application did not poll within rebalance_timeout or max_poll_interval; leaving the group until it does"
                 );
                 if let Err(error) = leave(&membership, &member_id).await {
                     tracing::debug!(%error, "the session will expire instead");

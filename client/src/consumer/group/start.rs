@@ -13,7 +13,7 @@ use crate::offsets::OffsetAt;
 
 #[derive(Debug)]
 pub(super) struct StartPolicy {
-    configured: OffsetAt,
+    configured: Option<OffsetAt>,
     /// The id and number of partitions of each topic that existed when the member was built.
     initial_topics: HashMap<String, (Option<Uuid>, usize)>,
     /// Where the member first started, also in earlier generations.
@@ -27,7 +27,7 @@ impl StartPolicy {
     pub async fn new(cluster: &Arc<Cluster>, config: &Config) -> Result<StartPolicy, ConsumeError> {
         let mut initial_topics = HashMap::new();
         for topic in &config.topics {
-            let info = cluster.retrying(|| cluster.refresh(topic)).await?;
+            let info = cluster.await_topic(topic).await?;
             initial_topics.insert(topic.clone(), (info.uuid(), info.partitions.len()));
         }
         if config.pattern.is_some() {
@@ -51,13 +51,13 @@ impl StartPolicy {
         }
     }
 
-    pub fn start_of(&self, key: &PartitionKey, topic_id: Option<Uuid>) -> StartAt {
+    pub fn start_of(&self, key: &PartitionKey, topic_id: Option<Uuid>) -> Option<StartAt> {
         let first = self
             .first_starts
             .get(key)
             .filter(|first| first.topic_id == topic_id);
         if let Some(first) = first.filter(|_| self.is_rewinding) {
-            return StartAt::Offset(first.offset);
+            return Some(StartAt::Offset(first.offset));
         }
         let existed = self
             .initial_topics
@@ -66,10 +66,10 @@ impl StartPolicy {
                 let is_recreated = id.zip(topic_id).is_some_and(|(old, new)| old != new);
                 !is_recreated && (key.1 as usize) < *partitions
             });
-        match self.configured {
+        match self.configured? {
             // All records of a newer partition are new to this member.
-            OffsetAt::End if !existed => StartAt::Start,
-            configured => configured.into(),
+            OffsetAt::End if !existed => Some(StartAt::Start),
+            configured => Some(configured.into()),
         }
     }
 }

@@ -289,3 +289,20 @@ async fn auto_commit_does_not_run_while_the_caller_processes_a_batch() {
     }
     assert!(world.now().committed.values().all(|offset| *offset == 0));
 }
+
+#[tokio::test]
+async fn a_member_and_its_successor_continue_where_the_log_was_truncated() {
+    let world = World::start(1, &[part(10)]).await;
+    world.now().epoch_starts.push(0);
+    let builder = member(&world).await.start_at(OffsetAt::Start);
+    let mut first = builder.clone().build().await.unwrap();
+    assert_eq!(read(first.next_batch()).await.len(), 10);
+    first.commit().await.unwrap();
+    assert_eq!(world.now().committed_epoch, 1);
+    world.now().epoch_starts.push(5);
+    world.set(0, part(20));
+    assert_eq!(read(first.next_batch()).await[0], 5);
+    first.leave().await.unwrap();
+    let mut successor = builder.build().await.unwrap();
+    assert_eq!(read(successor.next_batch()).await[0], 5);
+}

@@ -144,3 +144,65 @@ async fn every_partition_is_asked_for_first_while_one_is_always_busy() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_truncation_is_reported_until_a_seek_and_a_clean_election_is_not() {
+    let world = World::start(1, &[part(1, 10)]).await;
+    let mut consumer = reader(&world.client(PATIENCE).await, &[StartAt::Start]);
+    assert_eq!(read(consumer.next_batch()).await.len(), 10);
+    world.now().epoch_starts.push(10);
+    world.set(0, part(1, 20));
+    assert_eq!(read(consumer.next_batch()).await, Vec::from_iter(10..20));
+    world.now().epoch_starts.push(15);
+    world.set(0, part(1, 30));
+    for _ in 0..2 {
+        let error = soon(consumer.next_batch()).await.unwrap_err();
+        assert!(
+            matches!(
+                error,
+                ConsumeError::Truncated {
+                    offset: 20,
+                    truncated_to: 15,
+                    ..
+                }
+            ),
+            "{error}"
+        );
+    }
+    consumer.seek("t", 0, StartAt::Offset(15));
+    assert_eq!(read(consumer.next_batch()).await[0], 15);
+}
+
+#[tokio::test]
+async fn a_full_buffer_stops_fetching_ahead_but_a_paused_partition_stops_no_other() {
+    let world = World::start(1, &[part(1, 100); 8]).await;
+    let client = world.client(PATIENCE).await;
+    let mut consumer = client.consumer().max_buffered_bytes(1000).build();
+    consumer.assign_topic("t", StartAt::Start).await.unwrap();
+    for fetches in 1..=8 {
+        let records = soon(consumer.next_batch_of(1)).await.unwrap();
+        assert_eq!(world.count(1, ApiKey::Fetch), fetches, "one batch fits");
+        consumer.pause("t", records[0].partition);
+    }
+}
+
+#[tokio::test]
+async fn a_missing_topic_is_reported_before_the_retry_deadline() {
+    let world = World::start(1, &[]).await;
+    let mut client = world.client(Duration::MAX).await;
+    std::sync::Arc::get_mut(&mut client.cluster)
+        .unwrap()
+        .unknown_topic_timeout = A_WHILE;
+    let (producer, mut consumer) = (client.producer().build(), client.consumer().build());
+    consumer.assign("typo", 0, StartAt::Start);
+    let member = client.group_consumer("g").subscribe(["typo"]);
+    let errors = [
+        soon(producer.send("typo", crate::Record::default()))
+            .await
+            .unwrap_err()
+            .to_string(),
+        soon(member.build()).await.unwrap_err().to_string(),
+        soon(consumer.next_batch()).await.unwrap_err().to_string(),
+    ];
+    assert_eq!(errors, ["topic \"typo\" does not exist"; 3]);
+}

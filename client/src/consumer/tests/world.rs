@@ -33,6 +33,10 @@ pub struct Part {
 pub struct State {
     pub topics: BTreeMap<String, Vec<Part>>,
     pub committed: BTreeMap<(String, i32), i64>,
+    /// The leader epoch of the latest commit.
+    pub committed_epoch: i32,
+    /// The offsets at which the leader epochs 1, 2 and so on begin, in every partition.
+    pub epoch_starts: Vec<i64>,
     /// Brokers that take questions and answer none.
     pub silent: BTreeSet<i32>,
     /// What is answered instead, to so many questions of an API.
@@ -166,6 +170,10 @@ impl State {
         self.topics.get(topic)?.get(index as usize).copied()
     }
 
+    fn epoch_end(&self, epoch: i32) -> Option<i64> {
+        self.epoch_starts.get(epoch as usize).copied()
+    }
+
     /// Whether a fetch is answered at once.
     fn has_news(&self, node: i32, fetch: &FetchRequest) -> bool {
         let mut wanted = fetch
@@ -181,13 +189,18 @@ impl State {
     fn read(&self, node: i32, topic: &str, wanted: &FetchPartition) -> FetchPartitionResponse {
         let (index, from) = (wanted.partition, wanted.fetch_offset);
         let failed = |code| FetchPartitionResponse::failed(index, code);
+        let epoch = self.epoch_starts.partition_point(|start| *start <= from) as i32;
+        let is_fenced = (0..self.epoch_starts.len() as i32).contains(&wanted.current_leader_epoch);
         match self.part(topic, index) {
             None => failed(ErrorCode::UnknownTopicOrPartition),
             Some(part) if part.leader != Some(node) => failed(ErrorCode::NotLeaderOrFollower),
+            Some(_) if is_fenced => failed(ErrorCode::FencedLeaderEpoch),
             Some(part) if !(0..=part.end).contains(&from) => failed(ErrorCode::OffsetOutOfRange),
             Some(part) => FetchPartitionResponse {
                 high_watermark: part.end,
-                records: batch(from..part.end).into_iter().collect(),
+                records: batch(from..self.epoch_end(epoch).unwrap_or(part.end), epoch)
+                    .into_iter()
+                    .collect(),
                 ..failed(ErrorCode::None)
             },
         }
@@ -214,6 +227,24 @@ impl State {
                     topics: topics.collect(),
                     ..FetchResponse::default()
                 })
+            }
+            Request::OffsetForLeaderEpoch(wanted) => {
+                use offset_for_leader_epoch_response::{
+                    EpochEndOffset, OffsetForLeaderTopicResult,
+                };
+                let ends = wanted.topics[0].partitions.iter().map(|one| {
+                    message!(EpochEndOffset {
+                        partition: one.partition,
+                        end_offset: self.epoch_end(one.leader_epoch).unwrap_or(-1),
+                    })
+                });
+                let topic = message!(OffsetForLeaderTopicResult {
+                    topic: "t".into(),
+                    partitions: ends.collect()
+                });
+                Response::from(message!(OffsetForLeaderEpochResponse {
+                    topics: vec![topic]
+                }))
             }
             Request::FindCoordinator(_) => Response::from(message!(FindCoordinatorResponse {
                 node_id: self.coordinator,
@@ -256,6 +287,7 @@ impl State {
                 message!(metadata_response::MetadataResponsePartition {
                     partition_index: index,
                     leader_id: part.leader.unwrap_or(-1),
+                    leader_epoch: self.epoch_starts.len() as i32,
                 })
             });
             message!(metadata_response::MetadataResponseTopic {
@@ -331,6 +363,7 @@ impl State {
                     for one in topic.partitions {
                         let key = (topic.name.to_string(), one.partition_index);
                         self.committed.insert(key, one.committed_offset);
+                        self.committed_epoch = one.committed_leader_epoch;
                     }
                 }
                 Response::from(OffsetCommitResponse::default())
@@ -340,6 +373,7 @@ impl State {
                     for one in topic.partitions {
                         let key = (topic.name.to_string(), one.partition_index);
                         self.committed.insert(key, one.committed_offset);
+                        self.committed_epoch = one.committed_leader_epoch;
                     }
                 }
                 Response::from(TxnOffsetCommitResponse::default())
@@ -368,6 +402,7 @@ impl State {
                 message!(offset_fetch_response::OffsetFetchResponsePartition {
                     partition_index: *index,
                     committed_offset: committed.copied().unwrap_or(-1),
+                    committed_leader_epoch: self.committed_epoch,
                     error_code,
                 })
             });
@@ -383,8 +418,10 @@ impl State {
 }
 
 /// A batch of records at these offsets, if there are any.
-fn batch(offsets: std::ops::Range<i64>) -> Option<Bytes> {
-    let mut batch = BatchBuilder::new().base_offset(offsets.start);
+fn batch(offsets: std::ops::Range<i64>, epoch: i32) -> Option<Bytes> {
+    let mut batch = BatchBuilder::new()
+        .base_offset(offsets.start)
+        .partition_leader_epoch(epoch);
     for _ in offsets.clone() {
         batch.push(0, None, None, &[]).expect("it fits");
     }

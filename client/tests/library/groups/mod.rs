@@ -3,9 +3,12 @@
 mod acknowledgement;
 mod fetching;
 mod followers;
+mod liveness;
 mod membership;
+mod offsets;
 mod processor;
 mod producing;
+mod queues;
 mod secured;
 
 use std::collections::BTreeMap;

@@ -57,6 +57,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         .consumer()
         .max_bytes(options.fetch_bytes)
         .max_partition_bytes(options.partition_bytes)
+        .max_buffered_bytes(usize::MAX)
         .build();
     for (partition, start) in &starts {
         consumer.assign(&topic.name, *partition, StartAt::Offset(*start));
