@@ -53,6 +53,8 @@
 // The library uses only the part of `logd-proto` that needs no gRPC stack.
 extern crate logd_codec as logd_proto;
 
+#[cfg(feature = "properties")]
+pub mod config;
 pub mod coordination;
 #[cfg(feature = "display")]
 #[doc(hidden)]
@@ -121,7 +123,7 @@ pub use logd_proto::scram::Mechanism;
 pub use login::Login;
 pub use offsets::{OffsetAt, OffsetFound};
 pub use processor::{Batch, BatchOutcome, Processor};
-pub use producer::{Acks, Closed, Delivery, Producer, ProducerBuilder, RecordMetadata};
+pub use producer::{Acks, Closed, Delivery, KeyHash, Producer, ProducerBuilder, RecordMetadata};
 pub use producer::{Transaction, TransactionalProducer, TransactionalProducerBuilder};
 pub use record::{ConsumedRecord, Record, RecordHeader};
 pub use retry::RetryPolicy;
@@ -151,6 +153,7 @@ pub struct ClientBuilder {
     retry: RetryPolicy,
     auto_create: bool,
     metadata_age_max: Duration,
+    unknown_topic_timeout: Option<Duration>,
     tls: Option<Tls>,
     login: Option<Login>,
     dialer: Option<Dialer>,
@@ -191,6 +194,14 @@ impl ClientBuilder {
     /// default is `false`, so that a misspelt name is an error.
     pub fn auto_create_topics(mut self, on: bool) -> Self {
         self.auto_create = on;
+        self
+    }
+
+    /// Sets how long producers and consumers wait for a topic that does not exist (librdkafka's
+    /// `topic.metadata.propagation.max.ms`), within the [`retry`](ClientBuilder::retry) deadline. The default is 5
+    /// seconds, or that deadline if topics are created automatically.
+    pub fn unknown_topic_timeout(mut self, timeout: Duration) -> Self {
+        self.unknown_topic_timeout = Some(timeout);
         self
     }
 
@@ -248,6 +259,9 @@ impl ClientBuilder {
             self.auto_create,
         );
         cluster.metadata_age_max = self.metadata_age_max;
+        if let Some(timeout) = self.unknown_topic_timeout {
+            cluster.unknown_topic_timeout = timeout;
+        }
         Client {
             cluster: Arc::new(cluster),
         }
@@ -256,16 +270,19 @@ impl ClientBuilder {
 
 impl Client {
     /// Starts building a client from `host:port` addresses (`bootstrap.servers`). One reachable broker is enough to
-    /// discover the others.
+    /// discover the others. An item may hold several addresses, separated by commas.
     pub fn builder<A: Into<String>>(bootstrap: impl IntoIterator<Item = A>) -> ClientBuilder {
+        let lists: Vec<String> = bootstrap.into_iter().map(Into::into).collect();
+        let addresses = lists.iter().flat_map(|list| list.split_terminator(','));
         ClientBuilder {
-            bootstrap: bootstrap.into_iter().map(Into::into).collect(),
+            bootstrap: addresses.map(|address| address.trim().to_owned()).collect(),
             client_id: "logd-client".to_owned(),
             connect_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(30),
             retry: RetryPolicy::default(),
             auto_create: false,
             metadata_age_max: cluster::METADATA_AGE_MAX,
+            unknown_topic_timeout: None,
             tls: None,
             login: None,
             dialer: None,
@@ -306,5 +323,11 @@ mod tests {
     fn a_broker_that_hangs_leaves_time_to_ask_another_one() {
         let usual = Client::builder(["b:9092"]);
         assert!(usual.retry.give_up_after >= 2 * usual.request_timeout);
+    }
+
+    #[test]
+    fn bootstrap_servers_may_be_separated_by_commas() {
+        let builder = Client::builder(["a:1, [::1]:2,", "c:3"]);
+        assert_eq!(builder.bootstrap, ["a:1", "[::1]:2", "c:3"]);
     }
 }

@@ -44,7 +44,8 @@ const JAAS_OPTIONS: [&str; 5] = ["extension_", "oauth.", "ssl.", "tokenauth", "u
 
 /// A file's properties. Each is removed when it is used.
 pub struct ClientProperties {
-    path: PathBuf,
+    /// `None` for properties that a program has passed.
+    path: Option<PathBuf>,
     entries: BTreeMap<String, Entry>,
     uses_tls: bool,
     uses_sasl: bool,
@@ -65,8 +66,12 @@ impl ClientProperties {
             false => text,
         };
         let entries = logd_properties::parse(&text).map_err(|e| unusable(e.to_string()))?;
+        Self::new(Some(path.to_owned()), entries)
+    }
+
+    pub(crate) fn new(path: Option<PathBuf>, entries: Vec<Entry>) -> Result<Self, SettingsError> {
         let mut file = Self {
-            path: path.to_owned(),
+            path,
             entries: entries.into_iter().map(|e| (e.name.clone(), e)).collect(),
             uses_tls: false,
             uses_sasl: false,
@@ -103,12 +108,23 @@ impl ClientProperties {
     }
 
     fn error(&self, entry: &Entry, why: impl std::fmt::Display) -> SettingsError {
-        let (path, name) = (self.path.display(), entry.name.escape_debug());
-        SettingsError::new(format!("{path}:{}: {name}: {why}", entry.line))
+        let name = entry.name.escape_debug();
+        SettingsError::new(match &self.path {
+            Some(path) => format!("{}:{}: {name}: {why}", path.display(), entry.line),
+            None => format!("{name}: {why}"),
+        })
     }
 
     pub(super) fn missing(&self, what: &str) -> SettingsError {
-        SettingsError::new(format!("{}: {what}", self.path.display()))
+        SettingsError::new(match &self.path {
+            Some(path) => format!("{}: {what}", path.display()),
+            None => what.to_owned(),
+        })
+    }
+
+    /// The properties that were not used, and the warnings so far.
+    pub(crate) fn into_rest(self) -> (impl Iterator<Item = Entry>, Vec<String>) {
+        (self.entries.into_values(), self.warnings)
     }
 
     pub fn brokers(&mut self) -> Result<Vec<String>, SettingsError> {
@@ -382,7 +398,9 @@ impl ClientProperties {
             });
         }
         if !ignored.is_empty() {
-            let warning = format!("{}: ignoring {}", self.path.display(), ignored.join(", "));
+            let warning = self
+                .missing(&format!("ignoring {}", ignored.join(", ")))
+                .message;
             self.warnings.push(warning);
         }
         Ok(self.warnings)

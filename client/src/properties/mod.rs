@@ -23,12 +23,15 @@ use crate::{Client, ClientBuilder};
 /// contains no secret.
 pub fn client_builder(path: &Path, parse_json: JsonParser) -> Result<ClientBuilder, String> {
     ClientProperties::read(path)
-        .and_then(|file| configure(file, parse_json))
+        .and_then(|mut file| {
+            let builder = configure(&mut file, parse_json)?;
+            file.finish().map(|_| builder)
+        })
         .map_err(|error| error.message)
 }
 
-fn configure(
-    mut file: ClientProperties,
+pub(crate) fn configure(
+    file: &mut ClientProperties,
     parse_json: JsonParser,
 ) -> Result<ClientBuilder, SettingsError> {
     let brokers = file.brokers()?;
@@ -38,7 +41,6 @@ fn configure(
     let mut builder = Client::builder(brokers);
     builder.tls = file.tls()?;
     builder.login = file.login(parse_json)?;
-    file.finish()?;
     Ok(builder)
 }
 
