@@ -9,5 +9,6 @@
 mod answers;
 mod coordination;
 mod groups;
+mod guide;
 mod secure;
 mod send;
