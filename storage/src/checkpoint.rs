@@ -78,21 +78,18 @@ pub(crate) fn take(workers: &Workers, logs: &Mutex<Logs>) -> Result<(), Checkpoi
     // file must first be filled with zeros.
     let spares = engine.shelf.lock().used_files().max(SPARES_MIN).min(budget);
     let recycled = wal::recycle(&engine.wal_folder, &engine.shelf, position.file, spares);
+    engine.update_wal_used(&engine.shelf.lock());
+    engine.relieve();
     recycled.map_err(|source| CheckpointError::Io {
         what: "recycle the write-ahead log in",
         path: engine.wal_folder.dir.clone(),
         source,
     })?;
-    engine
-        .stats
-        .wal_used_bytes
-        .store(engine.shelf.lock().used_bytes(), Ordering::Relaxed);
     engine.stats.checkpoints.fetch_add(1, Ordering::Relaxed);
     engine
         .stats
         .checkpoint_bytes
         .fetch_add(images.bytes.len() as u64, Ordering::Relaxed);
-    engine.relieve();
     Ok(())
 }
 

@@ -188,12 +188,11 @@ impl Committer {
     }
 
     fn keep_ahead(&self, engine: &Engine) {
-        let (used, wants) = {
+        let (has_grown, wants) = {
             let shelf = engine.shelf.lock();
-            (shelf.used_bytes(), shelf.wants_preparing())
+            (engine.update_wal_used(&shelf), shelf.wants_preparing())
         };
-        let before = engine.stats.wal_used_bytes.swap(used, Ordering::Relaxed);
-        let is_urgent = used > before && engine.is_checkpoint_urgent();
+        let is_urgent = has_grown && engine.is_checkpoint_urgent();
         if wants || is_urgent || engine.has_placed_much() {
             engine.call_keeper();
         }

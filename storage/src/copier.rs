@@ -97,6 +97,7 @@ impl Copier {
         engine
             .copier_full
             .store(!self.held.is_empty(), Ordering::Release);
+        engine.relieve();
         if moved { Step::Moved } else { Step::NoSpace }
     }
 

@@ -6,6 +6,9 @@
 //! Three threads work behind it: the committer, the copier, and the keeper (files made ready ahead, checkpoints,
 //! the trash). The committer starts writers for the WAL bypass as it needs them. With [`Pump::Manual`] there are none, and the caller does their work step by step.
 
+#[cfg(test)]
+mod tests;
+
 use crate::engine::{Engine, Gone};
 use crate::error::{CheckpointError, OpenError, OpenLogError, WriteError};
 use crate::identity::{self, DiskIdentity};
@@ -451,6 +454,36 @@ impl DiskInner {
         (free, total)
     }
 
+    /// How much more free space the disk needs to accept new data.
+    fn missing_bytes(&self) -> u64 {
+        let reserve_bytes = self.engine.options.reserve_bytes.max(1);
+        reserve_bytes.saturating_sub(self.free_space().0)
+    }
+
+    fn is_checkpoint_due(&self, since_last: Duration) -> bool {
+        let engine = &self.engine;
+        // A checkpoint can save every log and still need an old WAL file, because it takes its position first.
+        let frees_wal = engine.can_free_wal();
+        let is_time = engine.is_checkpoint_urgent()
+            || since_last >= engine.options.checkpoint_every
+            || (frees_wal && since_last >= NAP_MAX && self.missing_bytes() > 0);
+        is_time && (frees_wal || self.has_unsaved())
+    }
+
+    /// The keeper's work on the WAL. Returns whether it attempted a checkpoint.
+    fn reclaim_wal(&self, since_checkpoint: Duration) -> bool {
+        let is_due = self.is_checkpoint_due(since_checkpoint);
+        if is_due && let Err(error) = self.checkpoint() {
+            warn!(%error, "checkpoint put off");
+        }
+        wal::release_spares(
+            &self.engine.wal_folder,
+            &self.engine.shelf,
+            self.missing_bytes(),
+        );
+        is_due
+    }
+
     fn has_unsaved(&self) -> bool {
         let logs: Vec<Arc<LogInner>> = self.logs.lock().values().cloned().collect();
         logs.iter().any(|l| l.state.lock().unsaved)
@@ -487,12 +520,9 @@ fn keep(engine: &Engine, disk: &Weak<DiskInner>) {
     while !engine.is_closed() && !engine.is_poisoned() {
         prepare_ahead(engine);
         let Some(inner) = disk.upgrade() else { return };
-        let urgent = engine.is_checkpoint_urgent();
-        if (urgent || last.elapsed() >= engine.options.checkpoint_every) && inner.has_unsaved() {
-            last = Instant::now();
-            if let Err(error) = inner.checkpoint() {
-                warn!(%error, "checkpoint put off");
-            }
+        let now = Instant::now();
+        if inner.reclaim_wal(now - last) {
+            last = now;
         }
         drop(inner);
         let removes = trash::empty(engine, REMOVAL);

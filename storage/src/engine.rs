@@ -380,7 +380,26 @@ impl Engine {
     /// More is staged than memory or the log's budget allow for: callers should hold new data back.
     pub fn is_saturated(&self) -> bool {
         self.tail_bytes.load(Ordering::Relaxed) > self.options.tail_budget_bytes
-            || self.wal_used_bytes() > self.options.wal_budget_bytes * 3 / 4
+            || self.is_wal_full()
+    }
+
+    /// The active file alone never fills the WAL, because no checkpoint can free it.
+    pub fn is_wal_full(&self) -> bool {
+        let limit = self.options.wal_budget_bytes / 4 * 3;
+        self.wal_used_bytes() > limit.max(self.options.wal_file_bytes)
+    }
+
+    /// Whether a checkpoint that begins now would free a WAL file.
+    pub fn can_free_wal(&self) -> bool {
+        let active = self.position.lock().file;
+        self.shelf.lock().has_file_before(active)
+    }
+
+    /// Publishes the WAL's size, and returns whether it has grown. Taking the locked shelf keeps a stale size from
+    /// overwriting a newer one.
+    pub fn update_wal_used(&self, shelf: &Shelf) -> bool {
+        let used = shelf.used_bytes();
+        self.stats.wal_used_bytes.swap(used, Ordering::Relaxed) < used
     }
 
     /// Whether a saturated disk still takes an append of `bytes` to a log with `uncopied_bytes` in memory. The reserve is a

@@ -308,6 +308,10 @@ impl Shelf {
         self.used.iter().map(|u| u.bytes).sum()
     }
 
+    pub fn has_file_before(&self, number: u64) -> bool {
+        self.used.front().is_some_and(|used| used.number < number)
+    }
+
     pub fn wants_preparing(&self) -> bool {
         self.prepared.is_none()
     }
@@ -495,13 +499,39 @@ pub(crate) fn recycle(
             (folder.path(number), spare)
         };
         // Without the lock, which the committer takes after every group: a removal may take long.
-        match &spare {
-            Some(spare) => folder.fs.rename(&path, spare)?,
-            None => folder.fs.remove_file(&path)?,
-        }
+        let freed = match &spare {
+            Some(spare) => folder.fs.rename(&path, spare),
+            None => folder.fs.remove_file(&path),
+        };
+        let spare = match freed {
+            Ok(()) => spare,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(error),
+        };
         let mut shelf = shelf.lock();
         shelf.used.pop_front();
         shelf.spares.extend(spare);
+    }
+}
+
+/// Removes all spare files but one if that frees `missing_bytes`. Otherwise they stay, for the WAL of a full disk.
+pub(crate) fn release_spares(
+    folder: &WalFolder,
+    shelf: &parking_lot::Mutex<Shelf>,
+    missing_bytes: u64,
+) {
+    let surplus = {
+        let spares = &mut shelf.lock().spares;
+        let count = spares.len().saturating_sub(1) as u64;
+        if !(1..=count * folder.file_bytes).contains(&missing_bytes) {
+            return;
+        }
+        spares.split_off(1)
+    };
+    for path in surplus {
+        if let Err(error) = folder.fs.remove_file(&path) {
+            warn!(path = %path.display(), %error, "could not remove a spare write-ahead file");
+        }
     }
 }
 

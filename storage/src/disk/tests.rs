@@ -1,0 +1,177 @@
+//! Writes resume under any settings, and what a disk holds stays within its limits.
+
+use super::*;
+use crate::vfs::{Fault, SimFs};
+use crate::{Entry, EntryId, Kind};
+use proptest::prelude::*;
+use proptest::sample::select;
+
+const FILE_BYTES: u64 = 32 << 10;
+
+fn options() -> DiskOptions {
+    DiskOptions {
+        wal_file_bytes: FILE_BYTES,
+        wal_budget_bytes: 2 * FILE_BYTES,
+        checkpoint_every: Duration::MAX,
+        reserve_bytes: 0,
+        placed_bytes_min: 4 << 10,
+        pump: Pump::Manual,
+        ..DiskOptions::default()
+    }
+}
+
+fn open(fs: &SimFs, options: DiskOptions) -> Disk {
+    Disk::open(Arc::new(fs.clone()), "/data".as_ref(), options, &|_| {}).unwrap()
+}
+
+fn log_of(disk: &Disk, partition: u32) -> Log {
+    let topic = [1; 16];
+    disk.open_log(LogKey { topic, partition }, LogOptions::default())
+        .unwrap()
+}
+
+fn next_entry(log: &Log, bytes: usize) -> Entry {
+    let base_offset = log.bounds().end_offset;
+    Entry {
+        id: EntryId {
+            term: 1,
+            index: base_offset as u64,
+        },
+        kind: Kind::Data,
+        base_offset,
+        records: 1,
+        max_timestamp: 1,
+        head: Default::default(),
+        body: vec![base_offset as u8; bytes].into(),
+    }
+}
+
+fn append(log: &Log, bytes: usize) {
+    log.append(vec![next_entry(log, bytes)], Box::new(|_| {}))
+        .unwrap();
+}
+
+/// Does the work of the disk's threads until none is left.
+fn run_until_idle(disk: &Disk) {
+    let has_worked = || {
+        prepare_ahead(&disk.0.engine);
+        disk.pump() || disk.0.reclaim_wal(NAP_MAX)
+    };
+    assert!((0..1_000).any(|_| !has_worked()), "the work never ends");
+}
+
+fn assert_writes_resume(disk: &Disk) {
+    let (sender, relieved) = std::sync::mpsc::channel();
+    disk.when_relieved(Box::new(move || sender.send(()).unwrap()));
+    run_until_idle(disk);
+    assert!(relieved.try_recv().is_ok(), "{:?}", disk.stats());
+    assert!(!disk.is_saturated() && disk.space().accepting);
+}
+
+/// Leaves two WAL files in use, and no log unsaved.
+fn fill_wal_during_checkpoint(disk: &Disk) {
+    append(&log_of(disk, 0), 20_000);
+    disk.pump();
+    append(&log_of(disk, 0), 20_000);
+    disk.checkpoint().unwrap();
+    assert!(disk.is_saturated());
+}
+
+#[test]
+fn a_wal_that_fills_during_a_checkpoint_is_freed_by_another() {
+    let disk = open(&SimFs::new(1), options());
+    fill_wal_during_checkpoint(&disk);
+    assert_writes_resume(&disk);
+}
+
+#[test]
+fn an_old_wal_file_that_was_removed_counts_as_freed() {
+    let fs = SimFs::new(1);
+    let disk = open(&fs, options());
+    fill_wal_during_checkpoint(&disk);
+    let files = fs.files().into_iter();
+    let oldest = files.filter(|path| path.starts_with("/data/wal")).min();
+    fs.remove_file(&oldest.unwrap()).unwrap();
+    assert_writes_resume(&disk);
+}
+
+#[test]
+fn a_wal_budget_above_the_disk_size_does_not_fill_the_disk() {
+    let fs = SimFs::new(1);
+    fs.inject(Fault::Space(16 * FILE_BYTES));
+    let options = DiskOptions {
+        wal_budget_bytes: 1 << 40,
+        reserve_bytes: 4 * FILE_BYTES,
+        ..options()
+    };
+    let disk = open(&fs, options);
+    for _ in 0..200 {
+        append(&log_of(&disk, 0), 1);
+        assert_writes_resume(&disk);
+    }
+}
+
+prop_compose! {
+    fn any_options()(
+        wal_budget_bytes in prop_oneof![9 => 0..8 * FILE_BYTES, 1 => Just(u64::MAX)],
+        tail_budget_bytes in select(vec![0, 512, 16 << 10, usize::MAX]),
+        checkpoint_every in select(vec![NAP_MIN, Duration::MAX]),
+        reserve_bytes in select(vec![0, 4 * FILE_BYTES]),
+        open_segments_max in select(vec![1, 2, 100]),
+    ) -> DiskOptions {
+        DiskOptions {
+            wal_budget_bytes,
+            tail_budget_bytes,
+            checkpoint_every,
+            reserve_bytes,
+            open_segments_max,
+            ..options()
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+
+    #[test]
+    fn writes_resume_under_any_settings(
+        options in any_options(),
+        write_once: bool,
+        steps in prop::collection::vec((0..12u8, 0..3u32, 1..40_000usize), 1..30),
+    ) {
+        let fs = SimFs::new(1);
+        let start = || {
+            let disk = open(&fs, options.clone());
+            if write_once {
+                disk.write_once().unwrap();
+            }
+            disk
+        };
+        let mut disk = start();
+        for (step, partition, bytes) in steps {
+            let log = log_of(&disk, partition);
+            match step {
+                0 => _ = disk.pump_wal(),
+                1 => disk.checkpoint().unwrap(),
+                2 => log.roll(),
+                3 => disk.delete_log(log.key()).unwrap(),
+                4 => assert_writes_resume(&disk),
+                5 => {
+                    fs.inject(Fault::Descriptors(true));
+                    disk.0.reclaim_wal(Duration::MAX);
+                    fs.inject(Fault::Descriptors(false));
+                }
+                6 => {
+                    drop(disk);
+                    disk = start();
+                }
+                _ => append(&log, bytes),
+            }
+        }
+        assert_writes_resume(&disk);
+        for partition in 0..3 {
+            let bounds = log_of(&disk, partition).bounds();
+            prop_assert_eq!(bounds.durable, bounds.last);
+        }
+    }
+}
