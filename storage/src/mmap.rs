@@ -15,8 +15,8 @@ use std::io;
 use std::ops::{Deref, DerefMut, Range};
 use std::os::fd::AsRawFd;
 use std::ptr::NonNull;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// Alignment of direct I/O: the largest logical block size of common disks.
 pub const ALIGNMENT: usize = 4096;
@@ -29,6 +29,23 @@ struct FileMap {
     map: Mmap,
     /// A bit for each piece that was read once.
     read: Box<[AtomicU64]>,
+    counted_in: OnceLock<Arc<()>>,
+}
+
+/// Counts maps until they are unmapped, whoever holds them.
+#[derive(Debug, Default)]
+pub(crate) struct MapCounter(Arc<()>);
+
+impl MapCounter {
+    pub fn add(&self, mapped: &Mapped) {
+        if let View::Map(file) = &mapped.0 {
+            file.counted_in.get_or_init(|| self.0.clone());
+        }
+    }
+
+    pub fn live(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -73,7 +90,11 @@ impl Mapped {
         let map = unsafe { MmapOptions::new().len(len).map(file)? };
         let words = len.div_ceil(PIECE_BYTES * 64);
         let read = (0..words).map(|_| AtomicU64::new(0)).collect();
-        Ok(Self(View::Map(Arc::new(FileMap { map, read }))))
+        Ok(Self(View::Map(Arc::new(FileMap {
+            map,
+            read,
+            counted_in: OnceLock::new(),
+        }))))
     }
 
     /// A view of bytes in memory, for a file system that has no maps.

@@ -25,7 +25,7 @@ use crate::types::BLOCK_BYTES;
 use crate::vfs::{Mapped, Open, Vfs, VfsFile, is_shortage};
 use crate::{EntryId, LogKey};
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -85,6 +85,15 @@ struct Handles {
     ledger_allocated: u64,
     log_map: Option<Mapped>,
     ledger_map: Option<Mapped>,
+    /// [`OpenFiles`] has the segment in its queue.
+    is_registered: bool,
+}
+
+/// Snapshot transfers that need a segment's files.
+#[derive(Debug, Default)]
+struct Pins {
+    count: usize,
+    is_removal_deferred: bool,
 }
 
 #[derive(Debug)]
@@ -129,6 +138,7 @@ pub(crate) struct SegmentFile {
     trimmed: AtomicBool,
     pub(crate) used: AtomicBool,
     handles: Mutex<Handles>,
+    pins: Mutex<Pins>,
 }
 
 /// How a segment came to be.
@@ -182,6 +192,7 @@ impl SegmentFile {
             trimmed: AtomicBool::new(false),
             used: AtomicBool::new(false),
             handles: Mutex::default(),
+            pins: Mutex::default(),
         })
     }
 
@@ -331,11 +342,10 @@ impl SegmentFile {
     fn make_room(self: &Arc<Self>, log_bytes: u64, rows: u64) -> io::Result<(File, File, bool)> {
         let mut handles = self.handles.lock();
         self.writing.store(true, Ordering::Release);
-        let opened = !handles.writable;
         // They count as new until they have a row: an earlier attempt without space may have
         // created them.
         let created = self.written_rows() == 0;
-        if opened {
+        if !handles.writable {
             if created && let Some(dir) = self.log_path.parent() {
                 self.fs.create_dir_all(dir)?;
             }
@@ -369,11 +379,15 @@ impl SegmentFile {
             ledger_bytes,
             &LEDGER_STEP_BYTES,
         )?;
-        drop(handles);
-        if opened {
+        self.register(handles);
+        Ok((log, ledger, created))
+    }
+
+    fn register(self: &Arc<Self>, mut handles: MutexGuard<'_, Handles>) {
+        if !std::mem::replace(&mut handles.is_registered, true) {
+            drop(handles);
             self.open_files.opened(self);
         }
-        Ok((log, ledger, created))
     }
 
     /// Gives back the space behind the last entry of a complete segment: no map reaches behind it,
@@ -461,8 +475,26 @@ impl SegmentFile {
         true
     }
 
+    /// Defers the removal of the files until [`Self::unpin`].
+    pub fn pin(&self) {
+        self.pins.lock().count += 1;
+    }
+
+    /// True if [`Self::remove`] must be called again.
+    pub fn unpin(&self) -> bool {
+        let mut pins = self.pins.lock();
+        pins.count -= 1;
+        pins.count == 0 && pins.is_removal_deferred
+    }
+
     pub fn remove(&self) -> io::Result<()> {
         *self.handles.lock() = Handles::default();
+        let mut pins = self.pins.lock();
+        if pins.count > 0 {
+            pins.is_removal_deferred = true;
+            return Ok(());
+        }
+        drop(pins);
         for path in [&self.log_path, &self.ledger_path] {
             match self.fs.remove_file(path) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
@@ -551,8 +583,6 @@ impl SegmentFile {
     ) -> Result<Mapped, ReadError> {
         self.used.store(true, Ordering::Relaxed);
         let mut handles = self.handles.lock();
-        let fresh = handles.log.is_none() && handles.log_map.is_none();
-        let fresh = fresh && handles.ledger.is_none() && handles.ledger_map.is_none();
         let (file, map) = of(&mut handles);
         if let Some(map) = map.as_ref()
             && map.len() as u64 >= want
@@ -570,10 +600,8 @@ impl SegmentFile {
         }
         let mapped = opened.map(written).map_err(|e| unreadable(path, &e))?;
         *map = Some(mapped.clone());
-        drop(handles);
-        if fresh {
-            self.open_files.opened(self);
-        }
+        self.open_files.maps.add(&mapped);
+        self.register(handles);
         Ok(mapped)
     }
 

@@ -84,14 +84,22 @@ pub(super) async fn open_disk(
 
 pub(super) fn disk_options(storage: &StorageConfig) -> DiskOptions {
     let wanted = DiskOptions::default();
+    let segments_max = wanted.open_segments_max.min(mappable_segments());
     DiskOptions {
         wal_budget_bytes: storage.wal_budget_bytes,
         tail_budget_bytes: storage.tail_budget_bytes,
         reserve_bytes: storage.reserve_bytes,
         checkpoint_every: storage.checkpoint_interval,
-        open_segments_max: storage.open_segments_max.min(wanted.open_segments_max),
+        open_segments_max: storage.open_segments_max.min(segments_max),
         ..wanted
     }
+}
+
+/// Storage takes up to four memory maps per open segment. The allocator and the threads need the rest of the kernel's
+/// limit, or the process aborts.
+fn mappable_segments() -> usize {
+    let limit = std::fs::read_to_string("/proc/sys/vm/max_map_count").unwrap_or_default();
+    limit.trim().parse().unwrap_or(usize::MAX) / 6
 }
 
 /// Whether the disk takes new client data.

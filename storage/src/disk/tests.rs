@@ -1,8 +1,8 @@
 //! Writes resume under any settings, and what a disk holds stays within its limits.
 
 use super::*;
-use crate::vfs::{Fault, SimFs};
-use crate::{Entry, EntryId, Kind};
+use crate::vfs::{Fault, RealFs, SimFs};
+use crate::{Entry, EntryId, Kind, Part, Want};
 use proptest::prelude::*;
 use proptest::sample::select;
 
@@ -109,6 +109,64 @@ fn a_wal_budget_above_the_disk_size_does_not_fill_the_disk() {
         append(&log_of(&disk, 0), 1);
         assert_writes_resume(&disk);
     }
+}
+
+/// Segments of one entry of one byte, which is its offset.
+fn log_with_segments(disk: &Disk, count: usize) -> (Log, EntryId) {
+    let log = log_of(disk, 0);
+    for _ in 0..count {
+        append(&log, 1);
+        log.roll();
+    }
+    run_until_idle(disk);
+    let last = log.bounds().last.unwrap();
+    (log, last)
+}
+
+#[test]
+fn maps_stay_within_their_limit_whoever_holds_them() {
+    const OPEN_MAX: usize = 12;
+    let dir = tempfile::tempdir().unwrap();
+    let options = DiskOptions {
+        open_segments_max: OPEN_MAX,
+        ..options()
+    };
+    let disk = Disk::open(Arc::new(RealFs), dir.path(), options, &|_| {}).unwrap();
+    let (log, last) = log_with_segments(&disk, 50);
+    let maps = &disk.0.engine.open_files.maps;
+
+    let _transfer = log.outgoing(last, 50).unwrap();
+    for offset in (0..50).cycle().take(200) {
+        log.read(offset, 50, 1, true).unwrap();
+        assert!((1..=2 * OPEN_MAX).contains(&maps.live()), "{}", maps.live());
+    }
+
+    let fetched = log.read(0, 50, usize::MAX, true).unwrap();
+    let replicated = log.entries(0, 50, usize::MAX).unwrap();
+    // The open segments may all have been lent.
+    assert!(maps.live() <= 4 * OPEN_MAX, "{}", maps.live());
+    assert!(fetched.slices.concat().into_iter().eq(0..50));
+    assert!(replicated.iter().map(|entry| entry.body[0]).eq(0..50));
+}
+
+#[test]
+fn dropped_segments_stay_until_their_last_transfer_ends() {
+    let fs = SimFs::new(1);
+    let disk = open(&fs, options());
+    let (log, last) = log_with_segments(&disk, 2);
+    let transfers = [(); 2].map(|()| log.outgoing(last, 2).unwrap().unwrap());
+    log.purge_to(last, Box::new(|_| {})).unwrap();
+    for transfer in transfers {
+        run_until_idle(&disk);
+        let want = Want {
+            segment: 1,
+            part: Part::Log,
+            position: 0,
+        };
+        assert_eq!(transfer.piece(want, 10).unwrap()[..], [1]);
+    }
+    run_until_idle(&disk);
+    assert!(!fs.files().iter().any(|path| path.starts_with("/data/logs")));
 }
 
 prop_compose! {

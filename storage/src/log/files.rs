@@ -9,18 +9,17 @@
 //! Not here: how pieces travel, and how fast.
 
 use crate::checkpoint::format::{SegmentImage, decode_base, encode_base, segment_of};
+use crate::copy_queue::Job;
 use crate::error::{FilesError, ReadError};
 use crate::log::Log;
 use crate::log::base::Base;
 use crate::log::new_files::{NewFiles, discard};
 use crate::log::state::{Segment, TermStart};
 use crate::segment::ledger::ROW_BYTES;
-use crate::segment::{SegmentFile, load};
-use crate::vfs::Mapped;
+use crate::segment::load;
 use crate::{EntryId, Part, Want};
 use bytes::Bytes;
 use std::io::IoSlice;
-use std::sync::Arc;
 
 /// Far more than any log has: an offer of more is refused.
 const SEGMENTS_MAX: usize = 1 << 20;
@@ -60,38 +59,15 @@ fn ledger_bytes(image: &SegmentImage) -> u64 {
 pub struct Outgoing {
     log: Log,
     offer: Bytes,
-    segments: Vec<Held>,
+    /// Pinned, and mapped only when they are read. Their files may be longer than what is offered.
+    segments: Vec<Segment>,
 }
 
-/// A segment's files. They stay readable even if the log drops them, and may be longer than what is
-/// offered.
-#[derive(Debug)]
-struct Held {
-    file: Arc<SegmentFile>,
-    ledger: Mapped,
-    ledger_bytes: usize,
-    log: Mapped,
-    log_bytes: usize,
-}
-
-impl Held {
-    fn of(segment: &Segment) -> Result<Self, ReadError> {
-        if segment.file.written_rows() < segment.rows {
-            // The copier has not written all of it yet.
-            let path = segment.file.ledger_path.clone();
-            return Err(ReadError::Moved { path });
-        }
-        let log = match segment.bytes {
-            0 => Mapped::memory(Bytes::new()),
-            bytes => segment.file.log(bytes)?,
-        };
-        Ok(Self {
-            file: segment.file.clone(),
-            ledger: segment.file.ledger_map(segment.rows)?,
-            ledger_bytes: (segment.rows as usize + 1) * ROW_BYTES,
-            log,
-            log_bytes: segment.bytes as usize,
-        })
+impl Drop for Outgoing {
+    fn drop(&mut self) {
+        let files = self.segments.drain(..).map(|segment| segment.file);
+        let removals = files.filter(|file| file.unpin()).map(Job::Drop);
+        self.log.0.engine.copies.push(removals.collect());
     }
 }
 
@@ -127,11 +103,13 @@ impl Log {
         if segments.last().is_none_or(|s| s.next_offset != next_offset) {
             return Err(FilesError::Outdated { next_offset });
         }
-        let held: Result<Vec<Held>, ReadError> = segments.iter().map(Held::of).collect();
-        if matches!(held, Err(ReadError::Moved { .. })) {
+        if let Some(uncopied) = segments.iter().find(|s| s.file.written_rows() < s.rows) {
             // Starts the missing copies, so that the caller's retry finds them.
             self.0.engine.copies.mark();
+            let path = uncopied.file.ledger_path.clone();
+            return Err(ReadError::Moved { path }.into());
         }
+        segments.iter().for_each(|segment| segment.file.pin());
         let terms: Vec<TermStart> = terms
             .into_iter()
             .filter(|t| t.index <= upto.index)
@@ -139,7 +117,7 @@ impl Log {
         Ok(Some(Outgoing {
             log: self.clone(),
             offer: encode_base(segments.iter(), &terms),
-            segments: self.0.noted(held)?,
+            segments,
         }))
     }
 
@@ -171,7 +149,7 @@ impl Outgoing {
 
     /// Of payloads.
     pub fn bytes(&self) -> u64 {
-        self.segments.iter().map(|s| s.log_bytes as u64).sum()
+        self.segments.iter().map(|s| s.bytes).sum()
     }
 
     /// The piece that begins where a receiver wants it, of at most `bytes_max`. Touches the disk.
@@ -179,19 +157,26 @@ impl Outgoing {
     /// # Errors
     /// If there is no such place, or it cannot be read; that fences the log.
     pub fn piece(&self, want: Want, bytes_max: usize) -> Result<Bytes, FilesError> {
-        let held = self.segments.get(want.segment as usize);
-        let held = held.ok_or(FilesError::NoSuchPlace(want))?;
-        let (path, file, length) = match want.part {
-            Part::Ledger => (&held.file.ledger_path, &held.ledger, held.ledger_bytes),
-            Part::Log => (&held.file.log_path, &held.log, held.log_bytes),
+        let segment = self.segments.get(want.segment as usize);
+        let Segment {
+            file, rows, bytes, ..
+        } = segment.ok_or(FilesError::NoSuchPlace(want))?;
+        let (path, map, length) = match want.part {
+            Part::Ledger => (
+                &file.ledger_path,
+                file.ledger_map(*rows),
+                (*rows as usize + 1) * ROW_BYTES,
+            ),
+            Part::Log => (&file.log_path, file.log(*bytes), *bytes as usize),
         };
         let from = usize::try_from(want.position).unwrap_or(usize::MAX);
         if from >= length {
             return Err(FilesError::NoSuchPlace(want));
         }
         let to = length.min(from.saturating_add(bytes_max.max(1)));
-        self.log.0.noted(load(path, file, from..to))?;
-        Ok(file.slice(from..to))
+        let map = self.log.0.noted(map)?;
+        self.log.0.noted(load(path, &map, from..to))?;
+        Ok(map.slice(from..to))
     }
 }
 

@@ -282,7 +282,6 @@ impl LogInner {
         let range = first.position as usize..last.end_position() as usize;
         if !range.is_empty() {
             let map = segment.file.log(last.end_position())?;
-            plan.push(map.slice(range.clone()));
             let piece = Piece {
                 log: Log(self.clone()),
                 file: segment.file.clone(),
@@ -291,18 +290,28 @@ impl LogInner {
                 ordinals: from..to,
                 verifies: limit.verifies,
             };
-            self.probe(piece, plan)?;
+            self.add_piece(piece, plan)?;
         }
         plan.next_offset = last.end_offset();
         Ok((to == rows).then_some(to))
     }
 
-    /// What is in memory is checked at once, what is not waits for [`ReadPlan::warm`].
-    fn probe(&self, piece: Piece, plan: &mut ReadPlan) -> Result<(), ReadError> {
-        if !piece.map.resident(piece.bytes.clone()) {
-            plan.resident = false;
-            plan.cold.push(piece);
-        } else if piece.verifies || piece.file.is_unchecked(&piece.ordinals) {
+    /// What is in memory is checked at once, what is not waits for [`ReadPlan::warm`]. While maps are scarce, the piece
+    /// is loaded and copied instead, which may block.
+    fn add_piece(&self, piece: Piece, plan: &mut ReadPlan) -> Result<(), ReadError> {
+        let range = piece.bytes.clone();
+        if self.engine.open_files.may_lend_maps() {
+            plan.push(piece.map.slice(range.clone()));
+            if !piece.map.resident(range) {
+                plan.resident = false;
+                plan.cold.push(piece);
+                return Ok(());
+            }
+        } else {
+            load(&piece.file.log_path, &piece.map, range.clone())?;
+            plan.push(Bytes::copy_from_slice(&piece.map[range]));
+        }
+        if piece.verifies || piece.file.is_unchecked(&piece.ordinals) {
             piece.check()?;
         }
         Ok(())
@@ -355,7 +364,11 @@ impl LogInner {
                 Kind::Data => {
                     let log = segment.file.log(row.end_position())?;
                     segment.file.check_payload(&row, &log, &mut loaded)?;
-                    let body = log.slice(row.position as usize..row.end_position() as usize);
+                    let range = row.position as usize..row.end_position() as usize;
+                    let body = match self.engine.open_files.may_lend_maps() {
+                        true => log.slice(range),
+                        false => Bytes::copy_from_slice(&log[range]),
+                    };
                     to_entry(&row, Bytes::new(), body)
                 }
                 Kind::Control(_) => match self.state.lock().control.get(&row.index) {

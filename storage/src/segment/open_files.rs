@@ -3,20 +3,22 @@
 //! Promise: beyond the limit, the segment that was not used for longest is closed, unless it still has
 //! something to sync. Not here: opening, which segments do themselves when they are read or written.
 
+use crate::mmap::MapCounter;
 use crate::segment::SegmentFile;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-/// Two maps each; the kernel refuses the 65,530th map of a process.
+/// With [`MAPS_PER_SEGMENT`], less than half of Linux's default `vm.max_map_count`.
 pub(crate) const OPEN_SEGMENTS_MAX: usize = 10_000;
-/// Looks at so many segments for one to close: an open must not walk the whole list.
-const TRIES: usize = 8;
+/// Two for an open segment, and one for readers that outlive a segment's own maps.
+const MAPS_PER_SEGMENT: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
     limit: usize,
+    pub maps: MapCounter,
     queue: Mutex<VecDeque<Weak<SegmentFile>>>,
 }
 
@@ -24,29 +26,32 @@ impl OpenFiles {
     pub fn new(limit: usize) -> Self {
         Self {
             limit,
+            maps: MapCounter::default(),
             queue: Mutex::default(),
         }
+    }
+
+    /// Whether a read may return slices that keep a map alive. Otherwise it returns copies.
+    pub fn may_lend_maps(&self) -> bool {
+        self.maps.live() < self.limit.saturating_mul(MAPS_PER_SEGMENT)
     }
 
     /// Call it without holding any segment's lock: it takes that of the one it closes.
     pub fn opened(&self, segment: &Arc<SegmentFile>) {
         let mut queue = self.queue.lock();
         queue.push_back(Arc::downgrade(segment));
-        if queue.len() <= self.limit {
-            return;
-        }
-        for _ in 0..TRIES {
-            let Some(oldest) = queue.pop_front() else {
-                return;
-            };
-            let Some(found) = oldest.upgrade() else {
-                return;
-            };
-            let stays = Arc::ptr_eq(&found, segment) || found.used.swap(false, Ordering::Relaxed);
-            if !stays && found.close_idle() {
+        // The first pass may only clear the marks of use.
+        for _ in 0..2 * queue.len() {
+            if queue.len() <= self.limit {
                 return;
             }
-            queue.push_back(oldest);
+            let Some(oldest) = queue.pop_front().and_then(|oldest| oldest.upgrade()) else {
+                continue;
+            };
+            let stays = Arc::ptr_eq(&oldest, segment) || oldest.used.swap(false, Ordering::Relaxed);
+            if stays || !oldest.close_idle() {
+                queue.push_back(Arc::downgrade(&oldest));
+            }
         }
     }
 }
