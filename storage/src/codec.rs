@@ -106,9 +106,10 @@ impl Take {
             index: self.u64()?,
         })
     }
+    /// A copy, so that a vote does not keep the whole checkpoint in memory.
     pub fn bytes(&mut self) -> Option<Bytes> {
         let len = self.u32()? as usize;
-        (len <= self.0.len()).then(|| self.0.split_to(len))
+        (len <= self.0.len()).then(|| Bytes::copy_from_slice(&self.0.split_to(len)))
     }
     pub fn option<T>(&mut self, take: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
         match self.u8()? {

@@ -25,6 +25,7 @@ use crate::wal::reader::{Found, WalFiles, io_error};
 use crate::wal::{Position, Shelf, Used};
 use crate::workers::Workers;
 use crate::{DiskOptions, EntryId, Kind, LogKey, checkpoint};
+use bytes::Bytes;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -149,6 +150,7 @@ pub(crate) fn recover(
     let (logs, bytes) = (replay.logs, replay.bytes);
     fence_short(&logs, &replay.short);
     sweep(&engine, &logs);
+    logs.values().for_each(|log| detach(&mut log.state.lock()));
     for number in old {
         let path = files.path(number);
         fs.remove_file(&path).map_err(io_error("remove", &path))?;
@@ -167,6 +169,14 @@ pub(crate) fn recover(
         bytes_replayed: bytes,
     });
     Ok((workers, logs))
+}
+
+/// Copies what a log keeps of replayed operations. Each slice would keep its whole WAL group in memory.
+fn detach(state: &mut State) {
+    let captured = state.captured.as_mut().map(|captured| &mut captured.state);
+    for bytes in state.vote.iter_mut().chain(captured) {
+        *bytes = Bytes::copy_from_slice(bytes);
+    }
 }
 
 /// Writes the last group again. Its first write may have failed although its bytes can still be

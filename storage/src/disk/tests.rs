@@ -169,6 +169,39 @@ fn dropped_segments_stay_until_their_last_transfer_ends() {
     assert!(!fs.files().iter().any(|path| path.starts_with("/data/logs")));
 }
 
+#[test]
+fn a_log_keeps_no_slice_of_a_receive_buffer_a_wal_group_or_a_checkpoint() {
+    let fs = SimFs::new(1);
+    let mut disk = open(&fs, options());
+    let (log, buffer) = (log_of(&disk, 0), bytes::Bytes::from(vec![7; 1_000]));
+    let command = Entry {
+        kind: Kind::Control(2),
+        body: buffer.slice(..8),
+        ..next_entry(&log, 0)
+    };
+    let captured = crate::Captured {
+        applied: command.id,
+        state: "state".into(),
+    };
+    log.append(vec![command], Box::new(|_| {})).unwrap();
+    log.save_vote("vote".into(), Box::new(|_| {})).unwrap();
+    log.save_state(captured, Box::new(|_| {})).unwrap();
+    while disk.pump() {}
+    assert!(buffer.is_unique());
+
+    for source in ["WAL", "checkpoint"] {
+        drop(disk);
+        disk = open(&fs, options());
+        disk.checkpoint().unwrap();
+        let log = log_of(&disk, 0);
+        let state = log.0.state.lock();
+        let captured = &state.captured.as_ref().unwrap().state;
+        for kept in [&state.control[&0], state.vote.as_ref().unwrap(), captured] {
+            assert!(kept.is_unique(), "{kept:?} from the {source}");
+        }
+    }
+}
+
 prop_compose! {
     fn any_options()(
         wal_budget_bytes in prop_oneof![9 => 0..8 * FILE_BYTES, 1 => Just(u64::MAX)],

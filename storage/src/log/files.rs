@@ -132,7 +132,7 @@ impl Log {
         Ok(Incoming {
             log: self.clone(),
             upto,
-            offer: offer.clone(),
+            offer: Bytes::copy_from_slice(offer),
             segments,
             terms,
             next: Want::FIRST,

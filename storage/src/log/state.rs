@@ -383,7 +383,9 @@ impl State {
             },
         };
         if !data {
-            self.control.insert(row.index, one_piece(entry));
+            // A copy: a slice would keep its whole receive buffer or WAL group until the entry is purged.
+            let payload = [&entry.head[..], &entry.body[..]].concat();
+            self.control.insert(row.index, payload.into());
         }
         if self.terms.last().is_none_or(|t| t.term != row.term) {
             self.terms.push(TermStart {
@@ -596,13 +598,5 @@ pub(crate) fn entry_length(entry: &Entry) -> u32 {
     match entry.kind {
         Kind::Data => (entry.head.len() + entry.body.len()) as u32,
         Kind::Control(_) => 0,
-    }
-}
-
-fn one_piece(entry: &Entry) -> Bytes {
-    if entry.head.is_empty() {
-        entry.body.clone()
-    } else {
-        [&entry.head[..], &entry.body[..]].concat().into()
     }
 }

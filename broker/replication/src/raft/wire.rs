@@ -255,7 +255,8 @@ pub(super) fn snapshot_in(
     };
     let snapshot = Snapshot {
         meta,
-        snapshot: request.state,
+        // The replica keeps it, and a slice would keep the whole receive buffer.
+        snapshot: Bytes::copy_from_slice(&request.state),
     };
     Ok((vote_in(request.vote)?, snapshot))
 }
