@@ -11,6 +11,7 @@ mod tests;
 
 use crate::engine::{Engine, Gone};
 use crate::error::{CheckpointError, OpenError, OpenLogError, WriteError};
+use crate::health::DiskHealth;
 use crate::identity::{self, DiskIdentity};
 use crate::log::Log;
 use crate::log::inner::{LogInner, Logs};
@@ -26,7 +27,7 @@ use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
@@ -57,6 +58,8 @@ pub(crate) struct DiskInner {
     leaving: Mutex<BTreeMap<LogKey, u64>>,
     /// One checkpoint at a time.
     checkpointing: Mutex<()>,
+    checkpoint_began: Mutex<Option<Instant>>,
+    checkpoint_error: Mutex<Option<String>>,
     space: Mutex<Option<(Instant, u64, u64)>>,
     /// Whether the last look found room for new data: a change is logged once.
     had_room: AtomicBool,
@@ -133,6 +136,8 @@ impl Disk {
             logs: Mutex::new(logs),
             leaving: Mutex::default(),
             checkpointing: Mutex::default(),
+            checkpoint_began: Mutex::default(),
+            checkpoint_error: Mutex::default(),
             space: Mutex::default(),
             had_room: AtomicBool::new(true),
             threads: Mutex::default(),
@@ -291,6 +296,22 @@ impl Disk {
         }
     }
 
+    /// Does no I/O, so it also answers while the device hangs.
+    pub fn health(&self) -> DiskHealth {
+        let engine = &self.0.engine;
+        let elapsed = |since: Option<Instant>| since.map_or(Duration::ZERO, |at| at.elapsed());
+        let describe = |(path, error): &(PathBuf, io::Error)| {
+            format!("cannot remove {}: {error}", path.display())
+        };
+        DiskHealth {
+            checkpoint_error: self.0.checkpoint_error.lock().clone(),
+            checkpoint_running_for: elapsed(*self.0.checkpoint_began.lock()),
+            removal_error: engine.failed_removal.lock().as_ref().map(describe),
+            saturated_for: elapsed(engine.saturated_since()),
+            is_wal_full: engine.is_wal_full(),
+        }
+    }
+
     /// The number of the oldest operation that waits for the device, if any does. While it stays the same, the device
     /// completes nothing. An operation that waits for free space does not count. This does no I/O.
     pub fn oldest_pending_write(&self) -> Option<u64> {
@@ -388,7 +409,11 @@ impl DiskInner {
 
     fn checkpoint(&self) -> Result<(), CheckpointError> {
         let _one = self.checkpointing.lock();
-        checkpoint::take(&self.workers, &self.logs)
+        *self.checkpoint_began.lock() = Some(Instant::now());
+        let outcome = checkpoint::take(&self.workers, &self.logs);
+        *self.checkpoint_began.lock() = None;
+        *self.checkpoint_error.lock() = outcome.as_ref().err().map(ToString::to_string);
+        outcome
     }
 
     fn change_format(&self, to: u32) -> Result<(), CheckpointError> {
@@ -467,7 +492,8 @@ impl DiskInner {
         let is_time = engine.is_checkpoint_urgent()
             || since_last >= engine.options.checkpoint_every
             || (frees_wal && since_last >= NAP_MAX && self.missing_bytes() > 0);
-        is_time && (frees_wal || self.has_unsaved())
+        let has_failed = self.checkpoint_error.lock().is_some();
+        is_time && (frees_wal || has_failed || self.has_unsaved())
     }
 
     /// The keeper's work on the WAL. Returns whether it attempted a checkpoint.
@@ -525,6 +551,7 @@ fn keep(engine: &Engine, disk: &Weak<DiskInner>) {
             last = now;
         }
         drop(inner);
+        clear_failed_removal(engine);
         let removes = trash::empty(engine, REMOVAL);
         let mut call = engine.keeper_call.lock();
         if !std::mem::take(&mut *call) {
@@ -542,6 +569,15 @@ fn keep(engine: &Engine, disk: &Weak<DiskInner>) {
             engine.keeper_wake.wait_for(&mut call, nap);
             *call = false;
         }
+    }
+}
+
+/// Ends the report of a file that has been removed since.
+fn clear_failed_removal(engine: &Engine) {
+    let failed = &engine.failed_removal;
+    let path = failed.lock().as_ref().map(|(path, _)| path.clone());
+    if let Some(removed) = path.filter(|path| !engine.fs.exists(path)) {
+        failed.lock().take_if(|(path, _)| *path == removed);
     }
 }
 

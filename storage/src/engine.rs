@@ -24,7 +24,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tracing::{error, warn};
 
 /// Waiters look again after this long even if nobody wakes them: a lost wake-up costs no more than
@@ -90,7 +90,10 @@ pub(crate) struct Engine {
     poisoned: AtomicBool,
     on_fatal: Mutex<Option<OnFatal>>,
     pub on_sync: OnceLock<OnSync>,
-    relief: Mutex<Vec<Relief>>,
+    /// Who waits for the saturation to end, and since when.
+    relief: Mutex<Vec<(Instant, Relief)>>,
+    /// The last path that could not be removed, for as long as it exists.
+    pub failed_removal: Mutex<Option<(PathBuf, io::Error)>>,
     progress: Mutex<()>,
     moved: Condvar,
     waiting: AtomicUsize,
@@ -196,6 +199,7 @@ impl Engine {
             on_fatal: Mutex::default(),
             on_sync: OnceLock::new(),
             relief: Mutex::default(),
+            failed_removal: Mutex::default(),
             progress: Mutex::default(),
             moved: Condvar::new(),
             waiting: AtomicUsize::new(0),
@@ -493,9 +497,13 @@ impl Engine {
         until > 0 && until >= self.replay_from.load(Ordering::Acquire)
     }
 
+    pub fn saturated_since(&self) -> Option<Instant> {
+        self.relief.lock().first().map(|(since, _)| *since)
+    }
+
     pub fn when_relieved(&self, f: Relief) {
         if self.is_saturated() && self.check().is_ok() {
-            self.relief.lock().push(f);
+            self.relief.lock().push((Instant::now(), f));
             // The saturation may have ended between the check and the push.
             self.relieve();
         } else {
@@ -508,7 +516,7 @@ impl Engine {
         if !self.is_saturated() || self.check().is_err() {
             self.reserve_used_bytes.store(0, Ordering::Relaxed);
             let waiting = std::mem::take(&mut *self.relief.lock());
-            waiting.into_iter().for_each(|f| f());
+            waiting.into_iter().for_each(|(_, f)| f());
         }
     }
 }

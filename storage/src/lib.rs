@@ -33,6 +33,7 @@ mod disk;
 mod disk_speed;
 mod engine;
 mod error;
+mod health;
 mod identity;
 pub mod inspect;
 mod log;
@@ -58,6 +59,7 @@ pub use error::{
     AppendError, CheckpointError, Damage, FilesError, OpenError, OpenLogError, ReadError,
     RewriteError, WriteError,
 };
+pub use health::DiskHealth;
 pub use identity::DiskIdentity;
 pub use log::Log;
 pub use log::files::{Incoming, Outgoing};

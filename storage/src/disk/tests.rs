@@ -85,6 +85,22 @@ fn a_wal_that_fills_during_a_checkpoint_is_freed_by_another() {
 }
 
 #[test]
+fn a_failing_checkpoint_is_reported_until_one_succeeds() {
+    let fs = SimFs::new(1);
+    let disk = open(&fs, options());
+    fill_wal_during_checkpoint(&disk);
+    disk.when_relieved(Box::new(|| {}));
+    fs.inject(Fault::Descriptors(true));
+    assert!(disk.0.reclaim_wal(Duration::ZERO));
+    let health = disk.health();
+    assert!(health.is_wal_full && disk.0.engine.saturated_since().is_some());
+    assert!(health.checkpoint_error.unwrap().contains("/data"));
+    fs.inject(Fault::Descriptors(false));
+    assert_writes_resume(&disk);
+    assert_eq!(disk.health(), DiskHealth::default());
+}
+
+#[test]
 fn an_old_wal_file_that_was_removed_counts_as_freed() {
     let fs = SimFs::new(1);
     let disk = open(&fs, options());
