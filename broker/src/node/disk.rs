@@ -95,7 +95,7 @@ pub(super) fn disk_options(storage: &StorageConfig) -> DiskOptions {
     }
 }
 
-/// Storage takes up to four memory maps per open segment. The allocator and the threads need the rest of the kernel's
+/// Storage takes up to five memory maps per open segment. The allocator and the threads need the rest of the kernel's
 /// limit, or the process aborts.
 fn mappable_segments() -> usize {
     let limit = std::fs::read_to_string("/proc/sys/vm/max_map_count").unwrap_or_default();

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-/// With [`MAPS_PER_SEGMENT`], less than half of Linux's default `vm.max_map_count`.
+/// Their maps and those lent to readers stay below Linux's default `vm.max_map_count` of 65,530.
 pub(crate) const OPEN_SEGMENTS_MAX: usize = 10_000;
 /// Two for an open segment, and one for readers that outlive a segment's own maps.
 const MAPS_PER_SEGMENT: usize = 3;
