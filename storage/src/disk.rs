@@ -479,20 +479,22 @@ impl DiskInner {
         (free, total)
     }
 
-    /// How much more free space the disk needs to accept new data.
+    /// How much more free space the disk needs for its reserve, and at least for another WAL file.
     fn missing_bytes(&self) -> u64 {
-        let reserve_bytes = self.engine.options.reserve_bytes.max(1);
-        reserve_bytes.saturating_sub(self.free_space().0)
+        let options = &self.engine.options;
+        let wanted = options.reserve_bytes.max(options.wal_file_bytes);
+        wanted.saturating_sub(self.free_space().0)
     }
 
     fn is_checkpoint_due(&self, since_last: Duration) -> bool {
         let engine = &self.engine;
         // A checkpoint can save every log and still need an old WAL file, because it takes its position first.
         let frees_wal = engine.can_free_wal();
+        let has_failed = self.checkpoint_error.lock().is_some();
+        let is_backing_off = has_failed && since_last < NAP_MAX;
         let is_time = engine.is_checkpoint_urgent()
             || since_last >= engine.options.checkpoint_every
-            || (frees_wal && since_last >= NAP_MAX && self.missing_bytes() > 0);
-        let has_failed = self.checkpoint_error.lock().is_some();
+            || (frees_wal && !is_backing_off && self.missing_bytes() > 0);
         is_time && (frees_wal || has_failed || self.has_unsaved())
     }
 

@@ -113,17 +113,19 @@ fn an_old_wal_file_that_was_removed_counts_as_freed() {
 
 #[test]
 fn a_wal_budget_above_the_disk_size_does_not_fill_the_disk() {
-    let fs = SimFs::new(1);
-    fs.inject(Fault::Space(16 * FILE_BYTES));
-    let options = DiskOptions {
-        wal_budget_bytes: 1 << 40,
-        reserve_bytes: 4 * FILE_BYTES,
-        ..options()
-    };
-    let disk = open(&fs, options);
-    for _ in 0..200 {
-        append(&log_of(&disk, 0), 1);
-        assert_writes_resume(&disk);
+    for reserve_bytes in [0, 4 * FILE_BYTES] {
+        let fs = SimFs::new(1);
+        fs.inject(Fault::Space(16 * FILE_BYTES));
+        let options = DiskOptions {
+            wal_budget_bytes: 1 << 40,
+            reserve_bytes,
+            ..options()
+        };
+        let disk = open(&fs, options);
+        for _ in 0..200 {
+            append(&log_of(&disk, 0), 1);
+            assert_writes_resume(&disk);
+        }
     }
 }
 
