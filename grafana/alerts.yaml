@@ -78,6 +78,24 @@ groups:
           description: "`logctl cluster health` and the broker log give the partitions, the cause and the remedy. `logctl debug verify` checks the data directory for corruption."
           runbook: "docs/alerts.md#logdpartitionfailed"
 
+      - alert: LogdWritesBlocked
+        expr: logd_storage_tasks_blocked{job="logd",task="writes"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} holds back Produce requests ({{ $labels.cause }})"
+          description: "The write-ahead log is full, or the disk does not keep up. `logctl doctor` says why."
+          runbook: "docs/alerts.md#logdwritesblocked"
+
+      - alert: LogdCleanupBlocked
+        expr: logd_storage_tasks_blocked{job="logd",task!="writes"} > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.task }} is blocked on {{ $labels.instance }} ({{ $labels.cause }})"
+          description: "Disk space is not being freed. `logctl doctor` names the partitions and says why."
+          runbook: "docs/alerts.md#logdcleanupblocked"
+
       - alert: LogdDiskLow
         expr: >-
           logd_storage_disk_free_bytes{job="logd"} / logd_storage_disk_total_bytes{job="logd"} < 0.10

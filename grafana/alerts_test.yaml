@@ -41,6 +41,33 @@ tests:
               runbook: docs/alerts.md#logdunderreplicated
       - { alertname: LogdNodeNotReady, eval_time: 10m }
 
+  - name: storage tasks are blocked
+    interval: 1m
+    input_series:
+      - { series: 'logd_storage_tasks_blocked{job="logd",instance="a",task="writes",cause="wal_full"}', values: "1x11 0" }
+      - { series: 'logd_storage_tasks_blocked{job="logd",instance="a",task="retention",cause="future_timestamp"}', values: "1x11 0" }
+    alert_rule_test:
+      - { alertname: LogdWritesBlocked, eval_time: 0m }
+      - alertname: LogdWritesBlocked
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: logd, instance: a, task: writes, cause: wal_full, severity: critical }
+            exp_annotations:
+              summary: "a holds back Produce requests (wal_full)"
+              description: "The write-ahead log is full, or the disk does not keep up. `logctl doctor` says why."
+              runbook: docs/alerts.md#logdwritesblocked
+      - { alertname: LogdWritesBlocked, eval_time: 12m }
+      - { alertname: LogdCleanupBlocked, eval_time: 9m }
+      - alertname: LogdCleanupBlocked
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { job: logd, instance: a, task: retention, cause: future_timestamp, severity: warning }
+            exp_annotations:
+              summary: "retention is blocked on a (future_timestamp)"
+              description: "Disk space is not being freed. `logctl doctor` names the partitions and says why."
+              runbook: docs/alerts.md#logdcleanupblocked
+      - { alertname: LogdCleanupBlocked, eval_time: 12m }
+
   - name: partitions with two replicas continue on one
     interval: 1m
     input_series:

@@ -31,6 +31,7 @@ mod security_report;
 mod seeds;
 mod services;
 mod start;
+mod storage_monitor;
 mod stored_config;
 pub mod systemd;
 mod topic_catalog;

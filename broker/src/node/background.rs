@@ -6,6 +6,7 @@ use super::high_watermarks::HighWatermarkCollector;
 use super::member::Member;
 use super::now_ms;
 use super::record_timestamps::TimestampCollector;
+use super::storage_monitor;
 use crate::cluster::{ClaimQueue, Cluster, FeatureLevel};
 use crate::consumer_groups::{self, Committed, Coordinator};
 use crate::partition::{Clock, keep_compacted, keep_retention, keep_scrubbed};
@@ -87,7 +88,7 @@ pub(super) fn spawn_transaction_tasks(
     tasks.spawn(transactions.clone().report_counts());
 }
 
-/// Retention, compaction, scrubbing and the WAL bypass.
+/// Retention, compaction, their monitor, scrubbing and the WAL bypass.
 pub(super) fn spawn_storage_tasks(
     member: &Member,
     config: &ConfigUpdater,
@@ -98,6 +99,7 @@ pub(super) fn spawn_storage_tasks(
     let every = config.retention_every();
     tasks.spawn(keep_retention(registry.clone(), every, clock.clone()));
     tasks.spawn(keep_compacted(registry.clone(), config.compaction(), clock));
+    tasks.spawn(storage_monitor::run(registry.clone(), member.disk.clone()));
     let scrub = config.scrub_bytes_per_second();
     tasks.spawn(keep_scrubbed(registry.clone(), scrub));
     if member.config.storage.write_once {

@@ -114,7 +114,7 @@ pub(super) async fn join_cluster(
     operator
         .authorizer()
         .open(cluster.clone(), authorizer.clone(), settings.clone());
-    operator.open(cluster.clone(), registry.clone(), vitals(&disk));
+    operator.open(cluster.clone(), registry.clone(), &disk, vitals(&disk));
     let member = Member {
         config,
         cluster,

@@ -5,6 +5,7 @@
 //! Not here: deciding anything (`cluster`), HTTP (`admin`).
 
 mod balance;
+mod blocked_tasks;
 mod describe;
 mod failover;
 mod load;
@@ -20,6 +21,7 @@ use crate::partition::Registry;
 use logd_proto::rpc::admin::admin_server::Admin;
 use logd_proto::rpc::admin::{self as api};
 use logd_service::{OperatorApi, OperatorAuthorizer, OperatorPermission};
+use logd_storage::Disk;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
@@ -50,6 +52,7 @@ impl std::fmt::Debug for Vitals {
 struct Ready {
     cluster: Arc<Cluster>,
     registry: Arc<Registry>,
+    disk: Disk,
     vitals: Vitals,
 }
 
@@ -59,11 +62,18 @@ impl OperatorService {
     }
 
     /// From here on it answers.
-    pub fn open(&self, cluster: Arc<Cluster>, registry: Arc<Registry>, vitals: Vitals) {
+    pub fn open(
+        &self,
+        cluster: Arc<Cluster>,
+        registry: Arc<Registry>,
+        disk: &Disk,
+        vitals: Vitals,
+    ) {
         // A second call could only bring the same ones.
         let _ = self.ready.set(Ready {
             cluster,
             registry,
+            disk: disk.clone(),
             vitals,
         });
     }
@@ -225,6 +235,15 @@ impl Admin for OperatorService {
         Ok(Response::new(
             ready.list_failovers(request.into_inner()).await,
         ))
+    }
+
+    async fn list_blocked_tasks(
+        &self,
+        request: Request<api::ListBlockedTasksRequest>,
+    ) -> Answer<api::ListBlockedTasksResponse> {
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
+        let listed = ready.list_blocked_tasks(request.into_inner()).await;
+        Ok(Response::new(listed))
     }
 
     async fn health(&self, request: Request<api::HealthRequest>) -> Answer<api::HealthResponse> {

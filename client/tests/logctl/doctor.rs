@@ -11,6 +11,7 @@ use tokio::net::TcpSocket;
 use crate::broker::Broker;
 use crate::cluster::Cluster;
 use crate::ended::{Ended, PATIENCE};
+use crate::objects::until;
 use crate::pretender;
 
 /// Runs a command that knows where Kafka is served, and nothing else.
@@ -32,7 +33,7 @@ fn diagnosed(brokers: &str, line: &[&str]) -> Value {
     let healthy = diagnosis["healthy"] == true;
     ended.code(if healthy { 0 } else { 6 });
     let checks = diagnosis["checks"].as_array().expect("checks");
-    assert_eq!(checks.len(), 10);
+    assert_eq!(checks.len(), 11);
     assert_eq!(healthy, checks.iter().all(|check| check["state"] != "bad"));
     diagnosis["checks"].clone()
 }
@@ -81,6 +82,7 @@ fn one_broker_is_found_and_examined_by_its_kafka_address() {
         "versions",
         "partitions",
         "metadata",
+        "storage",
     ] {
         assert_eq!(finding(&checks, name).0, "ok", "{name}: {checks:#}");
     }
@@ -108,6 +110,50 @@ fn one_broker_is_found_and_examined_by_its_kafka_address() {
     client.read_to_end(&mut Vec::new()).ok();
     let said = "a client at 127.0.0.1 speaks TLS to broker 1";
     assert_eq!(finding(&diagnosed(&broker.addr, &[]), "tls"), ("bad", said));
+}
+
+#[test]
+fn a_future_timestamp_is_reported_until_its_record_is_deleted() {
+    let broker = Broker::with(&[
+        ("storage.retention_check_interval_ms", "100"),
+        ("storage.compaction_check_interval_ms", "100"),
+    ]);
+    let mut create = vec!["topic", "create", "events", "-p", "1"];
+    for setting in [
+        "message.timestamp.after.max.ms=9223372036854775807",
+        "cleanup.policy=compact,delete",
+        "min.compaction.lag.ms=1",
+    ] {
+        create.extend(["-c", setting]);
+    }
+    broker.run(&create).code(0);
+    // So far apart that each begins a segment.
+    for timestamp in [8_000_000_000_000_i64, 9_000_000_000_000] {
+        let line = format!(r#"{{"key":"k","value":"v","timestamp_ms":{timestamp}}}"#);
+        broker
+            .run_with(&["produce", "events", "--input-format", "json"], &line)
+            .code(0);
+    }
+    for task in ["retention", "compaction"] {
+        let expected = format!(
+            "{task} of events/0 blocked on broker 1 (future_timestamp): a record before offset 1 "
+        );
+        until(&expected, || {
+            let checks = diagnosed(&broker.addr, &[]);
+            matches!(finding(&checks, "storage"), ("bad", detail) if detail.contains(&expected))
+        });
+    }
+    let series = r#"logd_storage_tasks_blocked{task="retention",cause="future_timestamp"}"#;
+    let is_exported = |value| logd::metrics::render().contains(&format!("{series} {value}"));
+    until("the metric rises", || is_exported(1));
+
+    broker
+        .run(&["topic", "trim", "events", "--before", "end", "-y"])
+        .code(0);
+    until("the metric falls", || is_exported(0));
+    until("nothing is blocked", || {
+        finding(&diagnosed(&broker.addr, &[]), "storage").0 == "ok"
+    });
 }
 
 #[test]

@@ -424,6 +424,10 @@ pub fn set_dirty_ratio(ratio: f64) {
     gauge(&CORE.recorder, &COMPACTION_DIRTY_RATIO, &[]).set(ratio);
 }
 
+pub fn set_storage_blocked(task: &str, cause: &str, count: usize) {
+    gauge(&CORE.recorder, &STORAGE_BLOCKED, &[task, cause]).set(count as f64);
+}
+
 /// A partition was recovered by force from the replica here.
 pub fn partition_forced() {
     CORE.handles.partition_forced.increment(1);

@@ -162,6 +162,8 @@ declare_metrics! {
     STORAGE_COMMIT_BYTES: Counter = "logd_storage_commit_bytes_total";
     /// record bytes written directly to segments, bypassing the write-ahead log (storage.write_once)
     STORAGE_PLACED_BYTES: Counter = "logd_storage_placed_bytes_total";
+    /// replicas, or 1 for the disk, on which writes, checkpoints, retention, compaction or object garbage collection cannot proceed
+    STORAGE_BLOCKED: Gauge = "logd_storage_tasks_blocked", labels ["task", "cause"];
     /// size of all partition logs on this broker
     STORAGE_LOG_BYTES: Gauge = "logd_storage_log_bytes";
     /// free bytes of the data directory's file system

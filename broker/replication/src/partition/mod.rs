@@ -13,6 +13,8 @@
 //! | [`PartitionState`] | The Raft state machine |
 
 mod append_error;
+mod blockage;
+mod blocked_tasks;
 mod compaction;
 mod cursor;
 mod delete_records;
@@ -45,6 +47,8 @@ mod trio_tests;
 mod verification_tests;
 
 pub use append_error::{AppendError, VerificationError};
+pub use blockage::{Blockage, BlockageCause, StorageTask};
+pub use blocked_tasks::{BlockedTask, list_blocked_tasks};
 pub use compaction::{
     GarbageError, GarbageSurvey, IsGarbage, LogCleaner, Settings as CompactionSettings,
     keep as keep_compacted,
@@ -203,6 +207,7 @@ impl Partition {
             node_of: spec.node_of,
             config: RwLock::new(spec.config),
             mirror: RwLock::default(),
+            blockages: blockage::Blockages::default(),
             disk,
             log,
             progress,

@@ -1,5 +1,6 @@
 //! The replica on this broker's disk: its log and its Raft group, shared by the lease, the reader, the writer and the cleaner.
 
+use super::blockage::Blockages;
 use super::state::{CommitProgress, LOG_START, PartitionState};
 use crate::config::topic::TopicConfig;
 use crate::raft::{DiskId, Group, Proposal, ProposeError};
@@ -74,6 +75,7 @@ pub(super) struct LocalReplica {
     pub config: RwLock<Arc<TopicConfig>>,
     /// `None` if the topic never was a mirror.
     pub mirror: RwLock<Option<MirrorPhase>>,
+    pub blockages: Blockages,
     pub disk: Disk,
     pub log: Log,
     pub raft: Group<PartitionState>,

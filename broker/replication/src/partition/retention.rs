@@ -3,6 +3,9 @@
 //! A pure function of storage decides what is too old or too much. The new start goes through the
 //! log, so that all replicas, and clients that fetch, agree.
 
+mod diagnosis;
+
+use super::blockage::{Blockage, BlockageCause, StorageTask};
 use super::replica::LocalReplica;
 use super::state::Clock;
 use super::{Partition, Registry};
@@ -12,8 +15,11 @@ use logd_storage::retention::expired;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
+
+/// One partition must not hold up the others for longer.
+const RETAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Applies every topic's retention, round after round, until it is dropped. If the interval gets
 /// shorter, the next round comes sooner.
@@ -28,11 +34,24 @@ pub async fn keep(registry: Arc<Registry>, mut every: watch::Receiver<Duration>,
             }
         }
         for partition in registry.all() {
-            if let Err(error) = partition.retain(clock()).await {
-                warn!(topic = partition.topic(), partition = partition.index(), %error, "retention put off");
-            }
+            let blockage = retain_and_diagnose(&partition, clock()).await;
+            let blockages = &partition.replica.blockages;
+            blockages.observe(StorageTask::Retention, blockage, Instant::now());
         }
     }
+}
+
+async fn retain_and_diagnose(partition: &Partition, now_ms: i64) -> Option<Blockage> {
+    let error = match timeout(RETAIN_TIMEOUT, partition.retain(now_ms)).await {
+        // The next leader continues.
+        Ok(Ok(()) | Err(ProposeError::NotLeader { .. })) => {
+            return diagnosis::diagnose(&partition.replica, now_ms);
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("the replica did not respond within {RETAIN_TIMEOUT:?}"),
+    };
+    warn!(topic = partition.topic(), partition = partition.index(), %error, "retention put off");
+    Some(Blockage::new(BlockageCause::Error, error))
 }
 
 impl Partition {
@@ -47,39 +66,37 @@ impl Partition {
         if let Err(error) = off_the_loop(move || log.look_at_ages(now_ms, at)).await {
             warn!(topic = self.replica.topic, partition = self.replica.index, %error, "records without a time do not expire yet");
         }
-        if self.replica.leadership().serving {
-            expire(&self.replica, now_ms).await?;
-        }
-        roll_if_uploaded(&self.replica);
-        self.replica.raft.compact().await?;
-        drop_below_log_start(&self.replica);
-        Ok(())
+        // Each step can free space even if the one before it has failed.
+        let expired = match self.replica.leadership().serving {
+            true => expire(&self.replica, now_ms).await,
+            false => Ok(()),
+        };
+        roll_if_passed(&self.replica);
+        let purged = self.replica.raft.compact().await;
+        purged.and(drop_below_log_start(&self.replica)).and(expired)
     }
 }
 
 /// Seals an idle partition's active segment once retention has passed it, so that it can be dropped.
-fn roll_if_uploaded(replica: &LocalReplica) {
+fn roll_if_passed(replica: &LocalReplica) {
     let is_passed =
         |s: &SegmentInfo| s.bytes > 0 && s.next_offset <= replica.progress.local_start();
-    if replica.progress.manifest().is_some() && replica.log.segments().last().is_some_and(is_passed)
-    {
+    if replica.log.segments().last().is_some_and(is_passed) {
         replica.log.roll();
     }
 }
 
 /// Drops files below the local start that have left the Raft log: nobody else needs to know.
-fn drop_below_log_start(replica: &LocalReplica) {
+fn drop_below_log_start(replica: &LocalReplica) -> Result<(), ProposeError> {
     let done = |result: std::io::Result<()>| {
         if let Err(error) = result {
             warn!(%error, "old segments could not be dropped");
         }
     };
-    match replica.log.drop_below_floor(Box::new(done)) {
-        Ok(_) => {}
-        Err(error) => {
-            warn!(topic = replica.topic, partition = replica.index, %error, "old segments stay");
-        }
-    }
+    let dropped = replica.log.drop_below_floor(Box::new(done));
+    dropped
+        .map(drop)
+        .map_err(|error| ProposeError::Stopped(error.to_string()))
 }
 
 async fn expire(replica: &LocalReplica, now_ms: i64) -> Result<(), ProposeError> {

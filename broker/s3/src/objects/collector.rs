@@ -98,9 +98,12 @@ impl Collector {
                     answers: Answers::default(),
                     garbage_bytes: 0,
                 });
-                if let Err(error) = self.collect_in_one_generation(&replica, &mut history).await {
+                let outcome = self.collect_in_one_generation(&replica, &mut history).await;
+                let error = outcome.err().map(|error| error.to_string());
+                if let Some(error) = &error {
                     tracing::warn!(partition, %error, "garbage collection of objects is postponed");
                 }
+                replica.cleaner().note_collection(error);
                 histories.insert(partition, history);
             }
             let garbage = histories.values().map(|history| history.garbage_bytes);

@@ -3,6 +3,7 @@
 use super::super::transactions_tests::{PLAIN, end, read_all, records};
 use super::*;
 use crate::config::topic::{TopicConfig, TopicDefaults};
+use crate::partition::blockage::NORMAL_WAIT;
 use crate::test_support::open;
 
 pub(super) const SETTINGS: Settings = Settings {
@@ -117,4 +118,36 @@ async fn a_later_marker_is_not_taken_for_one_that_was_deleted_during_a_fetch() {
         .find_markers(&HashSet::from([7]), 2..7, usize::MAX)
         .await;
     assert_eq!(lookup.unwrap().commits(7), None);
+}
+
+#[tokio::test]
+async fn a_round_reports_what_holds_compaction_back() {
+    let (_dir, partition) = open().await;
+    records(&partition, 7, 0, &[0]).await;
+    partition.replica.log.roll();
+    records(&partition, PLAIN, -1, &[1]).await;
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("min.compaction.lag.ms", "1"),
+    ];
+    let settings = settings.map(|(name, value)| (name.into(), value.into()));
+    let config = TopicConfig::parse(&settings.into()).unwrap();
+    partition.reconfigure(&config, &TopicDefaults::default());
+    let registry = Registry::default();
+    registry.insert(partition.clone());
+    let lasting_cause = async || {
+        tokio::time::pause();
+        due(&registry, &mut HashMap::new(), 10);
+        tokio::time::advance(NORMAL_WAIT).await;
+        due(&registry, &mut HashMap::new(), 10);
+        tokio::time::resume();
+        let mut reported = partition.replica.blockages.reported(Instant::now());
+        reported.pop().map(|(_, blockage)| blockage.cause)
+    };
+    assert_eq!(lasting_cause().await, Some(BlockageCause::OpenTransaction));
+    end(&partition, 7, true).await;
+    let cursor = partition.cursors().pause_compaction();
+    assert_eq!(lasting_cause().await, Some(BlockageCause::Reader));
+    drop(cursor);
+    assert_eq!(lasting_cause().await, None);
 }

@@ -6,10 +6,12 @@
 
 use super::run::{RunError, swap_durably};
 use super::{LogCleaner, Pace, WaitFor};
+use crate::partition::blockage::{Blockage, BlockageCause, StorageTask};
 use crate::raft::{off_the_loop, off_the_loop_in_steps};
 use logd_storage::{BaseSegment, Kind, ReadError, RewriteError, Row, SegmentInfo};
 use std::ops::Range;
 use std::sync::Arc;
+use tokio::time::Instant;
 
 /// Index entries read at once.
 const ROWS_PER_READ: usize = 4096;
@@ -126,6 +128,13 @@ impl LogCleaner {
         };
         let outcome = off_the_loop_in_steps(work).await;
         Ok(outcome.unwrap_or(Err(RunError::Stopped))?)
+    }
+
+    /// Records how a round of garbage collection ended. Failures are reported once they persist.
+    pub fn note_collection(&self, error: Option<String>) {
+        let blockage = error.map(|error| Blockage::wait(BlockageCause::Error, 0, error));
+        let blockages = &self.replica.blockages;
+        blockages.observe(StorageTask::ObjectGc, blockage, Instant::now());
     }
 
     fn holds_garbage(&self, row: &Row, is_garbage: &IsGarbage) -> bool {

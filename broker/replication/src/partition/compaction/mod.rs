@@ -10,6 +10,7 @@
 
 #[cfg(test)]
 mod deletion_tests;
+mod diagnosis;
 mod filter;
 mod garbage;
 mod keys;
@@ -22,6 +23,7 @@ mod transactions_tests;
 
 pub use garbage::{GarbageError, GarbageSurvey, IsGarbage};
 
+use super::blockage::{Blockage, BlockageCause, StorageTask};
 use super::lease::LeaderLease;
 use super::read::{AbortedRanges, LogReader};
 use super::replica::LocalReplica;
@@ -85,17 +87,25 @@ pub async fn keep(registry: Arc<Registry>, mut settings: watch::Receiver<Setting
                 continue;
             }
             match compact(&registry, &partition, dirt, &settings, clock()).await {
-                Ok(_) | Err(RunError::Stopped) => {}
+                Ok(_) => observe(&partition, None),
+                Err(RunError::Stopped) => {}
                 // Deleted meanwhile.
                 Err(_) if !holds(&registry, &partition) => {}
                 Err(error) => {
                     metrics::compaction_failed();
                     warn!(topic = partition.topic(), partition = partition.index(), %error, "compaction put off");
+                    let blockage = Blockage::new(BlockageCause::Error, error.to_string());
+                    observe(&partition, Some(blockage));
                     aside.insert(key, now + SET_ASIDE);
                 }
             }
         }
     }
+}
+
+fn observe(partition: &Partition, blockage: Option<Blockage>) {
+    let blockages = &partition.replica.blockages;
+    blockages.observe(StorageTask::Compaction, blockage, Instant::now());
 }
 
 async fn wait_for_round(settings: &mut watch::Receiver<Settings>) {
@@ -138,22 +148,27 @@ fn due(
     let all = registry.all();
     let keys: HashSet<Key> = all.iter().map(|p| key_of(p)).collect();
     waiting.retain(|key, _| keys.contains(key));
-    let dirty = all.into_iter().filter_map(|partition| {
-        let own = partition.cleaner().dirt(WaitFor::Nobody, now_ms)?;
-        let key = key_of(&partition);
+    let mut plan = |cleaner: &LogCleaner, key| {
+        let own = cleaner.dirt(WaitFor::Nobody, now_ms)?;
         if !own.due {
             waiting.remove(&key);
-            return Some((partition, own));
+            return Some(own);
         }
-        let of_all = partition.cleaner().dirt(WaitFor::Live, now_ms);
+        let of_all = cleaner.dirt(WaitFor::Live, now_ms);
         if of_all.is_some_and(|dirt| dirt.due) {
             waiting.remove(&key);
-            return of_all.map(|dirt| (partition, dirt));
+            return of_all;
         }
         let since = waiting.entry(key).or_insert_with(Instant::now);
         let late = since.elapsed() > WAIT_MAX;
-        let dirt = if late { Some(own) } else { of_all };
-        dirt.map(|dirt| (partition, dirt))
+        if late { Some(own) } else { of_all }
+    };
+    let dirty = all.into_iter().filter_map(|partition| {
+        let cleaner = partition.cleaner();
+        let dirt = plan(&cleaner, key_of(&partition));
+        let diagnose = |rules| diagnosis::diagnose(&cleaner.replica, &rules, dirt, now_ms);
+        observe(&partition, cleaner.rules().and_then(diagnose));
+        Some((partition, dirt?))
     });
     let mut dirty: Vec<_> = dirty.collect();
     let ratios = dirty.iter().map(|(_, dirt)| dirt.ratio);
@@ -199,18 +214,22 @@ pub struct LogCleaner {
 }
 
 impl LogCleaner {
+    fn rules(&self) -> Option<plan::Rules> {
+        let rules = self.replica.config().compaction_rules()?;
+        Some(plan::Rules {
+            dirty_ratio_min: rules.dirty_ratio_min,
+            lag_min_ms: rules.lag_min_ms,
+            lag_max_ms: rules.lag_max_ms,
+        })
+    }
+
     /// What there is to compact, if the topic is compacted.
     fn dirt(&self, wait_for: WaitFor, now_ms: i64) -> Option<Dirt> {
-        let rules = self.replica.config().compaction_rules()?;
+        let rules = self.rules()?;
         // Records in the bucket would outlive their tombstones.
         if self.replica.progress.has_remote_tier() {
             return None;
         }
-        let rules = plan::Rules {
-            dirty_ratio_min: rules.dirty_ratio_min,
-            lag_min_ms: rules.lag_min_ms,
-            lag_max_ms: rules.lag_max_ms,
-        };
         let bounds = self.replica.log.bounds();
         let limits = plan::Limits {
             // What is open may still be aborted.

@@ -99,13 +99,14 @@ type Check = fn(&'static str, &Cluster) -> Finding;
 
 pub fn all(facts: &Facts) -> Vec<Finding> {
     let mut all = vec![brokers(facts), ports(facts), tls(facts), addresses(facts)];
-    let told: [(&'static str, Check); 6] = [
+    let told: [(&'static str, Check); 7] = [
         ("clocks", clocks),
         ("open files", open_files),
         ("disks", disks),
         ("versions", versions),
         ("partitions", partitions),
         ("metadata", metadata),
+        ("storage", storage),
     ];
     all.extend(told.map(|(name, check)| match &facts.cluster {
         Ok(cluster) => check(name, cluster),
@@ -340,6 +341,30 @@ fn metadata(check: &'static str, cluster: &Cluster) -> Finding {
         found.push(format!("{} missing", count(missing.into(), "voter")));
     }
     Finding::of(check, found, ADVICE, String::new())
+}
+
+fn storage(check: &'static str, cluster: &Cluster) -> Finding {
+    const ADVICE: &str = "disks keep filling while these tasks are blocked; docs/full-disk.md#blocked-tasks has a \
+         remedy for each cause";
+    let Some(blocked) = &cluster.blocked else {
+        return Finding::unknown(check, "the broker is too old, or did not respond");
+    };
+    if blocked.tasks.is_empty() && !blocked.unreported_brokers.is_empty() {
+        let brokers = joined(&blocked.unreported_brokers);
+        return Finding::unknown(check, format!("too old, or no response: broker {brokers}"));
+    }
+    // Only the first few are shown, so whole disks come first.
+    let mut tasks: Vec<_> = blocked.tasks.iter().collect();
+    tasks.sort_by_key(|blocked| blocked.partition.is_some());
+    let found = tasks.into_iter().map(|blocked| {
+        let subject = match &blocked.partition {
+            Some(name) => format!("{} of {}/{}", blocked.task, name.topic, name.partition),
+            None => blocked.task.clone(),
+        };
+        let (node, cause, detail) = (blocked.node_id, &blocked.cause, &blocked.detail);
+        format!("{subject} blocked on broker {node} ({cause}): {detail}")
+    });
+    Finding::of(check, found.collect(), ADVICE, String::new())
 }
 
 #[cfg(test)]

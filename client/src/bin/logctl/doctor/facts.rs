@@ -44,6 +44,8 @@ pub struct Cluster {
     pub brokers: Vec<api::Broker>,
     pub health: api::HealthResponse,
     pub disk_alarms: DiskAlarms,
+    /// Absent if the broker is too old, or did not respond.
+    pub blocked: Option<api::ListBlockedTasksResponse>,
     /// How far the clock of the broker that answers is ahead of this machine's.
     pub clock_ahead_ms: Option<i64>,
 }
@@ -144,7 +146,13 @@ async fn cluster(context: &Context, mut operator: Operator) -> Result<Cluster, F
     });
     let vitals = told.await?.vitals;
     let between = before + (now_ms() - before) / 2;
+    let blocked = operator.ask("blocked tasks", |mut client| async move {
+        let request = api::ListBlockedTasksRequest { local: false };
+        client.list_blocked_tasks(request).await
+    });
+    let blocked = blocked.await.ok();
     Ok(Cluster {
+        blocked,
         brokers,
         disk_alarms: disk_alarms::fetch(context, &mut operator, &health.slow_disks).await,
         health,

@@ -35,6 +35,7 @@ fn well() -> Facts {
     let cluster = Cluster {
         brokers: vec![broker(1), broker(2)],
         clock_ahead_ms: Some(20),
+        blocked: Some(api::ListBlockedTasksResponse::default()),
         ..Cluster::default()
     };
     Facts {
@@ -53,7 +54,7 @@ fn found(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, State, String)> 
     let mut facts = well();
     change(&mut facts);
     let all = all(&facts);
-    assert_eq!(all.len(), 10);
+    assert_eq!(all.len(), 11);
     for finding in &all {
         assert_eq!(finding.advice.is_some(), finding.state == State::Bad);
     }
@@ -102,7 +103,7 @@ fn an_address_without_a_broker_and_a_dead_broker() {
             .iter()
             .all(|(_, state, _)| *state == State::Unknown)
     );
-    assert_eq!(none.len(), 10);
+    assert_eq!(none.len(), 11);
 }
 
 #[test]
@@ -231,4 +232,16 @@ fn what_older_brokers_do_not_tell_is_unknown_and_nothing_bad() {
         .collect();
     let unknown = ["clocks", "open files", "disks"].map(|name| (name, State::Unknown));
     assert_eq!(names, unknown);
+}
+
+#[test]
+fn storage_is_unknown_while_a_broker_does_not_report() {
+    let partial = api::ListBlockedTasksResponse {
+        tasks: Vec::new(),
+        unreported_brokers: vec![2],
+    };
+    for blocked in [None, Some(partial)] {
+        let found = in_cluster(|cluster| cluster.blocked = blocked);
+        assert!(matches!(found[..], [("storage", State::Unknown, _)]));
+    }
 }

@@ -1,0 +1,142 @@
+//! Why records stay although a round of retention has succeeded.
+
+use crate::partition::blockage::{Blockage, BlockageCause};
+use crate::partition::manifest::RangeSummary;
+use crate::partition::replica::LocalReplica;
+use logd_storage::SegmentInfo;
+use logd_storage::retention::{Policy, expired};
+
+pub(super) fn diagnose(replica: &LocalReplica, now_ms: i64) -> Option<Blockage> {
+    let (progress, config) = (&replica.progress, replica.config());
+    let mut segments = replica.log.segments();
+    segments.retain(|segment| segment.bytes > 0);
+    let start = progress.local_start();
+    if let Some(oldest) = segments.first().filter(|s| s.next_offset <= start) {
+        let detail = format!(
+            "segments below offset {start} are still in the Raft log ({})",
+            replica.raft.cut()
+        );
+        return Some(Blockage::wait(
+            BlockageCause::Replication,
+            oldest.base_offset,
+            detail,
+        ));
+    }
+    // A follower's segments may end elsewhere than those that decide.
+    if !replica.leadership().serving {
+        return None;
+    }
+    let (total, remote) = (
+        config.retention_policy().unwrap_or_default(),
+        config.remote(),
+    );
+    let local = if remote.is_tiered {
+        remote.local_retention()
+    } else {
+        total
+    };
+    let needs_bucket = remote.is_tiered || progress.has_remote_tier();
+    of_segments(&segments, local, needs_bucket, now_ms).or_else(|| {
+        let oldest = progress.manifest()?.oldest?;
+        let decides = progress.has_remote_tier() && !replica.is_mirroring();
+        of_oldest_object(oldest, total.max_age_ms.filter(|_| decides)?, now_ms)
+    })
+}
+
+fn of_segments(
+    segments: &[SegmentInfo],
+    policy: Policy,
+    needs_bucket: bool,
+    now_ms: i64,
+) -> Option<Blockage> {
+    let oldest = segments.first()?;
+    if needs_bucket && let Some(end) = expired(segments, policy, now_ms) {
+        let detail = format!("expired segments below offset {end} wait for tiered storage");
+        return Some(Blockage::wait(
+            BlockageCause::RemoteStorage,
+            oldest.base_offset,
+            detail,
+        ));
+    }
+    Blockage::future_timestamp(oldest.max_timestamp, oldest.next_offset, now_ms)
+        .filter(|_| policy.max_age_ms.is_some())
+}
+
+fn of_oldest_object(oldest: RangeSummary, max_age_ms: i64, now_ms: i64) -> Option<Blockage> {
+    if now_ms.saturating_sub(oldest.max_timestamp) > max_age_ms {
+        let detail = format!(
+            "expired records below offset {} are still in the bucket",
+            oldest.end
+        );
+        return Some(Blockage::wait(
+            BlockageCause::RemoteStorage,
+            oldest.start,
+            detail,
+        ));
+    }
+    Blockage::future_timestamp(oldest.max_timestamp, oldest.end, now_ms)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::BlockageCause::{FutureTimestamp, RemoteStorage, Replication};
+    use super::*;
+    use crate::partition::transactions_tests::{PLAIN, records};
+    use crate::test_support::open;
+    use logd_storage::EntryId;
+    use std::time::Duration;
+
+    #[test]
+    fn the_oldest_records_of_each_tier_decide() {
+        const NOW: i64 = 10_000;
+        let cause = |found: Option<Blockage>| found.map(|blockage| blockage.cause);
+        for (max_timestamp, expected) in [
+            (0, Some(RemoteStorage)),
+            (NOW, None),
+            (NOW + 3_600_000, None),
+            (NOW + 3_600_001, Some(FutureTimestamp)),
+            (i64::MAX, Some(FutureTimestamp)),
+        ] {
+            let segments = [SegmentInfo {
+                base_offset: 0,
+                last: EntryId { term: 1, index: 1 },
+                next_offset: 1,
+                bytes: 1,
+                max_timestamp,
+                first_timestamp: 0,
+                sealed: true,
+                clean: false,
+            }];
+            let policy = Policy {
+                max_age_ms: Some(5),
+                max_bytes: None,
+            };
+            assert_eq!(cause(of_segments(&segments, policy, true, NOW)), expected);
+            assert_eq!(of_segments(&segments, Policy::default(), true, NOW), None);
+            let object = RangeSummary {
+                max_timestamp,
+                ..RangeSummary::default()
+            };
+            assert_eq!(cause(of_oldest_object(object, 5, NOW)), expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_active_segment_below_the_log_start_waits_until_retention_deletes_it() {
+        let (_dir, partition) = open().await;
+        records(&partition, PLAIN, -1, &[1]).await;
+        partition.replica.move_log_start(1).await.unwrap();
+        assert_eq!(diagnose(&partition.replica, 0).unwrap().cause, Replication);
+        let deleted = async {
+            while partition.size_bytes() > 0 {
+                partition.retain(0).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), deleted)
+            .await
+            .unwrap();
+        assert_eq!(diagnose(&partition.replica, 0), None);
+        assert_eq!(records(&partition, PLAIN, -1, &[2]).await, 1);
+    }
+}
