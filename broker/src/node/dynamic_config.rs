@@ -5,6 +5,7 @@
 //! Not here: what settings there are, and who sets them (`config::live`, `cluster`).
 
 use super::logging;
+use super::member::Member;
 use crate::access::Users;
 use crate::cluster::Cluster;
 use crate::config::live::ConfigPublisher;
@@ -14,6 +15,7 @@ use crate::partition::CompactionSettings;
 use crate::raft::Throttle;
 use logd_kafka::api::{FetchSessionLimits, Services};
 use logd_network::{ConnectionLimits, ConnectionTimeouts, ListenerSettings, SharedLimits};
+use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -154,6 +156,25 @@ impl ConfigUpdater {
             if view.changed().await.is_err() {
                 return;
             }
+        }
+    }
+}
+
+/// Publishes changes until the [`ConfigUpdater`] exists. Opening the replicas can take long, and the controller and the
+/// operators' API already work meanwhile.
+pub(super) async fn follow_early(
+    member: &Member,
+    publisher: &ConfigPublisher,
+    rpc_mode: &watch::Sender<TlsMode>,
+) -> Infallible {
+    let mut view = member.cluster.watch();
+    loop {
+        let overrides = view.borrow_and_update().settings.clone();
+        publisher.update(member.cluster.node_id(), &overrides, |now| {
+            apply_early(&now.config, &member.links.throttle, rpc_mode);
+        });
+        if view.changed().await.is_err() {
+            return std::future::pending().await;
         }
     }
 }

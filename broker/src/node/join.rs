@@ -128,7 +128,12 @@ pub(super) async fn join_cluster(
         authorizer,
         tunnels,
     };
-    open_partitions(&member, rounds, tasks).await;
+    let following = dynamic_config::follow_early(&member, &publisher, &ports.rpc_mode);
+    tokio::select! {
+        biased;
+        never = following => match never {},
+        () = open_partitions(&member, rounds, tasks) => {}
+    }
     Ok((member, publisher))
 }
 

@@ -120,9 +120,10 @@ impl Controller {
     /// Raises the cluster's feature level as soon as every broker understands the next one.
     pub(super) async fn raise_feature_level(&self) {
         let view = self.metadata.view();
-        let Some(command) =
-            view.next_level(self.feature_level_limit(), &self.supported_levels(&view))
-        else {
+        let Some(command) = view.next_level(
+            self.feature_level_limit(&view),
+            &self.supported_levels(&view),
+        ) else {
             return;
         };
         // `admits` need not be asked: the command was decided from the same state, and from who is
@@ -139,10 +140,8 @@ impl Controller {
 
     /// Raises a new cluster to this build's level. No downgrade was ever possible, so nothing is logged.
     pub(super) async fn set_initial_feature_level(&self) {
-        let next = self
-            .metadata
-            .view()
-            .next_level(self.feature_level_limit(), &BTreeMap::new());
+        let view = self.metadata.view();
+        let next = view.next_level(self.feature_level_limit(&view), &BTreeMap::new());
         let Some(command) = next else { return };
         if let Err(error) = propose_locally(&self.metadata.group, &command).await {
             debug!(%error, "raising the feature level postponed");
@@ -167,12 +166,19 @@ impl Controller {
 
     /// What operators allow; 0 if they set nothing.
     pub fn feature_level_max(&self) -> u32 {
-        self.settings.snapshot().config.node.feature_level_max
+        self.feature_level_max_in(&self.metadata.view())
+    }
+
+    fn feature_level_max_in(&self, view: &ClusterState) -> u32 {
+        let settings = self
+            .settings
+            .snapshot_for(self.metadata.node_id(), &view.settings);
+        settings.config.node.feature_level_max
     }
 
     /// How far the feature level may rise: as far as this build understands it, and its operators allow.
-    fn feature_level_limit(&self) -> FeatureLevel {
-        match self.feature_level_max() {
+    fn feature_level_limit(&self, view: &ClusterState) -> FeatureLevel {
+        match self.feature_level_max_in(view) {
             0 => self.metadata.build(),
             held => self.metadata.build().min(FeatureLevel::new(held)),
         }

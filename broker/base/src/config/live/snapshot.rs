@@ -75,7 +75,7 @@ impl ConfigSnapshot {
 #[derive(Debug)]
 pub struct ConfigPublisher {
     /// The static configuration.
-    config: Config,
+    config: Arc<Config>,
     live: watch::Sender<Arc<ConfigSnapshot>>,
 }
 
@@ -84,7 +84,12 @@ impl ConfigPublisher {
     pub fn new(config: Config) -> (Self, DynamicConfig) {
         let (snapshot, _) = ConfigSnapshot::resolve(&config, None, Arc::default());
         let (live, reader) = watch::channel(Arc::new(snapshot));
-        (Self { config, live }, DynamicConfig(reader))
+        let config = Arc::new(config);
+        let handle = DynamicConfig {
+            config: config.clone(),
+            live: reader,
+        };
+        (Self { config, live }, handle)
     }
 
     /// Publishes a new snapshot, or returns false if the overrides are unchanged. `before_publish` sees
@@ -117,16 +122,32 @@ impl ConfigPublisher {
 
 /// A handle to the current snapshot.
 #[derive(Debug, Clone)]
-pub struct DynamicConfig(watch::Receiver<Arc<ConfigSnapshot>>);
+pub struct DynamicConfig {
+    /// The static configuration.
+    config: Arc<Config>,
+    live: watch::Receiver<Arc<ConfigSnapshot>>,
+}
 
 impl DynamicConfig {
     pub fn snapshot(&self) -> Arc<ConfigSnapshot> {
-        self.0.borrow().clone()
+        self.live.borrow().clone()
+    }
+
+    /// The settings under these overrides. The published snapshot lags behind the metadata, which a decision that
+    /// cannot be undone must not.
+    pub fn snapshot_for(&self, node: i32, overrides: &Arc<ConfigOverrides>) -> Arc<ConfigSnapshot> {
+        let published = self.snapshot();
+        match published.overrides == *overrides {
+            true => published,
+            false => {
+                Arc::new(ConfigSnapshot::resolve(&self.config, Some(node), overrides.clone()).0)
+            }
+        }
     }
 
     /// Subscribes to new snapshots.
     pub fn watch(&self) -> watch::Receiver<Arc<ConfigSnapshot>> {
-        self.0.clone()
+        self.live.clone()
     }
 }
 
