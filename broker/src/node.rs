@@ -23,6 +23,7 @@ pub mod logging;
 mod member;
 pub mod open_files;
 mod ports;
+mod producer_expiration;
 mod record_timestamps;
 mod rescue;
 mod resources;

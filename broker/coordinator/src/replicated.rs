@@ -168,6 +168,7 @@ fn append_error(error: partition::AppendError) -> AppendError {
         | Error::ReadOnlyMirror
         | Error::AwaitsPromotion
         | Error::MirrorMoved
+        | Error::TooManyProducers
         | Error::OutsideTransaction { .. }
         | Error::OutdatedCoordinator { .. }
         | Error::OutOfOrderSequence { .. }

@@ -11,7 +11,8 @@ use super::ports::Ports;
 use super::security_report::security_reporter;
 use super::services::OptionalServices;
 use super::{
-    Node, StartError, authentication, background, gauges, kafka, load_sampler, resources, wiring,
+    Node, StartError, authentication, background, gauges, kafka, load_sampler, producer_expiration,
+    resources, wiring,
 };
 use crate::admin::{Health, Phase};
 use crate::config::start::Config;
@@ -44,6 +45,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let (member, keeper) = Box::pin(joining).await?;
     authentication::create_first_users(&member.config.first_users, &member.cluster).await?;
     load_sampler::start(&member, &mut tasks);
+    producer_expiration::start(&member, &mut tasks);
     let coordinators = coordinators::register(&member)?;
     let broker = broker_context(&member, &coordinators);
     services.register(&broker, &mut tasks)?;

@@ -107,6 +107,7 @@ pub fn append(error: &AppendError) -> ErrorCode {
         // On this code clients send a batch again, and it says that the batch is not in the log.
         AppendError::RetryInOrder { .. }
         | AppendError::Overloaded
+        | AppendError::TooManyProducers
         | AppendError::TooFewReplicas { .. }
         | AppendError::SingleCopyForbidden
         | AppendError::AwaitsPromotion

@@ -64,6 +64,10 @@ pub enum AppendError {
         "the batch was not written, because the broker or its disk does not keep up; try again"
     )]
     Overloaded,
+    #[error(
+        "the partition has too many active producers to accept a new one; try again, and reuse producers instead of creating one for each record"
+    )]
+    TooManyProducers,
     #[error("the batch may or may not be committed")]
     Unknown,
     #[error("the partition has stopped: {0}")]
@@ -81,6 +85,7 @@ impl AppendError {
             | AppendError::MirrorMoved
             | AppendError::DiskFull
             | AppendError::Overloaded
+            | AppendError::TooManyProducers
             | AppendError::Unknown
             | AppendError::Unverified(
                 VerificationError::ConcurrentTransaction

@@ -12,7 +12,7 @@ use super::producer::{
     ProducerTransaction, TransactionStates,
 };
 use super::write_meter::WriteMeter;
-use crate::raft::{Apply, Committed, ControlKind, EntryKind};
+use crate::raft::{Apply, Committed, ControlKind, EntryKind, Proposal};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use logd_proto::record_batch::{BatchHeader, Marker};
 use logd_storage::{EntryId, Log};
@@ -35,6 +35,10 @@ pub const MIRROR_SKIP: ControlKind = ControlKind::new(4);
 
 /// Nothing is mirrored after it. Needs feature level 14.
 pub const MIRROR_END: ControlKind = ControlKind::new(5);
+
+/// Producers whose last write is below the offset in the payload (`i64`, big endian) have expired. The log has no trustworthy
+/// times, so a replica that replays it cannot tell otherwise. Needs feature level 15.
+pub const EXPIRE_PRODUCERS: ControlKind = ControlKind::new(6);
 
 /// How often silent producers are looked for while batches come, as in Kafka
 /// (`producer.id.expiration.check.interval.ms`).
@@ -193,6 +197,8 @@ pub struct PartitionState {
     producer_expiration_ms: Expiration,
     /// When silent producers are looked for next.
     expire_at_ms: i64,
+    /// This replica has expired producers since the last [`EXPIRE_PRODUCERS`].
+    has_unlogged_expirations: bool,
 }
 
 impl PartitionState {
@@ -212,6 +218,7 @@ impl PartitionState {
             clock,
             producer_expiration_ms,
             expire_at_ms: 0,
+            has_unlogged_expirations: false,
         }
     }
 
@@ -286,7 +293,7 @@ impl PartitionState {
             self.producers.record(sequence, offset, timestamp, now);
         } else if is_transactional {
             // Offsets that a group commits in a transaction have no numbers.
-            self.producers.fence(id, epoch, now);
+            self.producers.fence(id, epoch, entry.base_offset, now);
         }
         if is_transactional {
             self.transactions.wrote(id, entry.base_offset);
@@ -300,9 +307,27 @@ impl PartitionState {
             && header.producer_id >= 0
         {
             let (id, epoch) = (header.producer_id, header.producer_epoch);
-            self.producers.fence(id, epoch, (self.clock)());
-            self.transactions.ended(id, marker.coordinator_epoch);
+            if self.is_source_producer(id) {
+                self.producers.remove(id);
+                self.transactions.end_and_forget(id);
+            } else {
+                self.producers
+                    .fence(id, epoch, entry.base_offset, (self.clock)());
+                self.transactions.ended(id, marker.coordinator_epoch);
+            }
         }
+    }
+
+    /// Whether a marker ends a transaction that a mirror's source left open. Its producer and coordinator epochs would
+    /// fence a local producer with the same ID.
+    fn is_source_producer(&self, id: i64) -> bool {
+        self.progress
+            .mirror_end()
+            .is_some_and(|end| match self.transactions.of(id).first_offset {
+                Some(first) => first < end,
+                // A snapshot omits the transactions that had ended when it was made.
+                None => !self.producers.knows(id),
+            })
     }
 
     /// For a log that is applied up to `end`.
@@ -314,16 +339,52 @@ impl PartitionState {
     }
 
     fn forget(&mut self, now_ms: i64, silence_ms: i64) {
-        let Self {
-            producers,
-            transactions,
-            ..
-        } = self;
-        producers.expire(now_ms, silence_ms, |id| transactions.has_open(id));
-        transactions.retain(|id| producers.knows(id));
+        let has_open = |id| self.transactions.has_open(id);
+        self.has_unlogged_expirations |= self.producers.expire(now_ms, silence_ms, has_open);
+        self.transactions.retain(|id| self.producers.knows(id));
     }
 
-    /// The state only grows when batches come, so that is soon enough to forget producers.
+    /// The command that makes all replicas forget the expired producers, if there are any.
+    pub(super) fn expiration_command(&self, may_log_offset: bool) -> Option<Proposal> {
+        let (any, below) = self.producers.expired_below(
+            self.progress.high_watermark(),
+            self.now_ms(),
+            (self.producer_expiration_ms)(),
+            |id| self.transactions.has_open(id),
+        );
+        let (kind, offset) = match may_log_offset {
+            true if any || self.has_unlogged_expirations => (EXPIRE_PRODUCERS, below),
+            // On this command, every release expires producers by its own clock.
+            false if any => (LOG_START, self.progress.log_start()),
+            _ => return None,
+        };
+        Some(Proposal::control(
+            kind,
+            Bytes::copy_from_slice(&offset.to_be_bytes()),
+        ))
+    }
+
+    fn apply_expiration(&mut self, mut payload: &[u8]) -> io::Result<()> {
+        let has_open = |id| self.transactions.has_open(id);
+        self.producers
+            .expire_below(payload.try_get_i64()?, has_open);
+        self.has_unlogged_expirations = false;
+        self.forget(self.now_ms(), (self.producer_expiration_ms)());
+        Ok(())
+    }
+
+    /// The part of the producer state that a checkpoint or snapshot holds.
+    fn producers_to_save(&self) -> (ProducerStates, TransactionStates) {
+        let has_open = |id| self.transactions.has_open(id);
+        let producers =
+            self.producers
+                .to_save(self.now_ms(), (self.producer_expiration_ms)(), has_open);
+        let mut transactions = self.transactions.clone();
+        transactions.retain(|id| producers.knows(id));
+        (producers, transactions)
+    }
+
+    /// Limits the state of a replica that gets batches, whatever its leader does.
     fn expire(&mut self, now_ms: i64) {
         if now_ms >= self.expire_at_ms {
             let silence_ms = (self.producer_expiration_ms)();
@@ -386,7 +447,8 @@ impl PartitionState {
     /// The source's producers are forgotten: they may have written more there, and a local one may have the same ID.
     fn apply_mirror_end(&mut self, offset: i64) {
         if self.progress.mirror_end().is_none_or(|end| end == offset) {
-            self.forget(0, i64::MIN);
+            self.producers.retain(|id| self.transactions.has_open(id));
+            self.transactions.retain(|_| false);
             self.progress.mirror_end.store(offset, Ordering::Release);
         }
     }
@@ -404,6 +466,7 @@ impl Apply for PartitionState {
         match entry.kind {
             EntryKind::Data => self.apply_batch(&entry)?,
             EntryKind::Control(LOG_START) => self.apply_log_start(entry.body)?,
+            EntryKind::Control(EXPIRE_PRODUCERS) => self.apply_expiration(entry.body)?,
             EntryKind::Control(TIERED) => self.apply_manifest(entry.body)?,
             EntryKind::Control(MIRROR_SKIP) => self.apply_mirror_skip(&entry),
             EntryKind::Control(MIRROR_END) => self.apply_mirror_end(entry.base_offset),
@@ -426,15 +489,13 @@ impl Apply for PartitionState {
     }
 
     fn capture(&self) -> Bytes {
-        let mut kept = self.producers.clone();
-        let has_open = |id| self.transactions.has_open(id);
-        kept.expire((self.clock)(), (self.producer_expiration_ms)(), has_open);
+        let (producers, transactions) = self.producers_to_save();
         let state = encode(
             self.progress.manifest(),
             self.progress.high_watermark(),
             self.progress.log_start(),
-            &kept,
-            &self.transactions,
+            &producers,
+            &transactions,
         );
         with_mirror_end(self.progress.mirror_end(), state)
     }
@@ -475,8 +536,9 @@ impl Apply for PartitionState {
             .entry_row(point.index + 1)
             .map_or_else(|| self.log.bounds().end_offset, |row| row.base_offset);
         let high_watermark = self.progress.high_watermark();
-        let transactions = self.transactions.as_of(end, high_watermark);
-        let producers = self.producers.as_of(end, |id| transactions.has_open(id));
+        let (producers, transactions) = self.producers_to_save();
+        let transactions = transactions.as_of(end, high_watermark);
+        let producers = producers.as_of(end, |id| transactions.has_open(id));
         // The current manifest: the commands that cover the dropped segments come after the point.
         let (manifest, log_start) = (self.progress.manifest(), self.progress.log_start());
         let state = encode(manifest, end, log_start, &producers, &transactions);

@@ -7,7 +7,7 @@ use openraft::raft::{ClientWriteResult, responder::Responder};
 use std::any::Any;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll};
 use std::time::Instant;
 use tokio::sync::oneshot;
@@ -30,15 +30,27 @@ pub enum ProposeError {
 /// Whether a proposal was refused: it is not in the log, and never will be. Clones share the
 /// answer.
 #[derive(Debug, Clone, Default)]
-pub struct Refusal(Arc<AtomicBool>);
+pub struct Refusal(Arc<AtomicU8>);
 
 impl Refusal {
+    const REFUSED: u8 = 1;
+    const APPLIED: u8 = 2;
+
     pub fn is_certain(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+        self.0.load(Ordering::Acquire) == Self::REFUSED
+    }
+
+    /// Whether the entry was applied instead. Set just after the owner has seen the entry, and before it sees the next.
+    pub fn was_applied(&self) -> bool {
+        self.0.load(Ordering::Acquire) == Self::APPLIED
     }
 
     pub(crate) fn set(&self) {
-        self.0.store(true, Ordering::Release);
+        self.0.store(Self::REFUSED, Ordering::Release);
+    }
+
+    fn set_applied(&self) {
+        self.0.store(Self::APPLIED, Ordering::Release);
     }
 }
 
@@ -68,8 +80,10 @@ impl<T: Send + 'static> Responder<TypeConfig, T> for Reply<T> {
         metrics::raft_committed(self.proposed.elapsed());
         // openraft leaves the type open; what is proposed has this one.
         let written = (&result as &dyn Any).downcast_ref::<ClientWriteResult<TypeConfig>>();
-        if let Some(Err(ClientWriteError::ForwardToLeader(_))) = written {
-            self.refusal.set();
+        match written {
+            Some(Ok(_)) => self.refusal.set_applied(),
+            Some(Err(ClientWriteError::ForwardToLeader(_))) => self.refusal.set(),
+            _ => {}
         }
         let _ = self.to.send(result);
     }

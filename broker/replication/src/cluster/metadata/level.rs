@@ -88,6 +88,9 @@ impl FeatureLevel {
     /// Builds below it would accept writes to a mirror topic, and renumber its batches.
     pub const MIRRORING: Self = Self(14);
 
+    /// Builds below it stop a partition whose log records the expiration of producers.
+    pub const PRODUCER_EXPIRATION: Self = Self(15);
+
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);
 

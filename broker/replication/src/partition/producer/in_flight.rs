@@ -18,6 +18,13 @@ struct InFlightBatch {
     refusal: Refusal,
 }
 
+impl InFlightBatch {
+    /// The state alone cannot tell, because the producer may have expired since.
+    fn is_committed(&self, committed: &ProducerStates) -> bool {
+        self.refusal.was_applied() || committed.contains(&self.sequence)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct InFlightBatches {
     term: u64,
@@ -97,8 +104,7 @@ impl InFlightBatches {
     /// A serving leader has applied everything that earlier terms committed, so the rest is lost.
     fn start_term(&mut self, term: u64, committed: &ProducerStates) {
         let batches = self.by_id.drain().flat_map(|(_, batches)| batches);
-        let lost =
-            batches.filter(|b| b.number > self.last_committed && !committed.contains(&b.sequence));
+        let lost = batches.filter(|b| b.number > self.last_committed && !b.is_committed(committed));
         self.lost.extend(lost.map(|batch| batch.sequence));
         self.term = term;
     }
@@ -117,7 +123,7 @@ impl InFlightBatches {
 
 /// Searches from the end, because more batches may have committed than the state remembers.
 fn last_committed(batches: &VecDeque<InFlightBatch>, committed: &ProducerStates) -> u64 {
-    let last = batches.iter().rfind(|b| committed.contains(&b.sequence));
+    let last = batches.iter().rfind(|b| b.is_committed(committed));
     last.map_or(0, |batch| batch.number)
 }
 
@@ -318,10 +324,10 @@ mod tests {
     fn a_snapshot_knows_nothing_of_what_comes_after_it() {
         let p = committed(&[(0, 0, 1), (0, 1, 1), (0, 2, 1)]);
         assert_eq!(
-            InFlightBatches::default().check(1, &p.as_of(150, |_| false), &seq(0, 2, 1)),
+            InFlightBatches::default().check(1, &p.clone().as_of(150, |_| false), &seq(0, 2, 1)),
             SequenceMatch::Next
         );
-        assert_eq!(p.as_of(0, |_| false).len(), 0);
+        assert_eq!(p.clone().as_of(0, |_| false).len(), 0);
         let then = p.as_of(0, |id| id == P);
         assert_eq!(then.epoch_of(P), Some(0), "it had a transaction open");
     }
@@ -346,7 +352,7 @@ mod tests {
             }
             let mut out = BytesMut::new();
             p.encode(&mut out);
-            prop_assert_eq!(ProducerStates::decode(&mut out.freeze()), Some(p));
+            prop_assert_eq!(ProducerStates::decode(&mut out.freeze()), Some(p.to_save(0, i64::MAX, |_| false)));
         }
 
         #[test]

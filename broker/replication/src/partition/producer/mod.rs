@@ -2,6 +2,9 @@
 //!
 //! [`ProducerStates`] and [`TransactionStates`] are replicated. The [`ProducerSequencer`] owns all that only the leader knows.
 
+mod expiration;
+#[cfg(test)]
+mod expiration_tests;
 mod in_flight;
 mod leader_change;
 mod marker;

@@ -154,6 +154,11 @@ impl ProducerSequencer {
             });
         }
         match found {
+            SequenceMatch::Next | SequenceMatch::UnknownProducer
+                if !committed.producers.admits(producer_id) =>
+            {
+                SequenceCheck::Reject(AppendError::TooManyProducers)
+            }
             SequenceMatch::Next | SequenceMatch::UnknownProducer => {
                 self.check_transaction(request, term, committed, now)
             }

@@ -106,6 +106,27 @@ fn a_deferred_batch_holds_back_its_own_producer_until_it_is_released() {
     assert_eq!(leader.send(9, 2), SequenceCheck::Append);
 }
 
+#[test]
+fn a_full_partition_refuses_only_new_producers_until_others_expire() {
+    let mut leader = TestLeader::new();
+    leader.producers.limits.admitted = 1;
+    leader.send(9, 0);
+    leader.commit();
+    assert_eq!(
+        leader.send(8, 0),
+        SequenceCheck::Reject(AppendError::TooManyProducers)
+    );
+    assert!(matches!(leader.send(9, 0), SequenceCheck::Duplicate(_)));
+    assert_eq!(leader.send(9, 1), SequenceCheck::Append);
+    leader.commit();
+    leader.producers.expire(1, 1, |_| false);
+    assert!(matches!(
+        leader.send(8, 1),
+        SequenceCheck::Reject(AppendError::RetryInOrder { .. })
+    ));
+    assert_eq!(leader.send(8, 0), SequenceCheck::Append);
+}
+
 proptest! {
     /// The producer has up to five batches outstanding, and retries from the first uncommitted one at any time.
     #[test]

@@ -1,5 +1,6 @@
 //! The committed sequence numbers of idempotent producers (KIP-98), a part of the partition's replicated state.
 
+use super::expiration::ProducerLimits;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use logd_proto::record_batch::BatchHeader;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -73,11 +74,14 @@ pub struct BatchMetadata {
     pub timestamp: i64,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct ProducerState {
-    epoch: i16,
-    seen_ms: i64,
-    batches: VecDeque<BatchMetadata>,
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct ProducerState {
+    pub epoch: i16,
+    /// When this replica applied the last batch or marker. Record timestamps are the client's, and may be anything.
+    pub seen_ms: i64,
+    /// The offset of that batch or marker. Not stored, so `None` if the producer comes from a checkpoint or snapshot.
+    pub last_offset: Option<i64>,
+    pub batches: VecDeque<BatchMetadata>,
 }
 
 /// How a batch relates to its producer's earlier ones.
@@ -99,7 +103,8 @@ pub(super) enum SequenceMatch {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProducerStates {
-    by_id: HashMap<i64, ProducerState>,
+    pub(super) by_id: HashMap<i64, ProducerState>,
+    pub(super) limits: ProducerLimits,
 }
 
 /// A producer as its partition remembers it.
@@ -154,34 +159,46 @@ impl ProducerStates {
             base_offset,
             timestamp,
         };
-        let fresh = || ProducerState {
-            epoch: sequence.epoch,
-            seen_ms: now_ms,
-            batches: VecDeque::with_capacity(REMEMBERED_BATCHES),
-        };
-        let producer = self.by_id.entry(sequence.producer_id).or_insert_with(fresh);
-        if producer.epoch != sequence.epoch {
-            *producer = fresh();
+        let batches = &mut self
+            .touch(sequence.producer_id, sequence.epoch, base_offset, now_ms)
+            .batches;
+        // The leader had expired the producer. Its earlier batches would make new ones look like duplicates.
+        if batches
+            .back()
+            .is_some_and(|last| next_sequence(last.last) != sequence.first)
+        {
+            batches.clear();
         }
-        if producer.batches.len() == REMEMBERED_BATCHES {
-            producer.batches.pop_front();
+        match batches.len() {
+            // Short-lived producers write a single batch.
+            0 => batches.reserve_exact(1),
+            REMEMBERED_BATCHES => _ = batches.pop_front(),
+            len => batches.reserve_exact(REMEMBERED_BATCHES - len),
         }
-        producer.batches.push_back(batch);
-        producer.seen_ms = now_ms;
+        batches.push_back(batch);
     }
 
     /// A producer's transaction has ended in this epoch: its batches of earlier ones are refused from now on.
-    pub fn fence(&mut self, producer_id: i64, epoch: i16, now_ms: i64) {
-        let fresh = ProducerState {
-            epoch,
-            seen_ms: now_ms,
-            batches: VecDeque::new(),
-        };
-        let producer = self.by_id.entry(producer_id).or_insert(fresh);
+    pub fn fence(&mut self, producer_id: i64, epoch: i16, offset: i64, now_ms: i64) {
+        self.touch(producer_id, epoch, offset, now_ms);
+    }
+
+    fn touch(&mut self, id: i64, epoch: i16, offset: i64, now_ms: i64) -> &mut ProducerState {
+        let producer = self.by_id.entry(id).or_default();
         if producer.epoch != epoch {
-            (producer.epoch, producer.batches) = (epoch, VecDeque::new());
+            producer.epoch = epoch;
+            producer.batches.clear();
         }
-        producer.seen_ms = now_ms;
+        (producer.seen_ms, producer.last_offset) = (now_ms, Some(offset));
+        producer
+    }
+
+    pub fn remove(&mut self, producer_id: i64) {
+        self.by_id.remove(&producer_id);
+    }
+
+    pub fn retain(&mut self, stays: impl Fn(i64) -> bool) {
+        self.by_id.retain(|id, _| stays(*id));
     }
 
     pub fn epoch_of(&self, producer_id: i64) -> Option<i16> {
@@ -194,20 +211,13 @@ impl ProducerStates {
 
     /// What was known before the offset `end`: for a snapshot whose later entries will be applied again. More may have been
     /// written since than is remembered, so `stays` says who was known for certain.
-    pub fn as_of(&self, end: i64, stays: impl Fn(i64) -> bool) -> Self {
-        let mut then = self.clone();
-        then.by_id.retain(|id, p| {
+    pub fn as_of(mut self, end: i64, stays: impl Fn(i64) -> bool) -> Self {
+        self.by_id.retain(|id, p| {
             let was_only_fenced = p.batches.is_empty();
             p.batches.retain(|m| m.base_offset < end);
             was_only_fenced || !p.batches.is_empty() || stays(*id)
         });
-        then
-    }
-
-    /// Forgets producers that were silent for `expiration_ms`, unless `stays` says otherwise.
-    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, stays: impl Fn(i64) -> bool) {
-        self.by_id
-            .retain(|id, p| now_ms - p.seen_ms < expiration_ms || stays(*id));
+        self
     }
 
     /// Whether the batch is among the remembered ones, or its epoch is over.
@@ -293,11 +303,15 @@ impl ProducerStates {
                 ProducerState {
                     epoch,
                     seen_ms,
+                    last_offset: None,
                     batches,
                 },
             );
         }
-        Some(Self { by_id })
+        Some(Self {
+            by_id,
+            ..Self::default()
+        })
     }
 }
 

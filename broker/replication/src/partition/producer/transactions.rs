@@ -103,6 +103,13 @@ impl TransactionStates {
     pub fn retain(&mut self, is_known: impl Fn(i64) -> bool) {
         self.by_producer
             .retain(|id, writer| writer.first_offset.is_some() || is_known(*id));
+        self.by_producer.shrink_to(2 * self.by_producer.len());
+    }
+
+    /// Ends a producer's transaction, and keeps no coordinator epoch for its ID.
+    pub fn end_and_forget(&mut self, producer_id: i64) {
+        self.ended(producer_id, -1);
+        self.by_producer.remove(&producer_id);
     }
 
     /// Nothing will come that a snapshot's state has foreseen and the log does not have.

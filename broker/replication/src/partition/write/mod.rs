@@ -275,6 +275,20 @@ impl LogWriter {
         Ok(base_offset)
     }
 
+    /// Makes all replicas forget the expired producers, if this one leads. `may_log_offset` needs feature level 15.
+    ///
+    /// # Errors
+    /// If the command is not known to be committed. The call can be repeated.
+    pub async fn expire_producers(&self, may_log_offset: bool) -> Result<(), ProposeError> {
+        let raft = &self.replica.raft;
+        if raft.is_serving()
+            && let Some(command) = raft.with_owner(|state| state.expiration_command(may_log_offset))
+        {
+            raft.propose_seldom(command).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn lock_appends(&self) -> MutexGuard<'_, ()> {
         // `try_lock` overtakes no waiter, and does not make a wide request yield halfway.
         match self.append_lock.try_lock() {

@@ -1,0 +1,46 @@
+//! Expires the producers of the partitions that this broker leads, also of idle ones.
+
+use super::member::Member;
+use crate::cluster::FeatureLevel;
+use crate::config::live::DynamicConfig;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+use tracing::debug;
+
+/// Between these bounds, checks are half of `producer.id.expiration.ms` apart.
+const INTERVAL_MS_MIN: i64 = 500;
+const INTERVAL_MS_MAX: i64 = 600_000;
+
+pub(super) fn start(member: &Member, tasks: &mut JoinSet<()>) {
+    let (cluster, registry) = (member.cluster.clone(), member.registry.clone());
+    let settings = member.settings.clone();
+    tasks.spawn(async move {
+        loop {
+            wait_for_check(&settings).await;
+            let may_log_offset = cluster.view().features >= FeatureLevel::PRODUCER_EXPIRATION;
+            for partition in registry.all() {
+                if let Err(error) = partition.writer().expire_producers(may_log_offset).await {
+                    debug!(topic = partition.topic(), partition = partition.index(), %error, "producer expiration postponed");
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+    });
+}
+
+async fn wait_for_check(settings: &DynamicConfig) {
+    let (begun, mut settings) = (Instant::now(), settings.watch());
+    loop {
+        let expiration_ms = settings
+            .borrow_and_update()
+            .config
+            .kafka
+            .producer_id_expiration_ms;
+        let interval_ms = (expiration_ms / 2).clamp(INTERVAL_MS_MIN, INTERVAL_MS_MAX);
+        tokio::select! {
+            () = sleep_until(begun + Duration::from_millis(interval_ms.unsigned_abs())) => return,
+            Ok(()) = settings.changed() => {}
+        }
+    }
+}
