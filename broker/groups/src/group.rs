@@ -53,6 +53,11 @@ impl Group {
         }
     }
 
+    /// Sets how far the system clock is ahead of the monotonic one, which every `now` is read from.
+    pub fn set_clock_offset(&mut self, offset: Millis) {
+        self.out.clock_offset = offset;
+    }
+
     /// Applies a record during the load. Call [`Group::activate`] after the last one.
     pub fn replay(&mut self, now: Millis, record: Record, staged_by: Option<Producer>) {
         match record {
@@ -77,7 +82,9 @@ impl Group {
 
     /// Starts the timers of a loaded group.
     pub fn activate(&mut self, now: Millis) {
-        if let Some(group) = std::mem::take(&mut self.replay).finish(now, &self.limits) {
+        if let Some(group) =
+            std::mem::take(&mut self.replay).finish(now, self.out.timestamp(now), &self.limits)
+        {
             self.membership = Membership::Consumer(group);
         } else if let Membership::Classic(group) = &mut self.membership {
             group.wake(now, &mut self.out);
@@ -244,7 +251,7 @@ impl Group {
         if let Err(refusal) = admitted {
             return self.out.reply(ticket.accept(Err(refusal)));
         }
-        let validated = validate_offsets(now, &self.limits, commit);
+        let validated = validate_offsets(self.out.timestamp(now), &self.limits, commit);
         self.offsets
             .commit(ticket, validated, staged_by, &mut self.out);
     }
@@ -272,9 +279,12 @@ impl Group {
             self.membership.topics_in_use(catalog),
             self.membership.empty_since(),
         );
-        let expired =
-            self.offsets
-                .expired(now, self.limits.offsets_retention_ms, &in_use, empty_since);
+        let expired = self.offsets.expired(
+            self.out.timestamp(now),
+            self.limits.offsets_retention_ms,
+            &in_use,
+            empty_since,
+        );
         let is_joining = matches!(&self.membership, Membership::Classic(group) if group.metadata.has_pending_members());
         let is_idle = self.membership.is_empty()
             && !is_joining

@@ -332,6 +332,7 @@ impl GroupShard {
         let now = self.now();
         self.groups.retain(|id, group| {
             group.set_limits((self.settings.limits)(id));
+            group.set_clock_offset((self.settings.wall_clock)() - now);
             group.activate(now);
             !group.is_vacant()
         });
@@ -400,6 +401,7 @@ impl GroupShard {
             .entry(id.clone())
             .or_insert_with(|| Group::new(id.clone(), limits));
         group.set_limits(limits);
+        group.set_clock_offset((self.settings.wall_clock)() - now);
         let generation = group.membership.generation();
         let effects = group.step(now, &(self.settings.catalog)(), event);
         self.jobs

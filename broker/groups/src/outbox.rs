@@ -1,17 +1,24 @@
 //! Collects the effects of a step.
 
-use crate::event::{Effect, Producer, Reply, Token};
+use crate::event::{Effect, Millis, Producer, Reply, Token};
 use crate::record::Record;
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     effects: Vec<Effect>,
     last_token: Token,
+    /// How far the system clock is ahead of the monotonic one in this step.
+    pub clock_offset: Millis,
 }
 
 impl Outbox {
     pub fn take(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
+    }
+
+    /// The system time at the monotonic time `now`: what records store, and what their times are compared with.
+    pub fn timestamp(&self, now: Millis) -> Millis {
+        now.saturating_add(self.clock_offset)
     }
 
     /// Tokens increase in the order of the writes.

@@ -14,8 +14,10 @@ pub struct Settings {
     pub catalog: Arc<dyn Fn() -> Catalog + Send + Sync>,
     /// `offsets.retention.check.interval.ms`
     pub expiry_interval_ms: Millis,
-    /// The time, in milliseconds since the Unix epoch; must not go back.
+    /// The monotonic clock, for timeouts. Its readings are never stored.
     pub clock: Arc<dyn Fn() -> Millis + Send + Sync>,
+    /// The system clock, for stored times and the retention that counts from them.
+    pub wall_clock: Arc<dyn Fn() -> Millis + Send + Sync>,
     /// The random part of a member id.
     pub random_id: Arc<dyn Fn() -> String + Send + Sync>,
 }
@@ -36,9 +38,15 @@ impl Default for Settings {
             catalog: Arc::new(|| Arc::new(StaticCatalog::default())),
             expiry_interval_ms: 10 * 60 * 1000,
             clock: steady_clock(),
+            wall_clock: Arc::new(system_time),
             random_id: Arc::new(|| uuid::Uuid::new_v4().to_string()),
         }
     }
+}
+
+fn system_time() -> Millis {
+    let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Millis::try_from(since_epoch.as_millis()).unwrap_or(Millis::MAX)
 }
 
 /// The wall clock at the start and a monotonic one from there: sessions must not end because

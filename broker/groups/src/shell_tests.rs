@@ -2,7 +2,7 @@
 //! slow, or have an unknown outcome.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +30,8 @@ fn with_retention(log: &Arc<MemoryLog>, offsets_retention_ms: Millis) -> Coordin
     let settings = Settings {
         limits: Arc::new(move |_| limits),
         expiry_interval_ms: 50,
+        // It advances with the paused runtime.
+        wall_clock: Settings::default().clock,
         ..Settings::default()
     };
     Coordinator::register(&runtime_over(log.clone()), settings).unwrap()
@@ -271,6 +273,41 @@ async fn offsets_expire_by_the_clock_alone_and_stay_expired() {
     let groups = over(&log);
     assert_eq!(committed(&groups, "g").await, Ok(None));
     assert_eq!(groups.list().await, Ok(Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn retention_follows_the_system_clock_and_sessions_do_not() {
+    let retention = Limits::default().offsets_retention_ms;
+    let (log, system_time) = (MemoryLog::leading(), Arc::new(AtomicI64::new(0)));
+    let start = || {
+        let time = system_time.clone();
+        let settings = Settings {
+            expiry_interval_ms: 50,
+            wall_clock: Arc::new(move || time.load(Ordering::Relaxed)),
+            ..Settings::default()
+        };
+        Coordinator::register(&runtime_over(log.clone()), settings).unwrap()
+    };
+    let groups = start();
+    commit_offset(&groups, "g", 5).await.unwrap();
+    let seat = joins(&groups, old_client("a")).await;
+    syncs(&groups, &seat).await.unwrap();
+    system_time.store(retention / 2, Ordering::Relaxed);
+    pause(100).await;
+    assert_eq!(beats(&groups, &seat).await, Ok(()));
+    // Retention counts from now for both: `g` becomes empty, and `other` commits.
+    pause(old_client("a").session_timeout.unsigned_abs() + 100).await;
+    commit_offset(&groups, "other", 5).await.unwrap();
+    drop(groups);
+
+    let groups = start();
+    for (step, offset) in [(0, Some(5)), (retention - 1, Some(5)), (1, None)] {
+        system_time.fetch_add(step, Ordering::Relaxed);
+        pause(100).await;
+        for group in ["g", "other"] {
+            assert_eq!(committed(&groups, group).await, Ok(offset), "{group}");
+        }
+    }
 }
 
 /// Commits more offsets than may be forgotten by one batch.

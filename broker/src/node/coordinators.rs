@@ -3,7 +3,6 @@
 use super::member::Member;
 use super::now_ms;
 use super::topic_catalog::ClusterCatalog;
-use crate::config::live::DynamicConfig;
 use crate::config::start::GroupConfig;
 use crate::consumer_groups;
 use crate::coordinators::{ClusterHost, RegistrationError, Runtime};
@@ -15,7 +14,7 @@ use std::sync::Arc;
 
 pub(super) struct Coordinators {
     pub runtime: Arc<Runtime>,
-    /// Monotonic.
+    /// Monotonic: for timeouts, never for a stored time.
     pub clock: Clock,
     pub groups: Arc<consumer_groups::Coordinator>,
     pub transactions: Arc<TransactionCoordinator>,
@@ -47,9 +46,9 @@ pub(super) fn register(member: &Member) -> Result<Coordinators, RegistrationErro
         ..consumer_groups::Settings::default()
     };
     let clock = settings.clock.clone();
-    let runtime = Arc::new(Runtime::new(host.clone(), clock.clone()));
+    let runtime = Arc::new(Runtime::new(host.clone(), Arc::new(now_ms)));
     let groups = Arc::new(consumer_groups::Coordinator::register(&runtime, settings)?);
-    let settings = transaction_settings(&member.settings, clock.clone());
+    let settings = transaction_settings(member, clock.clone());
     let transactions = TransactionCoordinator::register(&runtime, settings, host, groups.clone())?;
     let broker = Arc::new(logd_share::BrokerContext {
         cluster: member.cluster.clone(),
@@ -93,11 +92,13 @@ fn group_limits(
     }
 }
 
-fn transaction_settings(live: &DynamicConfig, clock: Clock) -> transactions::Settings {
-    let (timeouts, ids) = (live.clone(), live.clone());
+fn transaction_settings(member: &Member, clock: Clock) -> transactions::Settings {
+    let (timeouts, ids) = (member.settings.clone(), member.settings.clone());
+    let view = member.cluster.watch();
     transactions::Settings {
         timeout_max: Arc::new(move || timeouts.snapshot().config.transactions.max_timeout_ms),
         expiration: Arc::new(move || ids.snapshot().config.transactions.id_expiration_ms),
+        first_producer_id: Arc::new(move || view.borrow().mirrors.first_producer_id),
         clock,
         wall_clock: Arc::new(now_ms),
     }

@@ -194,6 +194,7 @@ impl Services {
             catalog: Arc::new(move || topics.clone()),
             limits: Arc::new(move |_| limits),
             clock: clock.clone(),
+            wall_clock: clock.clone(),
             ..Default::default()
         };
         let groups = consumer_groups::Coordinator::register(&runtime, settings);
@@ -208,6 +209,7 @@ impl Services {
         let settings = transactions::Settings {
             timeout_max: Arc::new(|| 900_000),
             expiration: Arc::new(|| 604_800_000),
+            first_producer_id: Arc::new(|| 0),
             wall_clock: clock.clone(),
             clock,
         };

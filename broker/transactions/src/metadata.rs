@@ -362,6 +362,22 @@ pub fn init(
     write(rotated, TransactionMetadata::producer)
 }
 
+/// As [`init`], but a new instance gives up a producer id below `first_id`, which a producer that moves from a mirror's
+/// source may have too. Earlier instances are then fenced by their id.
+pub fn init_with_unique_id(
+    metadata: Option<&TransactionMetadata>,
+    now: Millis,
+    request: &InitProducer,
+    first_id: i64,
+) -> Decision<Producer> {
+    match init(metadata, now, request)? {
+        Transition::Write(next, _) if request.expected.is_none() && next.producer_id < first_id => {
+            init(None, now, request)
+        }
+        transition => Ok(transition),
+    }
+}
+
 /// `round` is the transaction's, if this begins one.
 pub fn add(
     metadata: Option<&TransactionMetadata>,

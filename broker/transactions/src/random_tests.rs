@@ -17,7 +17,18 @@ use tokio::sync::oneshot;
 
 pub(super) const TIMEOUT: Millis = 10_000;
 
+const EXPIRATION: Millis = 1_000_000;
+
+/// What can change around a running coordinator.
+#[derive(Default)]
+struct Environment {
+    system_clock_offset: AtomicI64,
+    expiration_change: AtomicI64,
+    first_producer_id: AtomicI64,
+}
+
 pub(super) struct World {
+    environment: Arc<Environment>,
     last_round: Arc<AtomicU64>,
     ids: TransactionShard,
     epoch: i32,
@@ -32,8 +43,10 @@ type Answer<T> = oneshot::Receiver<Result<T, TxnError>>;
 impl World {
     pub fn new() -> Self {
         let (clock, last_round) = (Arc::new(AtomicI64::new(1_000)), Arc::default());
+        let environment = Arc::default();
         let mut world = Self {
-            ids: empty_shard(&clock, &last_round),
+            ids: empty_shard(&clock, &last_round, &environment),
+            environment,
             last_round,
             epoch: 0,
             log: Vec::new(),
@@ -54,7 +67,7 @@ impl World {
 
     /// The same leader reads the log, as it does not know what became of a write.
     fn read_again(&mut self) {
-        self.ids = empty_shard(&self.clock, &self.last_round);
+        self.ids = empty_shard(&self.clock, &self.last_round, &self.environment);
         for (key, value) in self.log.clone() {
             self.ids
                 .replay(LogRecord {
@@ -181,13 +194,22 @@ impl World {
     }
 }
 
-fn empty_shard(clock: &Arc<AtomicI64>, last_round: &Arc<AtomicU64>) -> TransactionShard {
+fn empty_shard(
+    clock: &Arc<AtomicI64>,
+    last_round: &Arc<AtomicU64>,
+    environment: &Arc<Environment>,
+) -> TransactionShard {
     let clock = clock.clone();
     let clock = Arc::new(move || clock.load(Ordering::Relaxed));
+    let (monotonic, [time, config, metadata]) =
+        (clock.clone(), [(); 3].map(|()| environment.clone()));
     let settings = Settings {
         timeout_max: Arc::new(|| 900_000),
-        expiration: Arc::new(|| 1_000_000),
-        wall_clock: clock.clone(),
+        expiration: Arc::new(move || EXPIRATION + config.expiration_change.load(Ordering::Relaxed)),
+        first_producer_id: Arc::new(move || metadata.first_producer_id.load(Ordering::Relaxed)),
+        wall_clock: Arc::new(move || {
+            monotonic() + time.system_clock_offset.load(Ordering::Relaxed)
+        }),
         clock,
     };
     TransactionShard::new(settings, last_round.clone())
@@ -334,6 +356,79 @@ fn a_coordinator_whose_clock_is_behind_grants_one_timeout_at_most() {
     assert_eq!(world.there().state, TransactionState::Ongoing);
     world.pass(1);
     assert_eq!(world.there().state, TransactionState::PrepareAbort);
+}
+
+#[test]
+fn stored_times_follow_a_step_of_the_system_clock_and_timeouts_do_not() {
+    let (mut world, _) = open_transaction();
+    let step = 30 * EXPIRATION;
+    world
+        .environment
+        .system_clock_offset
+        .store(step, Ordering::Relaxed);
+    world.pass(TIMEOUT - 1);
+    assert_eq!(world.there().state, TransactionState::Ongoing);
+    world.pass(1);
+    let system_time = world.clock.load(Ordering::Relaxed) + step;
+    assert_eq!(world.there().updated, system_time);
+    world.mark();
+    assert_eq!(world.there().updated, system_time);
+    init_producer(&mut world, None).unwrap();
+    world.crash();
+    world.pass(EXPIRATION - 1);
+    assert_eq!(world.there().updated, system_time);
+    world.pass(1);
+    world.settle();
+    assert_eq!(world.described(), Err(TxnError::NotFound));
+}
+
+#[test]
+fn a_changed_expiration_applies_to_idle_ids_also_after_a_refused_write() {
+    for change in [-EXPIRATION / 2, EXPIRATION] {
+        let mut world = World::new();
+        init_producer(&mut world, None).unwrap();
+        assert!(world.ids.until_deadline() <= 5_000);
+        world
+            .environment
+            .expiration_change
+            .store(change, Ordering::Relaxed);
+        world.pass(EXPIRATION + change - 1);
+        assert_eq!(world.there().state, TransactionState::Empty);
+        world.pass(1);
+        world.write(Err(WriteError::Unavailable));
+        assert_eq!(world.ids.until_deadline(), 1_000);
+        world.pass(1_000);
+        world.settle();
+        assert_eq!(world.described(), Err(TxnError::NotFound));
+    }
+}
+
+#[test]
+fn a_new_instance_gives_up_a_producer_id_that_a_mirrors_source_may_have_assigned() {
+    let (mut world, old) = open_transaction();
+    world.fresh = 5_000;
+    world
+        .environment
+        .first_producer_id
+        .store(5_000, Ordering::Relaxed);
+    let running = init_producer(&mut world, Some(old)).unwrap();
+    assert_eq!(running.0, old.0);
+    world.add(running, 0);
+    let mut response = world.begin(None);
+    let aborting = world.there();
+    assert_eq!(
+        (aborting.producer_id, aborting.state),
+        (old.0, TransactionState::PrepareAbort)
+    );
+    world.mark();
+    world.settle();
+    let id = world.fresh;
+    assert_eq!(told(&mut response), Some(Ok(Some((id, 0)))));
+    assert_eq!(
+        init_producer(&mut world, Some(running)),
+        Err(TxnError::Fenced)
+    );
+    assert_eq!(init_producer(&mut world, None), Ok((id, 1)));
 }
 
 fn open_transaction() -> (World, Producer) {

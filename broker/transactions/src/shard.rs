@@ -8,7 +8,7 @@
 use crate::codec;
 use crate::metadata::{
     AddPartitions, EndTransaction, InitProducer, Name, ProducerPartition, TransactionMetadata,
-    TransactionState, Transition, TxnError, add, end, init, verify,
+    TransactionState, Transition, TxnError, add, end, init_with_unique_id, verify,
 };
 use logd_base::metrics;
 use logd_coordinator::{
@@ -33,6 +33,9 @@ const COMPLETION_DELAY: Millis = 200;
 
 /// The pause before a timer's refused write is repeated.
 const RETRY_BACKOFF: Millis = 1_000;
+
+/// A change of the expiration, or a step of the system clock, is noticed within this time.
+const EXPIRATION_RECHECK: Millis = 5_000;
 
 /// A round is the coordinator epoch followed by a counter of this many bits.
 const ROUND_COUNTER_BITS: u32 = 40;
@@ -75,9 +78,11 @@ pub struct Settings {
     pub timeout_max: Arc<dyn Fn() -> Millis + Send + Sync>,
     /// `transactional.id.expiration.ms`
     pub expiration: Arc<dyn Fn() -> Millis + Send + Sync>,
-    /// Milliseconds since the Unix epoch, for timers. Must not jump.
+    /// A mirror's source may have assigned the producer ids below it.
+    pub first_producer_id: Arc<dyn Fn() -> i64 + Send + Sync>,
+    /// The monotonic clock, for timeouts. Its readings are never stored.
     pub clock: Clock,
-    /// The system time, for timestamps that other brokers read.
+    /// The system clock, for stored times and the expiration that counts from them.
     pub wall_clock: Clock,
 }
 
@@ -162,13 +167,19 @@ impl TransactionEntry {
         self.current.is_none() && self.change.is_none() && self.waiting.is_empty()
     }
 
-    /// The next deadline of this id.
-    fn due(&self, expiration: Millis) -> Option<Millis> {
+    /// The system time from which the expiration counts, unless something prevents it now.
+    fn idle_since(&self, now: Millis) -> Option<Millis> {
+        let txn = self.current.as_ref()?;
+        let may_write = self.change.is_none() && self.backoff_until <= now;
+        (may_write && is_idle(txn.state)).then_some(txn.updated)
+    }
+
+    /// The next deadline of this id, other than its expiration.
+    fn due(&self, now: Millis) -> Option<Millis> {
         let waits = self.waiting.front().map(|(until, _)| *until);
         let idle = self.current.as_ref().filter(|_| self.change.is_none());
-        let expires = idle.filter(|txn| is_idle(txn.state));
-        let expires = expires.map(|txn| txn.updated.saturating_add(expiration));
-        let own = [self.times_out_at, self.write_completion_at, expires];
+        let retry = Some(self.backoff_until).filter(|until| *until > now);
+        let own = [self.times_out_at, self.write_completion_at, retry];
         let own = own.into_iter().flatten().min();
         let own = own.filter(|_| idle.is_some());
         let own = own.map(|due| due.max(self.backoff_until));
@@ -186,6 +197,8 @@ pub struct TransactionShard {
     settings: Settings,
     ids: HashMap<Name, TransactionEntry>,
     timers: Timers<Name>,
+    /// Ordered by last use instead of by deadline, so that the current expiration applies to all.
+    idle: Timers<Name>,
     /// The ids with a change to write.
     changed: Vec<Name>,
     pending_markers: Vec<PendingMarkers>,
@@ -255,13 +268,26 @@ impl Shard for TransactionShard {
     }
 
     fn until_deadline(&self) -> Millis {
-        self.timers.next().saturating_sub(self.now())
+        let until_expiration = match self.idle.next() {
+            Millis::MAX => Millis::MAX,
+            since => since
+                .saturating_sub(self.expiration_cutoff())
+                .min(EXPIRATION_RECHECK),
+        };
+        self.timers
+            .next()
+            .saturating_sub(self.now())
+            .min(until_expiration)
     }
 
     fn on_deadline(&mut self) {
-        let now = self.now();
-        while let Some(name) = self.timers.due(now) {
-            self.expire(&name, now);
+        let cutoff = self.expiration_cutoff();
+        while let Some(name) = self
+            .timers
+            .due(self.now())
+            .or_else(|| self.idle.due(cutoff))
+        {
+            self.expire(&name, self.now(), cutoff);
             self.advance(&name);
         }
     }
@@ -290,6 +316,7 @@ impl TransactionShard {
             settings,
             ids: HashMap::new(),
             timers: Timers::default(),
+            idle: Timers::default(),
             changed: Vec::new(),
             pending_markers: Vec::new(),
         }
@@ -302,6 +329,11 @@ impl TransactionShard {
 
     fn now(&self) -> Millis {
         (self.settings.clock)()
+    }
+
+    /// Ids that have been idle since this system time have expired.
+    fn expiration_cutoff(&self) -> Millis {
+        (self.settings.wall_clock)().saturating_sub((self.settings.expiration)())
     }
 
     fn known(&self) -> impl Iterator<Item = (&Name, &TransactionMetadata)> {
@@ -368,7 +400,7 @@ impl TransactionShard {
         };
         if ending.state.is_preparing() && ending.round == round {
             metrics::transaction_ended(ending.state == TransactionState::PrepareCommit);
-            *ending = ending.completed(now);
+            *ending = ending.completed((self.settings.wall_clock)());
             id.write_completion_at = Some(now.saturating_add(COMPLETION_DELAY));
             self.advance(name);
         }
@@ -408,20 +440,22 @@ impl TransactionShard {
     }
 
     fn schedule(&mut self, name: &Name) {
-        let expiration = (self.settings.expiration)();
+        let now = self.now();
         let Some(id) = self.ids.get(name) else {
             return;
         };
-        if let Some(due) = id.due(expiration) {
+        if let Some(due) = id.due(now) {
             self.timers.wake(name, due);
+        }
+        if let Some(since) = id.idle_since(now) {
+            self.idle.wake(name, since);
         }
         if id.is_vacant() {
             self.ids.remove(name);
         }
     }
 
-    fn expire(&mut self, name: &Name, now: Millis) {
-        let expiration = (self.settings.expiration)();
+    fn expire(&mut self, name: &Name, now: Millis, cutoff: Millis) {
         let Some(id) = self.ids.get_mut(name) else {
             return;
         };
@@ -440,8 +474,8 @@ impl TransactionShard {
         let to = if is_due(id.times_out_at) {
             tracing::info!(id = %name, timeout_ms = metadata.timeout, "aborting a transaction that has timed out");
             metrics::transaction_timed_out();
-            Some(metadata.aborted(now))
-        } else if is_idle(metadata.state) && metadata.updated.saturating_add(expiration) <= now {
+            Some(metadata.aborted((self.settings.wall_clock)()))
+        } else if id.idle_since(now).is_some_and(|since| since <= cutoff) {
             None
         } else if is_due(id.write_completion_at) {
             Some(metadata.clone())
@@ -493,19 +527,23 @@ fn evaluate(
             Transition::NeedsProducerId => Transition::Unchanged(None),
         })
     }
-    let (latest, now) = (id.latest(), (settings.clock)());
+    let (latest, now) = (id.latest(), (settings.wall_clock)());
     match request {
         Request::Init(wanted, responder) => {
             let decision = match (1..=(settings.timeout_max)()).contains(&wanted.timeout) {
-                true => or_needs_id(init(latest, now, &wanted)),
+                true => or_needs_id(init_with_unique_id(
+                    latest,
+                    now,
+                    &wanted,
+                    (settings.first_producer_id)(),
+                )),
                 false => Err(TxnError::InvalidTimeout),
             };
             let responder = apply(id, decision, responder);
             responder.map(|responder| Request::Init(wanted, responder))
         }
         Request::Add(wanted, responder) => {
-            // The next coordinator compares the transaction's start with its own clock.
-            let decision = add(latest, (settings.wall_clock)(), &wanted, round);
+            let decision = add(latest, now, &wanted, round);
             let responder = apply(id, decision, responder);
             responder.map(|responder| Request::Add(wanted, responder))
         }

@@ -142,9 +142,9 @@ impl ClassicGroup {
         self.metadata.drop_absent_members(out);
         let generation = self.metadata.generation.checked_add(1).unwrap_or(1);
         if self.metadata.members.is_empty() {
-            self.write_emptied(now, generation, out);
+            self.write_emptied(out.timestamp(now), generation, out);
         } else if let Some(leader) = self.metadata.elect_leader() {
-            self.write_generation(now, generation, leader, out);
+            self.write_generation(out.timestamp(now), generation, leader, out);
         } else {
             // Only static members are left and none came back yet: keep their seats.
             let wait = self.metadata.rebalance_timeout().max(STATICS_WAIT_MS);
@@ -155,19 +155,19 @@ impl ClassicGroup {
         }
     }
 
-    fn write_emptied(&mut self, now: Millis, generation: i32, out: &mut Outbox) {
+    fn write_emptied(&mut self, since: Millis, generation: i32, out: &mut Outbox) {
         let record = self
             .metadata
-            .record(generation, None, None, now, |_| Bytes::new());
+            .record(generation, None, None, since, |_| Bytes::new());
         let change = Change::Emptied {
             generation,
-            since: now,
+            since,
             leaver: None,
         };
         self.write(change, vec![record], out);
     }
 
-    fn write_generation(&mut self, now: Millis, generation: i32, leader: Name, out: &mut Outbox) {
+    fn write_generation(&mut self, since: Millis, generation: i32, leader: Name, out: &mut Outbox) {
         let offers = self
             .metadata
             .members
@@ -179,7 +179,7 @@ impl ClassicGroup {
             generation,
             Some(protocol.clone()),
             Some(leader.clone()),
-            now,
+            since,
             // No shares yet: that is how a reader of the log knows that the leader's decision
             // is still to come.
             |_| Bytes::new(),
@@ -188,7 +188,7 @@ impl ClassicGroup {
             generation,
             protocol,
             leader,
-            since: now,
+            since,
         };
         self.write(change, vec![record], out);
     }

@@ -56,7 +56,7 @@ impl ClassicGroup {
         let shares: BTreeMap<Name, Bytes> = assignments.into_iter().collect();
         let has_share = |id| shares.get(id).is_some_and(|share| !share.is_empty());
         let since = match self.metadata.members.keys().any(has_share) {
-            true => now,
+            true => out.timestamp(now),
             false => STABLE_WITHOUT_SHARES,
         };
         let record = self.metadata.record(

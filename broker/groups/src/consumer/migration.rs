@@ -65,7 +65,7 @@ impl ConsumerGroup {
 
         // Epoch 0 is reserved for joining.
         let epoch = generation.max(1);
-        let mut group = Self::new(epoch, epoch, cx.now);
+        let mut group = Self::new(epoch, epoch, cx.out.timestamp(cx.now));
         let mut records = Vec::from_iter((generation > 0).then_some(Record::Group(None)));
         records.extend(group.epoch_records().map(Record::from));
         for (id, metadata, mut held, owned) in parsed {
@@ -150,7 +150,7 @@ impl ConsumerGroup {
             generation,
             protocol: protocol.cloned(),
             leader: None,
-            state_since: self.empty_since().unwrap_or(cx.now),
+            state_since: self.empty_since().unwrap_or(cx.out.timestamp(cx.now)),
             members: members.collect::<Option<_>>()?,
         };
         let mut records = self.tombstones();

@@ -45,8 +45,13 @@ impl Replay {
         }
     }
 
-    pub fn finish(mut self, now: Millis, limits: &Limits) -> Option<ConsumerGroup> {
-        let (assignment_epoch, assignment_time) = self.target_epoch.unwrap_or((1, now));
+    pub fn finish(
+        mut self,
+        now: Millis,
+        timestamp: Millis,
+        limits: &Limits,
+    ) -> Option<ConsumerGroup> {
+        let (assignment_epoch, assignment_time) = self.target_epoch.unwrap_or((1, timestamp));
         let mut group = ConsumerGroup::new(
             self.epoch?.max(assignment_epoch),
             assignment_epoch,

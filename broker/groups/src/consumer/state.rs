@@ -370,7 +370,7 @@ impl ConsumerGroup {
         cx.out.log(format!("member {id:?} removed: {reason}"));
         self.epoch = self.epoch.saturating_add(1);
         if self.members.is_empty() {
-            *self = Self::new(self.epoch, self.epoch, cx.now);
+            *self = Self::new(self.epoch, self.epoch, cx.out.timestamp(cx.now));
         }
         cx.journal.append(
             member_records(id, None)

@@ -101,8 +101,10 @@ impl ConsumerGroup {
                     .append([ConsumerRecord::Target(id.clone(), Some(changed.target))]);
             }
         }
-        (self.assignment_epoch, self.assignment_time) = (epoch, cx.now);
-        cx.journal
-            .append([ConsumerRecord::TargetEpoch(Some((epoch, cx.now)))]);
+        (self.assignment_epoch, self.assignment_time) = (epoch, cx.out.timestamp(cx.now));
+        cx.journal.append([ConsumerRecord::TargetEpoch(Some((
+            epoch,
+            self.assignment_time,
+        )))]);
     }
 }
