@@ -278,3 +278,24 @@ async fn a_stored_override_does_not_weaken_rpc_tls_without_a_quorum() {
     members[1..].iter_mut().for_each(Member::begin_again);
     pki.until_said("overrides rpc.tls = on");
 }
+
+#[cfg(feature = "s3")]
+#[tokio::test]
+async fn the_advertised_s3_endpoint_follows_tls_mode_without_a_restart() {
+    let (pki, key_file) = (Pki::new(), tempfile::NamedTempFile::new().expect("a file"));
+    std::fs::write(&key_file, "a secret of at least thirty-two bytes").expect("written");
+    let mut settings = permissive(&pki, "kafka-1");
+    settings.extend([
+        ("LOGD_TLS__MODE", "off".into()),
+        ("LOGD_AUTH__ACLS", "off".into()),
+        ("LOGD_S3__LISTEN", crate::common::free_port().to_string()),
+        ("LOGD_S3__KEY_FILE", key_file.path().display().to_string()),
+    ]);
+    let broker = Member::begin_set(place(), "", "", &settings);
+    broker.wait();
+    let change = [("logd.tls.mode", SET, Some("optional"))];
+    let altered = alter_or_try(&mut broker.connect().await, (BROKER, ""), &change, false).await;
+    assert_eq!(altered, (0, String::new()));
+    let endpoint = &effective(&pki.user(ADMIN), &broker).await["logd.s3.endpoint"];
+    assert!(endpoint.starts_with("https://"), "{endpoint}");
+}

@@ -17,9 +17,13 @@ const TIMER_BURST: usize = 1000;
 impl TreeShard {
     /// Runs one of the runtime's calls with the current limits and time.
     fn turn(&mut self, work: impl FnOnce(&mut Self)) {
+        let check_interval_ms = self.limits.container_check_interval_ms;
         self.limits = (self.settings.limits)();
         self.now = (self.settings.clock)();
         self.wall_time = (self.settings.wall_clock)();
+        if self.limits.container_check_interval_ms < check_interval_ms {
+            self.schedule_expiry();
+        }
         work(self);
         self.publish_stats();
     }

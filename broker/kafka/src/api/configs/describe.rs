@@ -6,6 +6,7 @@ use super::super::{Context, Services, errors};
 use super::{BROKER, GROUP, TOPIC, broker_named, guarded, kind_code, source_code};
 use logd_base::access::{Kind, Operation};
 use logd_base::config::group as group_config;
+use logd_base::config::start::{Config, TlsMode};
 use logd_base::config::topic::{ConfigEntry, Layer};
 use logd_proto::messages::describe_configs_request::DescribeConfigsResource;
 use logd_proto::messages::describe_configs_response::{
@@ -95,6 +96,22 @@ fn only_broker_key(resource: &DescribeConfigsResource) -> Option<&str> {
     }
 }
 
+/// The broker's description of itself. It dates from the start, but the S3 endpoint's scheme follows `tls.mode`.
+fn identity(services: &Services, config: &Config) -> Vec<ConfigEntry> {
+    let scheme = match config.s3.listener.as_ref().map(|l| l.terms.tls) {
+        Some(TlsMode::Optional | TlsMode::On) => "https",
+        Some(TlsMode::Off) | None => "http",
+    };
+    let mut entries = services.identity.described.to_vec();
+    let endpoint = entries.iter_mut().filter(|entry| entry.name == S3_ENDPOINT);
+    for layer in endpoint.flat_map(|entry| &mut entry.layers) {
+        if let Some((_, address)) = layer.value.split_once("://") {
+            layer.value = format!("{scheme}://{address}");
+        }
+    }
+    entries
+}
+
 fn find(
     services: &Services,
     kind: i8,
@@ -117,7 +134,10 @@ fn find(
                 .described_for_all(services.cluster.topics.size())),
             Ok(Some(id)) if id == me => {
                 let now = services.settings.snapshot();
-                Ok(now.described(&services.identity.described, services.cluster.topics.size()))
+                Ok(now.described(
+                    &identity(services, &now.config),
+                    services.cluster.topics.size(),
+                ))
             }
             Ok(Some(_)) | Err(_) => Err(DescribeConfigsError::OtherBroker {
                 asked: name.to_owned(),

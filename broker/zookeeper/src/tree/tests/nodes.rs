@@ -74,7 +74,6 @@ fn children_and_descendants_exclude_nodes_with_a_common_prefix() {
 fn containers_and_ttl_nodes_go_once_they_are_empty() {
     let mut tree = Harness::new();
     tree.limits.lock().container_check_interval_ms = 100;
-    tree.fail_over(0);
     let client = &mut tree.connect();
     let container = |path: &str| Request::Create(node(path, CreateMode::CONTAINER));
     let variant = CreateVariant::Ttl { ttl_ms: 150 };
