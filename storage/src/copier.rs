@@ -278,7 +278,7 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
                     path = %segment.log_path.display(), %error,
                     "could not remove a dropped segment's files"
                 );
-                *engine.failed_removal.lock() = Some((segment.ledger_path.clone(), error));
+                engine.note_failed_removal(segment.ledger_path.clone(), error);
             }
         }
         Job::Trash(log) => {
@@ -298,7 +298,7 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
                 Err(e) if is_shortage(&e) => return Some(Job::Trash(log)),
                 Err(error) => {
                     warn!(log = %log.key, %error, "could not remove a deleted log's files");
-                    *engine.failed_removal.lock() = Some((engine.log_dir(log.key), error));
+                    engine.note_failed_removal(engine.log_dir(log.key), error);
                 }
             }
         }

@@ -300,13 +300,17 @@ impl Disk {
     pub fn health(&self) -> DiskHealth {
         let engine = &self.0.engine;
         let elapsed = |since: Option<Instant>| since.map_or(Duration::ZERO, |at| at.elapsed());
-        let describe = |(path, error): &(PathBuf, io::Error)| {
+        let describe = |(path, error): (&PathBuf, &io::Error)| {
             format!("cannot remove {}: {error}", path.display())
         };
         DiskHealth {
             checkpoint_error: self.0.checkpoint_error.lock().clone(),
             checkpoint_running_for: elapsed(*self.0.checkpoint_began.lock()),
-            removal_error: engine.failed_removal.lock().as_ref().map(describe),
+            removal_error: engine
+                .failed_removals
+                .lock()
+                .first_key_value()
+                .map(describe),
             saturated_for: elapsed(engine.saturated_since()),
             is_wal_full: engine.is_wal_full(),
         }
@@ -576,10 +580,9 @@ fn keep(engine: &Engine, disk: &Weak<DiskInner>) {
 
 /// Ends the report of a file that has been removed since.
 fn clear_failed_removal(engine: &Engine) {
-    let failed = &engine.failed_removal;
-    let path = failed.lock().as_ref().map(|(path, _)| path.clone());
-    if let Some(removed) = path.filter(|path| !engine.fs.exists(path)) {
-        failed.lock().take_if(|(path, _)| *path == removed);
+    let paths: Vec<PathBuf> = engine.failed_removals.lock().keys().cloned().collect();
+    for removed in paths.iter().filter(|path| !engine.fs.exists(path)) {
+        engine.failed_removals.lock().remove(removed);
     }
 }
 

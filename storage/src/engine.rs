@@ -18,7 +18,7 @@ use crate::vfs::{Open, Vfs};
 use crate::wal::{Position, Shelf, WalFolder};
 use crate::{DiskIdentity, DiskOptions, LogKey, Pump};
 use parking_lot::{Condvar, Mutex};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -38,6 +38,7 @@ const RESERVE_APPEND_BYTES_MAX: usize = 32 << 10;
 const RESERVE_SHARE_DIVISOR: usize = 64;
 /// A checkpoint is due after so many bytes went straight to segments: a start after a crash has their rows to apply.
 const PLACED_BYTES_MAX: u64 = 512 << 20;
+const FAILED_REMOVALS_MAX: usize = 64;
 
 pub(crate) type OnFatal = Box<dyn Fn(&str) + Send + Sync>;
 /// Told the time of each durable write and its bytes, padding included.
@@ -92,8 +93,8 @@ pub(crate) struct Engine {
     pub on_sync: OnceLock<OnSync>,
     /// Who waits for the saturation to end, and since when.
     relief: Mutex<Vec<(Instant, Relief)>>,
-    /// The last path that could not be removed, for as long as it exists.
-    pub failed_removal: Mutex<Option<(PathBuf, io::Error)>>,
+    /// Paths that could not be removed, for as long as they exist.
+    pub failed_removals: Mutex<BTreeMap<PathBuf, io::Error>>,
     progress: Mutex<()>,
     moved: Condvar,
     waiting: AtomicUsize,
@@ -199,7 +200,7 @@ impl Engine {
             on_fatal: Mutex::default(),
             on_sync: OnceLock::new(),
             relief: Mutex::default(),
-            failed_removal: Mutex::default(),
+            failed_removals: Mutex::default(),
             progress: Mutex::default(),
             moved: Condvar::new(),
             waiting: AtomicUsize::new(0),
@@ -495,6 +496,13 @@ impl Engine {
     pub fn needs_format_2(&self) -> bool {
         let until = self.format_2_until.load(Ordering::Acquire);
         until > 0 && until >= self.replay_from.load(Ordering::Acquire)
+    }
+
+    pub fn note_failed_removal(&self, path: PathBuf, error: io::Error) {
+        let mut failed = self.failed_removals.lock();
+        if failed.len() < FAILED_REMOVALS_MAX {
+            failed.insert(path, error);
+        }
     }
 
     pub fn saturated_since(&self) -> Option<Instant> {

@@ -40,7 +40,8 @@ impl OpenFiles {
     pub fn opened(&self, segment: &Arc<SegmentFile>) {
         let mut queue = self.queue.lock();
         queue.push_back(Arc::downgrade(segment));
-        // The first pass may only clear the marks of use.
+        // The first pass may only clear the marks of use. The copier syncs when half the limit is dirty, so closable
+        // segments are never rare.
         for _ in 0..2 * queue.len() {
             if queue.len() <= self.limit {
                 return;

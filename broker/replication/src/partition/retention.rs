@@ -47,6 +47,15 @@ async fn retain_and_diagnose(partition: &Partition, now_ms: i64) -> Option<Block
         Ok(Ok(()) | Err(ProposeError::NotLeader { .. })) => {
             return diagnosis::diagnose(&partition.replica, now_ms);
         }
+        // Usual during a leader change.
+        Ok(Err(error @ (ProposeError::Unknown | ProposeError::LeaseExpired))) => {
+            let start = partition.offsets().log_start;
+            return Some(Blockage::wait(
+                BlockageCause::Replication,
+                start,
+                error.to_string(),
+            ));
+        }
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("the replica did not respond within {RETAIN_TIMEOUT:?}"),
     };

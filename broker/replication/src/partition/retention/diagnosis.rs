@@ -58,8 +58,22 @@ fn of_segments(
             detail,
         ));
     }
-    Blockage::future_timestamp(oldest.max_timestamp, oldest.next_offset, now_ms)
-        .filter(|_| policy.max_age_ms.is_some())
+    let max_age_ms = policy.max_age_ms?;
+    if oldest.sealed && oldest.max_timestamp < 0 {
+        let detail = "the age of the oldest segment is unknown";
+        return Some(Blockage::wait(
+            BlockageCause::Error,
+            oldest.base_offset,
+            detail,
+        ));
+    }
+    of_timestamp(oldest.max_timestamp, oldest.next_offset, max_age_ms, now_ms)
+}
+
+/// Tolerates a timestamp that extends the retention by up to a tenth.
+fn of_timestamp(timestamp: i64, end: i64, max_age_ms: i64, now_ms: i64) -> Option<Blockage> {
+    Blockage::future_timestamp(timestamp, end, now_ms)
+        .filter(|_| timestamp.saturating_sub(now_ms) > max_age_ms / 10)
 }
 
 fn of_oldest_object(oldest: RangeSummary, max_age_ms: i64, now_ms: i64) -> Option<Blockage> {
@@ -74,7 +88,7 @@ fn of_oldest_object(oldest: RangeSummary, max_age_ms: i64, now_ms: i64) -> Optio
             detail,
         ));
     }
-    Blockage::future_timestamp(oldest.max_timestamp, oldest.end, now_ms)
+    of_timestamp(oldest.max_timestamp, oldest.end, max_age_ms, now_ms)
 }
 
 #[cfg(test)]
@@ -119,6 +133,13 @@ mod tests {
             };
             assert_eq!(cause(of_oldest_object(object, 5, NOW)), expected);
         }
+    }
+
+    #[test]
+    fn a_long_retention_tolerates_a_wrong_time_zone() {
+        const HOUR: i64 = 3_600_000;
+        assert!(of_timestamp(14 * HOUR, 1, 168 * HOUR, 0).is_none());
+        assert!(of_timestamp(14 * HOUR, 1, 24 * HOUR, 0).is_some());
     }
 
     #[tokio::test]
