@@ -75,8 +75,10 @@ impl Partition {
         if let Err(error) = off_the_loop(move || log.look_at_ages(now_ms, at)).await {
             warn!(topic = self.replica.topic, partition = self.replica.index, %error, "records without a time do not expire yet");
         }
+        // A mirror follows its source's log start: its own segments differ, and its settings may be stale.
+        let expires = self.replica.leadership().serving && !self.replica.is_mirroring();
         // Each step can free space even if the one before it has failed.
-        let expired = match self.replica.leadership().serving {
+        let expired = match expires {
             true => expire(&self.replica, now_ms).await,
             false => Ok(()),
         };

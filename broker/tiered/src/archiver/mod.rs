@@ -154,6 +154,9 @@ impl Archiver {
         let total_bytes = state.manifest.remote.bytes + tier.bytes_from(state.manifest.remote.end);
         let start = if state.is_discarded(inputs) {
             Some(state.local_start)
+        } else if self.partition.mirror().is_mirroring() {
+            // A mirror follows its source's log start.
+            None
         } else if expired_objects(state.manifest.oldest, total_bytes, policy, inputs.now_ms)
             .is_some()
         {
