@@ -316,10 +316,15 @@ impl Admin {
     /// # Errors
     /// Fails if the group coordinator does not respond or rejects the request.
     pub async fn group_offsets(&self, id: &str) -> Result<Vec<CommittedOffset>, AdminError> {
-        self.cluster.retrying(|| self.group_offsets_once(id)).await
+        let found = self.cluster.retrying(|| self.group_offsets_once(id)).await;
+        Ok(found?.into_iter().map(|(offset, _)| offset).collect())
     }
 
-    async fn group_offsets_once(&self, id: &str) -> Result<Vec<CommittedOffset>, AdminError> {
+    /// Each with its leader epoch.
+    pub(crate) async fn group_offsets_once(
+        &self,
+        id: &str,
+    ) -> Result<Vec<(CommittedOffset, i32)>, AdminError> {
         let coordinator = self.cluster.coordinator(id).await?;
         let connection = self
             .cluster
@@ -342,7 +347,7 @@ impl Admin {
                 if partition.committed_offset < 0 {
                     continue;
                 }
-                offsets.push(CommittedOffset {
+                let offset = CommittedOffset {
                     topic: topic.name.to_string(),
                     partition: partition.partition_index,
                     offset: partition.committed_offset,
@@ -350,13 +355,15 @@ impl Admin {
                         .metadata
                         .map(|m| m.into_string())
                         .unwrap_or_default(),
-                });
+                };
+                offsets.push((offset, partition.committed_leader_epoch));
             }
         }
         if offsets.is_empty() {
-            offsets = self.share_start_offsets(&connection, id).await?;
+            let starts = self.share_start_offsets(&connection, id).await?;
+            offsets.extend(starts.into_iter().map(|start| (start, -1)));
         }
-        offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        offsets.sort_by(|(a, _), (b, _)| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         Ok(offsets)
     }
 

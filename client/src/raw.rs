@@ -5,9 +5,9 @@ use std::time::Duration;
 use logd_proto::api::served::ApiKey;
 use logd_proto::messages::{MetadataResponse, RequestResponsePair};
 
-use crate::Client;
 use crate::connection::Connection;
 use crate::error::{AdminError, RequestError};
+use crate::{Client, CommittedOffset};
 
 /// The metadata of some topics, or of all, from any broker. It also refreshes the client's cache.
 ///
@@ -28,6 +28,34 @@ pub async fn count_acls(client: &Client) -> Result<(usize, Vec<String>), AdminEr
     let mut omitted = Vec::new();
     let acls = client.admin().describe_acls(&mut omitted).await?;
     Ok((acls.len(), omitted))
+}
+
+/// A group's committed offsets, each with its leader epoch.
+///
+/// # Errors
+/// If the coordinator does not respond, or refuses the request.
+pub async fn group_offsets(
+    client: &Client,
+    group: &str,
+) -> Result<Vec<(CommittedOffset, i32)>, AdminError> {
+    let admin = client.admin();
+    let fetch = || admin.group_offsets_once(group);
+    client.cluster.retrying(fetch).await
+}
+
+/// Commits offsets with a leader epoch.
+///
+/// # Errors
+/// If the group has members, or as [`group_offsets`].
+pub async fn set_group_offsets(
+    client: &Client,
+    group: &str,
+    offsets: &[CommittedOffset],
+    leader_epoch: i32,
+) -> Result<(), AdminError> {
+    let admin = client.admin();
+    let commit = admin.set_group_offsets_with_epoch(group, offsets, leader_epoch);
+    commit.await
 }
 
 /// A connection that is neither shared nor reopened, so its owner notices every restart of the broker.

@@ -37,12 +37,21 @@ impl Admin {
         id: &str,
         offsets: &[CommittedOffset],
     ) -> Result<(), AdminError> {
+        self.set_group_offsets_with_epoch(id, offsets, -1).await
+    }
+
+    pub(crate) async fn set_group_offsets_with_epoch(
+        &self,
+        id: &str,
+        offsets: &[CommittedOffset],
+        leader_epoch: i32,
+    ) -> Result<(), AdminError> {
         let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
         for at in offsets {
             let partition = message!(OffsetCommitRequestPartition {
                 partition_index: at.partition,
                 committed_offset: at.offset,
-                committed_leader_epoch: -1,
+                committed_leader_epoch: leader_epoch,
                 committed_metadata: Some(at.metadata.as_str().into()),
             });
             topics.entry(&at.topic).or_default().push(partition);
