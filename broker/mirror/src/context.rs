@@ -4,9 +4,11 @@ use crate::error::{MirrorError, Result};
 use crate::link::Link;
 use crate::source::Source;
 use logd_base::config::start::MirrorConfig;
+use logd_proto::Uuid;
 use logd_proto::rpc::mirror::mirror_client::MirrorClient;
 use logd_replication::cluster::{
-    Answer, Cluster, ClusterState, Command, MirrorCommand, MirrorLink,
+    Answer, Cluster, ClusterState, Command, FeatureLevel, MirrorCommand, MirrorLink, MirrorState,
+    TopicId,
 };
 use logd_replication::partition::Registry;
 use logd_storage::Disk;
@@ -32,6 +34,8 @@ pub struct MirrorContext {
     pub fetchers: Arc<()>,
     /// Each comparison holds batches of both sides in memory.
     pub verifications: Semaphore,
+    /// A read cannot be cancelled, so it keeps its permit after its fetcher has given up.
+    pub disk_reads: Arc<Semaphore>,
 }
 
 impl MirrorContext {
@@ -58,6 +62,39 @@ impl MirrorContext {
         match kept {
             Some(source) => Ok(source),
             None => self.connect(&link.name, Some(&link.source_cluster)).await,
+        }
+    }
+
+    /// Whether losses can be stored in the metadata, and copied offsets marked.
+    pub fn stores_losses(&self) -> bool {
+        self.cluster
+            .view()
+            .require_level(FeatureLevel::MIRROR_LOSSES)
+            .is_ok()
+    }
+
+    /// An empty one until the supervisor has seen the link.
+    pub fn link(&self, name: &str) -> Arc<Link> {
+        let known = self.links.lock().get(name).cloned();
+        known.unwrap_or_else(|| Arc::new(Link::new(name, "")))
+    }
+
+    /// The caller repeats it until the metadata shows the failure.
+    pub async fn fail_topic(&self, link: &str, id: Uuid, topic: &str, why: &str) {
+        let command = MirrorCommand::SetState {
+            link: link.to_owned(),
+            topics: vec![TopicId(id)],
+            state: MirrorState::Failed(why.to_owned()),
+            adds_topics: None,
+            only_if_fetching: true,
+        };
+        if self.propose(command).await.is_ok() {
+            tracing::error!(
+                link,
+                topic,
+                why,
+                "the mirror topic has failed; run `logctl mirror resync` or `failover`"
+            );
         }
     }
 

@@ -6,6 +6,18 @@ use tonic::Status;
 
 const PATTERN_BYTES_MAX: usize = 16 << 10;
 
+/// The brokers' own topics, in Kafka and in logd.
+const INTERNAL_TOPICS: [&str; 8] = [
+    "__cluster_metadata",
+    "__consumer_offsets",
+    "__object_data",
+    "__object_index",
+    "__remote_log_metadata",
+    "__share_group_state",
+    "__transaction_state",
+    "__tree",
+];
+
 pub struct LinkFilter {
     topics: Regex,
     exclude_topics: Regex,
@@ -22,7 +34,26 @@ impl LinkFilter {
     }
 
     pub fn has_topic(&self, name: &str) -> bool {
-        !name.starts_with("__") && self.topics.is_match(name) && !self.exclude_topics.is_match(name)
+        self.matches_topic(name) && self.omission(name).is_none()
+    }
+
+    /// Why a topic that the patterns match is left out. Vendors' canaries and metrics have such names too, and never go quiet.
+    pub fn omission(&self, name: &str) -> Option<&'static str> {
+        (name.starts_with("__") && !self.is_named(name) && self.matches_topic(name))
+            .then_some("not mirrored, because its name starts with __: name it in --topics if an application needs it")
+    }
+
+    /// Whether the pattern asks for this name with its underscores, as opposed to matching it like any other.
+    fn is_named(&self, name: &str) -> bool {
+        let pattern = self.topics.as_str().replace('\\', "");
+        pattern.contains(name)
+            || (pattern.contains("__") && !self.topics.is_match(&name.replacen("__", "xx", 1)))
+    }
+
+    fn matches_topic(&self, name: &str) -> bool {
+        !INTERNAL_TOPICS.contains(&name)
+            && self.topics.is_match(name)
+            && !self.exclude_topics.is_match(name)
     }
 
     pub fn has_group(&self, name: &str) -> bool {
@@ -50,6 +81,28 @@ fn whole_names(what: &str, pattern: &str) -> Result<Regex, Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_users_topic_with_two_underscores_is_mirrored_or_reported() {
+        for (topics, is_mirrored) in [
+            (".*", false),
+            (".*|__connect", true),
+            (".*|__other", false),
+            ("__.*", true),
+        ] {
+            let filter = LinkFilter::new(&LinkOptions {
+                topics: topics.into(),
+                ..LinkOptions::default()
+            })
+            .unwrap();
+            assert_eq!(filter.has_topic("__connect"), is_mirrored);
+            assert_eq!(filter.omission("__connect").is_none(), is_mirrored);
+            assert!(
+                !filter.has_topic("__consumer_offsets")
+                    && filter.omission("__consumer_offsets").is_none()
+            );
+        }
+    }
 
     #[test]
     fn patterns_match_whole_names_and_no_internal_topic() {

@@ -4,10 +4,13 @@ use crate::error::MirrorError;
 use crate::source::{PartitionName, SourceLeader};
 use logd_proto::Uuid;
 use logd_proto::rpc::mirror::{Finding, GroupStatus, PartitionStatus};
+use logd_proto::rpc::mirror_completeness::ObstacleKind;
+use logd_replication::cluster::MirrorLoss;
 use logd_replication::partition::Partition;
 use logd_replication::raft::Throttle;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -28,13 +31,21 @@ pub struct Link {
     /// Empty unless this broker is the controller.
     pub topic_report: Mutex<TopicReport>,
     pub offset_report: Mutex<OffsetReport>,
-    /// These two are since the last sample of the metrics.
+    /// By topic: the losses that are not in the metadata yet. Below feature level 15 they stay here.
+    pub unsaved_losses: Mutex<BTreeMap<Uuid, Vec<MirrorLoss>>>,
+    pub key_comparison_error: Mutex<Option<String>>,
+    /// On the controller: the kind of each obstacle in the whole cluster.
+    pub obstacles: Mutex<Vec<ObstacleKind>>,
+    /// These three are since the last sample of the metrics.
     pub copied_bytes: AtomicU64,
     pub missed_records: AtomicU64,
+    pub refused_records: AtomicU64,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct TopicReport {
+    /// False until a round has ended.
+    pub is_known: bool,
     pub findings: Vec<Finding>,
     pub errors: Vec<String>,
     pub stranded_records: BTreeMap<String, i64>,
@@ -43,6 +54,7 @@ pub struct TopicReport {
 #[derive(Debug, Clone, Default)]
 pub struct OffsetReport {
     pub groups: Vec<GroupStatus>,
+    pub findings: Vec<Finding>,
     pub error: Option<String>,
     pub copied_at: Option<Instant>,
 }
@@ -58,6 +70,10 @@ impl Link {
             offset_report: Mutex::default(),
             copied_bytes: AtomicU64::default(),
             missed_records: AtomicU64::default(),
+            refused_records: AtomicU64::default(),
+            unsaved_losses: Mutex::default(),
+            key_comparison_error: Mutex::default(),
+            obstacles: Mutex::default(),
         }
     }
 
@@ -99,7 +115,6 @@ impl MirrorPartition {
                 .as_ref()
                 .map(MirrorError::to_string)
                 .unwrap_or_default(),
-            missed_records: progress.missed_records,
             ..PartitionStatus::default()
         }
     }
@@ -118,7 +133,8 @@ pub struct FetchProgress {
     /// Set by the router, and cleared by any failure.
     pub route: Option<SourceLeader>,
     pub error: Option<MirrorError>,
-    pub missed_records: i64,
+    /// The source's records from here on must be copied. If the metadata lacks it, the first contact sets it.
+    pub first_offset: Option<i64>,
     /// The mirror has everything that the source had at this time.
     pub complete_ms: Option<i64>,
     backoff: Duration,
@@ -160,6 +176,14 @@ impl FetchProgress {
         self.target = self.target.or(self.observed);
     }
 
+    /// The offsets that are lost if the mirror ends at `end`, and the source starts at `source_start`.
+    pub fn missed_offsets(&mut self, end: i64, source_start: i64) -> Range<i64> {
+        let first = *self
+            .first_offset
+            .get_or_insert(if end == 0 { source_start } else { 0 });
+        end.max(first)..source_start
+    }
+
     /// Whether a mirror that ends here has everything that was observed.
     pub fn is_caught_up(&self, end: i64) -> bool {
         self.observed.is_some_and(|at| at.source_end <= end)
@@ -190,6 +214,20 @@ impl FetchProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_what_the_source_deleted_before_the_link_is_not_missed() {
+        let starting_at = |first_offset| FetchProgress {
+            first_offset,
+            ..FetchProgress::default()
+        };
+        assert_eq!(starting_at(Some(10)).missed_offsets(0, 60), 10..60);
+        assert_eq!(starting_at(None).missed_offsets(5, 60), 5..60);
+        assert!(starting_at(None).missed_offsets(0, 60).is_empty());
+        let mut seen_empty = starting_at(None);
+        assert!(seen_empty.missed_offsets(0, 0).is_empty());
+        assert_eq!(seen_empty.missed_offsets(0, 60), 0..60);
+    }
 
     #[test]
     fn a_mirror_that_is_always_behind_still_advances_in_time() {

@@ -2,15 +2,17 @@
 
 use crate::admin::MirrorAdmin;
 use crate::context::MirrorContext;
-use crate::source::{CLIENT_ID, Source};
+use crate::source::Source;
 use crate::supervisor;
 use logd_proto::rpc::mirror::mirror_server::{Mirror, MirrorServer};
+use logd_replication::cluster::MIRROR_CLIENT_ID;
 use logd_service::{BindContext, OptionalService, ServiceError, StartContext};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 const VERIFICATIONS_MAX: usize = 4;
+const DISK_READS_MAX: usize = 4;
 
 #[derive(Default)]
 pub struct MirrorService {
@@ -45,10 +47,14 @@ impl OptionalService for MirrorService {
             cluster: broker.cluster.clone(),
             registry: broker.registry.clone(),
             disk: broker.disk.clone(),
-            local: Source::new((start.own_client)(CLIENT_ID), broker.cluster.cluster_id()),
+            local: Source::new(
+                (start.own_client)(MIRROR_CLIENT_ID),
+                broker.cluster.cluster_id(),
+            ),
             links: Mutex::default(),
             fetchers: Arc::default(),
             verifications: Semaphore::new(VERIFICATIONS_MAX),
+            disk_reads: Arc::new(Semaphore::new(DISK_READS_MAX)),
         });
         self.admin.context.get_or_init(|| Arc::downgrade(&context));
         start.tasks.spawn(supervisor::run(context));

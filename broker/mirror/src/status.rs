@@ -2,12 +2,14 @@
 
 use crate::context::{MirrorContext, find_link, peer_client};
 use crate::link::Link;
+use crate::losses::{TopicLosses, describe_loss};
 use futures_util::future::join_all;
 use logd_base::metrics::MirrorSample;
 use logd_proto::rpc::mirror::{self as api, LinkStatus, PartitionStatus, TopicState, TopicStatus};
-use logd_replication::cluster::{ClusterState, MirrorLink, MirrorState, Topic};
+use logd_replication::cluster::{ClusterState, MirrorLink, MirrorLoss, MirrorState, Topic};
 use logd_replication::partition::{MirrorPhase, Partition};
 use logd_service::{call_peer, live_peers, now_ms};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -19,9 +21,14 @@ pub fn led_partitions<'a>(
     context: &'a MirrorContext,
     topic: &'a Topic,
 ) -> impl Iterator<Item = Arc<Partition>> {
-    let here = (0..topic.partitions.len() as i32)
-        .filter_map(|index| context.registry.get(&topic.id, index));
-    here.filter(|partition| partition.raft().is_serving())
+    local_replicas(context, topic).filter(|partition| partition.raft().is_serving())
+}
+
+pub fn local_replicas<'a>(
+    context: &'a MirrorContext,
+    topic: &'a Topic,
+) -> impl Iterator<Item = Arc<Partition>> {
+    (0..topic.partitions.len() as i32).filter_map(|index| context.registry.get(&topic.id, index))
 }
 
 /// What this broker knows of one link, or of all for an empty name.
@@ -68,15 +75,11 @@ fn local_link_status(
     name: &str,
     stored: &MirrorLink,
 ) -> LinkStatus {
-    let link = context
-        .links
-        .lock()
-        .get(name)
-        .cloned()
-        .unwrap_or_else(|| Arc::new(Link::new(name, "")));
+    let link = context.link(name);
     let (fetched, now_ms) = (link.partitions(), now_ms());
     let report = link.topic_report.lock().clone();
     let offsets = link.offset_report.lock().clone();
+    let mut findings = [report.findings, offsets.findings].concat();
     let topics = view.mirrors_of(name).map(|(topic, mirror)| {
         let unknown = |partition| PartitionStatus {
             partition,
@@ -100,6 +103,19 @@ fn local_link_status(
                     .map(|partition| partition.status(now_ms))
                     .unwrap_or_default()
             };
+        }
+        // After the ends were read, because a loss is recorded before the log passes it.
+        for loss in TopicLosses::new(context, &link, topic.id).all() {
+            match loss {
+                MirrorLoss::Missed {
+                    partition, count, ..
+                } => {
+                    if let Some(status) = partitions.get_mut(partition as usize) {
+                        status.missed_records = count;
+                    }
+                }
+                _ => findings.push(describe_loss(&topic.name, &mirror.state, &loss)),
+            }
         }
         let (state, error) = match &mirror.state {
             MirrorState::Mirroring => (TopicState::Mirroring, ""),
@@ -125,6 +141,8 @@ fn local_link_status(
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     let mut errors = report.errors;
     errors.extend(offsets.error);
+    errors.extend(link.key_comparison_error.lock().clone());
+    findings.dedup();
     errors.dedup();
     let options = stored.options.clone();
     LinkStatus {
@@ -144,9 +162,12 @@ fn local_link_status(
         source_cluster_id: stored.source_cluster.clone(),
         topics,
         groups: offsets.groups,
-        findings: report.findings,
+        findings,
         errors,
-        offsets_age_ms: offsets.copied_at.map(|at| at.elapsed().as_millis() as i64),
+        offsets_age_ms: offsets
+            .copied_at
+            .filter(|_| report.is_known)
+            .map(|at| at.elapsed().as_millis() as i64),
         adds_topics: stored.adds_topics,
     }
 }
@@ -187,6 +208,12 @@ pub async fn cluster_status(context: &MirrorContext, name: &str) -> api::StatusR
                 .for_each(|link| link.errors.push(error.clone())),
         }
     }
+    for link in &mut all.links {
+        // Every broker reports the losses in the metadata.
+        let mut seen = BTreeSet::new();
+        link.findings
+            .retain(|finding| seen.insert((finding.subject.clone(), finding.message.clone())));
+    }
     all
 }
 
@@ -215,9 +242,11 @@ fn merge(link: &mut LinkStatus, part: LinkStatus) {
         }
         topic.stranded_records += reported.stranded_records;
         for (known, reported) in topic.partitions.iter_mut().zip(reported.partitions) {
+            let missed = known.missed_records.max(reported.missed_records);
             if reported.end_offset > known.end_offset {
                 *known = reported;
             }
+            known.missed_records = missed;
         }
     }
 }
@@ -234,10 +263,12 @@ pub fn sample(view: &ClusterState, link: &Link) -> (MirrorSample, Option<String>
         .iter()
         .map(|group| &group.error)
         .filter(|error| !error.is_empty());
+    let key_error = link.key_comparison_error.lock().clone();
     let mut errors = topics
         .errors
         .iter()
         .chain(&offsets.error)
+        .chain(&key_error)
         .chain(group_errors);
     let mut sample = MirrorSample {
         sync_errors: errors.clone().count()
@@ -245,6 +276,7 @@ pub fn sample(view: &ClusterState, link: &Link) -> (MirrorSample, Option<String>
         stranded_records: topics.stranded_records.values().sum(),
         copied_bytes: link.copied_bytes.swap(0, Relaxed),
         missed_records: link.missed_records.swap(0, Relaxed),
+        refused_records: link.refused_records.swap(0, Relaxed),
         ..MirrorSample::default()
     };
     let mut error = errors.next().cloned();

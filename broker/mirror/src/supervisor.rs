@@ -3,18 +3,21 @@
 use crate::context::MirrorContext;
 use crate::error::MirrorError;
 use crate::link::{Link, MirrorPartition};
-use crate::{fetch, status, sync};
-use logd_base::metrics::{MirrorSample, record_mirror_sample};
-use logd_replication::cluster::{ClusterState, MirrorCommand, MirrorState, TopicId};
+use crate::losses::TopicLosses;
+use crate::{fetch, keys, status, sync};
+use logd_base::metrics::{MirrorSample, record_mirror_obstacles, record_mirror_sample};
+use logd_proto::rpc::mirror_completeness::ObstacleKind;
+use logd_replication::cluster::{ClusterState, MirrorLoss, MirrorState};
 use logd_replication::partition::Partition;
 use logd_service::now_ms;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -55,6 +58,8 @@ struct LinkTasks {
     link: Arc<Link>,
     fetching: JoinSet<()>,
     syncing: JoinSet<()>,
+    comparing_keys: JoinSet<()>,
+    saving_losses: JoinSet<()>,
     /// The ends of promoted partitions, and the reports of diverged ones.
     finishing: JoinSet<()>,
     failing: JoinSet<()>,
@@ -71,6 +76,8 @@ impl LinkTasks {
             link,
             fetching: JoinSet::new(),
             syncing: JoinSet::new(),
+            comparing_keys: JoinSet::new(),
+            saving_losses: JoinSet::new(),
             finishing: JoinSet::new(),
             failing: JoinSet::new(),
             warned_at: None,
@@ -96,8 +103,17 @@ impl LinkTasks {
             self.fetching
                 .spawn(fetch::run(self.context.clone(), self.link.clone()));
         }
+        if is_idle(&mut self.comparing_keys) {
+            self.comparing_keys
+                .spawn(keys::run(self.context.clone(), self.link.clone()));
+        }
+        self.collect_refused_writes(view);
+        if is_idle(&mut self.saving_losses) {
+            self.save_losses(view);
+        }
         if !self.context.cluster.metadata.is_controller() {
             self.syncing.abort_all();
+            self.link.obstacles.lock().clear();
             std::mem::take(&mut *self.link.topic_report.lock());
             std::mem::take(&mut *self.link.offset_report.lock());
         } else if is_idle(&mut self.syncing) {
@@ -106,7 +122,50 @@ impl LinkTasks {
         }
         let (sample, error) = status::sample(view, &self.link);
         record_mirror_sample(&self.link.name, sample);
+        record_obstacles(&self.link.name, &self.link.obstacles.lock());
         self.log(error);
+    }
+
+    /// From followers too: they refuse a write before they check their role.
+    fn collect_refused_writes(&self, view: &ClusterState) {
+        for (topic, _) in view.mirrors_of(&self.link.name) {
+            let losses = TopicLosses::new(&self.context, &self.link, topic.id);
+            for replica in status::local_replicas(&self.context, topic) {
+                let refused = replica.mirror().take_refused_writes();
+                self.link
+                    .refused_records
+                    .fetch_add(refused.records, Relaxed);
+                for client in refused.clients {
+                    if losses.note(MirrorLoss::Refused {
+                        client: client.clone(),
+                    }) {
+                        warn!(
+                            link = self.link.name,
+                            topic = topic.name,
+                            client,
+                            "a mirror topic refused records; stop the producer until the promotion"
+                        );
+                    }
+                }
+            }
+        }
+    }
+
+    fn save_losses(&mut self, view: &ClusterState) {
+        let mut unsaved = self.link.unsaved_losses.lock();
+        unsaved.retain(|topic, losses| !losses.is_empty() && view.topic_by_id(topic).is_some());
+        if unsaved.is_empty() || !self.context.stores_losses() {
+            return;
+        }
+        let topics: Vec<_> = unsaved.keys().copied().collect();
+        let (context, link) = (self.context.clone(), self.link.clone());
+        self.saving_losses.spawn(async move {
+            for topic in topics {
+                if let Err(error) = TopicLosses::new(&context, &link, topic).save().await {
+                    debug!(link = link.name, %error, "the link's losses are not stored yet");
+                }
+            }
+        });
     }
 
     /// Returns the partitions that are promoted, but not writable yet.
@@ -138,7 +197,19 @@ impl LinkTasks {
                         progress: Mutex::default(),
                     })
                 });
-                partition.progress.lock().is_enabled = mirror.state.fetches();
+                let mut progress = partition.progress.lock();
+                progress.is_enabled = mirror.state.fetches();
+                if !mirror.first_offsets.is_empty() {
+                    // A partition that was added later began empty.
+                    progress.first_offset = Some(
+                        mirror
+                            .first_offsets
+                            .get(name.1 as usize)
+                            .copied()
+                            .unwrap_or(0),
+                    );
+                }
+                drop(progress);
                 partitions.insert(name, partition);
             }
         }
@@ -170,21 +241,7 @@ impl LinkTasks {
         for (id, (topic, why)) in diverged {
             let (context, link) = (self.context.clone(), self.link.name.clone());
             self.failing.spawn(async move {
-                let command = MirrorCommand::SetState {
-                    link: link.clone(),
-                    topics: vec![TopicId(id)],
-                    state: MirrorState::Failed(why.clone()),
-                    adds_topics: None,
-                    only_if_fetching: true,
-                };
-                if context.propose(command).await.is_ok() {
-                    error!(
-                        link,
-                        topic = &*topic,
-                        why,
-                        "the mirror topic has failed; run `logctl mirror resync` or `failover`"
-                    );
-                }
+                context.fail_topic(&link, id, &topic, &why).await;
             });
         }
     }
@@ -211,6 +268,17 @@ impl Drop for LinkTasks {
     fn drop(&mut self) {
         self.context.links.lock().remove(&self.link.name);
         record_mirror_sample(&self.link.name, MirrorSample::default());
+        record_obstacles(&self.link.name, &[]);
+    }
+}
+
+fn record_obstacles(link: &str, found: &[ObstacleKind]) {
+    for kind in ObstacleKind::ALL {
+        record_mirror_obstacles(
+            link,
+            kind.name(),
+            found.iter().filter(|of| **of == kind).count(),
+        );
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::table::{
     MIRROR_BYTES, MIRROR_FAILING_PARTITIONS, MIRROR_LAG_RECORDS, MIRROR_LAG_SECONDS,
-    MIRROR_MISSED_RECORDS, MIRROR_STRANDED_RECORDS, MIRROR_SYNC_ERRORS,
+    MIRROR_MISSED_RECORDS, MIRROR_OBSTACLES, MIRROR_REFUSED_RECORDS, MIRROR_STRANDED_RECORDS,
+    MIRROR_SYNC_ERRORS,
 };
 use super::{CORE, counter, gauge};
 
@@ -13,9 +14,10 @@ pub struct MirrorSample {
     pub failing_partitions: usize,
     pub sync_errors: usize,
     pub stranded_records: i64,
-    /// These two are since the previous sample.
+    /// These three are since the previous sample.
     pub copied_bytes: u64,
     pub missed_records: u64,
+    pub refused_records: u64,
 }
 
 pub fn record_mirror_sample(link: &str, now: MirrorSample) {
@@ -30,4 +32,9 @@ pub fn record_mirror_sample(link: &str, now: MirrorSample) {
     }
     counter(&CORE.recorder, &MIRROR_BYTES, &[link]).increment(now.copied_bytes);
     counter(&CORE.recorder, &MIRROR_MISSED_RECORDS, &[link]).increment(now.missed_records);
+    counter(&CORE.recorder, &MIRROR_REFUSED_RECORDS, &[link]).increment(now.refused_records);
+}
+
+pub fn record_mirror_obstacles(link: &str, kind: &str, count: usize) {
+    gauge(&CORE.recorder, &MIRROR_OBSTACLES, &[link, kind]).set(count as f64);
 }

@@ -27,7 +27,7 @@ pub use access::{
     tls_handshake_failed, tls_reloaded,
 };
 pub use balancer::{BalancerState, set_balancer_state};
-pub use mirror::{MirrorSample, record_mirror_sample};
+pub use mirror::{MirrorSample, record_mirror_obstacles, record_mirror_sample};
 pub use objects::{ObjectStoreUsage, object_bytes_reclaimed, set_object_store_usage};
 pub use quotas::quota_exceeded;
 pub use remote::{

@@ -318,6 +318,10 @@ declare_metrics! {
     MIRROR_BYTES: Counter = "logd_mirror_bytes_total", labels ["link"];
     /// offsets that the source deleted before they were copied
     MIRROR_MISSED_RECORDS: Counter = "logd_mirror_missed_records_total", labels ["link"];
+    /// records that mirror topics refused, and that their producers do not send again
+    MIRROR_REFUSED_RECORDS: Counter = "logd_mirror_refused_records_total", labels ["link"];
+    /// what the link lacks, as in `logctl mirror status`; reported by the controller
+    MIRROR_OBSTACLES: Gauge = "logd_mirror_obstacles", labels ["link", "kind"];
 
     // The process.
     /// 1 if the broker is ready to serve clients

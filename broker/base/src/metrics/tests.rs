@@ -43,6 +43,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     };
     set_group_lags(vec![lag], HiddenLags::default(), 1);
     record_mirror_sample("old", MirrorSample::default());
+    record_mirror_obstacles("old", "missed", 0);
     remote_request("put", true);
     set_remote_gauges(RemoteGauges {
         stored_bytes: 1,

@@ -5,6 +5,7 @@ use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
 use logd_proto::rpc::mirror::{GroupStatus, LinkStatus, TopicState, TopicStatus};
+use logd_proto::rpc::mirror_completeness::{obstacles, worst_by_subject};
 use minijinja::Value;
 use serde::Serialize;
 
@@ -32,10 +33,6 @@ struct Row<'a> {
 
 fn topic_row(topic: &TopicStatus) -> Row<'_> {
     let partitions = || topic.partitions.iter();
-    let failing = partitions().find(|p| !p.error.is_empty());
-    let missed = partitions()
-        .map(|p| p.missed_records)
-        .fold(0, i64::saturating_add);
     let lag = partitions().try_fold(0_i64, |sum, p| {
         Some(sum.saturating_add(p.source_end_offset?.saturating_sub(p.end_offset?).max(0)))
     });
@@ -53,13 +50,6 @@ fn topic_row(topic: &TopicStatus) -> Row<'_> {
         has_lag: topic.state() != TopicState::Promoted,
         lag: lag.filter(|_| !topic.partitions.is_empty()),
         lag_ms: lag_ms.filter(|ms| lag.is_some() || *ms > 0),
-        detail: match (failing, topic.stranded_records) {
-            _ if !topic.error.is_empty() => topic.error.clone(),
-            (_, stranded @ 1..) => format!("Records stranded on the source: {stranded}"),
-            (Some(p), _) => format!("Partition {}: {}", p.partition, p.error),
-            _ if missed > 0 => format!("Records that the source deleted before the copy: {missed}"),
-            _ => String::new(),
-        },
         ..Row::default()
     }
 }
@@ -76,8 +66,8 @@ fn group_row(group: &GroupStatus) -> Row<'_> {
         has_lag: !group.is_active_here,
         lag: Some(group.behind_records),
         detail: match group.ahead_records {
-            ahead @ 1.. if group.error.is_empty() => format!("Ahead of the source by {ahead}"),
-            _ => group.error.clone(),
+            ahead @ 1.. => format!("Ahead of the source by {ahead}"),
+            _ => String::new(),
         },
         ..Row::default()
     }
@@ -96,15 +86,52 @@ fn rows<'a>(status: &'a LinkStatus, tab: &str) -> Vec<Row<'a>> {
     });
     let link = status.spec.as_ref().map_or("", |spec| &spec.name);
     let with_link = |row: Row<'a>| Row { link, ..row };
+    let mut worst = worst_by_subject(status);
+    let mut with_obstacle = |noun: &str, mut row: Row<'a>| {
+        if let Some(obstacle) = worst.remove(&format!("{noun} {}", row.name)) {
+            row.detail = match obstacle.partition {
+                Some(partition) => format!("Partition {partition}: {}", obstacle.message),
+                None => obstacle.message,
+            };
+        }
+        with_link(row)
+    };
     match tab {
-        "groups" => status.groups.iter().map(group_row).map(with_link).collect(),
+        "groups" => status
+            .groups
+            .iter()
+            .map(|group| with_obstacle("group", group_row(group)))
+            .collect(),
         "findings" => findings.map(with_link).collect(),
-        _ => status.topics.iter().map(topic_row).map(with_link).collect(),
+        _ => status
+            .topics
+            .iter()
+            .map(|topic| with_obstacle("topic", topic_row(topic)))
+            .collect(),
     }
+}
+
+/// The link and the state of a topic that is a read-only mirror.
+pub(super) async fn of_topic(viewer: &Viewer, notices: &Notices, name: &str) -> Option<Value> {
+    if !viewer.features().mirrors || !super::may_describe_cluster(viewer) {
+        return None;
+    }
+    let status = notices.fetch("the links", viewer.mirror_status()).await?;
+    status.links.iter().find_map(|link| {
+        let (spec, topic) = (
+            link.spec.as_ref()?,
+            link.topics.iter().find(|topic| topic.name == name)?,
+        );
+        (topic.state() != TopicState::Promoted)
+            .then(|| values! { link => spec.name, state => topic_row(topic).state })
+    })
 }
 
 fn summary(link: &LinkStatus) -> Value {
     let spec = link.spec.clone().unwrap_or_default();
+    let obstacle = obstacles(link)
+        .into_iter()
+        .find(|obstacle| obstacle.kind.blocks_promotion(false));
     values! {
         name => spec.name,
         source => link.source_cluster_id,
@@ -114,6 +141,7 @@ fn summary(link: &LinkStatus) -> Value {
         throttle => spec.bytes_per_second,
         offsets_age_ms => link.offsets_age_ms,
         errors => link.errors,
+        obstacle => obstacle.map(|obstacle| obstacle.to_string()),
         blockers => link.findings.iter().filter(|f| f.is_blocker).count(),
     }
 }

@@ -89,7 +89,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
             if responses.len().is_multiple_of(BATCHES_PER_BUDGET_UNIT) {
                 consume_budget().await;
             }
-            let (id, for_all) = (request.transactional_id.as_ref(), acks == ACKS_ALL);
+            let id = request.transactional_id.as_ref();
             let queued = match found {
                 Ok(topic) => {
                     queue(
@@ -98,7 +98,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
                         (&view, topic),
                         partition,
                         id,
-                        for_all,
+                        acks,
                         checked_by,
                     )
                     .await
@@ -210,10 +210,10 @@ async fn queue(
     (view, topic): (&ClusterState, &Topic),
     part: ProducePartition,
     transactional_id: Option<&StrBytes>,
-    for_all: bool,
+    acks: i16,
     checked_by: Instant,
 ) -> Result<PendingBatch, ProduceError> {
-    let index = part.index;
+    let (index, for_all) = (part.index, acks == ACKS_ALL);
     let partition = services.partition_of(&topic.id, topic.partitions.len(), index);
     let partition = partition.inspect_err(|&code| {
         if code == ErrorCode::NotLeaderOrFollower
@@ -253,6 +253,14 @@ async fn queue(
         .writer()
         .append_from(batch, Some(client), transaction)
         .await;
+    // A producer without acknowledgements cannot retry.
+    if let (Err(AppendError::ReadOnlyMirror), _) | (Err(AppendError::AwaitsPromotion), ACKS_NONE) =
+        (&appending, acks)
+    {
+        partition
+            .mirror()
+            .on_refused_write(describe_client(context), records);
+    }
     let appending = appending.map_err(|error| ProduceError::append_failed(&error, version))?;
     let queued_at = Instant::now();
     metrics::produce_stage(Stage::Queue, queued_at - checked);
@@ -265,6 +273,13 @@ async fn queue(
         appending,
         for_all,
     })
+}
+
+/// Without the port, which changes with each connection. The names are cut, because the metadata stores the result.
+fn describe_client(context: &Context) -> String {
+    let id = format!("{:.100}", context.client_id.as_deref().unwrap_or_default());
+    let principal = context.principal.to_string();
+    format!("client {id:?} of {principal:.200} at {}", context.peer.ip())
 }
 
 /// Copies a batch that is a small part of its request. A slice would keep the whole request in memory while the log

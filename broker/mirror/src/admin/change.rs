@@ -1,17 +1,16 @@
 //! Changes the state of mirror topics, and decides when a promotion loses nothing.
 
+use super::refresh::StatusRefresh;
 use crate::context::{MirrorContext, find_link};
-use crate::error::{MirrorError, Result};
-use crate::filter::LinkFilter;
-use crate::source::SourceTopics;
+use crate::error::Result;
 use crate::status::link_status;
-use crate::sync::{OffsetSync, TopicSync, source_ends};
-use futures_util::future::try_join_all;
+use crate::sync::local_positions;
 use logd_base::text::plural;
 use logd_proto::rpc::mirror::{
-    Action, ChangeRequest, ChangeResponse, PartitionStatus, TopicState, TopicStatus,
+    Action, ChangeRequest, ChangeResponse, LinkStatus, TopicState, TopicStatus,
 };
-use logd_replication::cluster::{ClusterState, MirrorCommand, MirrorState, TopicId};
+use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles};
+use logd_replication::cluster::{MirrorCommand, MirrorState, TopicId};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
@@ -20,11 +19,13 @@ use tracing::info;
 /// How long a response waits until every leader acts on the change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-const CONCURRENT_TOPICS: usize = 32;
+/// An error travels in a header, whose size is limited.
+const REASONS_BYTES_MAX: usize = 2_000;
 
 pub async fn change(
     context: &MirrorContext,
     request: &ChangeRequest,
+    accepts_data_loss: bool,
 ) -> Result<ChangeResponse, Status> {
     context.cluster.metadata.catch_up().await;
     let (view, action, name) = (context.cluster.view(), request.action(), &request.link);
@@ -41,6 +42,11 @@ pub async fn change(
         )));
     }
     let is_whole_link = request.topics.is_empty();
+    // Success for the whole link also vouches for the topics that were promoted earlier.
+    let judged = match is_whole_link {
+        true => topics.iter().map(|topic| topic.name.clone()).collect(),
+        false => request.topics.iter().cloned().collect(),
+    };
     topics.retain(|topic| {
         if is_whole_link {
             is_implied(action, topic.state())
@@ -77,25 +83,35 @@ pub async fn change(
         Action::Promote | Action::Failover => (MirrorState::Promoted, Some(false)),
         Action::Resync => (MirrorState::Resyncing, None),
     };
-    // Producers that move now give up before an operator could clear the way for the promotion.
-    if action == Action::Prepare && is_whole_link && link.adds_topics {
-        let source = context.connect(name, Some(&link.source_cluster)).await?;
-        if let Some(first) = unmirrored_topics(&view, name, &source.topics(None).await?)?.first() {
-            return Err(Status::failed_precondition(format!("topic {first}")));
+    let is_done = response
+        .topics
+        .iter()
+        .all(|topic| topic.state() == TopicState::Promoted);
+    let refresh = StatusRefresh {
+        context,
+        link: name,
+        topics: judged,
+        is_whole_link,
+        prepares: action == Action::Prepare,
+    };
+    match action {
+        _ if is_done && !(is_whole_link && link.adds_topics) => {}
+        Action::Prepare => Box::pin(check_preparation(&refresh, accepts_data_loss)).await?,
+        Action::Promote => {
+            response.waiting = Box::pin(finish_copying(
+                &refresh,
+                request.quiet_ms,
+                accepts_data_loss,
+            ))
+            .await?
         }
+        Action::Resync if !accepts_data_loss => {
+            Box::pin(check_resync(context, name, &response.topics)).await?
+        }
+        _ => {}
     }
-    if action == Action::Promote {
-        let waiting = Box::pin(finish_copying(
-            context,
-            &view,
-            request,
-            response.topics.clone(),
-        ))
-        .await;
-        response.waiting = waiting.unwrap_or_else(|error| vec![error.to_string()]);
-        if !response.waiting.is_empty() {
-            return Ok(response);
-        }
+    if !response.waiting.is_empty() {
+        return Ok(response);
     }
     if !deleted.is_empty() {
         if !link.adds_topics {
@@ -124,20 +140,23 @@ pub async fn change(
         state = state.name(),
         "mirror topics changed"
     );
-    _ = timeout(PROPAGATION_TIMEOUT, wait_for_leaders(context, name)).await;
+    wait_for_leaders(context, name).await;
     Ok(response)
 }
 
 /// A producer that meets a leader with the old state gets a fatal error.
-async fn wait_for_leaders(context: &MirrorContext, link: &str) {
+pub async fn wait_for_leaders(context: &MirrorContext, link: &str) {
     let index = context.cluster.view().applied;
-    while crate::status::cluster_status(context, link)
-        .await
-        .applied_index
-        < index
-    {
-        sleep(Duration::from_millis(50)).await;
-    }
+    let applied = async {
+        while crate::status::cluster_status(context, link)
+            .await
+            .applied_index
+            < index
+        {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    _ = timeout(PROPAGATION_TIMEOUT, applied).await;
 }
 
 fn is_allowed(action: Action, state: TopicState) -> bool {
@@ -195,108 +214,99 @@ async fn delete(
     }
 }
 
-/// Copies settings and group offsets a last time, and compares the ends with the source's. Returns what is still to wait for.
-async fn finish_copying(
-    context: &MirrorContext,
-    view: &ClusterState,
-    request: &ChangeRequest,
-    mut topics: Vec<TopicStatus>,
-) -> Result<Vec<String>> {
-    topics.retain(|topic| topic.state() != TopicState::Promoted);
-    let mut waiting = Vec::new();
-    for topic in &topics {
-        let first = topic
-            .partitions
-            .iter()
-            .find_map(|p| Some((p.partition, obstacle(p, request.quiet_ms)?)));
-        waiting.extend(first.map(|(index, why)| format!("{}-{index}: {why}", topic.name)));
+/// Producers that move now would give up before an operator could clear the way for the promotion.
+async fn check_preparation(
+    refresh: &StatusRefresh<'_>,
+    accepts_data_loss: bool,
+) -> Result<(), Status> {
+    let mut found = obstacles(&refresh.catch_up().await?);
+    found.retain(|obstacle| obstacle.kind.blocks_preparation(accepts_data_loss));
+    match found.is_empty() {
+        true => Ok(()),
+        false => Err(incomplete(&found)),
     }
-    let link = find_link(view, &request.link)?;
-    let awaits_new_topics = request.topics.is_empty() && link.adds_topics;
-    if !waiting.is_empty() || (topics.is_empty() && !awaits_new_topics) {
+}
+
+/// Copies settings and group offsets a last time. Returns what is still to wait for.
+async fn finish_copying(
+    refresh: &StatusRefresh<'_>,
+    quiet_ms: i64,
+    accepts_data_loss: bool,
+) -> Result<Vec<String>, Status> {
+    let judge = |status: &LinkStatus| {
+        let mut found = obstacles(status);
+        found.retain(|obstacle| obstacle.kind.blocks_promotion(accepts_data_loss));
+        match found
+            .iter()
+            .any(|obstacle| obstacle.kind == ObstacleKind::Missed)
+        {
+            true => Err(incomplete(&found)),
+            false => Ok(found.iter().map(Obstacle::to_string).collect::<Vec<_>>()),
+        }
+    };
+    let status = refresh.leaders_status().await?;
+    let mut waiting = judge(&status)?;
+    for topic in &status.topics {
+        if let Some(busy) = topic.partitions.iter().find(|p| p.quiet_ms < quiet_ms)
+            && topic.state() != TopicState::Promoted
+        {
+            waiting.push(format!(
+                "{}-{}: the source has not been quiet for long enough",
+                topic.name, busy.partition
+            ));
+        }
+    }
+    if !waiting.is_empty() {
         return Ok(waiting);
     }
-    let source = context
-        .connect(&request.link, Some(&link.source_cluster))
-        .await?;
-    let found = source.topics(None).await?;
-    if awaits_new_topics {
-        waiting = unmirrored_topics(view, &request.link, &found)?;
+    match refresh.finish(status).await {
+        Ok(status) => judge(&status),
+        Err(error) => Ok(vec![error.to_string()]),
     }
-    let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
-    let sync = TopicSync {
-        context,
-        link: &request.link,
-        source: &source,
+}
+
+/// A topic's committed offsets are deleted with it, and would be outside the empty log anyway.
+async fn check_resync(
+    context: &MirrorContext,
+    link: &str,
+    topics: &[TopicStatus],
+) -> Result<(), Status> {
+    let names = topics.iter().map(|topic| topic.name.as_str()).collect();
+    let positions = local_positions(context, link, &names).await?;
+    match positions.is_empty() {
+        true => Ok(()),
+        false => Err(Status::failed_precondition(format!(
+            "a resync would delete the offsets of groups that run here: {}. Stop them, save `logctl group describe`, repeat with \
+             --accept-data-loss, and restore the offsets with `logctl group seek` after the copy",
+            summarize(&positions)
+        ))),
+    }
+}
+
+fn incomplete(found: &[Obstacle]) -> Status {
+    let advice = match found
+        .iter()
+        .all(|obstacle| obstacle.kind.blocks_promotion(true))
+    {
+        true => "see `logctl mirror status`",
+        false => "--accept-data-loss proceeds despite the losses",
     };
-    let mut mirrors: Vec<_> = view.mirrors_of(&request.link).collect();
-    mirrors.retain(|(topic, _)| names.binary_search(&topic.name.as_str()).is_ok());
-    for chunk in mirrors.chunks(CONCURRENT_TOPICS) {
-        let mut updates = Vec::new();
-        for (topic, mirror) in chunk {
-            updates.push(async {
-                let updated = sync.update(topic, mirror, &found, &mut Vec::new()).await;
-                updated.map_err(|error| MirrorError::Retriable(format!("{}: {error}", topic.name)))
-            });
-        }
-        try_join_all(updates).await?;
-    }
-    let groups = OffsetSync::default()
-        .round(context, &request.link, &source, &topics)
-        .await?;
-    let failed = groups.iter().filter(|group| !group.error.is_empty());
-    waiting.extend(failed.map(|group| format!("group {:?}: {}", group.name, group.error)));
-    // Last, to leave the source's producers the least time before the promotion.
-    let mut ends = source_ends(&source, &found, &names).await?;
-    for topic in &topics {
-        let mut source_end = |index| ends.remove(&(topic.name.clone(), index));
-        let has_grown = source_end(topic.partitions.len() as i32).is_some();
-        if has_grown
-            || topic
-                .partitions
-                .iter()
-                .any(|p| source_end(p.partition) != p.end_offset)
-        {
-            waiting.push(format!("{}: the source has just changed", topic.name));
-        }
-    }
-    Ok(waiting)
+    Status::failed_precondition(format!(
+        "the mirror is incomplete: {}; {advice}",
+        summarize(found)
+    ))
 }
 
-/// Describes the source's topics that the link selects, but does not have.
-fn unmirrored_topics(
-    view: &ClusterState,
-    link_name: &str,
-    found: &SourceTopics,
-) -> Result<Vec<String>> {
-    let link = find_link(view, link_name)?;
-    let filter = LinkFilter::new(&link.options)?;
-    let selected = found
-        .0
-        .keys()
-        .filter(|name| filter.has_topic(name) && !link.deleted.contains(*name));
-    let described = selected.filter_map(|name| match view.topic(name) {
-        None => Some(format!("{name}: not mirrored yet")),
-        Some(topic) if topic.mirror.as_ref().is_some_and(|m| m.link == link_name) => None,
-        Some(_) => Some(format!(
-            "{name}: not mirrored, because a topic of that name exists here; delete or exclude it"
-        )),
-    });
-    Ok(described.collect())
-}
-
-fn obstacle(partition: &PartitionStatus, quiet_ms: i64) -> Option<String> {
-    Some(match (partition.end_offset, partition.source_end_offset) {
-        (None, _) => "has no leader".into(),
-        _ if !partition.error.is_empty() => partition.error.clone(),
-        (_, None) => "has not reached the source yet".into(),
-        (Some(end), Some(source_end)) if end < source_end => {
-            format!("lags by {}", plural(source_end - end, "record"))
+fn summarize(reasons: &[impl ToString]) -> String {
+    let (mut shown, mut bytes) = (Vec::new(), 0);
+    for reason in reasons {
+        if bytes > REASONS_BYTES_MAX || shown.len() == 10 {
+            shown.push(format!("and {} more", reasons.len() - shown.len()));
+            break;
         }
-        _ if partition.has_open_transaction => "has an open transaction".into(),
-        _ if partition.quiet_ms < quiet_ms => {
-            "the source has not been quiet for long enough".into()
-        }
-        _ => return None,
-    })
+        let reason = format!("{:.500}", reason.to_string());
+        bytes += reason.len();
+        shown.push(reason);
+    }
+    shown.join("; ")
 }

@@ -12,6 +12,7 @@ use logd_client::error::AdminError;
 use logd_client::{Admin, ErrorCode, OffsetAt, raw};
 use logd_proto::record_batch::batches;
 use logd_proto::rpc::mirror::{CheckResponse, Finding};
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
 use logd_replication::cluster::LinkOptions;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
@@ -33,9 +34,10 @@ pub async fn check(
         context.connect(link, None).await?,
         LinkFilter::new(options)?,
     );
+    let status = cluster_status(context, link).await;
     let mut response = CheckResponse {
         source_cluster_id: source.cluster_id.clone(),
-        free_bytes: cluster_status(context, link).await.free_bytes,
+        free_bytes: status.free_bytes,
         ..CheckResponse::default()
     };
     let sync = TopicSync {
@@ -68,6 +70,18 @@ pub async fn check(
             .extend(why.map(|why| finding(false, format!("group {}", group.listing.id), why)));
     }
     Box::pin(check_security(&source, &mut response.findings)).await;
+    // The link may exist already. Name conflicts were examined above, with the new patterns.
+    for obstacle in status.links.iter().flat_map(obstacles) {
+        if obstacle.kind != ObstacleKind::Blocked
+            && obstacle.topic().is_none_or(|topic| filter.has_topic(topic))
+        {
+            let is_blocker =
+                obstacle.kind.needs_attention() && obstacle.kind.blocks_promotion(false);
+            response
+                .findings
+                .push(finding(is_blocker, format!("link {link}"), obstacle));
+        }
+    }
     Ok(response)
 }
 
@@ -84,6 +98,13 @@ async fn check_topics(
         BTreeMap::new(),
     );
     let mut found = sync.source.topics(None).await?.0;
+    for name in found.keys() {
+        response.findings.extend(
+            filter
+                .omission(name)
+                .map(|why| finding(false, format!("topic {name}"), why)),
+        );
+    }
     found.retain(|name, _| filter.has_topic(name));
     if found.is_empty() {
         response.findings.push(finding(

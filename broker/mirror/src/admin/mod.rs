@@ -1,7 +1,9 @@
 //! The gRPC service `Mirror`.
 
+mod acknowledge;
 mod change;
 mod check;
+mod refresh;
 mod verify;
 
 use crate::context::{MirrorContext, check_name, find_link, peer_client};
@@ -13,10 +15,13 @@ use logd_proto::rpc::mirror::{self as api, LinkSpec, SourceCluster};
 use logd_replication::cluster::{FeatureLevel, LinkOptions, MirrorCommand, MirrorLink};
 use logd_service::OperatorPermission::{self, Alter, Describe};
 use logd_service::{OperatorAuthorizer, call_peer, live_peers};
+use refresh::StatusRefresh;
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tonic::{Request, Response, Status};
+use verify::Comparison;
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
@@ -66,6 +71,26 @@ fn options(spec: &LinkSpec) -> Result<LinkOptions, Status> {
         replication_factor: Some(factor).filter(|factor| *factor > 0),
     };
     LinkFilter::new(&options).map(|_| options)
+}
+
+async fn selected_topics(
+    context: &MirrorContext,
+    selection: &api::TopicSelection,
+) -> Result<BTreeSet<String>, Status> {
+    context.cluster.metadata.catch_up().await;
+    let (view, link) = (context.cluster.view(), &selection.link);
+    find_link(&view, link)?;
+    let all: BTreeSet<_> = view
+        .mirrors_of(link)
+        .map(|(topic, _)| topic.name.clone())
+        .collect();
+    match selection.topics.iter().find(|name| !all.contains(*name)) {
+        Some(name) => Err(Status::not_found(format!(
+            "link {link} has no topic {name:?}"
+        ))),
+        None if selection.topics.is_empty() => Ok(all),
+        None => Ok(selection.topics.iter().cloned().collect()),
+    }
 }
 
 /// Why other brokers do not reach the same source.
@@ -183,16 +208,67 @@ impl Mirror for MirrorAdmin {
 
     async fn change(&self, request: Request<api::ChangeRequest>) -> RpcResult<api::ChangeResponse> {
         let (context, request) = self.authorize(request, Alter)?;
-        Box::pin(change::change(&context, &request))
+        Box::pin(change::change(&context, &request, false))
             .await
             .map(Response::new)
     }
 
     async fn verify(&self, request: Request<api::VerifyRequest>) -> RpcResult<api::VerifyResponse> {
         let (context, request) = self.authorize(request, Alter)?;
-        Box::pin(verify::verify(&context, &request))
+        Box::pin(verify::verify(&context, &request, Comparison::Records))
             .await
             .map(Response::new)
+    }
+
+    async fn change_with_options(
+        &self,
+        request: Request<api::ChangeWithOptionsRequest>,
+    ) -> RpcResult<api::ChangeResponse> {
+        let (context, options) = self.authorize(request, Alter)?;
+        let request = options.change.unwrap_or_default();
+        Box::pin(change::change(&context, &request, options.accept_data_loss))
+            .await
+            .map(Response::new)
+    }
+
+    async fn refresh(&self, request: Request<api::TopicSelection>) -> RpcResult<api::LinkStatus> {
+        let (context, selection) = self.authorize(request, Alter)?;
+        let _permit = verify::permit(&context)?;
+        let refresh = StatusRefresh {
+            context: &context,
+            link: &selection.link,
+            topics: selected_topics(&context, &selection).await?,
+            is_whole_link: selection.topics.is_empty(),
+            prepares: false,
+        };
+        Ok(Response::new(Box::pin(refresh.catch_up()).await?))
+    }
+
+    async fn compare_keys(
+        &self,
+        request: Request<api::VerifyRequest>,
+    ) -> RpcResult<api::VerifyResponse> {
+        let (context, request) = self.authorize(request, Alter)?;
+        Box::pin(verify::verify(&context, &request, Comparison::Keys))
+            .await
+            .map(Response::new)
+    }
+
+    async fn acknowledge_losses(
+        &self,
+        request: Request<api::AcknowledgeLossesRequest>,
+    ) -> RpcResult<api::AcknowledgeLossesResponse> {
+        let (context, request) = self.authorize(request, Alter)?;
+        let selection = request.selection.unwrap_or_default();
+        let topics = selected_topics(&context, &selection).await?;
+        let losses = Box::pin(acknowledge::acknowledge(
+            &context,
+            &selection,
+            &topics,
+            request.local,
+        ))
+        .await?;
+        Ok(Response::new(api::AcknowledgeLossesResponse { losses }))
     }
 
     async fn probe(&self, request: Request<LinkSpec>) -> RpcResult<SourceCluster> {

@@ -2,91 +2,39 @@
 
 use crate::context::{MirrorContext, find_link};
 use crate::error::{MirrorError, Result};
-use crate::source::{FetchLimits, FetchPosition, PartitionName, Source, SourceConnection};
+use crate::keys::compare_keys;
+use crate::reader::{Batches, DECOMPRESSED_BYTES_MAX, ReaderPair};
 use bytes::Bytes;
 use logd_client::OffsetAt;
-use logd_proto::Uuid;
-use logd_proto::record_batch::{BatchHeader, Marker, Records, batches, verify_checksum};
+use logd_proto::record_batch::{Marker, Records, verify_checksum};
 use logd_proto::rpc::mirror::{VerifyRequest, VerifyResponse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
+use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 use tonic::Status;
 
 const CALL_DURATION: Duration = Duration::from_secs(2);
-const READ_LIMITS: FetchLimits = FetchLimits {
-    bytes: 4 << 20,
-    wait: Duration::from_secs(1),
-};
 
-/// A read is empty while a quota or a download delays it.
-const EMPTY_READS_MAX: usize = 10;
-
-const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
-
-/// By base offset, which compaction keeps.
-type Batches = BTreeMap<i64, (BatchHeader, Bytes)>;
-
-struct PartitionReader {
-    connection: SourceConnection,
-    name: PartitionName,
-    topic_id: Uuid,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Comparison {
+    Records,
+    Keys,
 }
 
-impl PartitionReader {
-    async fn open(cluster: &Source, name: PartitionName, topic_id: Uuid) -> Result<Self> {
-        let leader = cluster
-            .topics(Some(&[&name.0]))
-            .await?
-            .get(&name.0, topic_id)?
-            .leader(name.1)?;
-        Ok(Self {
-            connection: cluster.open(leader.broker).await?,
-            name,
-            topic_id,
-        })
-    }
-
-    async fn offset(&self, at: OffsetAt) -> Result<i64> {
-        self.connection
-            .offsets(&[(self.name.clone(), -1)], at)
-            .await?
-            .get(&self.name)
-    }
-
-    /// Empty if retention has passed the offset.
-    async fn read(&self, offset: i64) -> Result<Batches> {
-        for _ in 0..EMPTY_READS_MAX {
-            let at = FetchPosition {
-                topic_id: self.topic_id,
-                leader_epoch: -1,
-                offset,
-            };
-            let Some(records) = self.connection.read(&self.name, at, READ_LIMITS).await? else {
-                return Ok(Batches::new());
-            };
-            let read = batches(records)
-                .map_while(Result::ok)
-                .filter(|(header, _)| header.next_offset() > offset);
-            let read: Batches = read.map(|batch| (batch.0.base_offset, batch)).collect();
-            if !read.is_empty() {
-                return Ok(read);
-            }
-        }
-        Err(MirrorError::Retriable(format!(
-            "no batch could be read at offset {offset}"
-        )))
-    }
+pub fn permit(context: &MirrorContext) -> Result<SemaphorePermit<'_>, Status> {
+    let busy =
+        |_| Status::resource_exhausted("too many verifications are running; try again after them");
+    context.verifications.try_acquire().map_err(busy)
 }
 
 pub async fn verify(
     context: &MirrorContext,
     request: &VerifyRequest,
+    comparison: Comparison,
 ) -> Result<VerifyResponse, Status> {
-    let busy =
-        |_| Status::resource_exhausted("too many verifications are running; try again after them");
-    let _permit = context.verifications.try_acquire().map_err(busy)?;
+    let _permit = permit(context)?;
     let view = context.cluster.view();
     let link = find_link(&view, &request.link)?;
     let found = view
@@ -99,31 +47,28 @@ pub async fn verify(
             request.link, request.partition, request.topic
         ))
     };
-    let (topic, mirror) = found.ok_or_else(unknown)?;
+    let (topic, _) = found.ok_or_else(unknown)?;
     let mut response = VerifyResponse {
         next_offset: request.from_offset,
         ..VerifyResponse::default()
     };
     let compared = async {
-        let (name, end): (PartitionName, _) = (
-            (topic.name.as_str().into(), request.partition),
-            request.end_offset,
-        );
+        let end = request.end_offset;
         let source = context
             .connect(&request.link, Some(&link.source_cluster))
             .await?;
-        let theirs = PartitionReader::open(&source, name.clone(), mirror.source_id.0).await?;
-        let ours = PartitionReader::open(&context.local, name, topic.id).await?;
-        let source_end = theirs.offset(OffsetAt::End).await?;
-        if ours.offset(OffsetAt::End).await? < end {
+        let readers = ReaderPair::open(&source, &context.local, topic, request.partition).await?;
+        let source_end = readers.source.offset(OffsetAt::End).await?;
+        if readers.mirror.offset(OffsetAt::End).await? < end {
             return Err(MirrorError::Retriable(format!(
                 "the mirror has not reached offset {end}"
             )));
         }
-        let start = theirs
-            .offset(OffsetAt::Start)
-            .await?
-            .max(ours.offset(OffsetAt::Start).await?);
+        if comparison == Comparison::Keys {
+            response.next_offset = end;
+            return Box::pin(compare_keys(&readers, end, None)).await;
+        }
+        let start = readers.start().await?;
         response.next_offset = response.next_offset.max(start).min(end);
         let (deadline, is_compacted) =
             (Instant::now() + CALL_DURATION, topic.config.is_compacted());
@@ -132,13 +77,8 @@ pub async fn verify(
             if from >= source_end {
                 return Err(difference(from, "the source's log ends here"));
             }
-            let sides: [Batches; 2] = tokio::try_join!(theirs.read(from), ours.read(from))?.into();
-            let ends = sides.iter().map(|side| {
-                side.values()
-                    .next_back()
-                    .map_or(from, |(last, _)| last.next_offset())
-            });
-            let to = ends.fold(end, i64::min);
+            let (sides, to) = readers.read(from).await?;
+            let to = to.min(end);
             if to == from {
                 break;
             }

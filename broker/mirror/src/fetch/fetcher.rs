@@ -2,7 +2,8 @@
 //!
 //! A partition is fetched again once its last batches are committed. One that is slow is left out meanwhile.
 
-use super::validation::{BatchRules, LogTail};
+use super::validation::{BatchRules, LogTail, has_gaps};
+use super::write::Write;
 use crate::context::MirrorContext;
 use crate::error::{MirrorError, Result};
 use crate::link::{Link, MirrorPartition};
@@ -10,18 +11,16 @@ use crate::source::{FetchLimits, FetchPosition, PartitionName, Source, SourceCon
 use bytes::Bytes;
 use logd_client::OffsetAt;
 use logd_proto::messages::fetch_response::PartitionData;
-use logd_proto::record_batch::BatchHeader;
+use logd_proto::record_batch::batches;
 use logd_replication::cluster::LinkOptions;
-use logd_replication::partition::{AppendError, Partition};
+use logd_replication::partition::Partition;
 use logd_service::now_ms;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
-use tracing::warn;
 
 const RESPONSE_BYTES_MIN: usize = 16 << 10;
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
@@ -42,15 +41,6 @@ struct Cursor {
     leader_epoch: i32,
     tail: LogTail,
     is_writing: bool,
-}
-
-enum Write {
-    Batches {
-        from: i64,
-        batches: Vec<(BatchHeader, Bytes)>,
-        source_start: i64,
-    },
-    Skip(Range<i64>),
 }
 
 struct Written {
@@ -180,10 +170,8 @@ impl Fetcher {
             if let Some(leader_epoch) =
                 routed_epoch(partition, self.broker).filter(|_| !self.cursors.contains_key(name))
             {
-                let tail = timeout(DISK_TIMEOUT, read_tail(&partition.local)).await;
-                match tail.map_err(|_| {
-                    MirrorError::retriable("a read from this broker's disk timed out")
-                })? {
+                let read = read_tail(partition.local.clone());
+                match bounded_read(self.context.disk_reads.clone(), DISK_TIMEOUT, read).await? {
                     Ok(tail) => new.push((
                         name.clone(),
                         Cursor {
@@ -226,6 +214,16 @@ impl Fetcher {
         let epoch_ends = connection.epoch_ends(&epochs).await?;
         for (name, mut cursor) in new {
             let partition = cursor.partition.clone();
+            let retained = starts.get(&name).unwrap_or(0)..ends.get(&name).unwrap_or(0);
+            if retained.start < cursor.tail.end
+                && cursor.tail.end < retained.end
+                && let Err(error) = cursor
+                    .find_unprotected_producers(connection, &name, retained.start)
+                    .await
+            {
+                partition.progress.lock().on_failure(error);
+                continue;
+            }
             let mut progress = partition.progress.lock();
             progress.on_last_timestamp(
                 cursor
@@ -249,11 +247,18 @@ impl Fetcher {
             };
             match resume() {
                 Ok(deleted) => {
+                    let missed = progress.missed_offsets(deleted.start, retained.start);
                     drop(progress);
                     cursor.tail.end = deleted.end;
                     self.cursors.insert(name.clone(), cursor);
                     if !deleted.is_empty() {
-                        self.start_write(name, Write::Skip(deleted));
+                        self.start_write(
+                            name,
+                            Write::Skip {
+                                offsets: deleted,
+                                missed,
+                            },
+                        );
                     }
                 }
                 Err(error) => progress.on_failure(error),
@@ -325,12 +330,13 @@ impl Fetcher {
             write.bytes(),
         );
         self.writing_bytes += bytes;
+        let context = self.context.clone();
         self.writes.spawn(async move {
-            let result = write.commit(&link, &partition).await;
+            let result = write.commit(&context, &link, &partition).await;
             let is_ok = result.is_ok();
             match result {
                 Ok(()) => partition.progress.lock().on_success(end),
-                Err(error) => partition.progress.lock().on_failure(error.into()),
+                Err(error) => partition.progress.lock().on_failure(error),
             }
             Written { name, bytes, is_ok }
         });
@@ -344,6 +350,49 @@ impl Cursor {
             leader_epoch: self.leader_epoch,
             offset: self.tail.fetch_offset(),
         }
+    }
+
+    /// Asks the source for any copied record of each transaction that is open here.
+    async fn find_unprotected_producers(
+        &mut self,
+        connection: &SourceConnection,
+        name: &PartitionName,
+        source_start: i64,
+    ) -> Result<()> {
+        let local = &self.partition.local;
+        if !local.config().is_compacted() || local.first_open().is_none() {
+            return Ok(());
+        }
+        let limits = FetchLimits {
+            bytes: FIRST_RESPONSE_BYTES,
+            wait: FETCH_WAIT,
+        };
+        for (producer, first_offset) in local.mirror().open_transactions() {
+            let (mut offset, mut is_kept) = (first_offset.max(source_start), false);
+            let deadline = Instant::now() + RESPONSE_TIME;
+            while !is_kept && offset < self.tail.end && Instant::now() < deadline {
+                let at = FetchPosition {
+                    offset,
+                    ..self.position()
+                };
+                let records = connection.read(name, at, limits).await?.unwrap_or_default();
+                for (header, _) in batches(records).map_while(Result::ok) {
+                    is_kept |= header.producer_id == producer
+                        && header.record_count > 0
+                        && (offset..self.tail.end).contains(&header.last_offset());
+                    offset = offset.max(header.next_offset());
+                }
+                if offset == at.offset {
+                    return Err(MirrorError::Retriable(format!(
+                        "the source sent no batch at offset {offset}"
+                    )));
+                }
+            }
+            if !is_kept {
+                self.tail.unprotected_producers.insert(producer);
+            }
+        }
+        Ok(())
     }
 
     /// Takes the partition's part of a response; `None` if the source has no news.
@@ -391,6 +440,8 @@ impl Cursor {
             source_end = Some(data.high_watermark.max(self.tail.end));
             if !batches.is_empty() || data.log_start_offset.min(from) > log_start {
                 write = Some(Write::Batches {
+                    compacted_below: source_end
+                        .filter(|_| !rules.is_empty && has_gaps(from, &batches)),
                     from,
                     batches,
                     source_start: data.log_start_offset,
@@ -406,55 +457,22 @@ impl Cursor {
     }
 }
 
-impl Write {
-    fn bytes(&self) -> usize {
-        match self {
-            Self::Batches { batches, .. } => batches.iter().map(|(_, batch)| batch.len()).sum(),
-            Self::Skip(_) => 0,
-        }
-    }
-
-    async fn commit(self, link: &Link, partition: &MirrorPartition) -> Result<(), AppendError> {
-        let (local, bytes) = (&partition.local, self.bytes());
-        match self {
-            Self::Batches {
-                from,
-                batches,
-                source_start,
-            } => {
-                // First, because it may free the space that the batches need.
-                local.mirror().follow_log_start(source_start).await?;
-                if let Some(timestamp) = batches.last().map(|(last, _)| last.max_timestamp) {
-                    local.mirror().append(from, batches).await?;
-                    link.copied_bytes.fetch_add(bytes as u64, Relaxed);
-                    partition
-                        .progress
-                        .lock()
-                        .on_last_timestamp(timestamp, now_ms());
-                }
-            }
-            Self::Skip(offsets) => {
-                local.mirror().skip_deleted(offsets.clone()).await?;
-                if offsets.start > 0 {
-                    partition.progress.lock().missed_records += offsets.end - offsets.start;
-                    link.missed_records
-                        .fetch_add(offsets.end.abs_diff(offsets.start), Relaxed);
-                    let (topic, partition) = (local.topic(), local.index());
-                    warn!(
-                        link = link.name,
-                        topic,
-                        partition,
-                        ?offsets,
-                        "the source deleted records before they were mirrored"
-                    );
-                }
-            }
-        }
-        Ok(())
-    }
+/// Runs a disk read that keeps its permit until it ends, however long its caller waits.
+async fn bounded_read<T: Send + 'static>(
+    permits: Arc<Semaphore>,
+    limit: Duration,
+    read: impl Future<Output = T> + Send + 'static,
+) -> Result<T> {
+    let result = timeout(limit, async {
+        let permit = permits.acquire_owned().await;
+        tokio::spawn(async move { (read.await, permit).0 }).await
+    });
+    Ok(result
+        .await
+        .map_err(|_| MirrorError::retriable("a read from this broker's disk timed out"))??)
 }
 
-async fn read_tail(local: &Partition) -> Result<LogTail> {
+async fn read_tail(local: Arc<Partition>) -> Result<LogTail> {
     let offsets = local.offsets();
     let end = offsets.high_watermark;
     if offsets.log_end > end {
@@ -473,5 +491,26 @@ async fn read_tail(local: &Partition) -> Result<LogTail> {
         .transpose()
         .map_err(MirrorError::retriable)?
         .map(|(header, _)| header);
-    Ok(LogTail { end, unconfirmed })
+    Ok(LogTail {
+        end,
+        unconfirmed,
+        ..LogTail::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn reads_of_a_hung_disk_do_not_accumulate() {
+        let (permits, disk) = (Arc::new(Semaphore::new(2)), Arc::new(Semaphore::new(0)));
+        let read = |limit| bounded_read(permits.clone(), limit, disk.clone().acquire_owned());
+        for _ in 0..10 {
+            assert!(read(Duration::ZERO).await.is_err());
+        }
+        assert_eq!(Arc::strong_count(&disk), 1 + 2);
+        disk.add_permits(1);
+        assert!(read(DISK_TIMEOUT).await.is_ok());
+    }
 }

@@ -2,6 +2,7 @@
 
 mod fetcher;
 mod validation;
+mod write;
 
 pub use validation::describe_unreadable;
 

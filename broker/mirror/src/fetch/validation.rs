@@ -5,17 +5,21 @@ use bytes::{Bytes, BytesMut};
 use logd_proto::record_batch::{BatchError, BatchHeader, Marker, batches, patch, verify_checksum};
 use logd_replication::partition::EpochEnd;
 use logd_storage::PAYLOAD_BYTES_MAX;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 /// Each 2^32 offsets of a gap take one log entry.
 const OFFSET_MAX: i64 = 1 << 48;
 
 /// The end of a mirror's log.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Default)]
 pub struct LogTail {
     pub end: i64,
     /// The last batch, until the source has sent it again on this connection.
     pub unconfirmed: Option<BatchHeader>,
+    /// Producers with a transaction that is open here, and whose copied records the source has compacted away. A cleaner
+    /// keeps a marker only while such records exist, so any gap may hide it.
+    pub unprotected_producers: BTreeSet<i64>,
 }
 
 /// What else decides whether a fetched batch is accepted.
@@ -115,6 +119,7 @@ impl LogTail {
                     self.end
                 )));
             }
+            self.check_markers(&header, has_gap)?;
             self.end = header.next_offset();
             accepted.push(standard_marker(&header, &bytes).unwrap_or((header, bytes)));
         }
@@ -127,6 +132,20 @@ impl LogTail {
             accepted.pop();
         }
         Ok(accepted)
+    }
+
+    /// Without its own marker, a transaction would get the outcome of its producer's next one.
+    fn check_markers(&mut self, header: &BatchHeader, has_gap: bool) -> Result<()> {
+        let may_skip_marker = has_gap && !self.unprotected_producers.is_empty();
+        let is_awaited = header.attributes.is_control()
+            && self.unprotected_producers.remove(&header.producer_id);
+        match may_skip_marker || (is_awaited && header.record_count == 0) {
+            true => Err(MirrorError::Diverged(format!(
+                "the source has compacted offset {}, which may have been the marker of a transaction that is open here",
+                self.end
+            ))),
+            false => Ok(()),
+        }
     }
 
     /// A fetch begins with the mirror's last batch, unless the source has compacted it away.
@@ -178,6 +197,14 @@ fn check_batch(header: &BatchHeader, bytes: &Bytes) -> Result<(), BatchError> {
         }),
         _ => Ok(()),
     }
+}
+
+/// Whether batches that continue a log at `end` lack any offset's record.
+pub fn has_gaps(mut end: i64, batches: &[(BatchHeader, Bytes)]) -> bool {
+    batches.iter().any(|(header, _)| {
+        std::mem::replace(&mut end, header.next_offset()) < header.base_offset
+            || lacks_records(header)
+    })
 }
 
 fn lacks_records(header: &BatchHeader) -> bool {
@@ -250,6 +277,7 @@ mod tests {
         LogTail {
             end: 10,
             unconfirmed: BatchHeader::parse(&last()).ok(),
+            ..LogTail::default()
         }
     }
 
@@ -269,6 +297,33 @@ mod tests {
             .iter()
             .map(|(header, _)| header.base_offset)
             .collect())
+    }
+
+    #[test]
+    fn no_gap_may_precede_the_marker_of_a_transaction_that_the_source_has_compacted() {
+        let marker = |offset| {
+            let mut bytes = Marker {
+                commits: true,
+                coordinator_epoch: 0,
+            }
+            .batch((7, 0), 1)
+            .unwrap()
+            .to_vec();
+            patch(&mut bytes, offset, 3);
+            bytes
+        };
+        let accept = |first: Vec<u8>| {
+            let mut tail = LogTail {
+                unprotected_producers: [7].into(),
+                ..tail()
+            };
+            kind(tail.accept([first, batch(99..100, 3, "x")].concat().into(), RULES))
+                .map(|batches| has_gaps(10, &batches))
+        };
+        assert_eq!(accept(marker(10)), Ok(true));
+        assert_eq!(accept(marker(11)), Err("diverged"));
+        let emptied = logd_proto::record_batch::emptied(&BatchHeader::parse(&marker(10)).unwrap());
+        assert_eq!(accept(emptied.unwrap().to_vec()), Err("diverged"));
     }
 
     #[test]

@@ -10,14 +10,13 @@ pub use session::{FetchPosition, PartitionName};
 
 use crate::error::{MirrorError, Result};
 use logd_client::raw::{self, RawConnection};
-use logd_client::{Client, ClientBuilder, RetryPolicy};
+use logd_client::{Client, ClientBuilder, OffsetAt, RetryPolicy};
 use logd_proto::messages::{MetadataRequest, MetadataResponse};
 use logd_proto::{Uuid, message};
+use logd_replication::cluster::MIRROR_CLIENT_ID;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
-
-pub const CLIENT_ID: &str = "logd-mirror";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -75,7 +74,7 @@ pub struct Source {
 impl Source {
     pub fn new(builder: ClientBuilder, cluster_id: &str) -> Self {
         let builder = builder
-            .client_id(CLIENT_ID)
+            .client_id(MIRROR_CLIENT_ID)
             .retry(RetryPolicy::until(RETRY_TIMEOUT));
         Self {
             client: builder.build(),
@@ -144,6 +143,22 @@ impl Source {
             ))
         });
         Ok(SourceTopics(topics.collect()))
+    }
+
+    /// A partition is absent if it has no record that is late enough.
+    pub async fn offsets(
+        &self,
+        partitions: &[(String, i32)],
+        at: OffsetAt,
+    ) -> Result<BTreeMap<(String, i32), i64>> {
+        if partitions.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let found = Box::pin(self.client.admin().offsets(partitions, at)).await?;
+        Ok(found
+            .into_iter()
+            .filter_map(|at| Some(((at.topic, at.partition), at.offset?)))
+            .collect())
     }
 
     /// The broker must be in the last response to [`Self::topics`].

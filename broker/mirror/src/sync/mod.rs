@@ -1,16 +1,20 @@
 //! The controller's tasks for a link: copying topics and their settings, and group offsets.
 
+mod bounds;
 mod offsets;
+mod ownership;
 mod settings;
 mod topics;
 
-pub use offsets::{OffsetSync, is_share_group};
-pub use topics::{TopicSync, finding, source_ends};
+pub use bounds::{missing_prefixes, source_ends, stranded_records};
+pub use offsets::{OFFSET_CONFLICT, OffsetSync, is_share_group, local_positions};
+pub use topics::{TopicSync, absence, finding};
 
 use crate::context::MirrorContext;
 use crate::error::MirrorError;
-use crate::link::{Link, OffsetReport};
+use crate::link::Link;
 use crate::status::link_status;
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
 use logd_replication::cluster::{ClusterState, MirrorState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +60,13 @@ async fn sync_topics(context: &MirrorContext, link: &Link) {
         };
         let mut pause = context.config.topic_sync_interval;
         match round.await {
-            Ok(report) => *link.topic_report.lock() = report,
+            Ok(mut report) => {
+                let mut known = link.topic_report.lock();
+                if !report.errors.is_empty() && report.stranded_records.is_empty() {
+                    report.stranded_records = std::mem::take(&mut known.stranded_records);
+                }
+                *known = report;
+            }
             Err(error) => {
                 link.topic_report.lock().errors = vec![error.to_string()];
                 pause = pause.min(RETRY_INTERVAL);
@@ -71,26 +81,38 @@ async fn sync_offsets(context: &MirrorContext, link: &Link) {
     loop {
         let begun = Instant::now();
         let round = async {
-            let source = context.reconnect(link, kept.take()).await?;
             let status = link_status(context, &link.name).await?;
-            let groups = sync
-                .round(context, &link.name, &source, &status.topics)
+            *link.obstacles.lock() = obstacles(&status)
+                .iter()
+                .map(|obstacle| obstacle.kind)
+                .collect();
+            let source = context.reconnect(link, kept.take()).await?;
+            let report = sync
+                .round(context, &link.name, &source, &status.topics, true)
                 .await?;
-            kept = groups
+            kept = report
+                .groups
                 .iter()
                 .all(|group| group.error.is_empty())
                 .then_some(source);
-            Ok::<_, MirrorError>(groups)
+            Ok::<_, MirrorError>(report)
         };
         match round.await {
-            Ok(groups) => {
-                *link.offset_report.lock() = OffsetReport {
-                    groups,
-                    error: None,
-                    copied_at: Some(begun),
-                }
+            Ok(report) => *link.offset_report.lock() = report,
+            Err(error) => {
+                let report = &mut *link.offset_report.lock();
+                report.error = Some(error.to_string());
+                // Otherwise these groups would still look ready to move.
+                let unmoved = report.groups.iter().filter(|group| !group.is_active_here);
+                report.findings = unmoved
+                    .map(|group| {
+                        ObstacleKind::Unknown.finding(
+                            format!("group {}", group.name),
+                            "the last copy of the offsets failed",
+                        )
+                    })
+                    .collect();
             }
-            Err(error) => link.offset_report.lock().error = Some(error.to_string()),
         }
         sleep(PAUSE_MIN).await;
         sleep_until(begun + context.config.offset_sync_interval).await;

@@ -1,17 +1,28 @@
 //! Copies the committed offsets of consumer groups. The coordinator refuses them for a group that has members here.
 
+use super::bounds::source_of;
+use super::ownership::{OffsetAction, OffsetFacts, OffsetOwner};
 use crate::context::{MirrorContext, find_link};
 use crate::error::{MirrorError, Result};
 use crate::filter::LinkFilter;
-use crate::source::Source;
+use crate::link::OffsetReport;
+use crate::source::{Source, SourceLeader, SourceTopics};
 use futures_util::future::join_all;
-use logd_client::{Admin, CommittedOffset, ErrorCode, TypedGroupListing};
+use logd_client::{CommittedOffset, ErrorCode, TypedGroupListing, raw};
 use logd_proto::rpc::mirror::{GroupStatus, TopicState, TopicStatus};
-use std::collections::BTreeMap;
+use logd_proto::rpc::mirror_completeness::ObstacleKind;
+use logd_replication::cluster::{COPIED_OFFSET_EPOCH, ClusterState};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
 const CONCURRENT_GROUPS: usize = 16;
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+const OFFSET_AHEAD: &str = "is ahead of the source: reset it with `logctl group seek` or, if it has moved, take it out of --groups";
+
+/// Only the controller's memory shows this.
+pub const OFFSET_CONFLICT: &str = "changed on the source after the group committed here: set it with `logctl group seek`, or delete the group here to copy it again";
 
 /// Unchanged offsets are committed again, or they would expire here while their group is alive on the source.
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -25,175 +36,300 @@ fn has_members(group: &TypedGroupListing) -> bool {
     !["", "empty", "dead"].contains(&group.listing.state.to_lowercase().as_str())
 }
 
-/// A group's offset in one partition.
-#[derive(Debug, Clone, Copy)]
-struct OffsetFacts {
-    /// Clamped to the mirrored data.
-    source: i64,
-    local: Option<i64>,
-    /// The source's offset in the previous round, if this controller has seen it.
-    previous: Option<i64>,
-    is_promoted: bool,
-    is_active_on_source: bool,
+/// A group that only got commits from outside has no protocol.
+fn had_members(group: &TypedGroupListing) -> bool {
+    !group.listing.protocol_type.is_empty()
 }
 
-impl OffsetFacts {
-    /// A group that has moved is without members whenever it restarts, and must not be sent back to the source's offset.
-    fn should_copy(&self) -> bool {
-        if self.is_promoted {
-            // Otherwise an operator could neither rewind nor delete the group.
-            let has_news = self.is_active_on_source
-                || self
-                    .previous
-                    .is_some_and(|previous| previous != self.source);
-            return has_news && self.local < Some(self.source);
+type Groups = BTreeMap<String, TypedGroupListing>;
+type LocalOffsets = BTreeMap<(String, i32), (CommittedOffset, OffsetOwner)>;
+
+async fn list_groups(cluster: &Source) -> Result<Groups> {
+    let groups = Box::pin(cluster.client.admin().list_groups_with_types()).await?;
+    Ok(groups
+        .into_iter()
+        .map(|group| (group.listing.id.clone(), group))
+        .collect())
+}
+
+/// `None` if the link's user may not describe their topic.
+fn coordinators(topics: &SourceTopics) -> Option<&BTreeMap<i32, SourceLeader>> {
+    Some(&topics.0.get(OFFSETS_TOPIC)?.as_ref().ok()?.leaders)
+}
+
+/// A group's offsets in mirror topics.
+async fn local_offsets(context: &MirrorContext, group: &str) -> Result<LocalOffsets> {
+    let offsets = Box::pin(raw::group_offsets(&context.local.client, group)).await?;
+    let view = context.cluster.view();
+    let owned = offsets.into_iter().filter_map(|(at, epoch)| {
+        let owner = OffsetOwner::of(epoch, view.topic(&at.topic)?.mirror.as_ref()?.marks_offsets);
+        Some(((at.topic.clone(), at.partition), (at, owner)))
+    });
+    Ok(owned.collect())
+}
+
+/// Describes each group that has a position in these topics which the link could not copy again.
+pub async fn local_positions(
+    context: &MirrorContext,
+    link: &str,
+    topics: &BTreeSet<&str>,
+) -> Result<Vec<String>> {
+    let (link, mut kept, mut positions) = (context.link(link), None, Vec::new());
+    for (name, group) in list_groups(&context.local).await? {
+        let mut offsets = local_offsets(context, &name).await?;
+        offsets.retain(|_, (at, owner)| {
+            topics.contains(at.topic.as_str())
+                && (*owner != OffsetOwner::Link || has_members(&group))
+        });
+        if !had_members(&group)
+            && offsets
+                .values()
+                .any(|(_, owner)| *owner == OffsetOwner::Unknown)
+        {
+            let source = context.reconnect(&link, kept.take()).await?;
+            for theirs in Box::pin(source.client.admin().group_offsets(&name)).await? {
+                let key = (theirs.topic, theirs.partition);
+                if offsets.get(&key).is_some_and(|(at, owner)| {
+                    *owner == OffsetOwner::Unknown && at.offset <= theirs.offset
+                }) {
+                    offsets.remove(&key);
+                }
+            }
+            kept = Some(source);
         }
-        self.local <= Some(self.source) || self.is_active_on_source || self.local == self.previous
+        if let Some((at, _)) = offsets.values().next() {
+            positions.push(format!(
+                "group {name} is at offset {} of {}-{}",
+                at.offset, at.topic, at.partition
+            ));
+        }
     }
+    Ok(positions)
+}
+
+/// A partition's offsets in the previous round.
+#[derive(Clone, Copy)]
+struct SeenOffset {
+    source: i64,
+    clamped: i64,
+    local: Option<i64>,
+    /// The source's offset has changed since the local one last did.
+    is_source_newer: bool,
 }
 
 #[derive(Default)]
 struct GroupMemory {
-    offsets: BTreeMap<(String, i32), i64>,
+    offsets: BTreeMap<(String, i32), SeenOffset>,
     recommit_at: Option<Instant>,
+}
+
+#[derive(Default)]
+struct GroupReport {
+    status: GroupStatus,
+    has_offsets: bool,
+    /// The worst one.
+    obstacle: Option<(ObstacleKind, String)>,
+}
+
+impl GroupReport {
+    fn add(&mut self, kind: ObstacleKind, at: &CommittedOffset, why: &str) {
+        if self
+            .obstacle
+            .as_ref()
+            .is_none_or(|(known, _)| *known < kind)
+        {
+            self.obstacle = Some((
+                kind,
+                format!("its offset in {}-{} {why}", at.topic, at.partition),
+            ));
+        }
+    }
 }
 
 #[derive(Default)]
 pub struct OffsetSync(BTreeMap<String, GroupMemory>);
 
 impl OffsetSync {
-    /// Copies the offsets in `topics`, which are sorted by name. Reports the groups that have any.
+    /// Copies the offsets in `topics`, and reports the groups that have any. For the whole link, offsets in topics that it
+    /// has yet to create count too.
     pub async fn round(
         &mut self,
         context: &MirrorContext,
         link: &str,
         source: &Source,
         topics: &[TopicStatus],
-    ) -> Result<Vec<GroupStatus>> {
+        is_whole_link: bool,
+    ) -> Result<OffsetReport> {
         let view = context.cluster.view();
-        let options = &find_link(&view, link)?.options;
-        if options.groups.is_empty() || topics.is_empty() {
-            return Ok(Vec::new());
+        let link = find_link(&view, link)?;
+        let mut report = OffsetReport {
+            copied_at: Some(Instant::now()),
+            ..OffsetReport::default()
+        };
+        if link.options.groups.is_empty() || topics.is_empty() {
+            return Ok(report);
         }
-        let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let found = source.topics(Some(&names)).await?;
-        // The offsets in a recreated or diverged topic are those of other records.
-        let is_followed = |status: &&TopicStatus| {
-            let mirror = view
-                .topic(&status.name)
-                .and_then(|topic| topic.mirror.as_ref());
-            matches!(
-                status.state(),
-                TopicState::Mirroring | TopicState::Prepared | TopicState::Promoted
-            ) && mirror.is_some_and(|mirror| found.get(&status.name, mirror.source_id.0).is_ok())
-        };
-        let topics = topics
-            .iter()
-            .filter(is_followed)
-            .map(|topic| (topic.name.as_str(), topic))
-            .collect();
-        let (from, to, filter) = (
-            source.client.admin(),
-            context.local.client.admin(),
-            LinkFilter::new(options)?,
-        );
-        let mut groups = Box::pin(from.list_groups_with_types()).await?;
-        groups.retain(|group| filter.has_group(&group.listing.id) && !is_share_group(group));
-        groups.dedup_by(|a, b| a.listing.id == b.listing.id);
-        let local_groups = Box::pin(to.list_groups_with_types()).await?;
+        let (found, filter) = (source.topics(None).await?, LinkFilter::new(&link.options)?);
+        let mut selected: BTreeSet<&str> = found.0.keys().map(String::as_str).collect();
+        selected.retain(|name| {
+            is_whole_link && filter.has_topic(name) && !link.deleted.contains(*name)
+        });
+        selected.extend(topics.iter().map(|topic| topic.name.as_str()));
+        let followed = followed_topics(&view, &found, topics);
         let copier = GroupCopier {
-            from,
-            to,
-            topics,
-            local_groups,
+            context,
+            source,
+            selected,
+            followed,
+            source_groups: list_groups(source).await?,
+            local_groups: list_groups(&context.local).await?,
         };
-        self.0.retain(|name, _| find_group(&groups, name).is_some());
-        let mut statuses = Vec::new();
-        for chunk in groups.chunks(CONCURRENT_GROUPS) {
+        // Kafka lists no error for the groups of a coordinator that is moving or offline.
+        if let Some(before) = coordinators(&found) {
+            let after = source.topics(Some(&[OFFSETS_TOPIC])).await?;
+            if coordinators(&after) != Some(before)
+                || before.values().any(|leader| leader.broker < 0)
+            {
+                let why =
+                    "a coordinator of the source is moving or offline, so groups may be missing";
+                report
+                    .findings
+                    .push(ObstacleKind::Unknown.finding("groups", why));
+            }
+        }
+        // For the same reason, groups that were copied before are looked up by name.
+        let mut groups: BTreeMap<_, _> = copier.local_groups.iter().collect();
+        groups.extend(&copier.source_groups);
+        groups.retain(|name, group| filter.has_group(name) && !is_share_group(group));
+        self.0.retain(|name, _| groups.contains_key(name));
+        for chunk in Vec::from_iter(groups.into_keys()).chunks(CONCURRENT_GROUPS) {
             let copies: Vec<_> = chunk
                 .iter()
-                .map(|group| {
-                    copier.run(group, self.0.remove(&group.listing.id).unwrap_or_default())
-                })
+                .map(|name| copier.run(name, self.0.remove(*name).unwrap_or_default()))
                 .collect();
             let mut has_failed = false;
-            for (group, (status, memory)) in chunk.iter().zip(join_all(copies).await) {
-                has_failed |= status
-                    .as_ref()
-                    .is_some_and(|status| !status.error.is_empty());
-                self.0.insert(group.listing.id.clone(), memory);
-                statuses.extend(status);
+            for (
+                GroupReport {
+                    status,
+                    has_offsets,
+                    obstacle,
+                },
+                memory,
+            ) in join_all(copies).await
+            {
+                has_failed |= !status.error.is_empty();
+                self.0.insert(status.name.clone(), memory);
+                if has_offsets || obstacle.is_some() || !status.error.is_empty() {
+                    report
+                        .findings
+                        .extend(obstacle.map(|(kind, why)| {
+                            kind.finding(format!("group {}", status.name), why)
+                        }));
+                    report.groups.push(status);
+                }
             }
             if has_failed {
                 // Ends the round if the source is gone.
                 source.topics(Some(&[])).await?;
             }
         }
-        Ok(statuses)
+        Ok(report)
     }
 }
 
-fn find_group<'a>(sorted: &'a [TypedGroupListing], name: &str) -> Option<&'a TypedGroupListing> {
-    sorted.get(
-        sorted
-            .binary_search_by(|group| group.listing.id.as_str().cmp(name))
-            .ok()?,
-    )
+/// The offsets in a recreated or diverged topic are those of other records.
+fn followed_topics<'a>(
+    view: &ClusterState,
+    found: &SourceTopics,
+    topics: &'a [TopicStatus],
+) -> BTreeMap<&'a str, &'a TopicStatus> {
+    use TopicState::{Mirroring, Prepared, Promoted};
+    let followed = topics.iter().filter(|topic| {
+        matches!(topic.state(), Mirroring | Prepared | Promoted)
+            && source_of(view, found, &topic.name).is_some()
+    });
+    followed.map(|topic| (topic.name.as_str(), topic)).collect()
 }
 
 struct GroupCopier<'a> {
-    from: Admin,
-    to: Admin,
-    topics: BTreeMap<&'a str, &'a TopicStatus>,
-    local_groups: Vec<TypedGroupListing>,
+    context: &'a MirrorContext,
+    source: &'a Source,
+    /// The topics whose offsets a group needs, and those of them whose offsets can be copied now.
+    selected: BTreeSet<&'a str>,
+    followed: BTreeMap<&'a str, &'a TopicStatus>,
+    source_groups: Groups,
+    local_groups: Groups,
 }
 
 impl GroupCopier<'_> {
-    async fn run(
-        &self,
-        group: &TypedGroupListing,
-        mut memory: GroupMemory,
-    ) -> (Option<GroupStatus>, GroupMemory) {
-        let mut status = GroupStatus {
-            name: group.listing.id.clone(),
-            is_active_here: find_group(&self.local_groups, &group.listing.id)
-                .is_some_and(has_members),
-            is_active_on_source: has_members(group),
+    async fn run(&self, name: &str, mut memory: GroupMemory) -> (GroupReport, GroupMemory) {
+        let status = GroupStatus {
+            name: name.to_owned(),
+            is_active_here: self.local_groups.get(name).is_some_and(has_members),
+            is_active_on_source: self.source_groups.get(name).is_some_and(has_members),
             ..GroupStatus::default()
         };
-        match Box::pin(self.copy(&mut status, &mut memory)).await {
-            Ok(true) => {}
-            Ok(false) => return (None, memory),
-            Err(error) => status.error = error.to_string(),
+        let mut report = GroupReport {
+            status,
+            ..GroupReport::default()
+        };
+        if let Err(error) = Box::pin(self.copy(name, &mut report, &mut memory)).await {
+            report.status.error = error.to_string();
         }
-        (Some(status), memory)
+        (report, memory)
     }
 
-    /// False if the group has no offset in the topics.
-    async fn copy(&self, status: &mut GroupStatus, memory: &mut GroupMemory) -> Result<bool> {
-        let mut offsets = self.from.group_offsets(&status.name).await?;
-        offsets.retain(|offset| self.topics.contains_key(offset.topic.as_str()));
-        if offsets.is_empty() {
-            return Ok(false);
+    async fn source_offsets(&self, name: &str) -> Result<Vec<CommittedOffset>> {
+        let is_listed = self.source_groups.contains_key(name);
+        if !is_listed {
+            let local = local_offsets(self.context, name).await?;
+            if !local.values().any(|(at, owner)| {
+                *owner != OffsetOwner::Group && self.selected.contains(at.topic.as_str())
+            }) {
+                return Ok(Vec::new());
+            }
         }
-        if find_group(&self.local_groups, &status.name).is_some_and(is_share_group) {
+        let mut offsets = match self.source.client.admin().group_offsets(name).await {
+            Err(error)
+                if !is_listed
+                    && error.kafka_code() == Some(ErrorCode::GroupAuthorizationFailed) =>
+            {
+                Vec::new()
+            }
+            result => result?,
+        };
+        offsets.retain(|at| self.selected.contains(at.topic.as_str()));
+        Ok(offsets)
+    }
+
+    async fn copy(
+        &self,
+        name: &str,
+        report: &mut GroupReport,
+        memory: &mut GroupMemory,
+    ) -> Result<()> {
+        let offsets = self.source_offsets(name).await?;
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        if self.local_groups.get(name).is_some_and(is_share_group) {
             return Err(MirrorError::retriable(
                 "a share group of that name exists here",
             ));
         }
-        let local = self.to.group_offsets(&status.name).await?;
-        let local: BTreeMap<_, _> = local
-            .into_iter()
-            .map(|at| ((at.topic.clone(), at.partition), at))
-            .collect();
-        if status.is_active_here {
+        let local = local_offsets(self.context, name).await?;
+        if report.status.is_active_here {
             memory.offsets.clear();
-            offsets.retain(|at| self.topics[at.topic.as_str()].state() != TopicState::Promoted);
-            return match offsets
-                .iter()
-                .find(|at| !local.contains_key(&(at.topic.clone(), at.partition)))
-            {
-                None => Ok(true),
+            report.has_offsets = true;
+            let is_missing = |at: &&CommittedOffset| {
+                !local.contains_key(&(at.topic.clone(), at.partition))
+                    && self
+                        .followed
+                        .get(at.topic.as_str())
+                        .is_some_and(|topic| topic.state() != TopicState::Promoted)
+            };
+            return match offsets.iter().find(is_missing) {
+                None => Ok(()),
                 Some(at) => Err(MirrorError::Retriable(format!(
                     "its offset in {}-{} cannot be copied while it has members here: stop them for a moment",
                     at.topic, at.partition
@@ -201,131 +337,144 @@ impl GroupCopier<'_> {
             };
         }
         let recommits = memory.recommit_at <= Some(Instant::now());
-        let (mut commits, mut seen) = (Vec::new(), BTreeMap::new());
-        for source in offsets {
-            let (topic, key, committed) = (
-                self.topics[source.topic.as_str()],
-                (source.topic.clone(), source.partition),
-                source.offset,
-            );
-            let mut position = local.get(&key).map(|at| at.offset);
-            if let Some(partition) = topic.partitions.get(key.1 as usize)
-                && let Some(end) = partition.end_offset
-            {
-                // Outside the log, a consumer would apply `auto.offset.reset`, which by default skips everything.
-                let wanted = CommittedOffset {
-                    offset: committed.max(partition.start_offset).min(end),
-                    ..source
-                };
-                let facts = OffsetFacts {
-                    source: wanted.offset,
-                    local: position,
-                    previous: memory.offsets.get(&key).copied(),
-                    is_promoted: topic.state() == TopicState::Promoted,
-                    is_active_on_source: status.is_active_on_source,
-                };
-                if facts.should_copy() && (recommits || local.get(&key) != Some(&wanted)) {
-                    position = Some(wanted.offset);
-                    commits.push(wanted);
-                }
-                seen.insert(key, facts.source);
-            }
-            let ahead = position.unwrap_or(0) - committed;
-            if topic.state() != TopicState::Promoted {
-                status.ahead_records = status.ahead_records.saturating_add(ahead.max(0));
-            }
-            status.behind_records = status.behind_records.saturating_sub(ahead.min(0));
-        }
+        let mut seen = memory.offsets.clone();
+        let mut commits = self.plan(&offsets, &local, &mut seen, report);
+        commits.retain(|wanted| {
+            let known = local.get(&(wanted.topic.clone(), wanted.partition));
+            recommits
+                || known.is_none_or(|(at, owner)| at != wanted || *owner == OffsetOwner::Group)
+        });
         if !commits.is_empty() {
-            match self.to.set_group_offsets(&status.name, &commits).await {
+            let epoch = if self.context.stores_losses() {
+                COPIED_OFFSET_EPOCH
+            } else {
+                -1
+            };
+            match raw::set_group_offsets(&self.context.local.client, name, &commits, epoch).await {
                 Err(error) if error.kafka_code() == Some(ErrorCode::UnknownMemberId) => {
-                    status.is_active_here = true
+                    report.status.is_active_here = true;
+                    report.add(
+                        ObstacleKind::Waiting,
+                        &commits[0],
+                        "was not copied, because a member has just joined here",
+                    );
                 }
                 result => result?,
             }
         }
-        memory.offsets.extend(seen);
+        memory.offsets = seen;
         if recommits {
             memory.recommit_at = Some(Instant::now() + RECOMMIT_INTERVAL);
         }
-        Ok(true)
+        Ok(())
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_offset_is_lowered_only_for_a_group_that_has_not_moved() {
-        for (case, local, previous, is_promoted, is_active_on_source, expected) in [
-            ("a new group", None, None, false, false, true),
-            (
-                "a moved group restarts",
-                Some(70),
-                Some(50),
-                false,
-                false,
-                false,
-            ),
-            (
-                "the same with a new controller",
-                Some(70),
-                None,
-                false,
-                false,
-                false,
-            ),
-            (
-                "a reset on the source",
-                Some(70),
-                Some(70),
-                false,
-                false,
-                true,
-            ),
-            ("a group has moved back", Some(70), None, false, true, true),
-            (
-                "a forgotten member on the source",
-                Some(70),
-                Some(40),
-                true,
-                true,
-                false,
-            ),
-            (
-                "a last commit after the promotion",
-                Some(40),
-                Some(40),
-                true,
-                false,
-                true,
-            ),
-            (
-                "a rewind after the promotion",
-                Some(0),
-                Some(50),
-                true,
-                false,
-                false,
-            ),
-            (
-                "a deletion after the promotion",
-                None,
-                None,
-                true,
-                false,
-                false,
-            ),
-        ] {
-            let facts = OffsetFacts {
-                source: 50,
-                local,
-                previous,
-                is_promoted,
-                is_active_on_source,
-            };
-            assert_eq!(facts.should_copy(), expected, "{case}");
+    /// The offsets that the link owns, with the values that they should have. Updates `seen` to this round's.
+    fn plan(
+        &self,
+        offsets: &[CommittedOffset],
+        local: &LocalOffsets,
+        seen: &mut BTreeMap<(String, i32), SeenOffset>,
+        report: &mut GroupReport,
+    ) -> Vec<CommittedOffset> {
+        let here = |at: &CommittedOffset| local.get(&(at.topic.clone(), at.partition));
+        // A consumer need not commit its idle partitions, so one commit takes over the whole topic.
+        let moved = offsets
+            .iter()
+            .filter(|at| matches!(here(at), Some((_, OffsetOwner::Group))));
+        let moved: BTreeSet<_> = moved.map(|at| &at.topic).collect();
+        let changed = offsets.iter().filter(|at| {
+            seen.get(&(at.topic.clone(), at.partition))
+                .is_some_and(|seen| seen.source != at.offset)
+        });
+        let changed: BTreeSet<_> = changed.map(|at| &at.topic).collect();
+        let mut commits = Vec::new();
+        for source in offsets {
+            let (topic, has_moved) = (
+                self.followed.get(source.topic.as_str()),
+                moved.contains(&source.topic),
+            );
+            let is_promoted = topic.is_some_and(|topic| topic.state() == TopicState::Promoted);
+            let local = here(source).map(|(at, owner)| {
+                (
+                    at.offset,
+                    if has_moved {
+                        OffsetOwner::Group
+                    } else {
+                        *owner
+                    },
+                )
+            });
+            let mut position = local.map(|(offset, _)| offset);
+            report.has_offsets |= topic.is_some();
+            if let Some(partition) =
+                topic.and_then(|topic| topic.partitions.get(source.partition as usize))
+                && let Some(end) = partition.end_offset
+            {
+                // Outside the log, a consumer would apply `auto.offset.reset`, which by default skips everything.
+                let offset = source.offset.max(partition.start_offset).min(end);
+                let key = (source.topic.clone(), source.partition);
+                let is_source_newer = seen.get(&key).is_some_and(|seen| {
+                    seen.local == position && (seen.is_source_newer || seen.source != source.offset)
+                });
+                let previous = seen.insert(
+                    key,
+                    SeenOffset {
+                        source: source.offset,
+                        clamped: offset,
+                        local: position,
+                        is_source_newer,
+                    },
+                );
+                let facts = OffsetFacts {
+                    source: offset,
+                    is_beyond_source: source.offset > partition.source_end_offset.unwrap_or(end),
+                    local,
+                    previous: previous.map(|seen| seen.clamped),
+                    unclamped: source.offset,
+                    has_moved_back: report.status.is_active_on_source
+                        && changed.contains(&source.topic),
+                    is_promoted,
+                    is_active_on_source: report.status.is_active_on_source,
+                    had_members_here: self
+                        .local_groups
+                        .get(&report.status.name)
+                        .is_some_and(had_members),
+                };
+                match facts.action() {
+                    OffsetAction::Copy => {
+                        position = Some(offset);
+                        commits.push(CommittedOffset {
+                            offset,
+                            ..source.clone()
+                        });
+                    }
+                    OffsetAction::Keep
+                        if has_moved
+                            && is_source_newer
+                            && !is_promoted
+                            && position != Some(offset) =>
+                    {
+                        report.add(ObstacleKind::Loss, source, OFFSET_CONFLICT)
+                    }
+                    OffsetAction::Keep => {}
+                    OffsetAction::Undecided => report.add(ObstacleKind::Loss, source, OFFSET_AHEAD),
+                }
+            } else if !is_promoted
+                && position.is_none_or(|offset| !has_moved && offset != source.offset)
+            {
+                report.add(
+                    ObstacleKind::Waiting,
+                    source,
+                    "is not copied, because that partition is not being mirrored",
+                );
+            }
+            let (ahead, status) = (position.unwrap_or(0) - source.offset, &mut report.status);
+            if !is_promoted {
+                status.ahead_records = status.ahead_records.saturating_add(ahead.max(0));
+            }
+            status.behind_records = status.behind_records.saturating_sub(ahead.min(0));
         }
+        commits
     }
 }

@@ -17,6 +17,18 @@ const ESSENTIAL: [&str; 7] = [
     "retention.ms",
 ];
 
+/// The same, but a value that logd does not accept is only reported. Retention deletes whole segments, so with smaller ones
+/// a promoted topic would at once lose records that its source keeps.
+const INHERITED: [&str; 7] = [
+    "compression.type",
+    "max.compaction.lag.ms",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "min.cleanable.dirty.ratio",
+    "segment.bytes",
+    "segment.ms",
+];
+
 /// Prefixes of settings about a cluster's own replicas and bucket.
 const CLUSTER_SPECIFIC: [&str; 7] = [
     "follower.replication.",
@@ -47,7 +59,9 @@ impl MirrorSettings {
         } in source
         {
             let is_essential = ESSENTIAL.contains(&name.as_str());
-            let Some(value) = value.filter(|_| is_own || is_essential) else {
+            let Some(value) =
+                value.filter(|_| is_own || is_essential || INHERITED.contains(&name.as_str()))
+            else {
                 continue;
             };
             settings.is_tiered |=
@@ -70,14 +84,14 @@ impl MirrorSettings {
     /// A resync keeps the changes that were made here, such as tiering.
     pub fn for_new_topic(&self, replaced: Option<&Topic>) -> BTreeMap<String, Option<String>> {
         let Some((old, mirror)) = replaced.and_then(|old| Some((old, old.mirror.as_ref()?))) else {
-            return self.changes_since(&BTreeMap::new());
+            return self.changes_since(&BTreeMap::new(), &BTreeMap::new());
         };
         let kept = old
             .overrides
             .iter()
             .map(|(name, value)| (name.clone(), Some(value.clone())));
         let mut all: BTreeMap<_, _> = kept.collect();
-        all.extend(self.changes_since(&mirror.settings));
+        all.extend(self.changes_since(&mirror.settings, &old.overrides));
         all.retain(|_, value| value.is_some());
         all
     }
@@ -86,13 +100,40 @@ impl MirrorSettings {
     pub fn changes_since(
         &self,
         before: &BTreeMap<String, String>,
+        local: &BTreeMap<String, String>,
     ) -> BTreeMap<String, Option<String>> {
+        // Release 0.1.1 did not copy these defaults, so their first copy is no change on the source.
+        let is_local = |name: &String| {
+            INHERITED.contains(&name.as_str())
+                && !before.contains_key(name)
+                && local.contains_key(name)
+        };
         let changed = before
             .keys()
             .chain(self.copied.keys())
-            .filter(|name| before.get(*name) != self.copied.get(*name));
+            .filter(|name| before.get(*name) != self.copied.get(*name) && !is_local(name));
         changed
             .map(|name| (name.clone(), self.copied.get(name).cloned()))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_copy_of_a_default_keeps_a_local_override() {
+        let with = |value: &str| BTreeMap::from([("segment.ms".to_owned(), value.to_owned())]);
+        let (source, none) = (
+            MirrorSettings {
+                copied: with("1"),
+                ..MirrorSettings::default()
+            },
+            BTreeMap::new(),
+        );
+        assert_eq!(source.changes_since(&none, &none).len(), 1);
+        assert_eq!(source.changes_since(&none, &with("2")).len(), 0);
+        assert_eq!(source.changes_since(&with("3"), &with("2")).len(), 1);
     }
 }

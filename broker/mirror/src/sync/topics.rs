@@ -1,5 +1,6 @@
 //! Creates mirror topics, and gives them their source's partitions and settings.
 
+use super::bounds::{missing_prefixes, stranded_records};
 use super::settings::MirrorSettings;
 use crate::context::{MirrorContext, find_link};
 use crate::error::{MirrorError, Result};
@@ -7,14 +8,15 @@ use crate::filter::LinkFilter;
 use crate::link::TopicReport;
 use crate::source::{Source, SourceTopic, SourceTopics};
 use crate::status::link_status;
+use logd_base::config::topic::TopicConfig;
 use logd_client::OffsetAt;
-use logd_proto::rpc::mirror::{Finding, TopicState};
+use logd_proto::rpc::mirror::Finding;
+use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use logd_replication::cluster::{
-    LinkOptions, MirrorCommand, MirrorState, MirrorTopic, NewPartitions, NewTopic, Topic, TopicId,
-    TopicRecord,
+    ClusterState, LinkOptions, MirrorCommand, MirrorLink, MirrorState, MirrorTopic, NewPartitions,
+    NewTopic, Topic, TopicId, TopicRecord,
 };
 use logd_service::now_ms;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tracing::info;
 
@@ -31,6 +33,41 @@ pub fn finding(is_blocker: bool, subject: impl ToString, message: impl ToString)
         is_blocker,
         subject: subject.to_string(),
         message: message.to_string(),
+    }
+}
+
+/// Why a topic of the source has no mirror.
+pub enum Absence {
+    Unselected,
+    Omitted(&'static str),
+    NameTaken,
+    LinkStopped,
+    Due,
+}
+
+pub fn absence(view: &ClusterState, link: &MirrorLink, filter: &LinkFilter, name: &str) -> Absence {
+    match filter.omission(name) {
+        Some(why) => Absence::Omitted(why),
+        None if !filter.has_topic(name) => Absence::Unselected,
+        None if link.deleted.contains(name) => {
+            Absence::Omitted("was deleted here; `logctl mirror resync` mirrors it again")
+        }
+        None if !link.adds_topics => Absence::LinkStopped,
+        None if view.topic(name).is_some() => Absence::NameTaken,
+        None => Absence::Due,
+    }
+}
+
+impl Absence {
+    pub fn finding(self, topic: &str) -> Option<Finding> {
+        let subject = format!("topic {topic}");
+        Some(match self {
+            Self::Unselected => return None,
+            Self::Omitted(why) => finding(false, subject, why),
+            Self::NameTaken => finding(true, subject, "not mirrored, because a topic of that name exists here; delete or exclude it"),
+            Self::LinkStopped => ObstacleKind::Unknown.finding(subject, "not mirrored, because the link adds no topics; resume the link, or exclude the topic"),
+            Self::Due => ObstacleKind::Waiting.finding(subject, "not mirrored yet"),
+        })
     }
 }
 
@@ -55,8 +92,6 @@ impl TopicSync<'_> {
                 ))
             });
             let findings = &mut report.findings;
-            let mut skip =
-                |is_blocker, why| findings.push(finding(is_blocker, format!("topic {name}"), why));
             let result = match mirror {
                 Some((topic, mirror)) if mirror.state == MirrorState::Resyncing => {
                     self.create(name, source, &link.options, Some(topic), findings)
@@ -66,25 +101,16 @@ impl TopicSync<'_> {
                     self.update(topic, mirror, &found, findings).await
                 }
                 Some(_) => continue,
-                None if !link.adds_topics || !filter.has_topic(name) => continue,
-                None if local.is_some() => {
-                    skip(
-                        true,
-                        "not mirrored, because a topic of that name exists here",
-                    );
-                    continue;
-                }
-                None if link.deleted.contains(name) => {
-                    skip(
-                        false,
-                        "was deleted here; `logctl mirror resync` mirrors it again",
-                    );
-                    continue;
-                }
-                None => {
-                    self.create(name, source, &link.options, None, findings)
-                        .await
-                }
+                None => match absence(&view, link, &filter, name) {
+                    Absence::Due => {
+                        self.create(name, source, &link.options, None, findings)
+                            .await
+                    }
+                    other => {
+                        findings.extend(other.finding(name));
+                        continue;
+                    }
+                },
             };
             if let Err(error) = result {
                 report.errors.push(format!("topic {name}: {error}"));
@@ -92,12 +118,16 @@ impl TopicSync<'_> {
                 self.source.topics(Some(&[])).await?;
             }
         }
-        if view
-            .mirrors_of(self.link)
-            .any(|(_, mirror)| mirror.state == MirrorState::Promoted)
-        {
-            report.stranded_records = self.stranded_records(&found).await?;
+        let topics = link_status(self.context, self.link).await?.topics;
+        let compared = async {
+            report.stranded_records = stranded_records(self.source, &view, &found, &topics).await?;
+            missing_prefixes(self.source, &view, &found, &link.options, &topics).await
+        };
+        match compared.await {
+            Ok(findings) => report.findings.extend(findings),
+            Err(error) => report.errors.push(format!("the source's offsets: {error}")),
         }
+        report.is_known = true;
         Ok(report)
     }
 
@@ -145,12 +175,24 @@ impl TopicSync<'_> {
             config: settings.for_new_topic(replaces),
             ..NewTopic::default()
         };
+        let marks_offsets = self.context.stores_losses();
+        let first_offsets = match marks_offsets {
+            // An offline partition must not keep the others from being mirrored.
+            true => self
+                .first_offsets(name, source, options, &settings)
+                .await
+                .unwrap_or_default(),
+            false => Vec::new(),
+        };
         let mirror = MirrorTopic {
             link: self.link.to_owned(),
             source_id: TopicId(source.id),
             state: self.initial_state(),
             created_ms: now_ms(),
             settings: settings.copied,
+            marks_offsets,
+            first_offsets,
+            losses: Vec::new(),
         };
         Ok(TopicRecord {
             epochs_after: epoch + SOURCE_EPOCHS,
@@ -162,6 +204,37 @@ impl TopicSync<'_> {
                 .plan_mirror(topic, replaces.map(|old| TopicId(old.id)))
                 .map_err(MirrorError::retriable)?
         })
+    }
+
+    async fn first_offsets(
+        &self,
+        name: &str,
+        topic: &SourceTopic,
+        options: &LinkOptions,
+        settings: &MirrorSettings,
+    ) -> Result<Vec<i64>> {
+        let partitions: Vec<_> = topic
+            .leaders
+            .keys()
+            .map(|index| (name.to_owned(), *index))
+            .collect();
+        let config = TopicConfig::parse(&settings.copied).map_err(MirrorError::retriable)?;
+        let from = options.from_timestamp.filter(|_| !config.is_compacted());
+        let mut offsets = self
+            .source
+            .offsets(&partitions, from.map_or(OffsetAt::Start, |_| OffsetAt::End))
+            .await?;
+        if let Some(from) = from {
+            offsets.extend(
+                self.source
+                    .offsets(&partitions, OffsetAt::Timestamp(from))
+                    .await?,
+            );
+        }
+        partitions
+            .iter()
+            .map(|partition| offsets.remove(partition).ok_or_else(MirrorError::missing))
+            .collect()
     }
 
     /// Once all of a link's topics are prepared, producers are moving, and a new topic must not fail them.
@@ -228,7 +301,7 @@ impl TopicSync<'_> {
                 .map_err(MirrorError::retriable)?;
         }
         let settings = self.settings(&topic.name, findings).await?;
-        let changes = settings.changes_since(&mirror.settings);
+        let changes = settings.changes_since(&mirror.settings, &topic.overrides);
         if !changes.is_empty() {
             // A shorter retention deletes records, so it must not be that of a topic which has just taken the name.
             self.source
@@ -241,6 +314,8 @@ impl TopicSync<'_> {
                 false,
             ))
             .await?;
+        }
+        if settings.copied != mirror.settings {
             let command = MirrorCommand::SettingsCopied {
                 topic: TopicId(topic.id),
                 settings: settings.copied,
@@ -249,45 +324,4 @@ impl TopicSync<'_> {
         }
         Ok(())
     }
-
-    /// Nothing stops the source's producers after a promotion, so what they still write is counted.
-    async fn stranded_records(&self, found: &SourceTopics) -> Result<BTreeMap<String, i64>> {
-        let mut topics = link_status(self.context, self.link).await?.topics;
-        let view = self.context.cluster.view();
-        let is_same = |name: &str| {
-            let mirror = view.topic(name).and_then(|topic| topic.mirror.as_ref());
-            mirror.is_some_and(|mirror| found.get(name, mirror.source_id.0).is_ok())
-        };
-        topics.retain(|topic| topic.state() == TopicState::Promoted && is_same(&topic.name));
-        let names: Vec<_> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let mut stranded = BTreeMap::<String, i64>::new();
-        for ((name, index), source_end) in source_ends(self.source, found, &names).await? {
-            let partition = names
-                .binary_search(&name.as_str())
-                .ok()
-                .and_then(|at| topics[at].partitions.get(index as usize));
-            let end = partition.map_or(0, |partition| partition.end_offset.unwrap_or(source_end));
-            *stranded.entry(name).or_default() += (source_end - end).max(0);
-        }
-        Ok(stranded)
-    }
-}
-
-/// The current high watermarks of all the partitions that the source has of some topics.
-pub async fn source_ends(
-    source: &Source,
-    found: &SourceTopics,
-    names: &[&str],
-) -> Result<BTreeMap<(String, i32), i64>> {
-    let topics = names
-        .iter()
-        .filter_map(|name| Some((*name, found.0.get(*name)?.as_ref().ok()?)));
-    let partitions: Vec<_> = topics
-        .flat_map(|(name, topic)| topic.leaders.keys().map(|index| (name.to_owned(), *index)))
-        .collect();
-    let ends = Box::pin(source.client.admin().offsets(&partitions, OffsetAt::End)).await?;
-    Ok(ends
-        .into_iter()
-        .filter_map(|end| Some(((end.topic, end.partition), end.offset?)))
-        .collect())
 }

@@ -85,7 +85,10 @@ pub use metadata::failovers::Failover;
 pub use metadata::features::Told;
 pub use metadata::level::{AboveLevel, BUILD, FeatureLevel};
 pub use metadata::machine::{METADATA_LOG, METADATA_TOPIC, Metadata, Outgrown, View};
-pub use metadata::mirror_state::{LinkOptions, MirrorLink, MirrorState, MirrorTopic};
+pub use metadata::mirror_state::{
+    COPIED_OFFSET_EPOCH, LinkOptions, MIRROR_CLIENT_ID, MirrorLink, MirrorLoss, MirrorState,
+    MirrorTopic,
+};
 pub use metadata::placement::PlacementError;
 pub use metadata::remote::finished_restores;
 pub use metadata::remote_state::{

@@ -75,7 +75,7 @@ pub use tier::{LocalTier, RestoredLog, promote_survivor};
 pub use timestamps::{LogPosition, record_timestamps};
 pub use write::{
     Appended, LogWriter, MirrorLog, PartitionVerifier, PendingAppend, ProducerConnection,
-    ValidBatch, WriteClass, WriteProgress,
+    REFUSED_CLIENTS_MAX, ValidBatch, WriteClass, WriteProgress,
 };
 pub use write_meter::{WriteMeter, WriteRate};
 

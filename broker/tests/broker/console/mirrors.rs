@@ -51,7 +51,15 @@ async fn the_page_shows_links_blockers_and_why_a_mirror_fails() {
     )
     .await;
     shows("findings", &["topic taken", ">blocker<"]).await;
-    shows("groups", &["No groups"]).await;
+    shows("groups", &["No groups", "No: topic taken"]).await;
+    for (topic, is_mirror) in [("orders", true), ("taken", false)] {
+        let page = browser.get(&format!("/console/topics/{topic}")).await;
+        assert_eq!(
+            page.body.contains("mirror topic of link old"),
+            is_mirror,
+            "{page:?}"
+        );
+    }
 
     let warns = |page: &Page| page.body.contains("Mirroring is failing");
     assert!(!warns(&browser.get("/console/").await));

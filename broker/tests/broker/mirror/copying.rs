@@ -66,7 +66,10 @@ async fn setting(broker: &Member, name: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_settings_and_partitions_follow_the_source() {
     let source = source_with(&["t", "test", "other"], &[]).await;
-    let default = [("log.retention.ms", SET, Some("999999999"))];
+    let default = [
+        ("log.retention.ms", SET, Some("999999999")),
+        ("log.segment.bytes", SET, Some("999999999")),
+    ];
     assert_eq!(
         alter_or_try(&mut source.connect().await, (4, ""), &default, false)
             .await
@@ -97,6 +100,7 @@ async fn topics_settings_and_partitions_follow_the_source() {
     );
     assert_eq!(setting(&target.broker, "segment.ms").await, "7200000");
     assert_eq!(setting(&target.broker, "retention.ms").await, "999999999");
+    assert_eq!(setting(&target.broker, "segment.bytes").await, "999999999");
 
     alter(&target.broker, "t", &[("retention.ms", "-1")])
         .await
@@ -220,7 +224,19 @@ async fn group_offsets_are_copied_but_never_rewind_a_group_that_has_moved() {
         assert_eq!(committed(here, group).await, offset, "{group}");
     }
     join(&source, "moved").await;
-    until_committed(here, "moved", 10).await;
+    sync_offsets(&source, here).await;
+    assert_eq!(committed(here, "moved").await, Some(17));
+
+    commit(here, "reset", 5).await;
+    sync_offsets(&source, here).await;
+    commit(&source, "reset", 9).await;
+    target
+        .until_link("the conflict", |link| !link.findings.is_empty())
+        .await;
+    let refused = target.try_change(Action::Prepare, &[]).await.unwrap_err();
+    assert!(refused.message().contains("group reset"), "{refused}");
+    assert_eq!(committed(here, "reset").await, Some(5));
+    commit(here, "reset", 9).await;
 
     commit(&source, "last", 19).await;
     target.change(Action::Promote, &[]).await;

@@ -139,3 +139,73 @@ async fn a_mirror_with_gaps_is_shared_compacted_backed_up_and_restored() {
     assert_eq!(offset_at(broker, TOPIC, 0).await, 10);
     assert!(verify_disk(&mut target.broker) >= 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_fails_the_topic_only_if_it_hides_a_tombstone() {
+    let source = start("", &[]);
+    let config = [
+        SMALL_SEGMENTS,
+        ("cleanup.policy", "compact"),
+        ("min.cleanable.dirty.ratio", "0"),
+    ];
+    let target = Target::linked(source.kafka, everything()).await;
+    for (topic, value) in [("purged", None), ("updated", Some(&b"new"[..]))] {
+        source.create_with(topic, &[&[1]], &config).await;
+        write(&source, topic, [keyed(BatchBuilder::new(), "a", 1)]).await;
+        target.until_end(topic, 1).await;
+        target.change(Action::Pause, &[topic]).await;
+        let mut last = BatchBuilder::new();
+        last.push(now_ms(), Some(b"a"), value, &[]).unwrap();
+        write(
+            &source,
+            topic,
+            [keyed(BatchBuilder::new(), "a", 1), last.build().unwrap()],
+        )
+        .await;
+        alter(&source, topic, &[("delete.retention.ms", "0")])
+            .await
+            .unwrap();
+        let first_record = async || {
+            write(&source, topic, [keyed(BatchBuilder::new(), "x", 16_200)]).await;
+            let mut all = read_all(&source, topic, 1 << 20).await.into_iter();
+            all.find(|batch| batch.0.record_count > 0)
+                .unwrap()
+                .0
+                .base_offset
+        };
+        until_seen("compaction", first_record, |first| {
+            *first >= 2 + i64::from(value.is_none())
+        })
+        .await;
+        alter(&source, topic, &[("delete.retention.ms", "86400000")])
+            .await
+            .unwrap();
+        target.change(Action::Resume, &[topic]).await;
+    }
+    target.change(Action::Promote, &["updated"]).await;
+    let failed = target
+        .until_topic("purged", "the failure", |topic| {
+            topic.state() == TopicState::Failed
+        })
+        .await;
+    assert!(
+        failed.error.contains("offset 0: the source has deleted"),
+        "{failed:?}"
+    );
+    let request = VerifyRequest {
+        link: LINK.into(),
+        topic: "purged".into(),
+        end_offset: 1,
+        ..VerifyRequest::default()
+    };
+    let compared = target
+        .rpc()
+        .compare_keys(request)
+        .await
+        .unwrap()
+        .into_inner();
+    assert!(
+        compared.difference.starts_with("offset 0: "),
+        "{compared:?}"
+    );
+}

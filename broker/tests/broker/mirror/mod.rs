@@ -1,5 +1,6 @@
 //! Mirroring from one logd cluster to another, through the gRPC service.
 
+mod completeness;
 mod copying;
 mod failures;
 mod fixture;

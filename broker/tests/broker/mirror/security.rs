@@ -126,9 +126,19 @@ async fn a_link_needs_only_read_access_and_reveals_no_password() {
         code(ann.probe(everything()).await),
         code(ann.alter(AlterRequest::default()).await),
         code(ann.verify(VerifyRequest::default()).await),
+        code(ann.compare_keys(VerifyRequest::default()).await),
+        code(ann.refresh(TopicSelection::default()).await),
+        code(
+            ann.acknowledge_losses(AcknowledgeLossesRequest::default())
+                .await,
+        ),
+        code(
+            ann.change_with_options(ChangeWithOptionsRequest::default())
+                .await,
+        ),
         code(ann.change(change_request(Action::Pause, &[])).await),
     ];
-    assert_eq!(codes, [Code::PermissionDenied; 6]);
+    assert_eq!(codes, [Code::PermissionDenied; 10]);
     allow(Operation::Alter).await;
     assert_eq!(
         code(ann.change(change_request(Action::Pause, &[])).await),

@@ -2,6 +2,7 @@
 
 use crate::Viewer;
 use crate::render::Notices;
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
 
 pub(super) async fn warn(viewer: &Viewer, notices: &Notices) {
     let (upload, mirror) =
@@ -31,20 +32,13 @@ async fn mirror_error(viewer: &Viewer, notices: &Notices) -> Option<String> {
         return None;
     }
     let status = notices.fetch("the links", viewer.mirror_status()).await?;
-    let mut topics = status.links.iter().flat_map(|link| &link.topics);
-    let of_topic = topics.find_map(|topic| {
-        let mut errors =
-            std::iter::once(&topic.error).chain(topic.partitions.iter().map(|p| &p.error));
-        Some(format!(
-            "topic {}: {}",
-            topic.name,
-            errors.find(|error| !error.is_empty())?
-        ))
-    });
-    of_topic.or_else(|| {
-        status
-            .links
-            .iter()
-            .find_map(|link| link.errors.first().cloned())
-    })
+    let all = status.links.iter().flat_map(obstacles);
+    let worst = all.min_by_key(|obstacle| std::cmp::Reverse(obstacle.kind))?;
+    if worst.kind == ObstacleKind::Failure {
+        return Some(worst.to_string());
+    }
+    if worst.kind.needs_attention() {
+        notices.warn(format!("Mirroring needs attention: {worst}"));
+    }
+    None
 }

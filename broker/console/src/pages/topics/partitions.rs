@@ -17,7 +17,7 @@ use super::{
 use crate::Viewer;
 use crate::format::Command;
 use crate::listing::ListQuery;
-use crate::pages::{health_without_controller, may_describe_cluster};
+use crate::pages::{health_without_controller, may_describe_cluster, mirrors};
 use crate::render::{self, Notices, SOURCE_TIMEOUT, values};
 
 const REASSIGNMENTS_SHOWN_MAX: usize = 20;
@@ -124,12 +124,13 @@ pub(super) async fn show(
             false => None,
         }
     };
-    let (starts, ends, sizes, raft, remote) = tokio::join!(
+    let (starts, ends, sizes, raft, remote, mirror) = tokio::join!(
         offsets(&admin, &notices, &info, OffsetAt::Start),
         offsets(&admin, &notices, &info, OffsetAt::End),
         PartitionSizes::load(&viewer, &notices, std::slice::from_ref(&info)),
         raft,
         remote::load(&viewer, &notices, &name),
+        mirrors::of_topic(&viewer, &notices, &name),
     );
     let raft = raft.as_ref().map_or(&[][..], |raft| &raft.partitions);
     let raft_by_index: HashMap<i32, &Partition> = raft.iter().map(|p| (p.partition, p)).collect();
@@ -187,7 +188,7 @@ pub(super) async fn show(
         ..TopicRow::new(&info)
     };
     let context = values! {
-        notices, command, name, topic, records, list,
+        notices, command, name, topic, records, list, mirror,
         measuring => rates.is_none() && may_describe_cluster(&viewer),
         has_remote => !remote.is_empty(),
         remote_size => remote.values().map(|p| p.remote_bytes).sum::<Option<u64>>(),

@@ -31,7 +31,7 @@ use logd_proto::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
-use logd_replication::cluster::ClusterState;
+use logd_replication::cluster::{COPIED_OFFSET_EPOCH, ClusterState, MIRROR_CLIENT_ID};
 use std::future::Future;
 use std::sync::Arc;
 
@@ -263,11 +263,24 @@ pub(super) async fn fetch<T: Topics + Send + Sync + 'static>(
     let (services, context) = (services.clone(), context.clone());
     async move {
         let finish = |group| finish(&services, &*topics, &context, group);
-        let groups = join_all(underway.into_iter().map(finish)).await;
+        let mut groups = join_all(underway.into_iter().map(finish)).await;
+        if context.client_id.as_deref() != Some(MIRROR_CLIENT_ID) {
+            hide_mirror_marks(&mut groups);
+        }
         if version >= SEVERAL_GROUPS_SINCE {
             message!(OffsetFetchResponse { groups })
         } else {
             one_group(version, groups.into_iter().next().unwrap_or_default())
+        }
+    }
+}
+
+/// A consumer would take the mark on a copied offset for a leader epoch.
+fn hide_mirror_marks(groups: &mut [OffsetFetchResponseGroup]) {
+    let topics = groups.iter_mut().flat_map(|group| &mut group.topics);
+    for partition in topics.flat_map(|topic| &mut topic.partitions) {
+        if partition.committed_leader_epoch == COPIED_OFFSET_EPOCH {
+            partition.committed_leader_epoch = -1;
         }
     }
 }

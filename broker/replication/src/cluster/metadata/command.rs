@@ -5,8 +5,8 @@
 //! Not here: what a command comes to (`state` and its neighbours), and who may write it when (`features`).
 
 use super::level::{AboveLevel, FeatureLevel};
-use super::mirror_state::{LinkOptions, MirrorLink, MirrorState, MirrorTopic};
 use super::remote_state::{ClusterBackup, PinnedBucket, RemoteLoss, TopicRestore};
+use super::mirror_state::{LinkOptions, MirrorLink, MirrorLoss, MirrorState, MirrorTopic};
 use crate::access::{AccessKeyChange, AccessKeyError, Acl, QuotaChange, UserChange};
 use crate::partition::Manifest;
 use crate::raft::DiskId;
@@ -193,6 +193,12 @@ pub enum MirrorCommand {
     SettingsCopied {
         topic: TopicId,
         settings: BTreeMap<String, String>,
+    },
+    /// A loss that has grown since the proposer saw it is not removed.
+    UpdateLosses {
+        topic: TopicId,
+        add: Vec<MirrorLoss>,
+        remove: Vec<MirrorLoss>,
     },
 }
 

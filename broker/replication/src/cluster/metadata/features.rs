@@ -58,6 +58,7 @@ impl Command {
     /// The lowest level at which every broker understands the command, and what is in it.
     pub fn since(&self) -> FeatureLevel {
         match self {
+            Command::Mirror(super::command::MirrorCommand::UpdateLosses { .. }) => FeatureLevel::MIRROR_LOSSES,
             Command::Mirror(_) => FeatureLevel::MIRRORING,
             Command::Remote(command) => command.since(),
             Command::Recover(forced) if forced.recovery.manifest.is_some() => FeatureLevel::TIERED_STORAGE,

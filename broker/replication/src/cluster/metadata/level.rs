@@ -91,6 +91,9 @@ impl FeatureLevel {
     /// Builds below it stop a partition whose log records the expiration of producers.
     pub const PRODUCER_EXPIRATION: Self = Self(15);
 
+    /// Builds below it forget a mirror's losses, and show clients the mark on copied group offsets.
+    pub const MIRROR_LOSSES: Self = Self(15);
+
     /// The level of data that names none.
     pub const FIRST: Self = Self(1);
 

@@ -87,6 +87,11 @@ fn apply(state: &mut ClusterState, command: MirrorCommand) -> Result<(), Refusal
         MirrorCommand::SettingsCopied { topic, settings } => {
             mirror_mut(state, topic, |_| true)?.settings = settings
         }
+        MirrorCommand::UpdateLosses { topic, add, remove } => {
+            let losses = &mut mirror_mut(state, topic, |_| true)?.losses;
+            losses.retain(|loss| !remove.contains(loss));
+            add.into_iter().for_each(|loss| loss.add_to(losses));
+        }
     }
     Ok(())
 }

@@ -11,12 +11,22 @@ use crate::partition::state::{MIRROR_END, MIRROR_SKIP, PartitionState};
 use crate::raft::Proposal;
 use bytes::Bytes;
 use logd_proto::record_batch::BatchHeader;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::time::timeout;
 
 /// The offsets that one entry can take.
 const SPAN_MAX: i64 = u32::MAX as i64;
+
+/// How many refused producers are remembered for a topic.
+pub const REFUSED_CLIENTS_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub struct RefusedWrites {
+    pub records: u64,
+    pub clients: BTreeSet<String>,
+}
 
 #[derive(Clone, Copy)]
 pub struct MirrorLog<'a>(pub(in crate::partition) &'a Arc<LogWriter>);
@@ -50,6 +60,29 @@ impl MirrorLog<'_> {
             || progress
                 .mirror_end()
                 .is_some_and(|end| progress.first_open() >= end)
+    }
+
+    /// The first offset of each open transaction, by producer ID.
+    pub fn open_transactions(self) -> BTreeMap<i64, i64> {
+        let producers = self.0.replica.raft.with_owner(PartitionState::active);
+        let open = producers
+            .iter()
+            .filter_map(|(producer, transaction)| Some((producer.id, transaction.first_offset?)));
+        open.collect()
+    }
+
+    /// Counts records that their producer will not send again.
+    pub fn on_refused_write(self, client: String, records: u64) {
+        let mut refused = self.0.refused_by_mirror.lock();
+        refused.records = refused.records.saturating_add(records);
+        if refused.clients.len() < REFUSED_CLIENTS_MAX {
+            refused.clients.insert(client);
+        }
+    }
+
+    /// Those since the last call.
+    pub fn take_refused_writes(self) -> RefusedWrites {
+        std::mem::take(&mut *self.0.refused_by_mirror.lock())
     }
 
     /// Appends all the batches that the source has from offset `from` up to the last of them, and waits for their commit.

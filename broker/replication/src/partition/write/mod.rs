@@ -12,7 +12,7 @@ mod request;
 mod stall;
 
 pub(super) use activity::{ActivePartitions, WriteActivity};
-pub use mirror::MirrorLog;
+pub use mirror::{MirrorLog, REFUSED_CLIENTS_MAX};
 pub use request::{Appended, PartitionVerifier, ProducerConnection, ValidBatch, WriteClass};
 pub use stall::WriteProgress;
 
@@ -49,6 +49,7 @@ pub struct LogWriter {
     /// Caps `min.insync.replicas`; `usize::MAX` until the metadata has supplied it.
     replication_factor: AtomicUsize,
     single_copy_forbidden: AtomicBool,
+    refused_by_mirror: Mutex<mirror::RefusedWrites>,
 }
 
 #[derive(Clone)]
@@ -82,6 +83,7 @@ impl LogWriter {
             activity,
             replication_factor: AtomicUsize::new(usize::MAX),
             single_copy_forbidden: AtomicBool::new(false),
+            refused_by_mirror: Mutex::default(),
         })
     }
 

@@ -1,0 +1,64 @@
+//! Forgets the losses that an operator has seen.
+
+use super::change::wait_for_leaders;
+use crate::context::{MirrorContext, peer_client};
+use crate::losses::{TopicLosses, describe_loss};
+use logd_proto::rpc::mirror::{AcknowledgeLossesRequest, Finding, TopicSelection};
+use logd_replication::cluster::{MirrorLoss, MirrorState};
+use logd_service::{call_peer, live_peers};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tonic::Status;
+use tracing::warn;
+
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub async fn acknowledge(
+    context: &MirrorContext,
+    selection: &TopicSelection,
+    topics: &BTreeSet<String>,
+    is_local: bool,
+) -> Result<Vec<Finding>, Status> {
+    let (view, link, mut forgotten) = (
+        context.cluster.view(),
+        context.link(&selection.link),
+        Vec::new(),
+    );
+    let mut mirrors: Vec<_> = view.mirrors_of(&link.name).collect();
+    mirrors.retain(|(topic, _)| topics.contains(&topic.name));
+    for (topic, mirror) in mirrors {
+        let known = TopicLosses::new(context, &link, topic.id);
+        let mut losses = known.unsaved();
+        if !is_local {
+            losses.extend(known.saved());
+        }
+        // Until the promotion, only the comparison of the keys settles it.
+        losses.retain(|loss| {
+            !matches!(loss, MirrorLoss::Compacted { .. }) || mirror.state == MirrorState::Promoted
+        });
+        known.forget(&losses).await?;
+        for loss in &losses {
+            warn!(
+                link = link.name,
+                topic = topic.name,
+                ?loss,
+                "a mirror's loss was acknowledged"
+            );
+            forgotten.push(describe_loss(&topic.name, &mirror.state, loss));
+        }
+    }
+    if !is_local {
+        for broker in live_peers(&context.cluster) {
+            let request = AcknowledgeLossesRequest {
+                selection: Some(selection.clone()),
+                local: true,
+            };
+            let call =
+                |channel| async move { peer_client(channel).acknowledge_losses(request).await };
+            let response = call_peer(&context.cluster, &broker, PEER_TIMEOUT, call).await;
+            forgotten.extend(response.map_err(Status::unavailable)?.losses);
+        }
+        wait_for_leaders(context, &link.name).await;
+    }
+    Ok(forgotten)
+}
