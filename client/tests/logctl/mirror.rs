@@ -88,6 +88,13 @@ fn a_group_continues_where_it_was_after_promotion() {
     let verified = run(&target, "mirror verify old -o json").code(0).json();
     assert_eq!(verified["topics"][0]["equal_records"], 4, "{verified}");
     run(&target, "mirror verify old absent").code(3);
+    let is_marked = || {
+        run(&target, "topic describe orders")
+            .code(0)
+            .out
+            .contains("read-only mirror")
+    };
+    assert!(is_marked());
 
     for (command, state) in [
         ("pause", "paused"),
@@ -103,6 +110,15 @@ fn a_group_continues_where_it_was_after_promotion() {
         .says("--wait");
     run(&target, "mirror delete old --yes").code(1);
     run(&target, "mirror promote old --quiet-period 100ms").code(0);
+    assert!(!is_marked());
+    source.run_with(&["produce", "orders"], "late\n").code(0);
+    run(&target, "mirror verify old")
+        .code(1)
+        .says("1 record stranded");
+    run(&target, "mirror verify old --accept-data-loss").code(0);
+    run(&target, "mirror acknowledge old")
+        .code(0)
+        .says("no loss");
     target.run_with(&["produce", "orders"], "e\n").code(0);
     run(&target, "mirror delete old --yes").code(0);
     run(&target, "consume orders -g billing -e").out("d\ne\n");

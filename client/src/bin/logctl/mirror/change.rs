@@ -36,6 +36,9 @@ pub struct PromoteOptions {
     /// Give up after this long, with exit code 5
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = args::duration)]
     wait: Duration,
+    /// Proceed despite the losses that `status` shows
+    #[arg(long)]
+    accept_data_loss: bool,
 }
 
 fn milliseconds(text: &str) -> Result<i64, String> {
@@ -60,11 +63,6 @@ impl DestructiveChangeArgs {
         self.confirm(Action::Failover, "all topics", question)
     }
 
-    pub fn resync(self) -> Result<api::ChangeRequest, Failure> {
-        let question = "Delete the mirrored records, and copy what the source has now?";
-        self.confirm(Action::Resync, "all failed topics", question)
-    }
-
     /// `default_scope` says what is affected if no topic is named.
     fn confirm(
         self,
@@ -84,6 +82,15 @@ impl DestructiveChangeArgs {
             false => Err(Failure::new(Exit::Failed, "nothing was changed")),
         }
     }
+}
+
+#[derive(Debug, Args)]
+pub struct ResyncOptions {
+    #[command(flatten)]
+    confirmed: DestructiveChangeArgs,
+    /// Also delete offsets that groups have committed in this cluster
+    #[arg(long)]
+    accept_data_loss: bool,
 }
 
 #[derive(Debug, Args)]
@@ -142,7 +149,7 @@ impl MirrorChangeReport<'_> {
         context.out.note(&match self.request.action() {
             Action::Delete if self.request.topics.is_empty() => format!("deleted link {link}"),
             _ if self.topics.is_empty() => format!("no topic was changed; `logctl mirror status {link}` shows their states"),
-            Action::Prepare => "move the producers, then repeat this without --prepare before their delivery.timeout.ms ends".to_owned(),
+            Action::Prepare => "move the producers that retry, stop the others, then repeat this without --prepare before their delivery.timeout.ms ends".to_owned(),
             Action::Failover => "the lag is the last known one; the source may have had more records".to_owned(),
             _ => return Ok(Exit::Done),
         });
@@ -179,13 +186,24 @@ async fn send(
     context: &Context,
     operator: &mut Operator,
     request: &api::ChangeRequest,
+    accept_data_loss: bool,
 ) -> Result<api::ChangeResponse, Refused> {
     let (what, timeout) = (
         command(request.action()),
         context.timeout_or(SOURCE_TIMEOUT),
     );
     let response = operator.ask_mirror(&what, Some(timeout), |mut client| async move {
-        client.change(request.clone()).await
+        match accept_data_loss {
+            true => {
+                client
+                    .change_with_options(api::ChangeWithOptionsRequest {
+                        change: Some(request.clone()),
+                        accept_data_loss,
+                    })
+                    .await
+            }
+            false => client.change(request.clone()).await,
+        }
     });
     response.await
 }
@@ -194,9 +212,24 @@ pub async fn run(
     context: &Context,
     operator: &mut Operator,
     request: &api::ChangeRequest,
+    accept_data_loss: bool,
 ) -> Result<Exit, Failure> {
-    let topics = send(context, operator, request).await?.topics;
+    let topics = send(context, operator, request, accept_data_loss)
+        .await?
+        .topics;
     MirrorChangeReport { request, topics }.show(context)
+}
+
+pub async fn resync(
+    context: &Context,
+    operator: &mut Operator,
+    options: ResyncOptions,
+) -> Result<Exit, Failure> {
+    let question = "Delete the mirrored records, and copy what the source has now?";
+    let request = options
+        .confirmed
+        .confirm(Action::Resync, "all failed topics", question)?;
+    run(context, operator, &request, options.accept_data_loss).await
 }
 
 pub async fn promote(
@@ -209,6 +242,7 @@ pub async fn promote(
             context,
             operator,
             &options.selection.request(Action::Prepare),
+            options.accept_data_loss,
         )
         .await;
     }
@@ -223,7 +257,7 @@ pub async fn promote(
     let limit = options.wait.min(WAIT_MAX);
     let promoted = until_over(context.out, "mirror promote", limit, async || {
         ticks.tick().await;
-        let response = send(context, operator, request)
+        let response = send(context, operator, request, options.accept_data_loss)
             .await
             .map_err(retry_unavailable)?;
         Ok(match &response.waiting[..] {

@@ -1,5 +1,8 @@
 //! The mirrors' row of `logctl cluster health`. Its problems are warnings, so that they cannot stop a rolling restart.
 
+use std::collections::BTreeSet;
+
+use logd_proto::rpc::mirror_completeness::obstacles;
 use serde::Serialize;
 
 use super::model;
@@ -18,19 +21,30 @@ impl MirrorHealth {
         let links = links.await.ok()?.ok().filter(|links| !links.is_empty())?;
         let mut warnings = Vec::new();
         for link in &links {
-            let topics = link.topics.iter().filter_map(|topic| {
-                let (state, problem) = (model::state(topic), model::topic_problem(topic)?);
-                Some(format!("topic {} ({state}): {problem}", topic.name))
-            });
-            let groups = link.groups.iter().filter(|group| !group.error.is_empty());
-            let groups = groups.map(|group| format!("group {}: {}", group.name, group.error));
-            let blockers = link.findings.iter().filter(|finding| finding.is_blocker);
-            let blockers = blockers.map(|found| format!("{}: {}", found.subject, found.message));
-            let problems = topics
-                .chain(link.errors.clone())
-                .chain(groups)
-                .chain(blockers);
-            warnings.extend(problems.map(|text| format!("link {}: {text}", model::name(link))));
+            let mut reported = BTreeSet::new();
+            for obstacle in obstacles(link) {
+                if !obstacle.kind.needs_attention()
+                    || (obstacle.partition.is_some()
+                        && !reported.insert((obstacle.subject.clone(), obstacle.kind)))
+                {
+                    continue;
+                }
+                let text = match link
+                    .topics
+                    .iter()
+                    .find(|topic| Some(topic.name.as_str()) == obstacle.topic())
+                {
+                    Some(topic) => format!(
+                        "topic {} ({}): {}",
+                        topic.name,
+                        model::state(topic),
+                        model::detail(&obstacle)
+                    ),
+                    None if obstacle.subject == "link" => obstacle.message,
+                    None => obstacle.to_string(),
+                };
+                warnings.push(format!("link {}: {text}", model::name(link)));
+            }
         }
         Some(Self { warnings })
     }

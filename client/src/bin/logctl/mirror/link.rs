@@ -1,4 +1,4 @@
-//! `logctl mirror check`, `create` and `alter`.
+//! `logctl mirror check`, `create`, `alter` and `acknowledge`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use logd_client::inspect::times;
 use logd_proto::rpc::mirror as api;
 use serde::{Serialize, Serializer};
 
-use super::request::SOURCE_TIMEOUT;
+use super::request::{SOURCE_TIMEOUT, Selection};
 use super::{model, status};
 use crate::args;
 use crate::context::Context;
@@ -182,5 +182,49 @@ pub async fn alter(
     context
         .out
         .show_json(&serde_json::json!({ "link": link }))?;
+    Ok(Exit::Done)
+}
+
+struct AcknowledgedLosses(Vec<api::Finding>);
+
+impl Serialize for AcknowledgedLosses {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let losses: Vec<_> = self
+            .0
+            .iter()
+            .map(|loss| json_fields!(loss; subject, message))
+            .collect();
+        serde_json::json!({ "losses": losses }).serialize(serializer)
+    }
+}
+
+impl Shown for AcknowledgedLosses {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["SUBJECT", "DETAIL"]);
+        for loss in &self.0 {
+            table.row([loss.subject.clone(), loss.message.clone()]);
+        }
+        status::render([table])
+    }
+}
+
+pub async fn acknowledge(
+    context: &Context,
+    operator: &mut Operator,
+    selection: Selection,
+) -> Result<Exit, Failure> {
+    let request = api::AcknowledgeLossesRequest {
+        selection: Some(selection.into()),
+        local: false,
+    };
+    let timeout = Some(context.timeout_or(SOURCE_TIMEOUT));
+    let response = operator.ask_mirror("mirror acknowledge", timeout, |mut client| async move {
+        client.acknowledge_losses(request).await
+    });
+    let losses = response.await?.losses;
+    if losses.is_empty() {
+        context.out.note("there is no loss to acknowledge");
+    }
+    context.out.show(&AcknowledgedLosses(losses))?;
     Ok(Exit::Done)
 }

@@ -6,6 +6,7 @@ mod link;
 mod model;
 mod request;
 mod status;
+pub mod topic;
 mod verify;
 
 use clap::Subcommand;
@@ -26,8 +27,10 @@ pub enum Action {
     Alter(link::AlterOptions),
     /// Show the state, lag and errors of links
     Status(status::Options),
-    /// Compare the mirrored records with the source's; exits with 1 if they differ
-    Verify(Selection),
+    /// Compare the mirror with the source; exits with 1 if anything differs or is missing
+    Verify(verify::Options),
+    /// Forget the missed records and refused writes that `status` shows
+    Acknowledge(Selection),
     /// Stop copying until `resume`
     Pause(Selection),
     /// Continue after `pause`, or cancel `promote --prepare`
@@ -37,7 +40,7 @@ pub enum Action {
     /// Make the topics writable without the source, giving up what was not copied; cannot be undone
     Failover(change::DestructiveChangeArgs),
     /// Delete the mirrored records and copy them again; without topics, those of the failed topics
-    Resync(change::DestructiveChangeArgs),
+    Resync(change::ResyncOptions),
     /// Delete the named mirror topics or, without topics, the link
     Delete(change::DeleteOptions),
 }
@@ -49,13 +52,14 @@ pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Fa
         Action::Create(spec) => return link::create(context, operator, spec).await,
         Action::Alter(options) => return link::alter(context, operator, options).await,
         Action::Status(options) => return status::run(context, operator, options).await,
-        Action::Verify(topics) => return verify::run(context, operator, topics).await,
+        Action::Verify(options) => return verify::run(context, operator, options).await,
+        Action::Acknowledge(topics) => return link::acknowledge(context, operator, topics).await,
         Action::Promote(options) => return change::promote(context, operator, options).await,
         Action::Pause(topics) => topics.request(Change::Pause),
         Action::Resume(topics) => topics.request(Change::Resume),
         Action::Failover(options) => options.failover()?,
-        Action::Resync(options) => options.resync()?,
+        Action::Resync(options) => return change::resync(context, operator, options).await,
         Action::Delete(options) => options.delete()?,
     };
-    change::run(context, operator, &request).await
+    change::run(context, operator, &request, false).await
 }

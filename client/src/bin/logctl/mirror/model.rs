@@ -1,9 +1,10 @@
 //! What is derived from a link's status: lag, problems and JSON.
 
 use logd_proto::rpc::mirror::{self as api, TopicState};
+use logd_proto::rpc::mirror_completeness::{Obstacle, obstacles};
 use serde_json::Value;
 
-use crate::output::{count, json_fields};
+use crate::output::json_fields;
 
 pub fn name(link: &api::LinkStatus) -> &str {
     link.spec.as_ref().map_or("", |spec| &spec.name)
@@ -87,32 +88,21 @@ pub fn seconds(ms: i64) -> String {
     format!("{:#}", jiff::SignedDuration::from_secs(ms / 1000))
 }
 
-pub fn partition_problem(partition: &api::PartitionStatus) -> Option<String> {
-    if !partition.error.is_empty() {
-        return Some(partition.error.clone());
+/// For a row that names the subject.
+pub fn detail(obstacle: &Obstacle) -> String {
+    match obstacle.partition {
+        Some(partition) => format!("partition {partition}: {}", obstacle.message),
+        None => obstacle.message.clone(),
     }
-    let missed = count(partition.missed_records.unsigned_abs(), "record");
-    (partition.missed_records > 0).then(|| format!("missed {missed} that the source deleted first"))
 }
 
-/// The topic's worst problem.
-pub fn topic_problem(topic: &api::TopicStatus) -> Option<String> {
-    if !topic.error.is_empty() {
-        return Some(topic.error.clone());
-    }
-    if topic.stranded_records > 0 {
-        let records = count(topic.stranded_records.unsigned_abs(), "record");
-        return Some(format!("{records} stranded on the source"));
-    }
-    let problems = topic
-        .partitions
-        .iter()
-        .filter_map(|p| Some((p, partition_problem(p)?)));
-    let (first, problem) = problems.clone().min_by_key(|(p, _)| p.error.is_empty())?;
-    Some(match problems.count() - 1 {
-        0 => format!("partition {}: {problem}", first.partition),
-        more => format!("partition {} (and {more} more): {problem}", first.partition),
-    })
+pub fn obstacles_json(obstacles: &[Obstacle]) -> Value {
+    let all = obstacles.iter().map(|obstacle| {
+        let mut json = json_fields!(obstacle; subject, partition, message);
+        json["kind"] = obstacle.kind.name().into();
+        json
+    });
+    all.collect()
 }
 
 pub fn findings_json(findings: &[api::Finding]) -> Value {
@@ -143,6 +133,7 @@ pub fn link_json(link: &api::LinkStatus) -> Value {
     let groups = link.groups.iter().map(|group| {
         json_fields!(group; name, is_active_here, is_active_on_source, behind_records, ahead_records, error)
     });
+    let obstacles = obstacles(link);
     serde_json::json!({
         "name": spec.name,
         "topics_pattern": spec.topics,
@@ -159,6 +150,8 @@ pub fn link_json(link: &api::LinkStatus) -> Value {
         "groups": groups.collect::<Value>(),
         "findings": findings_json(&link.findings),
         "errors": link.errors,
+        "complete": !obstacles.iter().any(|obstacle| obstacle.kind.blocks_promotion(false)),
+        "obstacles": obstacles_json(&obstacles),
     })
 }
 
@@ -190,17 +183,5 @@ mod tests {
         assert_eq!(Lag::of_link(&link).records, None);
         link.topics[1].set_state(TopicState::Promoted);
         assert_eq!(Lag::of_link(&link).records, Some(5));
-    }
-
-    #[test]
-    fn a_current_error_is_shown_before_records_that_were_missed() {
-        let mut topic = topic([None, None]);
-        assert_eq!(topic_problem(&topic), None);
-        topic.partitions[0].missed_records = 3;
-        topic.partitions[1].error = "refused".to_owned();
-        assert_eq!(
-            topic_problem(&topic).unwrap(),
-            "partition 1 (and 1 more): refused"
-        );
     }
 }

@@ -32,6 +32,12 @@ impl Selection {
     }
 }
 
+impl From<Selection> for api::TopicSelection {
+    fn from(Selection { link, topics }: Selection) -> Self {
+        Self { link, topics }
+    }
+}
+
 /// Of all links if `link` is `None`.
 pub async fn fetch_status(
     operator: &mut Operator,

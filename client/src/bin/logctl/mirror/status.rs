@@ -1,9 +1,14 @@
 //! `logctl mirror status`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, builder::NonEmptyStringValueParser};
 use indicatif::HumanBytes;
 use logd_client::inspect::times;
 use logd_proto::rpc::mirror as api;
+use logd_proto::rpc::mirror_completeness::{
+    Obstacle, ObstacleKind, obstacles, topic_obstacles, worst_by_subject,
+};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
@@ -44,9 +49,10 @@ impl Shown for Status {
     fn table(&self) -> String {
         let mut tables = Vec::new();
         for link in &self.links {
-            tables.extend([summary(link), topics(link)]);
+            let worst = worst_by_subject(link);
+            tables.extend([summary(link), topics(link, &worst)]);
             tables.extend(self.shows_partitions.then(|| partitions(link)));
-            tables.extend([groups(link), findings(&link.findings)]);
+            tables.extend([groups(link, &worst), findings(&link.findings)]);
         }
         render(tables)
     }
@@ -83,10 +89,20 @@ fn summary(link: &api::LinkStatus) -> Table {
     for error in &link.errors {
         row("error", error.clone());
     }
+    let mut missing = obstacles(link);
+    missing.retain(|obstacle| obstacle.kind.blocks_promotion(false));
+    row(
+        "complete",
+        match &missing[..] {
+            [] => "yes".to_owned(),
+            [only] => format!("no: {only}"),
+            [first, more @ ..] => format!("no: {first} (and {} more)", more.len()),
+        },
+    );
     table
 }
 
-fn topics(link: &api::LinkStatus) -> Table {
+fn topics(link: &api::LinkStatus, worst: &BTreeMap<String, Obstacle>) -> Table {
     let mut table = Table::new(&[
         "TOPIC",
         "STATE",
@@ -102,7 +118,7 @@ fn topics(link: &api::LinkStatus) -> Table {
         };
         let (name, state) = (topic.name.clone(), model::state(topic));
         let partitions = topic.partitions.len().to_string();
-        let problem = or_dash(model::topic_problem(topic));
+        let problem = or_dash(worst.get(&format!("topic {name}")).map(model::detail));
         table.row([name, state, partitions, records, time, problem]);
     }
     table
@@ -118,6 +134,8 @@ fn partitions(link: &api::LinkStatus) -> Table {
         "DETAIL",
     ]);
     for topic in &link.topics {
+        let mut shown = topic_obstacles(topic);
+        shown.retain(|obstacle| obstacle.kind != ObstacleKind::Waiting);
         for p in &topic.partitions {
             let name = format!("{}/{}", topic.name, p.partition);
             let [end, source_end] = [p.end_offset, p.source_end_offset].map(or_dash);
@@ -125,17 +143,18 @@ fn partitions(link: &api::LinkStatus) -> Table {
                 true => Default::default(),
                 false => Lag::of_partition(topic, p).cells(),
             };
-            let open = p
-                .has_open_transaction
-                .then(|| "open transaction".to_owned());
-            let detail = or_dash(model::partition_problem(p).or(open));
+            let worst = shown
+                .iter()
+                .filter(|o| o.partition == Some(p.partition))
+                .max_by_key(|o| o.kind);
+            let detail = or_dash(worst.map(|obstacle| obstacle.message.clone()));
             table.row([name, end, source_end, records, time, detail]);
         }
     }
     table
 }
 
-fn groups(link: &api::LinkStatus) -> Table {
+fn groups(link: &api::LinkStatus, worst: &BTreeMap<String, Obstacle>) -> Table {
     let mut table = Table::new(&["GROUP", "MEMBERS", ">WOULD-REPEAT", "DETAIL"]);
     for group in &link.groups {
         let members = match (group.is_active_on_source, group.is_active_here) {
@@ -144,9 +163,13 @@ fn groups(link: &api::LinkStatus) -> Table {
             (false, true) => "here",
             (false, false) => "none",
         };
-        let detail = match group.ahead_records {
-            ahead @ 1.. if group.error.is_empty() => format!("ahead of the source by {ahead}"),
-            _ => group.error.clone(),
+        let detail = match (
+            worst.get(&format!("group {}", group.name)),
+            group.ahead_records,
+        ) {
+            (Some(obstacle), _) => obstacle.message.clone(),
+            (None, ahead @ 1..) => format!("ahead of the source by {ahead}"),
+            (None, _) => String::new(),
         };
         let repeats = or_dash((!group.is_active_here).then_some(group.behind_records));
         table.row([group.name.clone(), members.to_owned(), repeats, detail]);

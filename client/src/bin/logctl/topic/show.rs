@@ -22,6 +22,7 @@ use crate::context::Context;
 use crate::failover::{self, FailoverReplica};
 use crate::failure::{Exit, Failure, Tally};
 use crate::lookup;
+use crate::mirror::topic::TopicMirror;
 use crate::operator::{Operator, Rpc};
 use crate::output::{Shown, Table, escaped, joined, or_dash};
 
@@ -136,6 +137,8 @@ struct Described {
     failovers: Vec<FailoverReplica>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     remote: Vec<RemotePartition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror: Option<TopicMirror>,
 }
 
 #[derive(Debug, Serialize)]
@@ -164,6 +167,7 @@ impl Shown for AllDescribed {
             self.settings(),
             self.failovers(),
             table_by_partition(self.0.iter().flat_map(|topic| &topic.remote)),
+            self.mirrors(),
         ];
         let tables: Vec<String> = tables.into_iter().flatten().collect();
         tables.join("\n")
@@ -193,6 +197,22 @@ impl AllDescribed {
         for topic in &self.0 {
             for setting in topic.settings.iter().flatten() {
                 table.row(setting.cells(&topic.topic));
+            }
+        }
+        (!table.is_empty()).then(|| table.render())
+    }
+
+    fn mirrors(&self) -> Option<String> {
+        let mut table = Table::new(&["TOPIC", "LINK", "STATE", "DETAIL"]);
+        for topic in &self.0 {
+            if let Some(mirror) = &topic.mirror {
+                let detail = "read-only mirror until `logctl mirror promote`".to_owned();
+                table.row([
+                    topic.topic.clone(),
+                    mirror.link.clone(),
+                    mirror.state.clone(),
+                    detail,
+                ]);
             }
         }
         (!table.is_empty()).then(|| table.render())
@@ -305,6 +325,7 @@ async fn describe_one(
     let partitions: Vec<Partition> = partitions.collect();
     let described = Described {
         failovers: failovers(context, &info).await,
+        mirror: Box::pin(TopicMirror::fetch(context, &info)).await,
         remote: remote(context, &info.name, settings.as_deref().unwrap_or_default()).await,
         size: partitions.iter().map(|partition| partition.size).sum(),
         partitions,
@@ -410,6 +431,7 @@ mod tests {
         let all = AllDescribed(vec![Described {
             failovers: Vec::new(),
             remote: Vec::new(),
+            mirror: None,
             topic: "orders".into(),
             id: uuid(&[0xab; 16]),
             internal: false,
