@@ -342,12 +342,25 @@ groups:
           runbook: "docs/alerts.md#logdmirrorfailing"
 
       - alert: LogdMirrorMissedRecords
-        expr: sum by (job, link) (increase(logd_mirror_missed_records_total{job="logd"}[1h])) > 0
+        expr: >-
+          max by (job, link) (logd_mirror_obstacles{job="logd",kind="missed"}) > 0
+          or
+          sum by (job, link) (increase(logd_mirror_missed_records_total{job="logd"}[1h])) > 0
+          or
+          sum by (job, link) (logd_mirror_missed_records_total{job="logd"} unless logd_mirror_missed_records_total{job="logd"} offset 1h) > 0
         labels: { severity: critical }
         annotations:
           summary: "The source of link {{ $labels.link }} deleted records before they were copied"
           description: "Neither cluster has them now. `logctl mirror status --partitions` names the partitions."
           runbook: "docs/alerts.md#logdmirrormissedrecords"
+
+      - alert: LogdMirrorRefusedWrites
+        expr: max by (job, link) (logd_mirror_obstacles{job="logd",kind="refused"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Mirror topics of link {{ $labels.link }} refused a producer's records"
+          description: "An application moved before its topic was promoted. `logctl mirror status` names the client."
+          runbook: "docs/alerts.md#logdmirrorrefusedwrites"
 
       - alert: LogdMirrorStrandedRecords
         expr: max by (job, link) (logd_mirror_stranded_records{job="logd"}) > 0

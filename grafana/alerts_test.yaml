@@ -559,3 +559,35 @@ tests:
               summary: "Promoted topics of link other have 7 records only on the source"
               description: "A producer may still write to the old cluster. `logctl mirror status` names the topics."
               runbook: docs/alerts.md#logdmirrorstrandedrecords
+
+  - name: a mirror's losses precede the first scrape, and are acknowledged after two hours
+    interval: 1m
+    input_series:
+      - { series: 'logd_mirror_missed_records_total{job="logd",instance="a",link="other"}', values: "90x130" }
+      - { series: 'logd_mirror_obstacles{job="logd",instance="a",link="old",kind="missed"}', values: "1x120 0x9" }
+      - { series: 'logd_mirror_obstacles{job="logd",instance="a",link="old",kind="refused"}', values: "1x120 0x9" }
+      - { series: 'logd_mirror_obstacles{job="logd",instance="a",link="old",kind="waiting"}', values: "3x130" }
+    alert_rule_test:
+      - alertname: LogdMirrorMissedRecords
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { job: logd, link: old, severity: critical }
+            exp_annotations:
+              summary: "The source of link old deleted records before they were copied"
+              description: "Neither cluster has them now. `logctl mirror status --partitions` names the partitions."
+              runbook: docs/alerts.md#logdmirrormissedrecords
+          - exp_labels: { job: logd, link: other, severity: critical }
+            exp_annotations:
+              summary: "The source of link other deleted records before they were copied"
+              description: "Neither cluster has them now. `logctl mirror status --partitions` names the partitions."
+              runbook: docs/alerts.md#logdmirrormissedrecords
+      - alertname: LogdMirrorRefusedWrites
+        eval_time: 119m
+        exp_alerts:
+          - exp_labels: { job: logd, link: old, severity: critical }
+            exp_annotations:
+              summary: "Mirror topics of link old refused a producer's records"
+              description: "An application moved before its topic was promoted. `logctl mirror status` names the client."
+              runbook: docs/alerts.md#logdmirrorrefusedwrites
+      - { alertname: LogdMirrorMissedRecords, eval_time: 125m }
+      - { alertname: LogdMirrorRefusedWrites, eval_time: 125m }
