@@ -150,8 +150,9 @@ class Cluster:
     def committed(self, group: str, topic: str) -> list[int]:
         return retried(lambda: groups.committed(self.ports(), group, topic, len(self.partitions(topic))))
 
-    def create(self, topic: str, partitions: int = 1, configs: Mapping[str, object] | None = None) -> None:
-        new = NewTopic(topic, partitions, len(self.brokers), config={name: str(value) for name, value in (configs or {}).items()})
+    def create(self, topic: str, partitions: int = 1, configs: Mapping[str, object] | None = None, replicas: list[int] | None = None) -> None:
+        placement: Json = {"replica_assignment": [replicas] * partitions} if replicas else {"replication_factor": len(self.brokers)}
+        new = NewTopic(topic, partitions, **placement, config={name: str(value) for name, value in (configs or {}).items()})
         complete(self.admin.create_topics([new], request_timeout=DEADLINE))
         # Kafka announces partitions before they accept records, which can make an idempotent producer fail.
         wait_equal(f"the end of {topic}", lambda: self.offsets(topic), [0] * partitions)

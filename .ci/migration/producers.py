@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from confluent_kafka import KafkaException
+from confluent_kafka import Consumer, KafkaException, Producer
 
 from harness.background import Background
 from harness.java import java
@@ -15,6 +15,7 @@ from harness.report import DEADLINE, until
 from migration.clusters import Cluster, write_properties
 
 ORDERS, BALANCES, PAYMENTS = "orders", "balances", "payments"
+CLICKS, INVOICES = "clicks", "invoices"
 PARTITIONS = 3
 
 
@@ -115,6 +116,39 @@ class TransactionalProducer(Writer):
                 self.values += values
             else:
                 assert self.finish(self.producer.abort_transaction)
+
+
+class UnacknowledgedProducer(Writer):
+    """librdkafka with acks=0. Writes CLICKS, and takes what it has sent for stored."""
+
+    def __init__(self, cluster: Cluster, prefix: int) -> None:
+        super().__init__(cluster.producer(CLICKS, {"enable.idempotence": False, "acks": 0, "client.id": f"clicks-{prefix}"}), prefix)
+
+    def work(self) -> None:
+        while not self.stopping.wait(0.15):
+            value = b"%d.%d" % (self.prefix, len(self.values))
+            self.producer.produce(CLICKS, value)
+            assert self.producer.flush(DEADLINE) == 0, "a record is not sent"
+            self.values.append(value)
+
+
+class Processor(Writer):
+    """Copies ORDERS to INVOICES with librdkafka's defaults: it commits what it has read, whatever became of its output."""
+
+    GROUP = "invoicing"
+
+    def __init__(self, cluster: Cluster, offset_reset: str) -> None:
+        super().__init__(Producer(cluster.client_settings), 0)
+        self.consumer = Consumer(cluster.client_settings | {"group.id": self.GROUP, "auto.offset.reset": offset_reset})
+
+    def work(self) -> None:
+        self.consumer.subscribe([ORDERS])
+        while not self.stopping.is_set():
+            if (record := self.consumer.poll(0.2)) and not record.error() and (value := record.value()):
+                self.producer.produce(INVOICES, value)
+                self.values.append(value)
+        assert self.producer.flush(DEADLINE) == 0, "records are not acknowledged"
+        self.consumer.close()
 
 
 def wait_for_progress(*producers: JavaProducer | Writer) -> None:

@@ -12,12 +12,25 @@ from harness.report import DEADLINE, Report, until
 from harness.wire import batch
 from migration import logs
 from migration.clusters import LINK, NO_LEADER, complete, parser, send, start_both, wait_equal
-from migration.producers import BALANCES, ORDERS, PARTITIONS, PAYMENTS, IdempotentProducer, JavaProducer, TransactionalProducer, wait_for_progress
+from migration.producers import (
+    BALANCES,
+    CLICKS,
+    INVOICES,
+    ORDERS,
+    PARTITIONS,
+    PAYMENTS,
+    IdempotentProducer,
+    JavaProducer,
+    Processor,
+    TransactionalProducer,
+    UnacknowledgedProducer,
+    wait_for_progress,
+)
 from zookeeper.servers import run_steps
 
 TIMED_OUT = 5  # logctl's exit status
 HISTORY = {"codecs": logs.write_codecs, "trimmed": logs.write_trimmed, "compacted": logs.write_compacted}
-TOPICS = [*HISTORY, ORDERS, BALANCES, PAYMENTS]
+TOPICS = [*HISTORY, ORDERS, BALANCES, PAYMENTS, CLICKS, INVOICES]
 # The client, the strategy, and whether the group waits for its last commit to be copied before it starts on logd.
 GROUPS = {"java-classic": ("java", "range", True), "java-consumer": ("java", "consumer", False),
           "librdkafka-classic": ("confluent-kafka", "cooperative", False), "librdkafka-consumer": ("confluent-kafka", "consumer", True)}
@@ -33,7 +46,7 @@ class Scenario:
         self.source, self.target = start_both(options, cleanup)
         self.tools = {"java": Tools(options.tools / "newest", options.scratch), "confluent-kafka": Tools(options.tools, options.scratch)}
         # Each list has the client of Kafka, and later that of logd.
-        self.java, self.idempotent, self.transactional = [], [], []
+        self.java, self.idempotent, self.transactional, self.unacknowledged = [], [], [], []
         self.members = collections.defaultdict(list)
         self.copied_offsets = {}
 
@@ -87,6 +100,8 @@ class Scenario:
     def the_application_runs_on_kafka(self):
         self.source.create(ORDERS, PARTITIONS)
         self.source.create(PAYMENTS, PARTITIONS)
+        self.source.create(CLICKS)
+        self.source.create(INVOICES)
         self.source.create(BALANCES, 1, {"cleanup.policy": "compact", "segment.ms": 5000, "min.cleanable.dirty.ratio": 0.01})
         self.start_idempotent_producers(self.source, 1)
         for group in GROUPS:
@@ -131,6 +146,9 @@ class Scenario:
             self.target.catch_up(self.source, ORDERS)
 
     def consumers_move(self):
+        # These two have no guarantees across a broker's crash, so they start after Kafka's.
+        self.unacknowledged.append(self.start_writer(UnacknowledgedProducer(self.source, 1)))
+        self.processor = self.start_writer(Processor(self.source, "earliest"))
         for group, (_, _, waits) in GROUPS.items():
             [member] = self.members[group]
             if waits:
@@ -154,6 +172,10 @@ class Scenario:
         logs.assert_same("the records before the open transaction", original, copy)
 
     def producers_move_and_wait(self):
+        wait_for_progress(self.unacknowledged[0], self.processor)
+        for writer in (self.transactional[0], self.unacknowledged[0], self.processor):
+            writer.stop(DEADLINE)
+        self.unfinished.abort_transaction(DEADLINE)
         self.target.mirror("promote", "--prepare")
         # A broker that has not heard of it yet would fail the producers.
         wait_equal("the brokers' metadata lag", lambda: {node["metadata_lag"] for node in self.target.query("node", "list")}, {0})
@@ -163,7 +185,17 @@ class Scenario:
         self.start_idempotent_producers(self.target, 3)
         until(DEADLINE, "the Java producer retries", lambda: "NOT_ENOUGH_REPLICAS" in self.java[-1].log_text())
 
+    def a_producer_that_moves_too_early_is_named(self):
+        def refused():
+            return [each["message"] for each in self.target.status()["obstacles"] if (each["kind"], each["subject"]) == ("refused", f"topic {CLICKS}")]
+        early = self.start_writer(UnacknowledgedProducer(self.target, 9))
+        [message] = until(DEADLINE, "the status shows refused writes", refused, pause=0.2)
+        early.stop(DEADLINE)
+        assert '"clicks-9"' in message, message
+
     def an_open_transaction_delays_promotion(self):
+        self.unfinished.begin_transaction()
+        send(self.unfinished, PAYMENTS, ["unfinished"])
         until(DEADLINE, lambda: f"promote names the transaction: {self.target.printed[-1]}",
               lambda: "transaction" in self.target.mirror_fails("promote", "--quiet-period", "1s", "--wait", "2s", status=TIMED_OUT))
         self.unfinished.abort_transaction(DEADLINE)
@@ -173,6 +205,8 @@ class Scenario:
     def both_sides_are_equal(self):
         for topic in (*HISTORY, ORDERS, PAYMENTS):
             logs.compare(self.source, self.target, topic)
+        assert "refused" in self.target.mirror_fails("verify", CLICKS)
+        assert "clicks-9" in self.target.mirror("acknowledge")
         self.target.mirror("verify")
 
     def the_application_runs_on_logd(self):
@@ -181,8 +215,13 @@ class Scenario:
         wait_equal("the status", lambda: {each["name"]: each["state"] for each in self.target.status()["topics"]}, dict.fromkeys(TOPICS, "promoted"))
         self.source.brokers[0].kill()
         self.transactional.append(self.start_writer(TransactionalProducer(self.target, 2)))
+        self.unacknowledged.append(self.start_writer(UnacknowledgedProducer(self.target, 2)))
+        wait_for_progress(self.unacknowledged[1])
+        self.unacknowledged[1].stop(DEADLINE)
+        wait_equal("the end of the clicks", lambda: self.target.offset(CLICKS, 0), sum(len(each.values) for each in self.unacknowledged))
         with self.killed(self.leader(ORDERS)):
             self.wait_application(self.target, self.target)
+        self.processor = self.start_writer(Processor(self.target, "latest"))
         for producer in self.producers():
             producer.stop(DEADLINE)
 
@@ -198,6 +237,10 @@ class Scenario:
 
         check(ORDERS, self.java + self.idempotent)
         check(PAYMENTS, self.transactional)
+        check(CLICKS, self.unacknowledged)
+        orders = {record.value() for record in self.target.read(ORDERS)}
+        wait_equal("the set of orders without an invoice", lambda: orders - {record.value() for record in self.target.read(INVOICES)}, set())
+        self.processor.stop(DEADLINE)
         balances = {record.key(): record.value() for record in self.target.read(BALANCES)}
         logs.assert_same(BALANCES, sorted((self.idempotent[0].balances | self.idempotent[1].balances).items()), sorted(balances.items()))
 
@@ -220,7 +263,8 @@ def main():
         run_steps(report, [
             s.the_application_runs_on_kafka, s.check_finds_a_name_that_is_taken, s.the_mirror_has_the_same_batches_and_is_read_only,
             s.it_follows_partitions_settings_and_the_log_start, s.kafka_and_the_controller_of_logd_are_killed, s.consumers_move,
-            s.a_mirror_leader_is_killed_during_a_transaction, s.producers_move_and_wait, s.an_open_transaction_delays_promotion,
+            s.a_mirror_leader_is_killed_during_a_transaction, s.producers_move_and_wait, s.a_producer_that_moves_too_early_is_named,
+            s.an_open_transaction_delays_promotion,
             s.both_sides_are_equal, s.the_application_runs_on_logd, s.every_acknowledged_record_is_stored_once_and_in_order,
             s.groups_skip_nothing_and_repeat_only_what_was_not_copied,
         ])

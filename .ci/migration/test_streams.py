@@ -54,6 +54,9 @@ def migrate(options, cleanup):
     old.stop()
     words.stop(DEADLINE)
     source.write(WORDS, range(20))
+    # Streams may have purged records that it had processed while the mirror was down.
+    target.catch_up(source, repartition)
+    target.mirror("acknowledge", repartition)
     target.promote()
     source.brokers[0].kill()
 
