@@ -1,26 +1,33 @@
 //! Expires the producers of the partitions that this broker leads, also of idle ones.
 
 use super::member::Member;
-use crate::cluster::FeatureLevel;
 use crate::config::live::DynamicConfig;
+use crate::partition::PartitionState;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
-use tracing::debug;
+use tracing::{debug, warn};
 
 /// Between these bounds, checks are half of `producer.id.expiration.ms` apart.
 const INTERVAL_MS_MIN: i64 = 500;
 const INTERVAL_MS_MAX: i64 = 600_000;
 
 pub(super) fn start(member: &Member, tasks: &mut JoinSet<()>) {
-    let (cluster, registry) = (member.cluster.clone(), member.registry.clone());
+    let registry = member.registry.clone();
     let settings = member.settings.clone();
     tasks.spawn(async move {
         loop {
             wait_for_check(&settings).await;
-            let may_log_offset = cluster.view().features >= FeatureLevel::PRODUCER_EXPIRATION;
             for partition in registry.all() {
-                if let Err(error) = partition.writer().expire_producers(may_log_offset).await {
+                if partition.raft().with_owner(PartitionState::is_near_producer_limit) {
+                    warn!(
+                        topic = partition.topic(),
+                        partition = partition.index(),
+                        producers = partition.producers(),
+                        "a partition has so many producers that idle ones may expire early, and new ones be refused; reuse producers, or lower producer.id.expiration.ms"
+                    );
+                }
+                if let Err(error) = partition.writer().expire_producers().await {
                     debug!(topic = partition.topic(), partition = partition.index(), %error, "producer expiration postponed");
                 }
                 tokio::task::yield_now().await;

@@ -346,6 +346,7 @@ impl Broker {
             links: self.links(up),
             on_role: Arc::new(|_| {}),
             config: (self.topic_config)(partition),
+            has_producer_formats: Arc::new(|| true),
             producer_expiration_ms: Arc::new(|| i64::MAX / 4),
             clock: Arc::new(move || clock.load(Ordering::Relaxed)),
         }

@@ -65,7 +65,7 @@ pub enum AppendError {
     )]
     Overloaded,
     #[error(
-        "the partition has too many active producers to accept a new one; try again, and reuse producers instead of creating one for each record"
+        "the partition has too many active producers; try again, and reuse producers instead of creating one for each record"
     )]
     TooManyProducers,
     #[error("the batch may or may not be committed")]

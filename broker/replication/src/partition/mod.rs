@@ -70,7 +70,7 @@ pub use registry::Registry;
 pub use replica::{Leadership, LogOffsets, MirrorPhase, NodeOf, epoch_of};
 pub use retention::keep as keep_retention;
 pub use scrub::keep as keep_scrubbed;
-pub use state::{Clock, Expiration, OpenTransaction, PartitionState};
+pub use state::{Clock, Expiration, FeatureGate, OpenTransaction, PartitionState};
 pub use tier::{LocalTier, RestoredLog, promote_survivor};
 pub use timestamps::{LogPosition, record_timestamps};
 pub use write::{
@@ -137,6 +137,8 @@ pub struct PartitionSpec {
     pub config: Arc<TopicConfig>,
     /// How long a silent producer is remembered, now.
     pub producer_expiration_ms: Expiration,
+    /// Whether all brokers read compact producer state, and expirations in the log.
+    pub has_producer_formats: FeatureGate,
     pub clock: Clock,
 }
 
@@ -196,7 +198,13 @@ impl Partition {
             }),
         };
         let expiration = spec.producer_expiration_ms;
-        let state = PartitionState::new(log.clone(), progress.clone(), spec.clock, expiration);
+        let state = PartitionState::new(
+            log.clone(),
+            progress.clone(),
+            spec.clock,
+            expiration,
+            spec.has_producer_formats,
+        );
         let replica = Arc::new(LocalReplica {
             raft: Group::open(group, log.clone(), state).await?,
             topic: spec.topic,

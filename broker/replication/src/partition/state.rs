@@ -8,7 +8,7 @@
 use super::cursor::ReplayCursors;
 use super::manifest::Manifest;
 use super::producer::{
-    ActiveProducer, BatchSequence, CommittedState, MarkerRequest, ProducerStates,
+    ActiveProducer, BatchSequence, CommittedState, MarkerRequest, ProducerFormat, ProducerStates,
     ProducerTransaction, TransactionStates,
 };
 use super::write_meter::WriteMeter;
@@ -51,12 +51,17 @@ const STATE_WITH_TRANSACTIONS: u8 = 2;
 const STATE_WITH_MANIFEST: u8 = 3;
 /// The end of the mirrored data (`i64`), followed by a state of an earlier version. Only for promoted mirrors.
 const STATE_WITH_MIRROR_END: u8 = 4;
+/// Directly before a state of version 1 or 2 whose producers have the compact format.
+const STATE_WITH_COMPACT_PRODUCERS: u8 = 5;
 
 /// Milliseconds since the epoch, from whoever owns the clock.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// How many milliseconds a silent producer is remembered, asked each time.
 pub type Expiration = Arc<dyn Fn() -> i64 + Send + Sync>;
+
+/// Whether the cluster has reached a feature level, asked each time.
+pub type FeatureGate = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// An open transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -195,9 +200,10 @@ pub struct PartitionState {
     transactions: TransactionStates,
     clock: Clock,
     producer_expiration_ms: Expiration,
+    has_producer_formats: FeatureGate,
     /// When silent producers are looked for next.
     expire_at_ms: i64,
-    /// This replica has expired producers since the last [`EXPIRE_PRODUCERS`].
+    /// Producers may have expired since the last [`EXPIRE_PRODUCERS`].
     has_unlogged_expirations: bool,
 }
 
@@ -207,6 +213,7 @@ impl PartitionState {
         progress: Arc<CommitProgress>,
         clock: Clock,
         producer_expiration_ms: Expiration,
+        has_producer_formats: FeatureGate,
     ) -> Self {
         // Everything above the log start is worth keeping, even if it has left the Raft log.
         log.set_floor(0);
@@ -217,6 +224,7 @@ impl PartitionState {
             transactions: TransactionStates::default(),
             clock,
             producer_expiration_ms,
+            has_producer_formats,
             expire_at_ms: 0,
             has_unlogged_expirations: false,
         }
@@ -275,6 +283,7 @@ impl PartitionState {
         } else if header.producer_id >= 0 {
             self.apply_producer(entry, &header);
         }
+        self.keep_storable();
         // Before the high watermark: nobody reads past a transaction that has just begun, and whoever waits for its end
         // finds it.
         let end = entry.base_offset + i64::from(entry.records);
@@ -339,20 +348,44 @@ impl PartitionState {
     }
 
     fn forget(&mut self, now_ms: i64, silence_ms: i64) {
-        let has_open = |id| self.transactions.has_open(id);
-        self.has_unlogged_expirations |= self.producers.expire(now_ms, silence_ms, has_open);
+        if (self.has_producer_formats)() {
+            self.producers.set_format(ProducerFormat::Compact);
+        }
+        self.has_unlogged_expirations |=
+            self.producers
+                .expire(now_ms, silence_ms, &self.transactions);
         self.transactions.retain(|id| self.producers.knows(id));
     }
 
+    /// A state that cannot be stored would stop retention and the addition of replicas.
+    fn keep_storable(&mut self) {
+        if !self.producers.is_oversized(&self.transactions) {
+            return;
+        }
+        self.forget(self.now_ms(), (self.producer_expiration_ms)());
+        let before = self.producers.len();
+        self.producers.evict_earliest(&self.transactions);
+        self.transactions.retain(|id| self.producers.knows(id));
+        let evicted = before - self.producers.len();
+        if evicted > 0 {
+            tracing::warn!(log = ?self.log.key(), evicted, "the log has more producers than can be stored; the earliest writers are forgotten");
+        }
+    }
+
+    /// Whether producers expire early because of their number, or soon will.
+    pub fn is_near_producer_limit(&self) -> bool {
+        self.producers.is_near_limit(&self.transactions)
+    }
+
     /// The command that makes all replicas forget the expired producers, if there are any.
-    pub(super) fn expiration_command(&self, may_log_offset: bool) -> Option<Proposal> {
+    pub(super) fn expiration_command(&self) -> Option<Proposal> {
         let (any, below) = self.producers.expired_below(
             self.progress.high_watermark(),
             self.now_ms(),
             (self.producer_expiration_ms)(),
-            |id| self.transactions.has_open(id),
+            &self.transactions,
         );
-        let (kind, offset) = match may_log_offset {
+        let (kind, offset) = match (self.has_producer_formats)() {
             true if any || self.has_unlogged_expirations => (EXPIRE_PRODUCERS, below),
             // On this command, every release expires producers by its own clock.
             false if any => (LOG_START, self.progress.log_start()),
@@ -365,23 +398,11 @@ impl PartitionState {
     }
 
     fn apply_expiration(&mut self, mut payload: &[u8]) -> io::Result<()> {
-        let has_open = |id| self.transactions.has_open(id);
         self.producers
-            .expire_below(payload.try_get_i64()?, has_open);
+            .expire_below(payload.try_get_i64()?, &self.transactions);
         self.has_unlogged_expirations = false;
         self.forget(self.now_ms(), (self.producer_expiration_ms)());
         Ok(())
-    }
-
-    /// The part of the producer state that a checkpoint or snapshot holds.
-    fn producers_to_save(&self) -> (ProducerStates, TransactionStates) {
-        let has_open = |id| self.transactions.has_open(id);
-        let producers =
-            self.producers
-                .to_save(self.now_ms(), (self.producer_expiration_ms)(), has_open);
-        let mut transactions = self.transactions.clone();
-        transactions.retain(|id| producers.knows(id));
-        (producers, transactions)
     }
 
     /// Limits the state of a replica that gets batches, whatever its leader does.
@@ -489,13 +510,12 @@ impl Apply for PartitionState {
     }
 
     fn capture(&self) -> Bytes {
-        let (producers, transactions) = self.producers_to_save();
         let state = encode(
             self.progress.manifest(),
             self.progress.high_watermark(),
             self.progress.log_start(),
-            &producers,
-            &transactions,
+            &self.producers,
+            &self.transactions,
         );
         with_mirror_end(self.progress.mirror_end(), state)
     }
@@ -512,6 +532,8 @@ impl Apply for PartitionState {
         self.progress.set_manifest(manifest);
         self.producers = producers;
         self.transactions = transactions;
+        self.has_unlogged_expirations = high_watermark > log_start;
+        self.keep_storable();
         self.tell_transactions(high_watermark);
         self.raise_log_start(log_start);
         self.progress.advance(high_watermark);
@@ -536,9 +558,11 @@ impl Apply for PartitionState {
             .entry_row(point.index + 1)
             .map_or_else(|| self.log.bounds().end_offset, |row| row.base_offset);
         let high_watermark = self.progress.high_watermark();
-        let (producers, transactions) = self.producers_to_save();
-        let transactions = transactions.as_of(end, high_watermark);
-        let producers = producers.as_of(end, |id| transactions.has_open(id));
+        let transactions = self.transactions.as_of(end, high_watermark);
+        let producers = self
+            .producers
+            .clone()
+            .as_of(end, |id| transactions.has_open(id));
         // The current manifest: the commands that cover the dropped segments come after the point.
         let (manifest, log_start) = (self.progress.manifest(), self.progress.log_start());
         let state = encode(manifest, end, log_start, &producers, &transactions);
@@ -558,6 +582,9 @@ pub(super) fn encode(
     if let Some(manifest) = manifest {
         out.put_u8(STATE_WITH_MANIFEST);
         out.put_slice(&manifest.encode_length_delimited_to_vec());
+    }
+    if producers.format() == ProducerFormat::Compact {
+        out.put_u8(STATE_WITH_COMPACT_PRODUCERS);
     }
     out.put_u8(match transactions.any() {
         true => STATE_WITH_TRANSACTIONS,
@@ -604,16 +631,23 @@ fn decode(mut state: Bytes) -> io::Result<(i64, i64, ProducerStates, Transaction
             "a partition's captured state ends early",
         )
     };
+    let format = match state.first() {
+        Some(&STATE_WITH_COMPACT_PRODUCERS) => {
+            state.advance(1);
+            ProducerFormat::Compact
+        }
+        _ => ProducerFormat::Fixed,
+    };
     let version = state.try_get_u8().map_err(|_| damaged())?;
     if !(STATE_VERSION..=STATE_WITH_TRANSACTIONS).contains(&version) {
         let why = format!(
-            "captured state of version {version}, this broker reads up to {STATE_WITH_MIRROR_END}"
+            "captured state of version {version}, this broker reads up to {STATE_WITH_COMPACT_PRODUCERS}"
         );
         return Err(io::Error::new(io::ErrorKind::Unsupported, why));
     }
     let high_watermark = state.try_get_i64().map_err(|_| damaged())?;
     let log_start = state.try_get_i64().map_err(|_| damaged())?;
-    let producers = ProducerStates::decode(&mut state).ok_or_else(damaged)?;
+    let producers = ProducerStates::decode(&mut state, format).ok_or_else(damaged)?;
     let transactions = match version {
         STATE_VERSION => TransactionStates::default(),
         _ => TransactionStates::decode(&mut state).ok_or_else(damaged)?,

@@ -106,6 +106,7 @@ fn spec(clock: Clock) -> PartitionSpec {
         },
         on_role: Arc::new(|_| {}),
         config: Arc::new(TopicConfig::default()),
+        has_producer_formats: Arc::new(|| true),
         producer_expiration_ms: Arc::new(|| 1_000),
         clock,
     }

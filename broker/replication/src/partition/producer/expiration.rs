@@ -1,29 +1,32 @@
-//! Which producers a partition forgets, and how many it keeps.
-//!
-//! `stays` names the producers with an open transaction, which no rule removes.
+//! Which producers a partition forgets, and how many it keeps. No rule removes one with an open transaction.
 
-use super::state::{ProducerState, ProducerStates};
+use super::state::{ProducerState, ProducerStates, REMEMBERED_BATCHES};
+use super::transactions::TransactionStates;
 
-/// A producer may retry a batch for this long: three times the longest default delivery timeout of the clients.
+/// A producer is active for this long after a write: three times librdkafka's default delivery timeout. Some clients
+/// retry for ever, so only a very large state forgets producers this early.
 pub(super) const ACTIVE_MS: i64 = 900_000;
 
-/// Numbers of producers in one partition.
+/// Encoded sizes of one partition's producers and transactions, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ProducerLimits {
-    /// The latest writers get the whole expiration time. Others expire when they are no longer active.
+    /// The latest writers within it get the whole expiration time. Others expire when they are no longer active.
     pub retained: usize,
-    /// In a checkpoint or snapshot, which must fit into one WAL operation and one peer message at 159 bytes each.
-    pub saved: usize,
-    /// The leader refuses further producers.
-    pub admitted: usize,
+    /// The leader refuses new producers.
+    pub admission: usize,
+    /// The leader refuses batches that would enlarge a producer's state.
+    pub growth: usize,
+    /// A snapshot must fit into a peer message of 96 MiB.
+    pub storable: usize,
 }
 
 impl Default for ProducerLimits {
     fn default() -> Self {
         Self {
-            retained: 100_000,
-            saved: 500_000,
-            admitted: 4_000_000,
+            retained: 32 << 20,
+            admission: 72 << 20,
+            growth: 80 << 20,
+            storable: 88 << 20,
         }
     }
 }
@@ -37,15 +40,46 @@ impl ProducerState {
 }
 
 impl ProducerStates {
-    pub(super) fn admits(&self, producer_id: i64) -> bool {
-        self.len() < self.limits.admitted || self.knows(producer_id)
+    pub(super) fn size(&self, transactions: &TransactionStates) -> usize {
+        self.encoded_bytes + transactions.encoded_bytes()
+    }
+
+    /// Whether the leader may append the producer's next batch.
+    pub(super) fn admits(&self, producer_id: i64, transactions: &TransactionStates) -> bool {
+        let size = self.size(transactions);
+        let fits =
+            |p: &ProducerState| size < self.limits.growth || p.batches.len() == REMEMBERED_BATCHES;
+        size < self.limits.admission || self.by_id.get(&producer_id).is_some_and(fits)
+    }
+
+    /// Whether producers expire early, or soon will.
+    pub fn is_near_limit(&self, transactions: &TransactionStates) -> bool {
+        self.size(transactions) > self.limits.retained / 4 * 3
+    }
+
+    /// Admission prevents it, but not for mirrored batches or the log of an earlier release.
+    pub fn is_oversized(&self, transactions: &TransactionStates) -> bool {
+        self.size(transactions) > self.limits.storable
+    }
+
+    /// Makes an oversized state storable, by forgetting the earliest writers even if they count as active.
+    pub fn evict_earliest(&mut self, transactions: &TransactionStates) {
+        let fits = self.latest_writers(self.limits.growth, transactions);
+        self.retain_states(|id, p| fits(id, &*p) || transactions.has_open(id));
     }
 
     /// Forgets the expired producers. False if there are none.
-    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, stays: impl Fn(i64) -> bool) -> bool {
-        let (is_live, before) = (self.liveness(now_ms, expiration_ms), self.len());
-        self.by_id.retain(|id, p| is_live(*id, p) || stays(*id));
-        self.by_id.shrink_to(2 * self.by_id.len());
+    pub fn expire(
+        &mut self,
+        now_ms: i64,
+        expiration_ms: i64,
+        transactions: &TransactionStates,
+    ) -> bool {
+        let (is_live, before) = (
+            self.liveness(now_ms, expiration_ms, transactions),
+            self.len(),
+        );
+        self.retain_states(|id, p| is_live(id, &*p) || transactions.has_open(id));
         self.len() < before
     }
 
@@ -55,10 +89,13 @@ impl ProducerStates {
         end: i64,
         now_ms: i64,
         expiration_ms: i64,
-        stays: impl Fn(i64) -> bool,
+        transactions: &TransactionStates,
     ) -> (bool, i64) {
-        let is_live = self.liveness(now_ms, expiration_ms);
-        let candidates = self.by_id.iter().filter(|(id, _)| !stays(**id));
+        let is_live = self.liveness(now_ms, expiration_ms, transactions);
+        let candidates = self
+            .by_id
+            .iter()
+            .filter(|(id, _)| !transactions.has_open(**id));
         candidates.fold((false, end), |(any, below), (id, p)| {
             match is_live(*id, p) {
                 true => (any, below.min(p.known_offset())),
@@ -68,51 +105,50 @@ impl ProducerStates {
     }
 
     /// Applies the leader's [`Self::expired_below`]. A producer without a last offset has a stored time to expire by.
-    pub fn expire_below(&mut self, offset: i64, stays: impl Fn(i64) -> bool) {
-        self.by_id
-            .retain(|id, p| p.last_offset.is_none_or(|last| last >= offset) || stays(*id));
-    }
-
-    /// What a checkpoint or snapshot holds.
-    pub fn to_save(&self, now_ms: i64, expiration_ms: i64, stays: impl Fn(i64) -> bool) -> Self {
-        let is_live = self.liveness(now_ms, expiration_ms);
-        let fits = self.latest_writers(self.limits.saved);
-        let saved = self
-            .by_id
-            .iter()
-            .filter(|(id, p)| (fits(**id, p) && is_live(**id, p)) || stays(**id));
-        let stored = |p: &ProducerState| ProducerState {
-            last_offset: None,
-            ..p.clone()
-        };
-        Self {
-            by_id: saved.map(|(id, p)| (*id, stored(p))).collect(),
-            limits: self.limits,
-        }
+    pub fn expire_below(&mut self, offset: i64, transactions: &TransactionStates) {
+        self.retain_states(|id, p| {
+            p.last_offset.is_none_or(|last| last >= offset) || transactions.has_open(id)
+        });
     }
 
     fn liveness(
         &self,
         now_ms: i64,
         expiration_ms: i64,
+        transactions: &TransactionStates,
     ) -> impl Fn(i64, &ProducerState) -> bool + use<> {
-        let is_retained = self.latest_writers(self.limits.retained);
+        let is_retained = self.latest_writers(self.limits.retained, transactions);
         move |id, p| {
             let idle_ms = now_ms.saturating_sub(p.seen_ms);
             idle_ms < expiration_ms && (idle_ms < ACTIVE_MS || is_retained(id, p))
         }
     }
 
-    /// Tests whether a producer is among the `count` that wrote last. By offset, so that no clock changes the order.
-    fn latest_writers(&self, count: usize) -> impl Fn(i64, &ProducerState) -> bool + use<> {
-        let last_excluded = self.len().checked_sub(count + 1).map(|index| {
-            let mut all: Vec<_> = self
+    /// Tests whether a producer is among the latest writers that fit into `bytes`, beside the open transactions. By offset,
+    /// so that no clock changes the order.
+    fn latest_writers(
+        &self,
+        bytes: usize,
+        transactions: &TransactionStates,
+    ) -> impl Fn(i64, &ProducerState) -> bool + use<> {
+        let (mut size, mut last_excluded) = (self.size(transactions), None::<(i64, i64)>);
+        if size > bytes {
+            let candidates = self
                 .by_id
                 .iter()
-                .map(|(id, p)| (p.known_offset(), *id))
-                .collect();
-            *all.select_nth_unstable(index).1
-        });
+                .filter(|(id, _)| !transactions.has_open(**id));
+            let sizes =
+                candidates.map(|(id, p)| (p.known_offset(), *id, self.format.size_of(*id, p)));
+            let mut sizes: Vec<_> = sizes.collect();
+            sizes.sort_unstable();
+            for (offset, id, own) in sizes {
+                size -= own + transactions.encoded_bytes_of(id);
+                last_excluded = Some((offset, id));
+                if size <= bytes {
+                    break;
+                }
+            }
+        }
         move |id, p| Some((p.known_offset(), id)) > last_excluded
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::partition::state::{CommitProgress, LOG_START};
 use crate::partition::tests::{numbered, open_with_clock, produce};
 use crate::partition::transactions_tests::records;
-use crate::partition::{MirrorPhase, Partition, PartitionState};
+use crate::partition::{Clock, MirrorPhase, Partition, PartitionState};
 use crate::raft::{Apply, Committed, ControlKind, EntryKind};
 use bytes::BytesMut;
 use logd_storage::{EntryId, Kind};
@@ -21,7 +21,7 @@ fn ids(producers: &ProducerStates) -> Vec<i64> {
 fn reloaded(producers: &ProducerStates) -> ProducerStates {
     let mut out = BytesMut::new();
     producers.encode(&mut out);
-    let decoded = ProducerStates::decode(&mut out.freeze()).unwrap();
+    let decoded = ProducerStates::decode(&mut out.freeze(), producers.format()).unwrap();
     ProducerStates {
         limits: producers.limits,
         ..decoded
@@ -30,12 +30,22 @@ fn reloaded(producers: &ProducerStates) -> ProducerStates {
 
 /// The state of a new replica, which applies the whole log, or a snapshot and the rest, in one instant.
 fn new_replica(leader: &Partition, snapshot: Option<EntryId>) -> PartitionState {
+    replay(leader, snapshot, Arc::new(|| DAY_MS), true)
+}
+
+fn replay(
+    leader: &Partition,
+    snapshot: Option<EntryId>,
+    clock: Clock,
+    is_level_15: bool,
+) -> PartitionState {
     let log = &leader.replica.log;
     let mut state = PartitionState::new(
         log.clone(),
         CommitProgress::new(),
-        Arc::new(|| DAY_MS),
+        clock,
         Arc::new(|| 1_000),
+        Arc::new(move || is_level_15),
     );
     if let Some(point) = snapshot {
         let bytes = leader.raft().with_owner(|state| state.snapshot_at(point));
@@ -64,39 +74,47 @@ fn new_replica(leader: &Partition, snapshot: Option<EntryId>) -> PartitionState 
     state
 }
 
+fn open_transaction(producer_id: i64) -> TransactionStates {
+    let mut transactions = TransactionStates::default();
+    transactions.wrote(producer_id, 0);
+    transactions
+}
+
 #[test]
 fn a_stored_state_above_the_limits_keeps_active_producers_and_open_transactions() {
-    let mut producers = ProducerStates::default();
-    (producers.limits.retained, producers.limits.saved) = (2, 4);
+    let (mut producers, open) = (ProducerStates::default(), open_transaction(1));
+    let mut sizes = Vec::new();
     for id in 0..8 {
         producers.record(BatchSequence::new(id, 0, 0, 1), id, -id, id);
+        sizes.push(producers.size(&open));
     }
-    let (mut producers, has_open) = (reloaded(&producers), |id| id == 1);
-    assert!(!producers.expire(ACTIVE_MS - 1, DAY_MS, has_open));
-    assert_eq!(
-        ids(&producers.to_save(8, DAY_MS, has_open)),
-        [1, 4, 5, 6, 7]
-    );
+    producers.limits = ProducerLimits {
+        retained: sizes[2],
+        admission: sizes[3],
+        growth: sizes[4],
+        storable: sizes[5],
+    };
+    let mut producers = reloaded(&producers);
+    assert!(!producers.expire(ACTIVE_MS - 1, DAY_MS, &open));
+    assert!(producers.is_oversized(&open));
+    producers.evict_earliest(&open);
+    assert_eq!(ids(&producers), [1, 4, 5, 6, 7]);
     for (now, left) in [
         (ACTIVE_MS + 4, &[1, 5, 6, 7][..]),
         (DAY_MS, &[1, 6, 7]),
         (2 * DAY_MS, &[1]),
     ] {
-        assert!(producers.expire(now, DAY_MS, has_open));
+        assert!(producers.expire(now, DAY_MS, &open));
         assert_eq!(ids(&producers), left);
     }
 }
 
 #[test]
-fn the_largest_saved_state_fits_into_a_peer_message() {
-    let (mut producers, mut transactions) =
-        (ProducerStates::default(), TransactionStates::default());
-    (0..9).for_each(|first| producers.record(BatchSequence::new(7, 0, first, 1), 0, 0, 0));
-    transactions.ended(7, 0);
-    let mut one = BytesMut::new();
-    producers.encode(&mut one);
-    transactions.encode(&mut one);
-    assert!(one.len() * ProducerLimits::default().saved < 96 << 20);
+fn the_compact_format_admits_three_million_short_lived_producers() {
+    let (mut producers, count, now) = (ProducerStates::default(), 3_200_000_i64, 25_000 * DAY_MS);
+    producers.set_format(ProducerFormat::Compact);
+    producers.record(BatchSequence::new(count, 0, 0, 1), count, now - DAY_MS, now);
+    assert!(producers.encoded_bytes * (count as usize) < producers.limits.admission);
 }
 
 #[test]
@@ -111,23 +129,49 @@ fn a_replica_that_outlasts_its_leaders_expiration_finds_no_false_duplicate() {
 }
 
 proptest! {
+    #[test]
+    fn both_formats_keep_every_producer_and_have_the_counted_size(
+        is_compact in any::<bool>(),
+        start in 0..=i32::MAX,
+        steps in prop::collection::vec((0..12, 0..3_i64, any::<i64>(), any::<i64>()), 0..60),
+    ) {
+        let (mut producers, mut next) = (ProducerStates::default(), [start; 3]);
+        for (offset, (step, id, timestamp, now)) in (0..).zip(steps) {
+            let sequence = BatchSequence::new(id << 40, 0, next[id as usize], 1 << 28);
+            match step {
+                0 => producers.remove(sequence.producer_id),
+                1 => producers.fence(sequence.producer_id, i16::MAX, offset, now),
+                2 if is_compact => producers.set_format(ProducerFormat::Compact),
+                _ => producers.record(sequence, offset, timestamp, now),
+            }
+            next[id as usize] = sequence.last.checked_add(1).unwrap_or(0);
+        }
+        let mut out = BytesMut::new();
+        producers.encode(&mut out);
+        prop_assert_eq!(out.len(), 4 + producers.encoded_bytes);
+        if producers.format() == ProducerFormat::Fixed {
+            producers.by_id.values_mut().for_each(|p| p.last_offset = None);
+        }
+        prop_assert_eq!(reloaded(&producers), producers);
+    }
+
     /// The leader's clock steps either way, either replica restarts, and writes overtake the command.
     #[test]
     fn the_command_removes_no_producer_that_the_leader_keeps(steps in prop::collection::vec((0..9, 0..6_i64, -2..6_i64), 1..80)) {
         let (mut leader, mut follower) = (ProducerStates::default(), ProducerStates::default());
-        leader.limits.retained = 2;
-        let (mut now, mut below, has_open) = (0, 0, |id| id == 0);
+        leader.limits.retained = 150;
+        let (mut now, mut below, open) = (0, 0, &open_transaction(0));
         for (offset, (step, id, elapsed)) in (0..).zip(steps) {
             now += elapsed * ACTIVE_MS / 8;
             match step {
                 0 => leader = reloaded(&leader),
                 1 => follower = reloaded(&follower),
                 2 => {
-                    let found = leader.expired_below(offset, now, 2 * ACTIVE_MS, has_open);
-                    prop_assert_eq!(found.0, leader.expire(now, 2 * ACTIVE_MS, has_open));
+                    let found = leader.expired_below(offset, now, 2 * ACTIVE_MS, open);
+                    prop_assert_eq!(found.0, leader.expire(now, 2 * ACTIVE_MS, open));
                     below = found.1;
                 }
-                3 => follower.expire_below(below, has_open),
+                3 => follower.expire_below(below, open),
                 _ => for replica in [&mut leader, &mut follower] {
                     match step {
                         4 | 5 => replica.fence(id, i16::from(step == 5), offset, now),
@@ -147,36 +191,42 @@ async fn a_new_replica_knows_only_the_leaders_producers_whatever_their_timestamp
     produce(&leader, numbered(8, 0)).await.unwrap();
     now.store(1_000, Relaxed);
     produce(&leader, numbered(9, 0)).await.unwrap();
-    leader.writer().expire_producers(true).await.unwrap();
+    leader.writer().expire_producers().await.unwrap();
     assert_eq!(ids(new_replica(&leader, None).producers()), [7, 9]);
     assert!(
         leader
             .raft()
-            .with_owner(|state| state.expiration_command(true))
+            .with_owner(PartitionState::expiration_command)
             .is_none()
     );
 }
 
 #[tokio::test]
-async fn below_level_15_an_idle_partition_expires_producers_with_an_older_command() {
+async fn below_level_15_state_and_command_are_those_of_earlier_releases() {
     let (_dir, leader, now) = open_with_clock().await;
-    let next_command = || {
-        leader
-            .raft()
-            .with_owner(|state| state.expiration_command(false))
-            .map(|c| c.kind)
-    };
     produce(&leader, numbered(8, 0)).await.unwrap();
+    let clock = now.clone();
+    let held = replay(&leader, None, Arc::new(move || clock.load(Relaxed)), false);
+    assert_eq!(held.capture()[0], 1);
+    assert!(held.expiration_command().is_none());
     now.store(1_000, Relaxed);
-    assert_eq!(next_command(), Some(EntryKind::Control(LOG_START)));
-    leader.writer().expire_producers(false).await.unwrap();
     assert_eq!(
-        (
-            leader.producers(),
-            leader.offsets().log_start,
-            next_command()
-        ),
-        (0, 0, None)
+        held.expiration_command().map(|c| c.kind),
+        Some(EntryKind::Control(LOG_START))
+    );
+}
+
+#[tokio::test]
+async fn an_expiration_before_a_restart_is_still_logged() {
+    let (_dir, leader, now) = open_with_clock().await;
+    produce(&leader, numbered(8, 0)).await.unwrap();
+    now.store(DAY_MS, Relaxed);
+    produce(&leader, numbered(9, 0)).await.unwrap();
+    let restarted = new_replica(&leader, leader.replica.log.bounds().last);
+    assert_eq!(ids(restarted.producers()), [9]);
+    assert_eq!(
+        restarted.expiration_command().unwrap().body[..],
+        1_i64.to_be_bytes()
     );
 }
 
@@ -192,7 +242,7 @@ async fn an_expired_producer_continues_at_any_sequence() {
             offset
         );
         now.fetch_add(1_000, Relaxed);
-        leader.writer().expire_producers(true).await.unwrap();
+        leader.writer().expire_producers().await.unwrap();
     }
 }
 

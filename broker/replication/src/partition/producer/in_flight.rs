@@ -130,8 +130,9 @@ fn last_committed(batches: &VecDeque<InFlightBatch>, committed: &ProducerStates)
 #[cfg(test)]
 mod tests {
     use super::super::state::BatchMetadata;
+    use super::super::{ProducerFormat, TransactionStates};
     use super::*;
-    use bytes::{Bytes, BytesMut};
+    use bytes::Bytes;
     use proptest::prelude::*;
 
     const P: i64 = 9;
@@ -283,7 +284,7 @@ mod tests {
         f.insert(other, Refusal::default());
         p.record(seq(0, 0, 1), 0, 0, 0);
         p.record(other, 1, 0, 5_000);
-        p.expire(5_000, 1_000, |_| false);
+        p.expire(5_000, 1_000, &TransactionStates::default());
         let _other_applied = f.check(0, &p, &other);
         assert_eq!(f.check(0, &p, &seq(0, 0, 1)), SequenceMatch::Next);
     }
@@ -335,29 +336,22 @@ mod tests {
     #[test]
     fn a_silent_producer_is_forgotten_after_its_time() {
         let mut p = committed(&[(0, 0, 1)]);
-        p.expire(999, 1_000, |_| false);
+        p.expire(999, 1_000, &TransactionStates::default());
         assert_eq!(p.len(), 1);
-        p.expire(1_000, 1_000, |id| id == P);
+        let mut open = TransactionStates::default();
+        open.wrote(P, 0);
+        p.expire(1_000, 1_000, &open);
         assert_eq!(p.len(), 1);
-        p.expire(1_000, 1_000, |_| false);
+        p.expire(1_000, 1_000, &TransactionStates::default());
         assert_eq!(p.len(), 0);
     }
 
     proptest! {
         #[test]
-        fn the_committed_view_survives_its_encoding(batches in prop::collection::vec((0..4i64, 0..3i16, 0..100i32, 1..20u32), 0..40)) {
-            let mut p = ProducerStates::default();
-            for (n, (id, epoch, first, count)) in batches.into_iter().enumerate() {
-                p.record(BatchSequence::new(id, epoch, first, count), n as i64, n as i64, n as i64);
-            }
-            let mut out = BytesMut::new();
-            p.encode(&mut out);
-            prop_assert_eq!(ProducerStates::decode(&mut out.freeze()), Some(p.to_save(0, i64::MAX, |_| false)));
-        }
-
-        #[test]
         fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = ProducerStates::decode(&mut Bytes::from(bytes));
+            for format in [ProducerFormat::Fixed, ProducerFormat::Compact] {
+                let _ = ProducerStates::decode(&mut Bytes::from(bytes.clone()), format);
+            }
         }
 
         /// Retries in any pattern: each batch is appended once, in order, whatever the client repeats.

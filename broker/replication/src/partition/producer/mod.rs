@@ -2,6 +2,7 @@
 //!
 //! [`ProducerStates`] and [`TransactionStates`] are replicated. The [`ProducerSequencer`] owns all that only the leader knows.
 
+mod codec;
 mod expiration;
 #[cfg(test)]
 mod expiration_tests;
@@ -17,6 +18,7 @@ mod state;
 mod transaction_tracker;
 mod transactions;
 
+pub use codec::ProducerFormat;
 pub use marker::{MarkerDecision, MarkerRequest};
 pub(super) use non_idempotent::BatchOrigin;
 pub(super) use sequencer::{

@@ -155,7 +155,9 @@ impl ProducerSequencer {
         }
         match found {
             SequenceMatch::Next | SequenceMatch::UnknownProducer
-                if !committed.producers.admits(producer_id) =>
+                if !committed
+                    .producers
+                    .admits(producer_id, committed.transactions) =>
             {
                 SequenceCheck::Reject(AppendError::TooManyProducers)
             }

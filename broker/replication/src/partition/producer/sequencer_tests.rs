@@ -107,9 +107,9 @@ fn a_deferred_batch_holds_back_its_own_producer_until_it_is_released() {
 }
 
 #[test]
-fn a_full_partition_refuses_only_new_producers_until_others_expire() {
+fn a_full_partition_refuses_new_producers_then_growth_until_others_expire() {
     let mut leader = TestLeader::new();
-    leader.producers.limits.admitted = 1;
+    leader.producers.limits.admission = 1;
     leader.send(9, 0);
     leader.commit();
     assert_eq!(
@@ -119,7 +119,13 @@ fn a_full_partition_refuses_only_new_producers_until_others_expire() {
     assert!(matches!(leader.send(9, 0), SequenceCheck::Duplicate(_)));
     assert_eq!(leader.send(9, 1), SequenceCheck::Append);
     leader.commit();
-    leader.producers.expire(1, 1, |_| false);
+    leader.producers.limits.growth = 1;
+    assert_eq!(
+        leader.send(9, 2),
+        SequenceCheck::Reject(AppendError::TooManyProducers)
+    );
+    assert!(matches!(leader.send(9, 1), SequenceCheck::Duplicate(_)));
+    leader.producers.expire(1, 1, &TransactionStates::default());
     assert!(matches!(
         leader.send(8, 1),
         SequenceCheck::Reject(AppendError::RetryInOrder { .. })

@@ -1,7 +1,7 @@
 //! The committed sequence numbers of idempotent producers (KIP-98), a part of the partition's replicated state.
 
+use super::codec::ProducerFormat;
 use super::expiration::ProducerLimits;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
 use logd_proto::record_batch::BatchHeader;
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -79,9 +79,29 @@ pub(super) struct ProducerState {
     pub epoch: i16,
     /// When this replica applied the last batch or marker. Record timestamps are the client's, and may be anything.
     pub seen_ms: i64,
-    /// The offset of that batch or marker. Not stored, so `None` if the producer comes from a checkpoint or snapshot.
+    /// The offset of that batch or marker. `None` if the producer was read from the fixed format, which lacks it.
     pub last_offset: Option<i64>,
     pub batches: VecDeque<BatchMetadata>,
+}
+
+impl ProducerState {
+    fn push(&mut self, batch: BatchMetadata) {
+        let batches = &mut self.batches;
+        // The leader had expired the producer. Its earlier batches would make new ones look like duplicates.
+        if batches
+            .back()
+            .is_some_and(|last| next_sequence(last.last) != batch.first)
+        {
+            batches.clear();
+        }
+        match batches.len() {
+            // Short-lived producers write a single batch.
+            0 => batches.reserve_exact(1),
+            REMEMBERED_BATCHES => _ = batches.pop_front(),
+            len => batches.reserve_exact(REMEMBERED_BATCHES - len),
+        }
+        batches.push_back(batch);
+    }
 }
 
 /// How a batch relates to its producer's earlier ones.
@@ -105,6 +125,9 @@ pub(super) enum SequenceMatch {
 pub struct ProducerStates {
     pub(super) by_id: HashMap<i64, ProducerState>,
     pub(super) limits: ProducerLimits,
+    pub(super) format: ProducerFormat,
+    /// The size of all producers in that format.
+    pub(super) encoded_bytes: usize,
 }
 
 /// A producer as its partition remembers it.
@@ -159,46 +182,64 @@ impl ProducerStates {
             base_offset,
             timestamp,
         };
-        let batches = &mut self
-            .touch(sequence.producer_id, sequence.epoch, base_offset, now_ms)
-            .batches;
-        // The leader had expired the producer. Its earlier batches would make new ones look like duplicates.
-        if batches
-            .back()
-            .is_some_and(|last| next_sequence(last.last) != sequence.first)
-        {
-            batches.clear();
-        }
-        match batches.len() {
-            // Short-lived producers write a single batch.
-            0 => batches.reserve_exact(1),
-            REMEMBERED_BATCHES => _ = batches.pop_front(),
-            len => batches.reserve_exact(REMEMBERED_BATCHES - len),
-        }
-        batches.push_back(batch);
+        self.update(
+            sequence.producer_id,
+            sequence.epoch,
+            base_offset,
+            now_ms,
+            Some(batch),
+        );
     }
 
     /// A producer's transaction has ended in this epoch: its batches of earlier ones are refused from now on.
     pub fn fence(&mut self, producer_id: i64, epoch: i16, offset: i64, now_ms: i64) {
-        self.touch(producer_id, epoch, offset, now_ms);
+        self.update(producer_id, epoch, offset, now_ms, None);
     }
 
-    fn touch(&mut self, id: i64, epoch: i16, offset: i64, now_ms: i64) -> &mut ProducerState {
-        let producer = self.by_id.entry(id).or_default();
+    fn update(
+        &mut self,
+        id: i64,
+        epoch: i16,
+        offset: i64,
+        now_ms: i64,
+        batch: Option<BatchMetadata>,
+    ) {
+        let (format, bytes) = (self.format, &mut self.encoded_bytes);
+        let entry = self
+            .by_id
+            .entry(id)
+            .and_modify(|known| *bytes -= format.size_of(id, known));
+        let producer = entry.or_default();
         if producer.epoch != epoch {
             producer.epoch = epoch;
             producer.batches.clear();
         }
         (producer.seen_ms, producer.last_offset) = (now_ms, Some(offset));
-        producer
+        if let Some(batch) = batch {
+            producer.push(batch);
+        }
+        *bytes += format.size_of(id, producer);
     }
 
     pub fn remove(&mut self, producer_id: i64) {
-        self.by_id.remove(&producer_id);
+        if let Some(producer) = self.by_id.remove(&producer_id) {
+            self.encoded_bytes -= self.format.size_of(producer_id, &producer);
+        }
     }
 
     pub fn retain(&mut self, stays: impl Fn(i64) -> bool) {
-        self.by_id.retain(|id, _| stays(*id));
+        self.retain_states(|id, _| stays(id));
+    }
+
+    /// Also computes the encoded size again.
+    pub(super) fn retain_states(&mut self, stays: impl Fn(i64, &mut ProducerState) -> bool) {
+        self.by_id.retain(|id, producer| stays(*id, producer));
+        self.by_id.shrink_to(2 * self.by_id.len());
+        self.encoded_bytes = self
+            .by_id
+            .iter()
+            .map(|(id, p)| self.format.size_of(*id, p))
+            .sum();
     }
 
     pub fn epoch_of(&self, producer_id: i64) -> Option<i16> {
@@ -212,10 +253,10 @@ impl ProducerStates {
     /// What was known before the offset `end`: for a snapshot whose later entries will be applied again. More may have been
     /// written since than is remembered, so `stays` says who was known for certain.
     pub fn as_of(mut self, end: i64, stays: impl Fn(i64) -> bool) -> Self {
-        self.by_id.retain(|id, p| {
+        self.retain_states(|id, p| {
             let was_only_fenced = p.batches.is_empty();
             p.batches.retain(|m| m.base_offset < end);
-            was_only_fenced || !p.batches.is_empty() || stays(*id)
+            was_only_fenced || !p.batches.is_empty() || stays(id)
         });
         self
     }
@@ -263,63 +304,4 @@ impl ProducerStates {
             SequenceMatch::OutOfOrder { expected }
         }
     }
-
-    /// `count u32`, then per producer `id i64, epoch i16, seen i64, batches u8`, then per batch
-    /// `first i32, last i32, base offset i64, timestamp i64`; big endian.
-    pub fn encode(&self, out: &mut BytesMut) {
-        out.put_u32(self.by_id.len() as u32);
-        for (id, p) in &self.by_id {
-            out.put_i64(*id);
-            out.put_i16(p.epoch);
-            out.put_i64(p.seen_ms);
-            out.put_u8(p.batches.len() as u8);
-            for m in &p.batches {
-                out.put_i32(m.first);
-                out.put_i32(m.last);
-                out.put_i64(m.base_offset);
-                out.put_i64(m.timestamp);
-            }
-        }
-    }
-
-    /// # Errors
-    /// `None` where the bytes end early or count more batches than are ever kept.
-    pub fn decode(bytes: &mut Bytes) -> Option<Self> {
-        let count = bytes.try_get_u32().ok()?;
-        let mut by_id = HashMap::new();
-        for _ in 0..count {
-            let id = bytes.try_get_i64().ok()?;
-            let epoch = bytes.try_get_i16().ok()?;
-            let seen_ms = bytes.try_get_i64().ok()?;
-            let batches = usize::from(bytes.try_get_u8().ok()?);
-            if batches > REMEMBERED_BATCHES {
-                return None;
-            }
-            let batches = (0..batches)
-                .map(|_| decode_batch(bytes))
-                .collect::<Option<_>>()?;
-            by_id.insert(
-                id,
-                ProducerState {
-                    epoch,
-                    seen_ms,
-                    last_offset: None,
-                    batches,
-                },
-            );
-        }
-        Some(Self {
-            by_id,
-            ..Self::default()
-        })
-    }
-}
-
-fn decode_batch(bytes: &mut Bytes) -> Option<BatchMetadata> {
-    Some(BatchMetadata {
-        first: bytes.try_get_i32().ok()?,
-        last: bytes.try_get_i32().ok()?,
-        base_offset: bytes.try_get_i64().ok()?,
-        timestamp: bytes.try_get_i64().ok()?,
-    })
 }

@@ -6,6 +6,9 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::collections::{BTreeSet, HashMap};
 
+/// The encoded size of one producer.
+const ENTRY_BYTES: usize = 20;
+
 /// What is known of a producer that has written in transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProducerTransaction {
@@ -127,6 +130,14 @@ impl TransactionStates {
         }
         then.open.retain(|first| *first < end);
         then
+    }
+
+    pub(super) fn encoded_bytes(&self) -> usize {
+        ENTRY_BYTES * self.by_producer.len()
+    }
+
+    pub(super) fn encoded_bytes_of(&self, producer_id: i64) -> usize {
+        ENTRY_BYTES * usize::from(self.by_producer.contains_key(&producer_id))
     }
 
     /// `counts from i64, count u32`, then per producer `id i64, first offset i64 (-1: none open), coordinator epoch i32`; big endian.

@@ -23,6 +23,7 @@ use super::producer::{
     VerificationState, VerifiedTransaction, WaitTicket,
 };
 use super::replica::LocalReplica;
+use super::state::PartitionState;
 use crate::metrics;
 use crate::raft::{Pending, Proposal, ProposeError};
 use activity::{WaitingWrite, WriteStage};
@@ -277,14 +278,14 @@ impl LogWriter {
         Ok(base_offset)
     }
 
-    /// Makes all replicas forget the expired producers, if this one leads. `may_log_offset` needs feature level 15.
+    /// Makes all replicas forget the expired producers, if this one leads.
     ///
     /// # Errors
     /// If the command is not known to be committed. The call can be repeated.
-    pub async fn expire_producers(&self, may_log_offset: bool) -> Result<(), ProposeError> {
+    pub async fn expire_producers(&self) -> Result<(), ProposeError> {
         let raft = &self.replica.raft;
         if raft.is_serving()
-            && let Some(command) = raft.with_owner(|state| state.expiration_command(may_log_offset))
+            && let Some(command) = raft.with_owner(PartitionState::expiration_command)
         {
             raft.propose_seldom(command).await?;
         }
