@@ -16,6 +16,7 @@
 //! | 12 | share groups: their internal topic, requests between brokers and broker settings |
 //! | 13 | tiered storage and backup: their settings and commands, and manifests in partitions |
 //! | 14 | mirroring: links, mirror topics and their log entries |
+//! | 15 | logged expiration and compact state of producers; recorded losses of links and backups; S3 host names in use |
 //!
 //! Not here: what needs which level, and when it rises (`features`).
 
