@@ -52,6 +52,8 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
         interval_ms: 4,
         failing_tasks: 5,
         cache_bytes: 6,
+        problems: 7,
+        losses: 8,
     });
     share_records(ShareEvent::Delivered, 3);
     share_sessions_changed(1);
