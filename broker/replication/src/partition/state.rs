@@ -562,7 +562,7 @@ impl Apply for PartitionState {
         let producers = self
             .producers
             .clone()
-            .as_of(end, |id| transactions.has_open(id));
+            .rewind_to(end, |id| transactions.has_open(id));
         // The current manifest: the commands that cover the dropped segments come after the point.
         let (manifest, log_start) = (self.progress.manifest(), self.progress.log_start());
         let state = encode(manifest, end, log_start, &producers, &transactions);

@@ -5,8 +5,8 @@
 //! Not here: what a command comes to (`state` and its neighbours), and who may write it when (`features`).
 
 use super::level::{AboveLevel, FeatureLevel};
-use super::remote_state::{ClusterBackup, PinnedBucket, RemoteLoss, TopicRestore};
 use super::mirror_state::{LinkOptions, MirrorLink, MirrorLoss, MirrorState, MirrorTopic};
+use super::remote_state::{ClusterBackup, PinnedBucket, RemoteLoss, TopicRestore};
 use crate::access::{AccessKeyChange, AccessKeyError, Acl, QuotaChange, UserChange};
 use crate::partition::Manifest;
 use crate::raft::DiskId;

@@ -325,11 +325,15 @@ mod tests {
     fn a_snapshot_knows_nothing_of_what_comes_after_it() {
         let p = committed(&[(0, 0, 1), (0, 1, 1), (0, 2, 1)]);
         assert_eq!(
-            InFlightBatches::default().check(1, &p.clone().as_of(150, |_| false), &seq(0, 2, 1)),
+            InFlightBatches::default().check(
+                1,
+                &p.clone().rewind_to(150, |_| false),
+                &seq(0, 2, 1)
+            ),
             SequenceMatch::Next
         );
-        assert_eq!(p.clone().as_of(0, |_| false).len(), 0);
-        let then = p.as_of(0, |id| id == P);
+        assert_eq!(p.clone().rewind_to(0, |_| false).len(), 0);
+        let then = p.rewind_to(0, |id| id == P);
         assert_eq!(then.epoch_of(P), Some(0), "it had a transaction open");
     }
 

@@ -252,7 +252,7 @@ impl ProducerStates {
 
     /// What was known before the offset `end`: for a snapshot whose later entries will be applied again. More may have been
     /// written since than is remembered, so `stays` says who was known for certain.
-    pub fn as_of(mut self, end: i64, stays: impl Fn(i64) -> bool) -> Self {
+    pub fn rewind_to(mut self, end: i64, stays: impl Fn(i64) -> bool) -> Self {
         self.retain_states(|id, p| {
             let was_only_fenced = p.batches.is_empty();
             p.batches.retain(|m| m.base_offset < end);
