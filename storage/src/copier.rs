@@ -280,6 +280,12 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
                 );
                 engine.note_failed_removal(segment.ledger_path.clone(), error);
             }
+            let mut deferred = engine.deferred_removals.lock();
+            if segment.is_removal_deferred() {
+                deferred.insert(segment.id, Instant::now());
+            } else {
+                deferred.remove(&segment.id);
+            }
         }
         Job::Trash(log) => {
             let before = {

@@ -311,6 +311,7 @@ impl Disk {
                 .lock()
                 .first_key_value()
                 .map(describe),
+            removal_deferred_for: elapsed(engine.deferred_removals.lock().values().min().copied()),
             saturated_for: elapsed(engine.saturated_since()),
             is_wal_full: engine.is_wal_full(),
         }

@@ -95,6 +95,8 @@ pub(crate) struct Engine {
     relief: Mutex<Vec<(Instant, Relief)>>,
     /// Paths that could not be removed, for as long as they exist.
     pub failed_removals: Mutex<BTreeMap<PathBuf, io::Error>>,
+    /// Dropped segments that a snapshot transfer keeps, by ID, and since when.
+    pub deferred_removals: Mutex<BTreeMap<u64, Instant>>,
     progress: Mutex<()>,
     moved: Condvar,
     waiting: AtomicUsize,
@@ -201,6 +203,7 @@ impl Engine {
             on_sync: OnceLock::new(),
             relief: Mutex::default(),
             failed_removals: Mutex::default(),
+            deferred_removals: Mutex::default(),
             progress: Mutex::default(),
             moved: Condvar::new(),
             waiting: AtomicUsize::new(0),

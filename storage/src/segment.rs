@@ -487,6 +487,11 @@ impl SegmentFile {
         pins.count == 0 && pins.is_removal_deferred
     }
 
+    pub fn is_removal_deferred(&self) -> bool {
+        let pins = self.pins.lock();
+        pins.count > 0 && pins.is_removal_deferred
+    }
+
     pub fn remove(&self) -> io::Result<()> {
         *self.handles.lock() = Handles::default();
         let mut pins = self.pins.lock();

@@ -182,8 +182,10 @@ fn dropped_segments_stay_until_their_last_transfer_ends() {
             position: 0,
         };
         assert_eq!(transfer.piece(want, 10).unwrap()[..], [1]);
+        assert_eq!(disk.0.engine.deferred_removals.lock().len(), 2);
     }
     run_until_idle(&disk);
+    assert_eq!(disk.health(), DiskHealth::default());
     assert!(!fs.files().iter().any(|path| path.starts_with("/data/logs")));
 }
 

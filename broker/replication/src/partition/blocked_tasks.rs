@@ -1,6 +1,6 @@
 //! The storage tasks of a broker that cannot proceed: the one source of their metric, log lines and admin API.
 
-use super::blockage::{Blockage, BlockageCause, StorageTask};
+use super::blockage::{Blockage, BlockageCause, NORMAL_WAIT, StorageTask};
 use super::registry::Registry;
 use logd_storage::{Disk, DiskHealth};
 use std::time::Duration;
@@ -62,6 +62,14 @@ fn of_disk(health: DiskHealth) -> Vec<BlockedTask> {
         let seconds = health.checkpoint_running_for.as_secs();
         let detail = format!("the checkpoint has not finished after {seconds} s");
         add(StorageTask::Checkpoint, BlockageCause::SlowDisk, detail);
+    }
+    if health.removal_deferred_for >= NORMAL_WAIT {
+        let detail = "deleted segments stay until a snapshot transfer to another replica ends";
+        add(
+            StorageTask::Retention,
+            BlockageCause::Replication,
+            detail.to_owned(),
+        );
     }
     if let Some(error) = health.removal_error {
         add(StorageTask::Retention, BlockageCause::Error, error);
