@@ -1,6 +1,6 @@
-//! Producer state in checkpoints and snapshots: a count (`u32`, big endian), then each producer in one of two formats.
+//! The two formats of a producer in checkpoints and snapshots.
 
-use super::state::{BatchMetadata, ProducerState, ProducerStates, REMEMBERED_BATCHES};
+use super::entry::{BatchMetadata, ProducerState, REMEMBERED_BATCHES};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
@@ -15,54 +15,27 @@ pub enum ProducerFormat {
 }
 
 impl ProducerFormat {
+    pub(super) fn encode(self, id: i64, producer: &ProducerState, out: &mut BytesMut) {
+        match self {
+            Self::Fixed => encode_fixed(id, producer, out),
+            Self::Compact => {
+                varints(id, producer).for_each(|value| encode_varint(value, &mut *out))
+            }
+        }
+    }
+
+    pub(super) fn decode(self, bytes: &mut Bytes) -> Option<(i64, ProducerState)> {
+        match self {
+            Self::Fixed => decode_fixed(bytes),
+            Self::Compact => decode_compact(bytes),
+        }
+    }
+
     pub(super) fn size_of(self, id: i64, producer: &ProducerState) -> usize {
         match self {
             Self::Fixed => 19 + 24 * producer.batches.len(),
             Self::Compact => varints(id, producer).map(encoded_len_varint).sum(),
         }
-    }
-}
-
-impl ProducerStates {
-    pub fn format(&self) -> ProducerFormat {
-        self.format
-    }
-
-    pub fn set_format(&mut self, format: ProducerFormat) {
-        if self.format != format {
-            self.format = format;
-            self.retain_states(|_, _| true);
-        }
-    }
-
-    pub fn encode(&self, out: &mut BytesMut) {
-        out.reserve(4 + self.encoded_bytes);
-        out.put_u32(self.by_id.len() as u32);
-        for (id, producer) in &self.by_id {
-            match self.format {
-                ProducerFormat::Fixed => encode_fixed(*id, producer, out),
-                ProducerFormat::Compact => {
-                    varints(*id, producer).for_each(|value| encode_varint(value, &mut *out))
-                }
-            }
-        }
-    }
-
-    /// `None` if the bytes end early, or a number is out of range.
-    pub fn decode(bytes: &mut Bytes, format: ProducerFormat) -> Option<Self> {
-        let mut decoded = Self {
-            format,
-            ..Self::default()
-        };
-        for _ in 0..bytes.try_get_u32().ok()? {
-            let (id, producer) = match format {
-                ProducerFormat::Fixed => decode_fixed(bytes)?,
-                ProducerFormat::Compact => decode_compact(bytes)?,
-            };
-            decoded.encoded_bytes += format.size_of(id, &producer);
-            decoded.by_id.insert(id, producer);
-        }
-        Some(decoded)
     }
 }
 

@@ -1,35 +1,12 @@
 //! Which producers a partition forgets, and how many it keeps. No rule removes one with an open transaction.
 
-use super::state::{ProducerState, ProducerStates, REMEMBERED_BATCHES};
+use super::entry::{ProducerState, REMEMBERED_BATCHES};
+use super::state::ProducerStates;
 use super::transactions::TransactionStates;
 
 /// A producer is active for this long after a write: three times librdkafka's default delivery timeout. Some clients
 /// retry for ever, so only a very large state forgets producers this early.
 pub(super) const ACTIVE_MS: i64 = 900_000;
-
-/// Encoded sizes of one partition's producers and transactions, in ascending order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ProducerLimits {
-    /// The latest writers within it get the whole expiration time. Others expire when they are no longer active.
-    pub retained: usize,
-    /// The leader refuses new producers.
-    pub admission: usize,
-    /// The leader refuses batches that would enlarge a producer's state.
-    pub growth: usize,
-    /// A snapshot must fit into a peer message of 96 MiB.
-    pub storable: usize,
-}
-
-impl Default for ProducerLimits {
-    fn default() -> Self {
-        Self {
-            retained: 32 << 20,
-            admission: 72 << 20,
-            growth: 80 << 20,
-            storable: 88 << 20,
-        }
-    }
-}
 
 impl ProducerState {
     /// The last write is at this offset, or later.

@@ -1,4 +1,5 @@
-use super::expiration::{ACTIVE_MS, ProducerLimits};
+use super::expiration::ACTIVE_MS;
+use super::limits::ProducerLimits;
 use super::state::SequenceMatch;
 use super::*;
 use crate::partition::state::{CommitProgress, LOG_START};

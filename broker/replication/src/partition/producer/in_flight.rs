@@ -129,7 +129,7 @@ fn last_committed(batches: &VecDeque<InFlightBatch>, committed: &ProducerStates)
 
 #[cfg(test)]
 mod tests {
-    use super::super::state::BatchMetadata;
+    use super::super::entry::BatchMetadata;
     use super::super::{ProducerFormat, TransactionStates};
     use super::*;
     use bytes::Bytes;

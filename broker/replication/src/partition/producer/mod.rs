@@ -3,11 +3,13 @@
 //! [`ProducerStates`] and [`TransactionStates`] are replicated. The [`ProducerSequencer`] owns all that only the leader knows.
 
 mod codec;
+mod entry;
 mod expiration;
 #[cfg(test)]
 mod expiration_tests;
 mod in_flight;
 mod leader_change;
+mod limits;
 mod marker;
 mod non_idempotent;
 mod rejected;

@@ -3,7 +3,8 @@
 //! The producer's next batch is often already sent, and is checked a moment later. On OUT_OF_ORDER_SEQUENCE_NUMBER librdkafka
 //! bumps its epoch and resends every unacknowledged batch on all partitions, which duplicates those that were committed.
 
-use super::state::{BatchSequence, REMEMBERED_BATCHES, SequenceMatch};
+use super::entry::REMEMBERED_BATCHES;
+use super::state::{BatchSequence, SequenceMatch};
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;

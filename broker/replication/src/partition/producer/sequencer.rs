@@ -5,12 +5,13 @@
 //! - A transaction's first batch needs the coordinator's verification, which holds for that transaction and term only.
 //! - A marker follows its producer's in-flight batches, and that producer's next batch waits for the marker's outcome.
 
+use super::entry::BatchMetadata;
 use super::in_flight::InFlightBatches;
 use super::leader_change::LeaderChangeGrace;
 use super::marker::{MarkerDecision, MarkerRequest};
 use super::non_idempotent::{BatchOrigin, NonIdempotentOrder};
 use super::rejected::RejectedBatches;
-use super::state::{BatchMetadata, BatchSequence, ProducerStates, SequenceMatch};
+use super::state::{BatchSequence, ProducerStates, SequenceMatch};
 use super::transaction_tracker::{ANY_TRANSACTION, TransactionTracker};
 use super::transactions::TransactionStates;
 use crate::partition::append_error::{AppendError, VerificationError};

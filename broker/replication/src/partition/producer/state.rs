@@ -1,12 +1,11 @@
 //! The committed sequence numbers of idempotent producers (KIP-98), a part of the partition's replicated state.
 
 use super::codec::ProducerFormat;
-use super::expiration::ProducerLimits;
+use super::entry::{BatchMetadata, ProducerState, next_sequence};
+use super::limits::ProducerLimits;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use logd_proto::record_batch::BatchHeader;
-use std::collections::{HashMap, HashSet, VecDeque};
-
-/// Batches remembered per producer: what a client may have in flight (KIP-98).
-pub const REMEMBERED_BATCHES: usize = 5;
+use std::collections::{HashMap, HashSet};
 
 /// A batch's producer and its range of sequence numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,53 +53,6 @@ impl BatchSequence {
         let numbers = i64::from(i32::MAX) + 1;
         let behind = (i64::from(expected) - i64::from(self.first)).rem_euclid(numbers);
         (1..numbers / 2).contains(&behind)
-    }
-}
-
-fn next_sequence(sequence: i32) -> i32 {
-    if sequence == i32::MAX {
-        0
-    } else {
-        sequence + 1
-    }
-}
-
-/// A committed batch, with what the response to a duplicate needs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BatchMetadata {
-    pub first: i32,
-    pub last: i32,
-    pub base_offset: i64,
-    pub timestamp: i64,
-}
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct ProducerState {
-    pub epoch: i16,
-    /// When this replica applied the last batch or marker. Record timestamps are the client's, and may be anything.
-    pub seen_ms: i64,
-    /// The offset of that batch or marker. `None` if the producer was read from the fixed format, which lacks it.
-    pub last_offset: Option<i64>,
-    pub batches: VecDeque<BatchMetadata>,
-}
-
-impl ProducerState {
-    fn push(&mut self, batch: BatchMetadata) {
-        let batches = &mut self.batches;
-        // The leader had expired the producer. Its earlier batches would make new ones look like duplicates.
-        if batches
-            .back()
-            .is_some_and(|last| next_sequence(last.last) != batch.first)
-        {
-            batches.clear();
-        }
-        match batches.len() {
-            // Short-lived producers write a single batch.
-            0 => batches.reserve_exact(1),
-            REMEMBERED_BATCHES => _ = batches.pop_front(),
-            len => batches.reserve_exact(REMEMBERED_BATCHES - len),
-        }
-        batches.push_back(batch);
     }
 }
 
@@ -303,5 +255,41 @@ impl ProducerStates {
         } else {
             SequenceMatch::OutOfOrder { expected }
         }
+    }
+}
+
+/// The stored form: a count (`u32`, big endian), then the producers.
+impl ProducerStates {
+    pub fn format(&self) -> ProducerFormat {
+        self.format
+    }
+
+    pub fn set_format(&mut self, format: ProducerFormat) {
+        if self.format != format {
+            self.format = format;
+            self.retain_states(|_, _| true);
+        }
+    }
+
+    pub fn encode(&self, out: &mut BytesMut) {
+        out.reserve(4 + self.encoded_bytes);
+        out.put_u32(self.by_id.len() as u32);
+        for (id, producer) in &self.by_id {
+            self.format.encode(*id, producer, out);
+        }
+    }
+
+    /// `None` if the bytes end early, or a number is out of range.
+    pub fn decode(bytes: &mut Bytes, format: ProducerFormat) -> Option<Self> {
+        let mut decoded = Self {
+            format,
+            ..Self::default()
+        };
+        for _ in 0..bytes.try_get_u32().ok()? {
+            let (id, producer) = format.decode(bytes)?;
+            decoded.encoded_bytes += format.size_of(id, &producer);
+            decoded.by_id.insert(id, producer);
+        }
+        Some(decoded)
     }
 }
