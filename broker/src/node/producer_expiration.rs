@@ -2,7 +2,9 @@
 
 use super::member::Member;
 use crate::config::live::DynamicConfig;
-use crate::partition::PartitionState;
+use crate::partition::{Partition, PartitionState};
+use futures_util::{StreamExt, stream};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -12,28 +14,38 @@ use tracing::{debug, warn};
 const INTERVAL_MS_MIN: i64 = 500;
 const INTERVAL_MS_MAX: i64 = 600_000;
 
+/// A stalled partition takes seconds to refuse its command.
+const CONCURRENT_CHECKS: usize = 16;
+
 pub(super) fn start(member: &Member, tasks: &mut JoinSet<()>) {
     let registry = member.registry.clone();
     let settings = member.settings.clone();
     tasks.spawn(async move {
         loop {
             wait_for_check(&settings).await;
-            for partition in registry.all() {
-                if partition.raft().with_owner(PartitionState::is_near_producer_limit) {
-                    warn!(
-                        topic = partition.topic(),
-                        partition = partition.index(),
-                        producers = partition.producers(),
-                        "a partition has so many producers that idle ones may expire early, and new ones be refused; reuse producers, or lower producer.id.expiration.ms"
-                    );
-                }
-                if let Err(error) = partition.writer().expire_producers().await {
-                    debug!(topic = partition.topic(), partition = partition.index(), %error, "producer expiration postponed");
-                }
-                tokio::task::yield_now().await;
-            }
+            stream::iter(registry.all())
+                .for_each_concurrent(CONCURRENT_CHECKS, check)
+                .await;
         }
     });
+}
+
+async fn check(partition: Arc<Partition>) {
+    if partition
+        .raft()
+        .with_owner(PartitionState::is_near_producer_limit)
+    {
+        warn!(
+            topic = partition.topic(),
+            partition = partition.index(),
+            producers = partition.producers(),
+            "a partition has so many producers that idle ones may expire early, and new ones be refused; reuse producers, or lower producer.id.expiration.ms"
+        );
+    }
+    if let Err(error) = partition.writer().expire_producers().await {
+        debug!(topic = partition.topic(), partition = partition.index(), %error, "producer expiration postponed");
+    }
+    tokio::task::yield_now().await;
 }
 
 async fn wait_for_check(settings: &DynamicConfig) {
