@@ -95,8 +95,14 @@ pub async fn change(
         prepares: action == Action::Prepare,
     };
     match action {
-        _ if is_done && !(is_whole_link && link.adds_topics) => {}
-        Action::Prepare => Box::pin(check_preparation(&refresh, accepts_data_loss)).await?,
+        // The source may be gone by now, so a repeated command goes by what is known.
+        Action::Prepare | Action::Promote if is_done && !(is_whole_link && link.adds_topics) => {
+            require_complete(&refresh.leaders_status().await?, accepts_data_loss)?
+        }
+        // Producers that move now would give up before an operator could clear the way for the promotion.
+        Action::Prepare => {
+            require_complete(&Box::pin(refresh.catch_up()).await?, accepts_data_loss)?
+        }
         Action::Promote => {
             response.waiting = Box::pin(finish_copying(
                 &refresh,
@@ -105,7 +111,7 @@ pub async fn change(
             ))
             .await?
         }
-        Action::Resync if !accepts_data_loss => {
+        Action::Resync if !is_done && !accepts_data_loss => {
             Box::pin(check_resync(context, name, &response.topics)).await?
         }
         _ => {}
@@ -214,12 +220,8 @@ async fn delete(
     }
 }
 
-/// Producers that move now would give up before an operator could clear the way for the promotion.
-async fn check_preparation(
-    refresh: &StatusRefresh<'_>,
-    accepts_data_loss: bool,
-) -> Result<(), Status> {
-    let mut found = obstacles(&refresh.catch_up().await?);
+fn require_complete(status: &LinkStatus, accepts_data_loss: bool) -> Result<(), Status> {
+    let mut found = obstacles(status);
     found.retain(|obstacle| obstacle.kind.blocks_preparation(accepts_data_loss));
     match found.is_empty() {
         true => Ok(()),

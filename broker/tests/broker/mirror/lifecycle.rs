@@ -200,6 +200,10 @@ async fn a_promoted_topic_continues_at_the_end_of_the_source() {
     }
     write(&source, "t", batches(3)).await;
     target.until_metric("stranded_records", 3.0).await;
+    assert_eq!(
+        code(target.try_change(Action::Promote, &["t"]).await),
+        Code::FailedPrecondition
+    );
     let refused = target.try_change(Action::Prepare, &[]).await.unwrap_err();
     assert!(
         refused.message().contains("3 records stranded"),
