@@ -347,7 +347,7 @@ groups:
           or
           sum by (job, link) (increase(logd_mirror_missed_records_total{job="logd"}[1h])) > 0
           or
-          sum by (job, link) (logd_mirror_missed_records_total{job="logd"} unless logd_mirror_missed_records_total{job="logd"} offset 1h) > 0
+          sum by (job, link) (logd_mirror_missed_records_total{job="logd"} unless last_over_time(logd_mirror_missed_records_total{job="logd"}[1h] offset 1h)) > 0
         labels: { severity: critical }
         annotations:
           summary: "The source of link {{ $labels.link }} deleted records before they were copied"
