@@ -2,13 +2,13 @@
 
 import contextlib
 
-from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
+from confluent_kafka import Consumer, TopicPartition
 
 from harness import driver
 from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
 from migration import logs
-from migration.clusters import FAST_KAFKA, Cluster, Kafka, Target, complete, parser, retried, send, wait_equal
+from migration.clusters import FAST_KAFKA, Cluster, Kafka, Target, parser, send, wait_equal
 from zookeeper.servers import run_steps
 
 TABLE, KEYS = "table", 3000
@@ -37,8 +37,8 @@ class Scenario:
     def commit(self, offset):
         for group in GROUPS:
             self.source.committed(group, TABLE)  # waits for the coordinator
-            request = [ConsumerGroupTopicPartitions(group, [TopicPartition(TABLE, 0, offset)])]
-            retried(lambda request=request: complete(self.source.admin.alter_consumer_group_offsets(request)))
+            with contextlib.closing(Consumer(self.source.client_settings | {"group.id": group})) as consumer:
+                consumer.commit(offsets=[TopicPartition(TABLE, 0, offset)], asynchronous=False)
             assert self.source.committed(group, TABLE) == [offset]
 
     def change_and_compact(self, updated, deleted):
