@@ -4,7 +4,9 @@ use super::fixture::*;
 use super::restore::{markers, write_overlapping_transactions};
 use crate::common::members::{Member, until_seen};
 use crate::common::metric;
-use crate::common::requests::listed;
+use crate::common::requests::{ask, listed};
+use logd_proto::message;
+use logd_proto::messages::FindCoordinatorRequest;
 use logd_proto::rpc::admin::RecoverPartitionRequest;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,6 +31,29 @@ async fn a_new_replica_copies_the_local_part_without_the_bucket() {
     assert_eq!(read_all(&cluster[1], "t", 1 << 20).await.len(), 70);
 }
 
+/// Makes broker 1 the transaction coordinator, with replicas that outlive brokers 2 and 3.
+async fn pin_coordinator(broker: &Member) {
+    const TOPIC: &str = "__transaction_state";
+    let find = message!(FindCoordinatorRequest {
+        key_type: 1,
+        coordinator_keys: vec!["any".into()]
+    });
+    let coordinator = async || {
+        ask(&mut broker.connect().await, &find, 4)
+            .await
+            .coordinators[0]
+            .error_code
+    };
+    until_seen("a coordinator", coordinator, |code| *code == 0).await;
+    assert_eq!(broker.reassign(TOPIC, 0, Some(&[1, 4, 5])).await, 0);
+    until_seen("the move", || broker.moving(), Vec::is_empty).await;
+    let elect = async || {
+        broker.elect(Some((TOPIC, 0))).await;
+        broker.describe(TOPIC).await[0].leader
+    };
+    until_seen("the preferred leader", elect, |leader| *leader == 1).await;
+}
+
 async fn recover(broker: &Member, topic: &str) -> Result<(), String> {
     let request = RecoverPartitionRequest {
         topic: topic.into(),
@@ -51,6 +76,7 @@ async fn a_forced_recovery_keeps_what_the_bucket_or_the_survivor_has() {
         |(voters, _)| voters.len() == 5,
     )
     .await;
+    pin_coordinator(&cluster[0]).await;
     for topic in ["behind", "current", "given-up", "open", "backed-up"] {
         let config = if topic == "backed-up" {
             &[BACKUP][..]

@@ -251,7 +251,8 @@ impl PartitionRecovery {
         topic: &Topic,
         index: i32,
     ) -> Result<Option<Manifest>, RecoverError> {
-        let policy = topic.config.remote();
+        let config = topic.config.over(&self.settings.snapshot().topics);
+        let policy = config.remote();
         let Some(pinned) = self.metadata.view().remote.bucket.clone() else {
             return Ok(None);
         };

@@ -19,6 +19,7 @@ use crate::cluster::leaders::policy::transfer::TransferReason;
 use crate::cluster::leaders::table::{Claim, LeaderTable};
 use crate::cluster::metadata::command::{Command, TopicId};
 use crate::cluster::metadata::failovers::Failover;
+use crate::cluster::metadata::mirror_state::MirrorState;
 use crate::cluster::metadata::state::{ClusterState, Topic};
 use crate::cluster::metadata_client::MetadataClient;
 use crate::config::live::DynamicConfig;
@@ -331,10 +332,17 @@ impl ReplicaReconciler {
                         let replica = self.replica(state, &topic, index);
                         let (spec, disk) = ((self.spec)(&topic, index), self.storage.clone());
                         let failover = state.failovers.get(&topic.id, index);
-                        let (data_dir, bucket) = (
-                            self.data_dir.clone(),
-                            self.registry.remote_storage().cloned(),
-                        );
+                        // A mirror's markers come from its source, at the source's offsets.
+                        let is_writable = topic
+                            .mirror
+                            .as_ref()
+                            .is_none_or(|mirror| mirror.state == MirrorState::Promoted);
+                        let bucket = self
+                            .registry
+                            .remote_storage()
+                            .filter(|_| is_writable)
+                            .cloned();
+                        let data_dir = self.data_dir.clone();
                         opening.spawn(open(spec, disk, data_dir, replica, failover, bucket));
                     }
                 }
