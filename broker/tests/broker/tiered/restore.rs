@@ -270,7 +270,10 @@ async fn groups_that_were_ahead_of_the_backup_continue_at_its_end() {
     );
     for (group, committed_offset) in [("ahead", 8), ("behind", 7), ("behind", 3)] {
         let partitions = vec![message!(
-            offset_commit_request::OffsetCommitRequestPartition { committed_offset }
+            offset_commit_request::OffsetCommitRequestPartition {
+                committed_offset,
+                committed_leader_epoch: 5_000
+            }
         )];
         let topics = vec![message!(offset_commit_request::OffsetCommitRequestTopic {
             name: topic.into(),
@@ -298,6 +301,7 @@ async fn groups_that_were_ahead_of_the_backup_continue_at_its_end() {
         });
         let response = again(&mut broker.connect().await, &request, 5, |r| r.error_code).await;
         assert_eq!(response.topics[0].partitions[0].committed_offset, expected);
+        assert_eq!(response.topics[0].partitions[0].committed_leader_epoch, -1);
     }
     assert_eq!(
         share::Worker::join(broker.kafka, "b").await.next(1).await,

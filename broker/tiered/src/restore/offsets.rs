@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 
 pub struct OffsetClamp {
-    /// By topic and partition.
-    ends: BTreeMap<String, Vec<i64>>,
+    /// The end offset and the last batch's leader epoch, by topic and partition.
+    ends: BTreeMap<String, Vec<(i64, Option<i32>)>>,
     /// Set if the records are those of share groups.
     share: Option<RestoredPartitions>,
     /// The timestamp and corrected value of each key whose last value is too high.
@@ -34,7 +34,10 @@ impl OffsetClamp {
 
     fn new(state: &ClusterState) -> Self {
         let ends = state.remote.restores.iter().filter_map(|(id, restore)| {
-            let ends = restore.manifests.iter().map(|manifest| manifest.remote.end);
+            let ends = restore
+                .manifests
+                .iter()
+                .map(|manifest| (manifest.remote.end, manifest.last_epoch));
             Some((state.topic_by_id(&id.0)?.name.clone(), ends.collect()))
         });
         Self {
@@ -75,9 +78,11 @@ impl OffsetClamp {
             .ends
             .get(key.topic.as_str())
             .and_then(|ends| ends.get(key.partition as usize));
-        let offset = end.copied().unwrap_or(0);
-        (value.offset > offset).then_some(OffsetValue {
-            offset,
+        let (end, last_epoch) = end.copied().unwrap_or_default();
+        // The restored partition may never reach the epoch of a leader that wrote nothing.
+        let is_ahead = value.offset > end || value.leader_epoch > last_epoch.unwrap_or(-1);
+        is_ahead.then_some(OffsetValue {
+            offset: value.offset.min(end),
             leader_epoch: -1,
             ..value
         })
