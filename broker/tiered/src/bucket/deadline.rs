@@ -1,6 +1,6 @@
 //! How long a bulk transfer may take. Pure.
 //!
-//! `object_store` does not report a request's progress, so a slow link cannot be told from a server that hangs. The deadline
+//! `object_store` does not report an upload's progress, so a slow link cannot be told from a server that hangs. The deadline
 //! grows with the size, and doubles whenever it is missed.
 
 use std::time::Duration;

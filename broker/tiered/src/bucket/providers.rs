@@ -34,12 +34,13 @@ pub fn read_credentials(url: &BucketUrl, config: &RemoteConfig) -> Result<Option
     }
 }
 
-/// `timeout` applies to each request.
+/// `timeout` applies to each request, and `read_timeout` to each wait for a part of its response.
 pub fn build(
     url: &BucketUrl,
     config: &RemoteConfig,
     credentials: Option<&str>,
     timeout: Duration,
+    read_timeout: Duration,
 ) -> BuildResult<Arc<dyn ObjectStore>> {
     if url.provider != Provider::S3
         && (config.virtual_hosted || config.encryption.is_some() || config.kms_key_id.is_some())
@@ -51,7 +52,13 @@ pub fn build(
         retry_timeout: RETRY_TIMEOUT,
         ..RetryConfig::default()
     };
-    let options = || client_options(config).map(|options| options.with_timeout(timeout));
+    let options = || {
+        client_options(config).map(|options| {
+            options
+                .with_timeout(timeout)
+                .with_read_timeout(read_timeout)
+        })
+    };
     Ok(match url.provider {
         Provider::FileSystem => Arc::new(
             LocalFileSystem::new()
@@ -169,10 +176,12 @@ fn s3(
 /// `object_store` takes a virtual-hosted endpoint as it is, but a restore opens other buckets with the same settings.
 fn virtual_host(endpoint: &str, bucket: &str) -> BuildResult<String> {
     let url = reqwest::Url::parse(endpoint).ok();
-    match url.as_ref().and_then(reqwest::Url::domain) {
-Some(_) => Ok(endpoint.trim_end_matches('/').replacen("://", &format!("://{bucket}."), 1)),
-None => Err("with remote.virtual_hosted, remote.endpoint must look like https://NAME, not an IP address".into()),
-}
+    url.as_ref()
+        .and_then(reqwest::Url::domain)
+        .ok_or("remote.virtual_hosted needs a remote.endpoint like https://NAME")?;
+    Ok(endpoint
+        .trim_end_matches('/')
+        .replacen("://", &format!("://{bucket}."), 1))
 }
 
 fn gcs(config: &RemoteConfig, credentials: Option<&str>) -> GoogleCloudStorageBuilder {
@@ -258,8 +267,16 @@ mod tests {
                 value
             );
         }
-        let builds =
-            |url: &str, config| build(&url.parse().unwrap(), &config, keys, Duration::ZERO).is_ok();
+        let builds = |url: &str, config| {
+            build(
+                &url.parse().unwrap(),
+                &config,
+                keys,
+                Duration::ZERO,
+                Duration::ZERO,
+            )
+            .is_ok()
+        };
         assert!(builds("s3://logs", config.clone()));
         assert!(!builds(
             "s3://logs",

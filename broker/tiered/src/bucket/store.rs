@@ -24,6 +24,11 @@ const SMALL_GET_BYTES_MAX: u64 = 2 << 20;
 const SMALL_PUT_BYTES_MAX: u64 = 256 << 10;
 const SMALL_TIMEOUT: Duration = Duration::from_secs(15);
 
+const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Larger transfers run on [`BULK_RUNTIME`].
+const FOREGROUND_BYTES_MAX: u64 = 4 << 20;
+
 /// A copy within the bucket gets the time of a transfer of this size.
 const COPY_BYTES: u64 = 32 << 20;
 
@@ -53,6 +58,7 @@ struct Clients {
     checked_at: Instant,
     small: Arc<dyn ObjectStore>,
     bulk: Arc<dyn ObjectStore>,
+    download: Arc<dyn ObjectStore>,
 }
 
 impl Clients {
@@ -69,13 +75,14 @@ impl Clients {
             if known.is_some() && known == credentials {
                 return Ok(None);
             }
-            let build = |timeout| {
-                providers::build(&url, &config, credentials.as_deref(), timeout)
+            let build = |timeout, read_timeout| {
+                providers::build(&url, &config, credentials.as_deref(), timeout, read_timeout)
                     .map_err(|error| RemoteError::Failed(describe(&*error)))
             };
             Ok(Some(Self {
-                small: build(SMALL_TIMEOUT)?,
-                bulk: build(TRANSFER_TIMEOUT_MAX)?,
+                small: build(SMALL_TIMEOUT, SMALL_TIMEOUT)?,
+                bulk: build(TRANSFER_TIMEOUT_MAX, TRANSFER_TIMEOUT_MAX)?,
+                download: build(TRANSFER_TIMEOUT_MAX, DOWNLOAD_IDLE_TIMEOUT)?,
                 checked_at: Instant::now(),
                 credentials,
             }))
@@ -113,11 +120,12 @@ impl StoreBucket {
     #[cfg(test)]
     pub(crate) fn with_store(mut self, store: Arc<dyn ObjectStore>) -> Self {
         let clients = self.clients.get_mut();
+        clients.download = store.clone();
         (clients.small, clients.bulk) = (store.clone(), store);
         self
     }
 
-    async fn client(&self, is_bulk: bool) -> Arc<dyn ObjectStore> {
+    async fn client(&self, operation: &str, is_bulk: bool) -> Arc<dyn ObjectStore> {
         let known = {
             let mut clients = self.clients.lock();
             let is_due = clients.checked_at.elapsed() > CREDENTIALS_CHECK_INTERVAL;
@@ -135,10 +143,10 @@ impl StoreBucket {
             }
         }
         let clients = self.clients.lock();
-        Arc::clone(if is_bulk {
-            &clients.bulk
-        } else {
-            &clients.small
+        Arc::clone(match (is_bulk, operation) {
+            (false, _) => &clients.small,
+            (true, "get") => &clients.download,
+            (true, _) => &clients.bulk,
         })
     }
 
@@ -162,10 +170,10 @@ impl StoreBucket {
             false => OPERATION_TIMEOUT,
         };
         let attempt = async {
-            let request = request(self.client(is_bulk).await, parse(path)?);
+            let request = request(self.client(operation, is_bulk).await, parse(path)?);
             // Dropping the set cancels the request.
             let mut task = JoinSet::new();
-            match is_bulk {
+            match bytes > FOREGROUND_BYTES_MAX {
                 true => task.spawn_on(
                     request,
                     BULK_RUNTIME.as_ref().map_err(RemoteError::failed)?.handle(),
@@ -196,7 +204,13 @@ impl StoreBucket {
     }
 
     async fn size_of(&self, path: &str) -> Option<u64> {
-        let head = async { self.client(false).await.head(&parse(path).ok()?).await.ok() };
+        let head = async {
+            self.client("head", false)
+                .await
+                .head(&parse(path).ok()?)
+                .await
+                .ok()
+        };
         Some(timeout(SIZE_CHECK_TIMEOUT, head).await.ok()??.size)
     }
 }
