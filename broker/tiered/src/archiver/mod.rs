@@ -21,11 +21,11 @@ use crate::remote_partition::{PAGE_ENTRIES, RemotePartition};
 use logd_proto::rpc::backup::UploadMode;
 use logd_replication::partition::{Manifest, Partition};
 use policy::{TierState, evictable_segments, expired_objects};
-use publish::UploadedRange;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use tracing::info;
+use upload::UploadedRange;
 
 /// How long local retention waits for a live follower, which needs a snapshot afterwards.
 const FOLLOWER_WAIT_MS: i64 = 600_000;

@@ -1,7 +1,7 @@
 //! Writes and commits the next revision of the copy.
 
 use super::policy::{CatalogChange, TierState};
-use super::upload::RangeUpload;
+use super::upload::{RangeUpload, UploadedRange};
 use super::{ArchiveInputs, Archiver, next_manifest};
 use crate::error::{RemoteError, Result};
 use crate::format::Catalog;
@@ -14,24 +14,6 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Orphans beyond these wait for garbage collection.
 const ORPHANS_MAX: usize = 1_000;
-
-/// A catalog whose data objects are all in the bucket.
-pub(super) struct UploadedRange {
-    /// The manifest that it follows.
-    base: Manifest,
-    change: CatalogChange,
-    catalog: Catalog,
-    end: i64,
-}
-
-impl UploadedRange {
-    fn serves(&self, base: &Manifest, change: CatalogChange) -> bool {
-        use CatalogChange::Append;
-        self.base == *base
-            && (self.change == change
-                || matches!((self.change, change), (Append(1..), Append(1..))))
-    }
-}
 
 impl Archiver {
     /// False if nothing is due.

@@ -3,13 +3,14 @@
 //! The batches come through the `read_committed` path, which verifies their checksums, and finds each transaction's outcome
 //! while its marker is still local.
 
+use super::policy::CatalogChange;
 use crate::error::{RemoteError, Result};
 use crate::format::{
     Catalog, Entry, EpochStart, ObjectBuilder, abort_tracker, batch_summary, new_object_id,
     summarize,
 };
 use crate::remote_partition::{DATA, RemotePartition};
-use logd_replication::partition::LogReader;
+use logd_replication::partition::{LogReader, Manifest};
 use logd_replication::raft::Throttle;
 use std::ops::Range;
 use std::sync::Arc;
@@ -50,6 +51,24 @@ impl Default for UploadLimits {
             rounds: Arc::new(Semaphore::new(32)),
             throttle: Throttle::new(0),
         }
+    }
+}
+
+/// A catalog whose data objects are all in the bucket.
+pub struct UploadedRange {
+    /// The manifest that it follows.
+    pub base: Manifest,
+    pub change: CatalogChange,
+    pub catalog: Catalog,
+    pub end: i64,
+}
+
+impl UploadedRange {
+    pub fn serves(&self, base: &Manifest, change: CatalogChange) -> bool {
+        use CatalogChange::Append;
+        self.base == *base
+            && (self.change == change
+                || matches!((self.change, change), (Append(1..), Append(1..))))
     }
 }
 

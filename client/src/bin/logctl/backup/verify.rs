@@ -108,8 +108,8 @@ pub(super) async fn run(
     // Waiting for the uploads replaces the default signal handlers for good.
     let mut signals = Signals::new();
     tokio::select! {
-    result = Box::pin(verify(context, operator, topic)) => result,
-    exit = signals.next() => Err(Failure::new(exit, "backup verify: interrupted")),
+        result = Box::pin(verify(context, operator, topic)) => result,
+        exit = signals.next() => Err(Failure::new(exit, "backup verify: interrupted")),
     }
 }
 
