@@ -94,7 +94,7 @@ fn every_future_can_be_sent_to_another_thread() {
         Election { leader() next_leader(known) }
         Cache { changed() }
         Batch { send(topic, record) commit() }
-        GroupConsumer { next_batch() next_batch_of(limit) next_event() join() commit() commit_offsets(offsets) rewind() close() leave() }
+        GroupConsumer { next_batch() next_batch_of(limit) next_event() join() commit() commit_offsets(offsets) commit_with_metadata(offsets) committed(topic, partition) rewind() close() leave() }
     };
     // These are generic over their data.
     let _ = |session: &Session, election: &Election| {
