@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use logd_proto::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic,
 };
@@ -480,11 +481,21 @@ fn unpack(data: &PartitionData, topic: &Arc<str>) -> Unpacked {
             offset = header.base_offset;
             verify_checksum(&bytes, &header)?;
             let records = Records::open(&bytes, DECOMPRESSED_BYTES_MAX)?;
+            // A few records must not keep a whole decompressed batch in memory.
+            let is_whole = ranges.iter().any(|range| {
+                range.first_offset <= header.base_offset
+                    && header.last_offset() <= range.last_offset
+            });
+            let is_shared =
+                is_whole || header.attributes.compression() == Some(crate::Compression::None);
             for record in records.iter().filter(|_| !header.attributes.is_control()) {
                 let record = record?;
                 if is_acquired(record.offset) {
-                    let consumed =
+                    let mut consumed =
                         ConsumedRecord::of(&record, &records, topic, data.partition_index);
+                    if !is_shared {
+                        copy_contents(&mut consumed);
+                    }
                     found.insert(record.offset, consumed);
                 }
             }
@@ -495,4 +506,42 @@ fn unpack(data: &PartitionData, topic: &Arc<str>) -> Unpacked {
         }
     }
     (found, unreadable)
+}
+
+fn copy_contents(record: &mut ConsumedRecord) {
+    let headers = record.headers.iter_mut().map(|(_, value)| value);
+    for bytes in headers
+        .chain([&mut record.key, &mut record.value])
+        .flatten()
+    {
+        *bytes = Bytes::copy_from_slice(bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use logd_proto::messages::share_fetch_response::AcquiredRecords;
+    use logd_proto::record_batch::BatchBuilder;
+
+    use super::*;
+
+    #[test]
+    fn a_part_of_a_compressed_batch_does_not_keep_the_rest_in_memory() {
+        let mut batch = BatchBuilder::new().compression(crate::Compression::Lz4);
+        for _ in 0..3 {
+            batch.push(0, None, Some(b"job"), &[]).unwrap();
+        }
+        let acquired = message!(AcquiredRecords {
+            first_offset: 0,
+            last_offset: 1
+        });
+        let data = message!(PartitionData {
+            records: batch.build().unwrap(),
+            acquired_records: vec![acquired]
+        });
+        let (found, _) = unpack(&data, &"t".into());
+        let value = found[&1].value.as_ref().unwrap();
+        assert_eq!((found.len(), &value[..]), (2, &b"job"[..]));
+        assert!(value.is_unique());
+    }
 }
