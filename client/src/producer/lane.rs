@@ -173,7 +173,7 @@ impl Lane {
             }
             // Something before it is missing, and is waiting to be repeated.
             ErrorCode::OutOfOrderSequenceNumber if self.place_of(id) != Some(0) => Verdict::Again,
-            ErrorCode::MessageTooLarge if self.holds_several(id) => Verdict::TooLarge,
+            ErrorCode::MessageTooLarge if self.holds_more_than(id, 1) => Verdict::TooLarge,
             code if code.is_retriable() => Verdict::Again,
             _ => Verdict::Refused,
         }
@@ -183,9 +183,9 @@ impl Lane {
         self.flights.iter().position(|flight| flight.id == id)
     }
 
-    fn holds_several(&self, id: u64) -> bool {
+    pub fn holds_more_than(&self, id: u64, records: usize) -> bool {
         let flight = self.place_of(id).and_then(|at| self.flights.get(at));
-        flight.is_some_and(|flight| flight.deliveries.len() > 1)
+        flight.is_some_and(|flight| flight.deliveries.len() > records)
     }
 
     /// Takes a stored flight out.

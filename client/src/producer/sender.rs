@@ -29,6 +29,9 @@ use crate::telemetry;
 /// queues, where its batches keep growing, and large batches are cheaper for brokers.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
+/// A batch with more invalid records fails as a whole, because isolating each takes several requests and a producer id.
+const ISOLATED_RECORDS_MAX: usize = 16;
+
 #[derive(Debug)]
 pub(super) enum Command {
     /// Answered when everything sent before is settled.
@@ -454,6 +457,16 @@ impl Sender {
             }
             Verdict::Renumber => lane.confirm_gap(id),
             Verdict::TooLarge => self.divide(&key, id),
+            Verdict::Refused
+                if self.shared.scope.is_none()
+                    && (1..=ISOLATED_RECORDS_MAX).contains(&answer.invalid_records)
+                    && lane.holds_more_than(id, answer.invalid_records) =>
+            {
+                match lane.divide(id, self.flights + 1, usize::MAX) {
+                    Ok((parts, _)) => self.flights += parts as u64,
+                    Err(why) => self.refuse(&key, id, DeliveryError::Encode(why)),
+                }
+            }
             Verdict::Refused => {
                 let error = DeliveryError::Refused {
                     topic: Arc::clone(&key.topic),

@@ -44,6 +44,8 @@ pub(super) struct Answer {
     pub base_offset: i64,
     pub append_timestamp: i64,
     pub message: Option<String>,
+    /// How many records the broker names as the reason for a rejection (KIP-467).
+    pub invalid_records: usize,
 }
 
 /// All that is known about one batch after its request.
@@ -157,6 +159,7 @@ fn take_apart(items: Vec<Item>, response: Result<ProduceResponse, RequestError>)
                     let answer = Answer {
                         code: ErrorCode::from_code(partition.error_code),
                         base_offset: partition.base_offset,
+                        invalid_records: partition.record_errors.len(),
                         append_timestamp: partition.log_append_time_ms,
                         message: partition.error_message.map(|text| text.into_string()),
                     };

@@ -79,3 +79,28 @@ async fn a_record_that_is_too_large_fails_alone() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_invalid_record_fails_alone() {
+    let fixture = Fixture::new(1).await;
+    let table = NewTopic::new("table")
+        .partitions(1)
+        .config("cleanup.policy", "compact");
+    fixture.client.admin().create_topic(&table).await.unwrap();
+    let producer = fixture.client.producer().linger(DEADLINE).build();
+    let (mut deliveries, mut offsets) = (Vec::new(), 0_i64..);
+    for n in 0..40 {
+        let record = match n {
+            0 | 17 | 18 => Record::value("no key"),
+            _ => Record::value("v").key("k"),
+        };
+        deliveries.push(producer.send("table", record).await.unwrap());
+    }
+    assert_eq!(within_deadline(producer.close()).await.undelivered, 3);
+    for delivery in deliveries {
+        match delivery.await {
+            Ok(stored) => assert_eq!(stored.offset, offsets.next()),
+            Err(error) => assert_eq!(error.kafka_code(), Some(ErrorCode::InvalidRecord)),
+        }
+    }
+}
