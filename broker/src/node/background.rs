@@ -99,7 +99,11 @@ pub(super) fn spawn_storage_tasks(
     let every = config.retention_every();
     tasks.spawn(keep_retention(registry.clone(), every, clock.clone()));
     tasks.spawn(keep_compacted(registry.clone(), config.compaction(), clock));
-    tasks.spawn(storage_monitor::run(registry.clone(), member.disk.clone()));
+    tasks.spawn(storage_monitor::run(
+        member.cluster.clone(),
+        registry.clone(),
+        member.disk.clone(),
+    ));
     let scrub = config.scrub_bytes_per_second();
     tasks.spawn(keep_scrubbed(registry.clone(), scrub));
     if member.config.storage.write_once {

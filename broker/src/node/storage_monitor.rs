@@ -1,5 +1,6 @@
 //! Reports blocked storage tasks in a metric and in the log.
 
+use crate::cluster::Cluster;
 use crate::metrics;
 use crate::partition::{BlockageCause, BlockedTask, Registry, StorageTask, list_blocked_tasks};
 use logd_storage::Disk;
@@ -13,7 +14,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Logs one line for each task and cause, with one of its partitions as an example.
-pub(super) async fn run(registry: Arc<Registry>, disk: Disk) {
+pub(super) async fn run(cluster: Arc<Cluster>, registry: Arc<Registry>, disk: Disk) {
     // A healthy broker exports the metric too.
     metrics::set_storage_blocked(StorageTask::Writes.name(), BlockageCause::WalFull.name(), 0);
     let labels = |blocked: &BlockedTask| (blocked.task.name(), blocked.blockage.cause.name());
@@ -21,7 +22,7 @@ pub(super) async fn run(registry: Arc<Registry>, disk: Disk) {
     loop {
         tokio::time::sleep(registry.pause(CHECK_INTERVAL)).await;
         let mut previous = std::mem::take(&mut warned);
-        let blocked = list_blocked_tasks(&registry, &disk);
+        let blocked = list_blocked_tasks(&registry, &disk, cluster.metadata.compaction_error());
         for alike in blocked.chunk_by(|a, b| labels(a) == labels(b)) {
             let (example, count) = (&alike[0], alike.len());
             let (task, cause) = labels(example);

@@ -14,7 +14,11 @@ impl Ready {
     ) -> api::ListBlockedTasksResponse {
         let (view, node_id) = (self.cluster.view(), self.cluster.node_id());
         let mut listed = api::ListBlockedTasksResponse::default();
-        let local = list_blocked_tasks(&self.registry, &self.disk);
+        let local = list_blocked_tasks(
+            &self.registry,
+            &self.disk,
+            self.cluster.metadata.compaction_error(),
+        );
         for blocked in local.into_iter().take(TASKS_PER_BROKER_MAX) {
             let name = |(topic, partition)| api::PartitionName { topic, partition };
             listed.tasks.push(api::BlockedTask {

@@ -16,6 +16,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{self as rpc, ProposeRequest, ProposeResponse};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -63,6 +64,7 @@ pub struct MetadataClient {
     pub(super) group: Group<Metadata>,
     view: View,
     peers: Peers,
+    compaction_error: Mutex<Option<ProposeError>>,
 }
 
 impl MetadataClient {
@@ -81,6 +83,7 @@ impl MetadataClient {
             group,
             view,
             peers,
+            compaction_error: Mutex::default(),
         }
     }
 
@@ -437,10 +440,17 @@ impl MetadataClient {
     pub(super) async fn compact_periodically(self: Arc<Self>) {
         loop {
             tokio::time::sleep(COMPACTION_INTERVAL).await;
-            if let Err(error) = self.group.compact().await {
+            let outcome = self.group.compact().await;
+            if let Err(error) = &outcome {
                 warn!(%error, "the metadata log was not compacted; trying again later");
             }
+            *self.compaction_error.lock() = outcome.err();
         }
+    }
+
+    /// Why the last compaction of the metadata log failed.
+    pub fn compaction_error(&self) -> Option<ProposeError> {
+        self.compaction_error.lock().clone()
     }
 
     /// Resolves when another broker has metadata of a later generation: this broker's is out of

@@ -2,6 +2,7 @@
 
 use super::blockage::{Blockage, BlockageCause, NORMAL_WAIT, StorageTask};
 use super::registry::Registry;
+use crate::raft::ProposeError;
 use logd_storage::{Disk, DiskHealth};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -13,14 +14,23 @@ const CHECKPOINT_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlockedTask {
     pub task: StorageTask,
-    /// Topic and index; `None` for the whole disk.
+    /// Topic and index; `None` for the whole disk or the metadata log.
     pub partition: Option<(String, i32)>,
     pub blockage: Blockage,
 }
 
-/// Sorted by task and cause. Does no I/O.
-pub fn list_blocked_tasks(registry: &Registry, disk: &Disk) -> Vec<BlockedTask> {
+/// Sorted by task and cause. Does no I/O. `metadata_error` is from the compaction of the metadata log.
+pub fn list_blocked_tasks(
+    registry: &Registry,
+    disk: &Disk,
+    metadata_error: Option<ProposeError>,
+) -> Vec<BlockedTask> {
     let (mut blocked, now) = (of_disk(disk.health()), Instant::now());
+    blocked.extend(metadata_error.map(|error| BlockedTask {
+        task: StorageTask::Compaction,
+        partition: None,
+        blockage: Blockage::new(BlockageCause::Error, format!("the metadata log: {error}")),
+    }));
     for partition in registry.all() {
         for (task, blockage) in partition.replica.blockages.reported(now) {
             let partition = Some((partition.topic().to_owned(), partition.index()));
