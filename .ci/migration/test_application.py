@@ -206,12 +206,14 @@ class Scenario:
         for topic in (*HISTORY, ORDERS, PAYMENTS):
             logs.compare(self.source, self.target, topic)
         assert "refused" in self.target.mirror_fails("verify", CLICKS)
-        assert "clicks-9" in self.target.mirror("acknowledge")
-        self.target.mirror("verify")
+        self.target.mirror("verify", *(topic for topic in TOPICS if topic not in (CLICKS, ORDERS)))
 
     def the_application_runs_on_logd(self):
         assert not self.java[-1].acknowledged() and not self.idempotent[-1].acknowledged(), "a mirror topic accepted records"
         self.target.promote()
+        assert "clicks-9" in self.target.printed[-1], "promote does not warn of refused writes"
+        assert "clicks-9" in self.target.mirror("acknowledge")
+        self.target.mirror("verify", CLICKS, ORDERS)
         wait_equal("the status", lambda: {each["name"]: each["state"] for each in self.target.status()["topics"]}, dict.fromkeys(TOPICS, "promoted"))
         self.source.brokers[0].kill()
         self.transactional.append(self.start_writer(TransactionalProducer(self.target, 2)))

@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use clap::Args;
 use logd_proto::rpc::mirror::{self as api, Action};
+use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 use tokio::time::MissedTickBehavior;
 
 use super::model::{self, Lag};
-use super::request::{SOURCE_TIMEOUT, Selection};
+use super::request::{SOURCE_TIMEOUT, Selection, fetch_status};
 use super::status;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::operator::{Operator, Refused, retry_unavailable};
+use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator, Refused, retry_unavailable};
 use crate::output::{Shown, Table, escaped};
 use crate::watch::{Step, until_over};
 use crate::{args, confirm};
@@ -276,5 +277,28 @@ pub async fn promote(
         ),
         _ => failure,
     })?;
+    warn_of_refused_writes(context, operator, request).await;
     MirrorChangeReport { request, topics }.show(context)
+}
+
+/// The promotion has succeeded, so a status that cannot be had is no failure.
+async fn warn_of_refused_writes(
+    context: &Context,
+    operator: &mut Operator,
+    request: &api::ChangeRequest,
+) {
+    let links = Box::pin(fetch_status(operator, Some(request.link.as_str())));
+    let Ok(Ok(links)) = tokio::time::timeout(OPTIONAL_STATUS_TIMEOUT, links).await else {
+        context
+            .out
+            .warn("refused writes could not be checked; see `logctl mirror status`");
+        return;
+    };
+    for obstacle in links.iter().flat_map(obstacles) {
+        if obstacle.kind == ObstacleKind::Refused {
+            context.out.warn(&escaped(&format!(
+                "{obstacle}; send those records again, then run `logctl mirror acknowledge`"
+            )));
+        }
+    }
 }
