@@ -1,6 +1,7 @@
 //! A transactional producer by hand, for what no client library would do, and a reader of what was committed.
 
 use super::PATIENCE;
+use super::members::until_seen;
 use super::requests::{ask, now_ms, produce};
 use super::traffic::reader;
 use bytes::Bytes;
@@ -53,7 +54,17 @@ impl Hand {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let init = hand.init((-1, -1));
-        let begun = again(&mut hand.socket, &init, 5, |r| r.error_code).await;
+        // As in Kafka, FindCoordinator names a new leader before its coordinator has loaded.
+        let loading = [
+            ErrorCode::NotCoordinator,
+            ErrorCode::CoordinatorLoadInProgress,
+        ]
+        .map(ErrorCode::code);
+        let ask_for_id = async || again(&mut hand.socket, &init, 5, |r| r.error_code).await;
+        let begun = until_seen("the coordinator has loaded", ask_for_id, |r| {
+            !loading.contains(&r.error_code)
+        })
+        .await;
         assert_eq!(begun.error_code, 0);
         hand.producer = (begun.producer_id, begun.producer_epoch);
         hand
