@@ -22,7 +22,8 @@ class Scenario:
             role, listener = ("controller", f"CONTROLLER://{quorum}") if node is controller else ("broker", f"PLAINTEXT://{node.bootstrap}")
             node.settings |= {"node.id": number, "process.roles": role, "listeners": listener, "advertised.listeners": listener,
                               "controller.quorum.bootstrap.servers": quorum, "unclean.leader.election.enable": "true",
-                              "unclean.leader.election.interval.ms": 1000}
+                              "unclean.leader.election.interval.ms": 1000,
+                              "offsets.topic.replication.factor": 2}  # verify fails while a group coordinator is offline
             node.start(wait=False)
         self.source = Cluster(self.first, self.second)
         self.target = Target(options, cleanup, self.source.bootstrap)
