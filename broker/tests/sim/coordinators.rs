@@ -1,6 +1,8 @@
 //! The real coordinators under random faults and frequent leader transfers, with names and sizes
 //! drawn from the seed. No committed offset may go back, and no transaction may be torn.
 
+use crate::BAD_DAYS_MS;
+use crate::coverage::run_until_covered;
 use crate::dice::Dice;
 use crate::failover_host::Controller;
 use crate::faults::Fault;
@@ -10,7 +12,6 @@ use crate::net::BROKERS;
 use crate::service_client::ServiceClient;
 use crate::services::Catalog;
 use crate::world::World;
-use crate::{BAD_DAYS_MS, each_seed, seeds};
 use futures_util::future::{join_all, join3};
 use logd::consumer_groups::OFFSETS_TOPIC;
 use logd::coordinators::Producer;
@@ -300,36 +301,22 @@ pub fn run_under_faults<T>(
 
 #[test]
 fn good_coordinators_keep_offsets_and_transactions_under_faults() {
-    check(seeds(4), false);
+    check(false);
 }
 
 #[test]
 fn good_coordinators_survive_failovers_of_two_replicas() {
-    let seeds = seeds(2);
-    let is_replay = seeds.end - seeds.start == 1;
-    assert!(check(seeds, true) > 0 || is_replay, "nothing failed over");
+    check(true);
 }
 
-/// Returns the number of failovers.
-fn check(seeds: std::ops::Range<u64>, two_replicas: bool) -> u64 {
-    let (mut records, mut offsets, mut failovers, mut failed) = (0, 0, 0, Vec::new());
-    for (seed, run) in each_seed(seeds, |seed| {
-        std::thread::spawn(move || simulate(seed, two_replicas)).join()
-    }) {
-        match run {
-            Ok(counts) => {
-                records += counts.0;
-                offsets += counts.1;
-                failovers += counts.2;
-            }
-            Err(_) => failed.push(seed),
-        }
-    }
-    println!("{records} committed records, {offsets} offset commits, {failovers} failovers");
-    assert!(
-        failed.is_empty(),
-        "replay with LOGD_SIM_SEED set to one of {failed:?}"
-    );
-    assert!(records > 0 && offsets > 0, "the clients did nothing");
-    failovers
+fn check(two_replicas: bool) {
+    run_until_covered(1, &|seed| {
+        let (records, offsets, failovers) = simulate(seed, two_replicas);
+        let mut events = vec![
+            ("committed records", records as u64),
+            ("offset commits", offsets as u64),
+        ];
+        events.extend(two_replicas.then_some(("failovers", failovers)));
+        Ok(events)
+    });
 }

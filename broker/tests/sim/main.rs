@@ -13,6 +13,7 @@
     reason = "a helper of tests says what it expects by panicking"
 )]
 
+mod coverage;
 mod dice;
 mod trace;
 
@@ -55,6 +56,7 @@ mod two_replicas;
 mod watch;
 mod world;
 
+use coverage::run_until_covered;
 use lies::Lie;
 use logd::config::topic::TopicConfig;
 use logd_storage::LogKey;
@@ -120,6 +122,19 @@ struct Run {
     tally: Tally,
 }
 
+impl Run {
+    /// What happened, or why the run failed.
+    fn result(&self) -> Result<Tally, String> {
+        match &self.verdict {
+            Ok(()) => Ok(self.tally),
+            Err(why) => Err(format!(
+                "{why}\nthe end of its trace:\n{}\n",
+                trace::tail(&self.trace, 30)
+            )),
+        }
+    }
+}
+
 fn run(seed: u64, lie: Lie) -> Run {
     run_with(seed, lie, |_| {})
 }
@@ -172,10 +187,6 @@ fn seeds(default: u64) -> std::ops::Range<u64> {
     }
 }
 
-fn run_all(seeds: std::ops::Range<u64>, lie: Lie) -> Vec<(u64, Run)> {
-    each_seed(seeds, |seed| run(seed, lie))
-}
-
 /// Runs seeds on a few threads; what came of them, in order.
 fn each_seed<T: Send>(seeds: std::ops::Range<u64>, run: impl Fn(u64) -> T + Sync) -> Vec<(u64, T)> {
     let next = AtomicU64::new(seeds.start);
@@ -201,34 +212,9 @@ fn each_seed<T: Send>(seeds: std::ops::Range<u64>, run: impl Fn(u64) -> T + Sync
     all
 }
 
-fn report(seed: u64, run: &Run) -> Option<String> {
-    let why = run.verdict.as_ref().err()?;
-    Some(format!(
-        "seed {seed}: {why}\nagain: LOGD_SIM_SEED={seed} cargo test -p logd --test sim good\n\
-         the end of its trace:\n{}\n",
-        trace::tail(&run.trace, 30)
-    ))
-}
-
 #[test]
 fn a_good_cluster_survives_bad_days() {
-    let runs = run_all(seeds(8), Lie::None);
-    let mut tally = Tally::default();
-    runs.iter().for_each(|(_, r)| tally.add(&r.tally));
-    let lines: usize = runs.iter().map(|(_, r)| r.trace.lines().count()).sum();
-    println!("{} seeds, {lines} lines of trace: {tally:?}", runs.len());
-    let bad: Vec<String> = runs.iter().filter_map(|(s, r)| report(*s, r)).collect();
-    assert!(
-        bad.is_empty(),
-        "{} bad seeds\n{}",
-        bad.len(),
-        bad.join("\n")
-    );
-    // One seed need not meet everything, a set of them must.
-    if runs.len() > 1 {
-        let missing = tally.missing();
-        assert!(missing.is_empty(), "these seeds prove little: {missing:?}");
-    }
+    run_until_covered(2, &|seed| Ok(run(seed, Lie::None).result()?.events()));
 }
 
 fn assert_same_trace(seed: u64, once: &Run, again: &Run) {
@@ -241,7 +227,7 @@ fn assert_same_trace(seed: u64, once: &Run, again: &Run) {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for seed in [1, 2, 3] {
+    for seed in seeds(1) {
         assert_same_trace(seed, &run(seed, Lie::None), &run(seed, Lie::None));
     }
 }
@@ -249,9 +235,10 @@ fn the_same_seed_gives_the_same_trace() {
 /// Every hand-over fails: each must end with somebody who leads all the same.
 #[test]
 fn a_hand_over_that_gets_lost_stops_nothing() {
-    let runs = run_all(1..6, Lie::HandOversLost);
-    let bad: Vec<String> = runs.iter().filter_map(|(s, r)| report(*s, r)).collect();
-    assert!(bad.is_empty(), "{}", bad.join("\n"));
+    run_until_covered(1, &|seed| {
+        let lost = run(seed, Lie::HandOversLost).result()?.lost_transfers;
+        Ok(vec![("lost leadership transfers", lost)])
+    });
 }
 
 /// Runs seeds until the lie is found out.

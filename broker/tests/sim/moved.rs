@@ -6,11 +6,12 @@
 //! the group was, and what was acknowledged since is on neither.
 
 use crate::broker::Inbound;
+use crate::coverage::run_until_covered;
 use crate::dice::Dice;
 use crate::faults::Fault;
 use crate::lies::Lie;
 use crate::world::World;
-use crate::{FOUNDERS, PARTITIONS, number};
+use crate::{FOUNDERS, PARTITIONS};
 
 /// What is left of a replica that was let go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -178,14 +179,13 @@ fn of_older_metadata(seed: u64, last_left: Option<Left>) -> (Day, Vec<i64>) {
 
 #[test]
 fn an_older_copy_is_not_elected_by_those_that_have_left() {
-    let mut differ = 0;
-    for seed in 1..=number("LOGD_SIM_SEEDS").unwrap_or(8) {
+    run_until_covered(1, &|seed| {
         let (mut day, acknowledged) = of_older_metadata(seed, None);
         for _ in 0..15_000 {
             day.pass(1);
             assert!(!day.older_copy_leads(), "seed {seed}");
         }
-        differ += usize::from(day.ends(day.away) != acknowledged);
+        let outdated = u64::from(day.ends(day.away) != acknowledged);
         day.restart(day.newest);
         let leads = (0..5_000).any(|_| {
             day.pass(1);
@@ -199,8 +199,8 @@ fn an_older_copy_is_not_elected_by_those_that_have_left() {
             assert_eq!(day.ends(broker), acknowledged, "seed {seed}: {broker}");
         }
         day.end();
-    }
-    assert!(differ > 0, "these seeds prove little");
+        Ok(vec![("outdated copies", outdated)])
+    });
 }
 
 /// That the test above can fail.

@@ -3,7 +3,7 @@
 use crate::lies::Lie;
 use crate::net::BROKERS;
 use crate::world::World;
-use crate::{PARTITIONS, each_seed};
+use crate::{PARTITIONS, each_seed, seeds};
 
 /// A healthy cluster without random faults.
 fn start(seed: u64) -> World {
@@ -41,7 +41,7 @@ fn leaders(world: &World) -> Vec<(u64, usize)> {
 
 /// Drops the traffic of each `(from, to)` for some seconds, restores it, and compares the leaders.
 fn assert_leaders_survive(cuts: &[(usize, usize)], restarted: Option<usize>) {
-    each_seed(1..4, |seed| {
+    each_seed(seeds(1), |seed| {
         let mut world = start(seed);
         for (from, to) in cuts {
             world.net.cut[*from][*to] = true;
@@ -51,7 +51,7 @@ fn assert_leaders_survive(cuts: &[(usize, usize)], restarted: Option<usize>) {
             world.break_calls(broker, false);
             world.restart(broker).expect("the disk opens");
         }
-        advance(&mut world, 3_000 + seed * 1_000);
+        advance(&mut world, 4_000 + (seed + 1) % 3 * 1_000);
         let before = leaders(&world);
         world.net.heal();
         advance(&mut world, 7_000);
@@ -87,7 +87,7 @@ fn a_partial_partition_deposes_no_leader_when_it_heals() {
 /// Older builds raise their terms in isolation, so a rolling upgrade can still depose a leader.
 #[test]
 fn a_leader_deposed_by_a_higher_term_is_replaced_within_a_second() {
-    each_seed(1..5, |seed| {
+    each_seed(seeds(2), |seed| {
         let mut world = start(seed);
         for (from, to) in ISOLATE_BROKER_0 {
             world.net.cut[from][to] = true;

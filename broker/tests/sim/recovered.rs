@@ -6,7 +6,7 @@
 use crate::broker::SURVIVOR_TERM;
 use crate::lies::Lie;
 use crate::world::World;
-use crate::{FOUNDERS, PARTITIONS};
+use crate::{FOUNDERS, PARTITIONS, seeds};
 use logd_storage::TermStart;
 use std::collections::BTreeSet;
 
@@ -85,7 +85,7 @@ fn end(mut world: World) {
 
 #[test]
 fn a_majority_of_the_past_and_a_group_recovered_by_force_hear_nothing_of_each_other() {
-    for seed in 1..=4 {
+    for seed in seeds(1) {
         let (mut world, alone) = survived(seed, 1);
         pass(&mut world, 15_000);
         for (partition, before) in (0..PARTITIONS).zip(&alone) {

@@ -3,12 +3,13 @@
 //! No record may be delivered after its confirmed acknowledgement, and once the faults end, each must be accepted or
 //! dead-lettered.
 
+use crate::BAD_DAYS_MS;
 use crate::coordinators::{random_name, run_under_faults};
+use crate::coverage::run_until_covered;
 use crate::dice::Dice;
 use crate::service_client::ServiceClient;
 use crate::services::{Catalog, Services};
 use crate::world::World;
-use crate::{BAD_DAYS_MS, each_seed, seeds};
 use futures_util::future::{BoxFuture, join, join_all};
 use logd::config::replication::SHARE_STATE_TOPIC;
 use logd::config::start::{OffsetReset, ShareSettings};
@@ -404,7 +405,7 @@ fn simulate(seed: u64) -> (usize, usize) {
         .with_topic(&topic, TOPIC_ID, partitions)
         .with_topic(SHARE_STATE_TOPIC, [11; 16], dice.range(1..4) as i32);
     let catalog = Arc::new(catalog);
-    let two_replicas = seed.is_multiple_of(4);
+    let two_replicas = seed % 4 == 2;
     let clients =
         async |world: &_, dice| workload(world, &catalog, (topic, partitions), dice).await;
     run_under_faults(seed, &catalog, two_replicas, dice, clients).0
@@ -412,21 +413,11 @@ fn simulate(seed: u64) -> (usize, usize) {
 
 #[test]
 fn good_share_groups_finish_every_record_under_faults() {
-    let (mut confirmed, mut dead_letters, mut failed) = (0, 0, Vec::new());
-    for (seed, run) in each_seed(seeds(4), |seed| {
-        std::thread::spawn(move || simulate(seed)).join()
-    }) {
-        match run {
-            Ok(counts) => {
-                (confirmed, dead_letters) = (confirmed + counts.0, dead_letters + counts.1)
-            }
-            Err(_) => failed.push(seed),
-        }
-    }
-    println!("{confirmed} confirmed records, {dead_letters} dead letters");
-    assert!(
-        failed.is_empty(),
-        "replay with LOGD_SIM_SEED set to one of {failed:?}"
-    );
-    assert!(confirmed > 0 && dead_letters > 0, "the workers did nothing");
+    run_until_covered(2, &|seed| {
+        let (confirmed, dead_letters) = simulate(seed);
+        Ok(vec![
+            ("confirmed records", confirmed as u64),
+            ("dead letters", dead_letters as u64),
+        ])
+    });
 }

@@ -1,5 +1,6 @@
 //! How much of what a run is there for has happened in it: a run in which nothing did proves nothing.
 
+use crate::coverage::EventCounts;
 use crate::world::World;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::GroupMessage;
@@ -25,6 +26,8 @@ pub struct Tally {
     pub failovers: [u64; 2],
     /// Batches that were acknowledged by the only voter.
     pub acked_alone: u64,
+    /// Requests to take over leadership that were dropped on purpose.
+    pub lost_transfers: u64,
 }
 
 impl Tally {
@@ -38,21 +41,20 @@ impl Tally {
         self.raised += other.raised;
         self.failovers = [0, 1].map(|n| self.failovers[n] + other.failovers[n]);
         self.acked_alone += other.acked_alone;
+        self.lost_transfers += other.lost_transfers;
     }
 
-    /// What has not happened at all.
-    pub fn missing(&self) -> Vec<&'static str> {
-        let all = [
-            (self.acked, "nothing was acknowledged"),
-            (self.removed, "nothing was compacted away"),
-            (self.buried, "no tombstone's time was over"),
-            (self.scans, "nobody read the compacted partition to its end"),
-            (self.installed, "no files were installed"),
-            (self.healed, "no damaged replica was written again"),
-            (self.raised, "the feature level never rose"),
-        ];
-        let missing = all.into_iter().filter(|(count, _)| *count == 0);
-        missing.map(|(_, what)| what).collect()
+    /// The events that runs with three replicas must cover.
+    pub fn events(&self) -> EventCounts {
+        vec![
+            ("acknowledged batches", self.acked),
+            ("records removed by compaction", self.removed),
+            ("expired tombstones", self.buried),
+            ("scans of the compacted partition", self.scans),
+            ("snapshots with files", self.installed),
+            ("repaired replicas", self.healed),
+            ("feature level upgrades", self.raised),
+        ]
     }
 }
 
@@ -97,6 +99,7 @@ impl World {
             acked: self.producers.iter().map(|p| p.acked).sum(),
             installed: self.installs.taken,
             healed: self.healed,
+            lost_transfers: self.lost_transfers,
             ..Tally::default()
         };
         self.invariants.count(&mut tally);

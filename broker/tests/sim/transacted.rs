@@ -5,11 +5,12 @@
 //! Not here: the real coordinators (`coordinators`).
 
 use crate::client::{Ask, Coordinator, Reply};
+use crate::coverage::run_until_covered;
 use crate::dice::Dice;
 use crate::lies::Lie;
 use crate::net::BROKERS;
 use crate::world::World;
-use crate::{BAD_DAYS_MS, PARTITIONS, each_seed, number};
+use crate::{BAD_DAYS_MS, PARTITIONS};
 use logd::partition::{
     AppendError, MarkerRequest, ReadError, ReadFrom, ReadOutcome, ReadRequest, ServedBy, ValidBatch,
 };
@@ -549,39 +550,17 @@ fn run(seed: u64, trick: Trick) -> Result<[usize; 3], String> {
     Ok([committed, bank.truth.decided.len() - committed, installed])
 }
 
+/// Each run ends by reading the committed records of every replica.
 #[test]
-fn good_transactions_survive_bad_days() {
-    let seeds = match number("LOGD_SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 1..number("LOGD_SIM_SEEDS").unwrap_or(8) + 1,
-    };
-    let runs = each_seed(seeds, |seed| run(seed, Trick::None));
-    let mut tally = [0; 3];
-    for (_, ended) in &runs {
-        let counts = ended.as_ref().unwrap_or_else(|why| panic!("{why}"));
-        tally
-            .iter_mut()
-            .zip(counts)
-            .for_each(|(all, one)| *all += one);
-    }
-    println!("{tally:?} were committed, were aborted, began with files");
-    assert!(
-        runs.len() < 2 || !tally.contains(&0),
-        "these seeds prove little: {tally:?}"
-    );
-}
-
-#[test]
-fn trap_56_a_replica_that_began_with_files_shows_what_was_committed() {
-    // Each run ends with a look at every replica, as a reader of committed data.
-    let began_with_files = |seed| {
-        let [_, _, installed] = run(seed, Trick::None).unwrap_or_else(|why| panic!("{why}"));
-        installed > 0
-    };
-    assert!(
-        (1..=20).any(began_with_files),
-        "no replica began with files"
-    );
+fn trap_56_good_transactions_survive_faults_and_snapshots() {
+    run_until_covered(1, &|seed| {
+        let [commits, aborts, snapshots] = run(seed, Trick::None)?.map(|count| count as u64);
+        Ok(vec![
+            ("commits", commits),
+            ("aborts", aborts),
+            ("snapshots with files", snapshots),
+        ])
+    });
 }
 
 fn find_out(trick: Trick) {

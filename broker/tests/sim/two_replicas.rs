@@ -1,13 +1,14 @@
 //! Two data brokers and a witness, with topics that continue on a single copy. Besides the usual faults, brokers fail
 //! just when a failover is granted or a learner is promoted. In the end both replicas vote and can take over.
 
+use crate::coverage::run_until_covered;
 use crate::failover_host::{Controller, DATA_DISKS};
 use crate::faults::Fault;
 use crate::lies::Lie;
 use crate::net::BROKERS;
 use crate::tally::Tally;
 use crate::world::{Event, World};
-use crate::{PARTITIONS, Run, TOPIC, assert_same_trace, each_seed, report, run_with, seeds};
+use crate::{PARTITIONS, Run, TOPIC, assert_same_trace, run_with};
 use logd::cluster::ClusterState;
 use logd::partition::Pairing;
 use logd_proto::Uuid;
@@ -16,6 +17,7 @@ use logd_proto::rpc::v1::{self as rpc, GroupMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// What a run with two replicas has seen so far.
 #[derive(Default)]
@@ -170,21 +172,19 @@ fn run(seed: u64, controller: Controller) -> Run {
 
 #[test]
 fn good_pairs_of_replicas_fail_over_and_lose_nothing() {
-    let runs = each_seed(seeds(4), |seed| run(seed, Controller::Replicated));
-    let mut tally = Tally::default();
-    runs.iter().for_each(|(_, run)| tally.add(&run.tally));
-    println!("{} seeds: {tally:?}", runs.len());
-    let failures: Vec<String> = runs.iter().filter_map(|(s, r)| report(*s, r)).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    if runs.len() > 1 {
-        let is_proof = !tally.failovers.contains(&0) && tally.acked_alone > 0;
-        assert!(is_proof, "these seeds prove little: {tally:?}");
-    }
-    let (seed, once) = runs
-        .iter()
-        .max_by_key(|(_, run)| run.tally.failovers.iter().sum::<u64>())
-        .expect("a seed");
-    assert_same_trace(*seed, once, &run(*seed, Controller::Replicated));
+    let has_replayed = AtomicBool::new(false);
+    run_until_covered(1, &|seed| {
+        let once = run(seed, Controller::Replicated);
+        let tally = once.result()?;
+        if tally.failovers != [0, 0] && !has_replayed.swap(true, Ordering::Relaxed) {
+            assert_same_trace(seed, &once, &run(seed, Controller::Replicated));
+        }
+        Ok(vec![
+            ("failovers to the first replica", tally.failovers[0]),
+            ("failovers to the second replica", tally.failovers[1]),
+            ("batches acknowledged by one replica", tally.acked_alone),
+        ])
+    });
 }
 
 #[test]

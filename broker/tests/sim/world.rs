@@ -100,6 +100,8 @@ pub struct World {
     pub installs: Installs,
     /// Replicas that were written again and are whole.
     pub healed: u64,
+    /// Requests that [`Lie::HandOversLost`] dropped.
+    pub lost_transfers: u64,
     pub brokers: Vec<Broker>,
     pub net: Net,
     pub invariants: Invariants,
@@ -151,6 +153,7 @@ impl World {
             said: Said::default(),
             installs: Installs::default(),
             healed: 0,
+            lost_transfers: 0,
             brokers,
             net,
             invariants: Invariants::default(),
@@ -311,9 +314,12 @@ impl World {
             reply,
         });
         let fate = match self.net.fate_of(self.now, from, number, &body) {
-            Fate::Arrives { .. } if self.lie.loses(&body) => Fate::Lost {
-                noticed_after_ms: Some(100),
-            },
+            Fate::Arrives { .. } if self.lie.loses(&body) => {
+                self.lost_transfers += 1;
+                Fate::Lost {
+                    noticed_after_ms: Some(100),
+                }
+            }
             fate => fate,
         };
         match fate {

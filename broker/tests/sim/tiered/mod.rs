@@ -9,6 +9,7 @@ mod consumer;
 mod model;
 
 use crate::client::{Ask, Reply};
+use crate::coverage::run_until_covered;
 use crate::dice::Dice;
 use crate::failover_host::Controller;
 use crate::lies::Lie;
@@ -16,7 +17,7 @@ use crate::net::BROKERS;
 use crate::producer::{Fresh, Producer};
 use crate::transacted::Bank;
 use crate::world::World;
-use crate::{BAD_DAYS_MS, CLOCK_BEGINS_MS, PARTITIONS, each_seed, seeds};
+use crate::{BAD_DAYS_MS, CLOCK_BEGINS_MS, PARTITIONS};
 use anyhow::{Context, Error, Result, ensure};
 use archivers::{Archivers, DELETE_DELAY_MS, PROBE};
 use bucket::{LATE_MS, SimBucket};
@@ -377,26 +378,13 @@ fn run(seed: u64) -> Result<Coverage, String> {
     scenario.coverage.add(SNAPSHOTS, 0);
     let (result, world) = (scenario.run(), &mut scenario.world);
     world.brokers.iter_mut().for_each(|b| b.switch_off());
-    result.map_err(|error| format!("LOGD_SIM_SEED={seed}, at {} ms: {error:#}", world.now))?;
+    result.map_err(|error| format!("seed {seed}, at {} ms: {error:#}", world.now))?;
     Ok(scenario.coverage)
 }
 
 #[test]
 fn records_stay_readable_under_faults() {
-    let (runs, mut total) = (each_seed(seeds(3), run), Coverage::default());
-    let mut failures = Vec::new();
-    for (_, result) in &runs {
-        match result {
-            Ok(coverage) => coverage.0.iter().for_each(|(what, n)| total.add(what, *n)),
-            Err(error) => failures.push(error.as_str()),
-        }
-    }
-    println!("{total:?}");
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    assert!(
-        runs.len() == 1 || total.0.values().all(|count| *count > 0),
-        "these seeds prove little: {total:?}"
-    );
+    run_until_covered(2, &|seed| Ok(run(seed)?.0.into_iter().collect()));
 }
 
 #[cfg(feature = "mutants")]

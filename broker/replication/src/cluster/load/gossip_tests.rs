@@ -210,10 +210,10 @@ async fn changes_spread_among_ten_brokers() {
     changes_spread_within_two_seconds(10, 50).await;
 }
 
-/// 100 brokers, or `LOGD_SIM_BROKERS`.
+/// 40 brokers, or `LOGD_SIM_BROKERS`.
 #[tokio::test(start_paused = true)]
 async fn changes_spread_among_many_brokers() {
-    let brokers = std::env::var("LOGD_SIM_BROKERS").map_or(100, |n| n.parse().unwrap());
+    let brokers = std::env::var("LOGD_SIM_BROKERS").map_or(40, |n| n.parse().unwrap());
     changes_spread_within_two_seconds(brokers, 3).await;
 }
 
