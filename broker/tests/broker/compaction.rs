@@ -24,6 +24,7 @@ fn client(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
     config
         .set("bootstrap.servers", bootstrap)
+        .set("reconnect.backoff.max.ms", "500")
         .set("message.timeout.ms", "60000");
     config
 }
@@ -33,6 +34,7 @@ fn produce(bootstrap: &str, topic: &str, numbers: std::ops::Range<usize>, codec:
     let producer: ThreadedProducer<_> = client(bootstrap)
         .set("enable.idempotence", "true")
         .set("batch.num.messages", "50")
+        .set("max.in.flight.requests.per.connection", "1")
         .set("compression.type", codec)
         .create()
         .expect("a producer");
@@ -45,9 +47,6 @@ fn produce(bootstrap: &str, topic: &str, numbers: std::ops::Range<usize>, codec:
             record.payload(&value)
         };
         producer.send(record).unwrap_or_else(|(e, _)| panic!("{e}"));
-        if n % 50 == 0 {
-            producer.flush(PATIENCE).expect("acknowledged");
-        }
     }
     producer.flush(PATIENCE).expect("acknowledged");
 }
@@ -62,6 +61,8 @@ fn read_all(bootstrap: &str, topic: &str) -> (BTreeMap<String, (i64, Option<Stri
     let consumer: BaseConsumer = client(bootstrap)
         .set("group.id", "reads from the start")
         .set("enable.partition.eof", "true")
+        .set("enable.auto.commit", "false")
+        .set("fetch.wait.max.ms", "20")
         .set("check.crcs", "true")
         .create()
         .expect("a consumer");

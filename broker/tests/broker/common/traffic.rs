@@ -21,6 +21,8 @@ pub fn client(brokers: &[SocketAddr]) -> ClientConfig {
         .set("message.timeout.ms", "60000")
         // Whom it asks may hang.
         .set("socket.timeout.ms", "10000")
+        // The default of ten seconds would delay every test that restarts a broker.
+        .set("reconnect.backoff.max.ms", "500")
         .set("topic.metadata.refresh.interval.ms", "1000");
     config
 }
@@ -62,7 +64,7 @@ impl Producing {
         let stop = Arc::new(AtomicBool::new(false));
         let producer = client(brokers)
             .set("enable.idempotence", "true")
-            .set("linger.ms", "5")
+            .set("linger.ms", "20")
             .create_with_context::<_, ThreadedProducer<_>>(Refusals::default())
             .expect("a producer");
         let (topic, told) = (topic.to_owned(), stop.clone());
@@ -113,6 +115,8 @@ pub fn reader(
 ) -> BaseConsumer {
     let mut config = client(brokers);
     config.set("group.id", "by-hand");
+    // The last commit would wait for a coordinator that the test may have killed.
+    config.set("enable.auto.commit", "false");
     for (name, value) in settings {
         config.set(*name, *value);
     }
@@ -166,8 +170,7 @@ pub struct Consuming {
 
 impl Consuming {
     pub fn begin(brokers: &[SocketAddr], topic: &str, partitions: i32) -> Self {
-        let settings = [("enable.auto.commit", "false")];
-        let consumer = reader(brokers, topic, partitions, &settings);
+        let consumer = reader(brokers, topic, partitions, &[]);
         let wanted = Arc::new(std::sync::OnceLock::new());
         let until = wanted.clone();
         let thread = std::thread::spawn(move || consume(&consumer, &until));
