@@ -491,7 +491,7 @@ pub fn until(what: &str, mut so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !so() {
         assert!(begun.elapsed() < PATIENCE, "waited for: {what}");
-        std::thread::sleep(Duration::from_millis(50));
+        std::thread::sleep(poll_interval(begun.elapsed()));
     }
 }
 
@@ -507,10 +507,19 @@ pub async fn until_seen<T: std::fmt::Debug>(
         if so(&seen) {
             return seen;
         }
-        assert!(
-            begun.elapsed() < PATIENCE,
-            "waited for: {what}; last seen {seen:?}"
-        );
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        let pause = next_poll(what, begun, &seen);
+        pause.await;
     }
+}
+
+/// The part of [`until_seen`] that is not compiled again for each of its callers. Short waits end promptly, and long
+/// ones put little load on the brokers.
+fn next_poll(what: &str, begun: Instant, seen: &dyn std::fmt::Debug) -> tokio::time::Sleep {
+    let waited = begun.elapsed();
+    assert!(waited < PATIENCE, "waited for: {what}; last seen {seen:?}");
+    tokio::time::sleep(poll_interval(waited))
+}
+
+fn poll_interval(waited: Duration) -> Duration {
+    (waited / 4).clamp(Duration::from_millis(30), Duration::from_millis(250))
 }
