@@ -274,21 +274,27 @@ fn a_port_with_tls_is_recognised() {
 }
 
 #[test]
-fn a_hundred_thousand_topics_are_listed_and_a_reader_may_go() {
-    let broker = pretender::with_topics(100_000);
-    let listed = run(&broker, &["topic", "list"]);
-    assert_eq!(listed.code(0).out.lines().count(), 100_001);
-    let listed = run(&broker, &["topic", "list", "-o", "json"]);
-    assert_eq!(
-        listed.code(0).json().as_array().map(Vec::len),
-        Some(100_000)
-    );
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_logctl"));
-    command.args(["--brokers", &broker, "topic", "list"]);
-    command
-        .stdout(std::process::Stdio::piped())
-        .stderr(std::process::Stdio::piped());
-    let mut child = command.spawn().expect("logctl runs");
+fn at_scale_many_topics_are_listed_and_a_reader_may_go() {
+    // `.ci/run scale` names the release program. The shorter list also overflows a pipe.
+    let (logctl, topics) = match std::env::var_os("TEST_RELEASE_LOGCTL") {
+        Some(program) => (program, 100_000),
+        None => (env!("CARGO_BIN_EXE_logctl").into(), 10_000),
+    };
+    let broker = pretender::with_topics(topics);
+    let list = |flags: &[&str]| {
+        std::process::Command::new(&logctl)
+            .args(["--brokers", &broker, "topic", "list"])
+            .args(flags)
+            .stdout(std::process::Stdio::piped())
+            .stderr(std::process::Stdio::piped())
+            .spawn()
+            .expect("logctl runs")
+    };
+    let listed = Ended::of(list(&[]), &["topic", "list"]);
+    assert_eq!(listed.code(0).out.lines().count(), topics + 1);
+    let listed = Ended::of(list(&["-o", "json"]), &["topic", "list"]);
+    assert_eq!(listed.code(0).json().as_array().map(Vec::len), Some(topics));
+    let mut child = list(&[]);
     let mut out = child.stdout.take().expect("its stdout");
     out.read_exact(&mut [0; 5]).expect("a header");
     drop(out);
