@@ -22,8 +22,8 @@ class Stage:
     target: str | None = None  # the directory of Cargo's that it locks
 
 
-def compiles(name: str, budget: int | None, target: str = "debug") -> Stage:
-    return Stage(name, budget, Load.COMPILER, (), target)
+def compiles(name: str, budget: int | None, target: str = "debug", after: tuple[str, ...] = ()) -> Stage:
+    return Stage(name, budget, Load.COMPILER, after, target)
 
 
 # In order of priority. The release build runs during `tests`, and the later compilers during the system tests.
@@ -36,7 +36,7 @@ MERGE = (
     Stage("tests", 1700, Load.EXCLUSIVE, ("test-build",), "debug"),
     Stage("shells", 10, after=("tools", "test-build"), target="debug"),
     Stage("scale", 60, after=("build", "test-build"), target="debug"),
-    compiles("released-api", 350),
+    compiles("released-api", 120, after=("test-build",)),
     Stage("upgrade", 200),
     Stage("clients", 200),
     Stage("migration", 150),
@@ -51,7 +51,7 @@ MERGE = (
     Stage("bad-input", 50),
     Stage("secure", 100),
     Stage("console", 100),
-    Stage("compat", 100, after=("tools", "build", "released-api")),
+    Stage("compat", 100, after=("tools", "build", "test-build", "released-api")),
     Stage("s3", 100),
     Stage("zookeeper", 100),
     Stage("coordinators", 50),
