@@ -22,7 +22,7 @@ import tempfile
 import time
 from dataclasses import dataclass, field
 
-from runner.schedule import BY_NAME, MERGE, ONLY_IN_ALL, QUICK, Load, Stage, next_stage, select
+from runner.schedule import BY_NAME, MERGE, ONLY_IN_ALL, QUICK, Stage, next_stage, select
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 # Seconds. A hung run must name its stage before the CI host kills it.
@@ -65,10 +65,9 @@ class Run:
         scratch = self.scratch / stage.name
         scratch.mkdir()
         left = max(60, int((FULL_LIMIT if self.full else MERGE_LIMIT) - (time.monotonic() - self.began)))
-        niceness = 19 if stage.load is Load.COMPILER else 0
         flags = [str(flag).lower() for flag in (self.full, self.keep_going)]
         # timeout leads the stage's process group.
-        command = ["nice", f"-n{niceness}", "timeout", "--verbose", "--kill-after=30", str(left)]
+        command = ["nice", f"-n{stage.niceness}", "timeout", "--verbose", "--kill-after=30", str(left)]
         command += ["bash", str(ROOT / ".ci/run"), "--in-stage", stage.name, *flags, self.seed, str(scratch)]
         print(f"=== {stage.name}" if self.jobs == 1 else f"=== {stage.name}: started, writes to {self.log_of(stage.name)}")
         with self.log_of(stage.name).open("wb") as log:
@@ -143,7 +142,7 @@ def plan() -> Run:
     parser = argparse.ArgumentParser(".ci/run", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("stages", nargs="*", metavar="STAGE")
     parser.add_argument("-k", "--keep-going", action="store_true", help="continue after a failure, and list all failed stages at the end")
-    parser.add_argument("-j", "--jobs", type=int, help="tests at a time: 2, or 1 with `all`. With 1, stages print as they run")
+    parser.add_argument("-j", "--jobs", type=int, help="tests at a time: 3, or 1 with `all`. With 1, stages print as they run")
     parser.add_argument("--list", action="store_true", help="show the stages")
     options = parser.parse_intermixed_args()
     if options.list:
@@ -157,7 +156,7 @@ def plan() -> Run:
     seed = os.environ.get("LOGD_CI_SEED") or str(secrets.randbits(30) if full else 1)
     if not re.fullmatch(r"0|[1-9][0-9]{0,14}", seed):
         parser.error(f"LOGD_CI_SEED must be a number of at most 15 digits, not '{seed}'")
-    jobs = options.jobs if options.jobs is not None else 1 if full or len(names) == 1 else 2
+    jobs = options.jobs if options.jobs is not None else 1 if full or len(names) == 1 else 3
     if jobs < 1:
         parser.error(f"--jobs must be at least 1, not {jobs}")
     if not names and not full:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 class Load(enum.Enum):
     """How a stage uses the machine."""
 
-    COMPILER = enum.auto()  # runs at the lowest priority, on the CPU time that tests leave
+    COMPILER = enum.auto()  # runs at a low priority, on the CPU time that tests leave
     SHARED = enum.auto()  # runs beside other tests
     EXCLUSIVE = enum.auto()  # has deadlines that other tests would make it miss
 
@@ -21,19 +21,26 @@ class Stage:
     after: tuple[str, ...] = ("tools", "build")  # waits for these if they are selected, and is skipped if they fail
     target: str | None = None  # the directory of Cargo's that it locks
 
+    @property
+    def niceness(self) -> int:
+        """The debug build goes first, so that the release build is left to use the cores while tests wait."""
+        if self.load is not Load.COMPILER:
+            return 0
+        return 10 if self.name == "test-build" else 19
+
 
 def compiles(name: str, budget: int | None, target: str = "debug", after: tuple[str, ...] = ()) -> Stage:
     return Stage(name, budget, Load.COMPILER, after, target)
 
 
-# In order of priority. The release build runs during `tests`, and the later compilers during the system tests.
+# In order of priority. The release build runs during `test-build` and `tests`, and clippy during the system tests.
 MERGE = (
     Stage("format", 10, after=()),
     Stage("python", 20, after=()),
     Stage("tools", 250, after=()),
     compiles("test-build", 1400),
     compiles("build", 2100, "release"),
-    Stage("tests", 1700, Load.EXCLUSIVE, ("test-build",), "debug"),
+    Stage("tests", 900, Load.EXCLUSIVE, ("test-build",), "debug"),
     Stage("shells", 10, after=("tools", "test-build"), target="debug"),
     Stage("scale", 60, after=("build", "test-build"), target="debug"),
     compiles("released-api", 120, after=("test-build",)),
@@ -53,14 +60,14 @@ MERGE = (
     Stage("console", 100),
     Stage("compat", 100, after=("tools", "build", "test-build", "released-api")),
     Stage("s3", 100),
+    Stage("packages", 100),
     Stage("zookeeper", 100),
     Stage("coordinators", 50),
     Stage("dump-tool", 50),
     Stage("sasl", 50),
     Stage("containers", 50),
     Stage("helm", 50),
-    Stage("packages", 150),
-    compiles("clippy", 500),
+    compiles("clippy", 500, after=("build",)),
     Stage("first-steps", 10, target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
 )
 ONLY_IN_ALL = (
@@ -93,10 +100,8 @@ def next_stage(waiting: Sequence[Stage], running: Collection[Stage], jobs: int) 
         if unfinished.intersection(stage.after) or stage.target in locked:
             continue
         if stage.load is Load.COMPILER and jobs > 1:
-            # Two compilers would share the cores, and delay what waits for the first.
-            if all(other.load is not Load.COMPILER for other in running):
-                return stage
-        elif stage.load is Load.EXCLUSIVE and tests:
+            return stage
+        if stage.load is Load.EXCLUSIVE and tests:
             has_free_job = False  # later stages must not overtake it for ever
         elif has_free_job:
             return stage

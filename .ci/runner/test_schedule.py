@@ -39,8 +39,10 @@ class Schedule(unittest.TestCase):
     def test_a_stage_brings_its_debug_build_but_not_the_release_build(self):
         self.assertEqual([stage.name for stage in select(["compare", "clients", "tests"])], ["test-build", "compare", "clients", "tests"])
 
-    def test_two_tests_and_a_compiler_overlap_in_the_merge_set(self):
-        self.assertEqual(max(len(running) + 1 for _, running, _ in play(MERGE, 2, random.Random(1))), 3)
+    def test_both_builds_start_at_once_and_clippy_is_left_for_the_system_tests(self):
+        finished_before = {stage.name: [other.name for other in done] for stage, _, done in play(MERGE, 3, random.Random(1))}
+        self.assertEqual(finished_before["test-build"] + finished_before["build"], [])
+        self.assertIn("build", finished_before["clippy"])
 
 
 if __name__ == "__main__":
