@@ -25,14 +25,14 @@ pub enum Coverage {
 }
 
 impl Coverage {
-    pub const ALL: [Self; 7] = [
-        Self::Misplaced,
-        Self::Rejected,
-        Self::Cancelled,
-        Self::Overtaken,
-        Self::StartInsideBatch,
-        Self::OpenAtPromotion,
-        Self::SnapshotInstalled,
+    pub const ALL: [(Self, &'static str); 7] = [
+        (Self::Misplaced, "misplaced appends"),
+        (Self::Rejected, "rejected appends"),
+        (Self::Cancelled, "cancelled appends"),
+        (Self::Overtaken, "overtaken appends"),
+        (Self::StartInsideBatch, "log starts inside a batch"),
+        (Self::OpenAtPromotion, "open transactions at promotion"),
+        (Self::SnapshotInstalled, "installed snapshots"),
     ];
 }
 

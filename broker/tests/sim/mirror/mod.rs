@@ -6,12 +6,13 @@ mod calls;
 mod consumer;
 mod source;
 
+use crate::coverage::run_until_covered;
 use crate::dice::Dice;
 use crate::lies::Lie;
 use crate::net::BROKERS;
 use crate::transacted::PATIENCE_MS;
 use crate::world::World;
-use crate::{COMPACTED, FOUNDERS, PARTITIONS, RETAINED, each_seed, seeds};
+use crate::{COMPACTED, FOUNDERS, PARTITIONS, RETAINED};
 use calls::{Call, Coverage, History, Model};
 use futures_util::FutureExt;
 use logd::partition::{MirrorPhase, Partition};
@@ -274,7 +275,7 @@ fn run(seed: u64, ignores_position: bool) -> Result<BTreeSet<Coverage>, String> 
         .brokers
         .iter_mut()
         .for_each(|broker| broker.switch_off());
-    verdict.map_err(|why| format!("LOGD_SIM_SEED={seed}, at {} ms: {why}", world.now))?;
+    verdict.map_err(|why| format!("at {} ms: {why}", world.now))?;
     let installed = (world.tally().installed > 0).then_some(Coverage::SnapshotInstalled);
     Ok(models
         .iter()
@@ -285,16 +286,12 @@ fn run(seed: u64, ignores_position: bool) -> Result<BTreeSet<Coverage>, String> 
 
 #[test]
 fn a_good_mirror_equals_its_source_through_faults_and_promotion() {
-    let runs = each_seed(seeds(2), |seed| run(seed, false));
-    let failures: Vec<_> = runs
-        .iter()
-        .filter_map(|(_, run)| run.clone().err())
-        .collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
-    if runs.len() > 1 {
-        let covered: BTreeSet<_> = runs.into_iter().flat_map(|(_, run)| run.unwrap()).collect();
-        assert_eq!(covered, Coverage::ALL.into());
-    }
+    run_until_covered(1, &|seed| {
+        let covered = run(seed, false)?;
+        Ok(Coverage::ALL
+            .map(|(event, name)| (name, u64::from(covered.contains(&event))))
+            .to_vec())
+    });
 }
 
 #[test]
