@@ -83,6 +83,7 @@ mod trap_table;
 mod two_replicas;
 mod unread;
 mod vanishing_members;
+mod wal_files;
 mod warm_standby;
 mod witness;
 mod zookeeper;
