@@ -4,6 +4,7 @@
 use crate::common::PATIENCE;
 use crate::common::members::{Place, place, until_seen};
 use crate::common::requests::ask;
+use crate::common::scale::SMALL_BROKER;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use logd::cluster::BUILD;
@@ -163,7 +164,11 @@ pub fn broker_configs(count: usize, data: &Path, more: &[(&'static str, String)]
             ("admin.addr", admin.to_string()),
             ("rpc.addr", rpc.to_string()),
         ];
-        let settings = settings.into_iter().chain(more.iter().cloned());
+        let small = SMALL_BROKER.map(|(key, value)| (key, value.to_owned()));
+        let settings = settings
+            .into_iter()
+            .chain(small)
+            .chain(more.iter().cloned());
         let settings = settings.map(|(key, value)| (key, "test", value)).collect();
         let loaded = load(None, std::iter::empty(), settings).expect("known settings");
         Config::try_from(loaded.raw).expect("valid settings")

@@ -31,6 +31,9 @@ impl Broker {
             set("admin.addr", "127.0.0.1:0"),
             set("rpc.addr", "127.0.0.1:0"),
             set("group.initial_rebalance_delay_ms", "0"),
+            set("storage.wal_file_bytes", "2097152"),
+            set("topics.offsets_partitions", "3"),
+            set("topics.transactions_partitions", "3"),
         ];
         settings.extend(more.iter().map(|(key, value)| set(key, value)));
         let loaded = load(None, std::iter::empty(), settings).expect("settings");

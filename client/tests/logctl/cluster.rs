@@ -49,6 +49,11 @@ impl Cluster {
         let rpc = (0..NODES).map(|n| format!("127.0.0.1:{}", self.base_port + 553 + 10 * n));
         command.env("LOGCTL_RPC", rpc.collect::<Vec<_>>().join(","));
         command.env_remove("LOGCTL_LOGD");
+        command.envs([
+            ("LOGD_STORAGE__WAL_FILE_BYTES", "2097152"),
+            ("LOGD_TOPICS__OFFSETS_PARTITIONS", "3"),
+            ("LOGD_TOPICS__TRANSACTIONS_PARTITIONS", "3"),
+        ]);
         command.envs(self.settings.iter().copied());
         let child = command
             .stdout(Stdio::piped())

@@ -474,6 +474,7 @@ fn command([kafka, admin, rpc]: Place, seeds: &str, rack: &str, data: PathBuf) -
         .args(["--rpc-addr", &rpc.to_string()])
         .arg("--data-dir")
         .arg(data)
+        .envs(super::scale::broker_environment())
         .env("LOGD_NODE__RACK", rack)
         .env("LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS", "0")
         .env("LOGD_STORAGE__RETENTION_CHECK_INTERVAL_MS", "1000")

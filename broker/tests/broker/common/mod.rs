@@ -96,6 +96,7 @@ fn spawn(
         ])
         .arg("--data-dir")
         .arg(data)
+        .envs(scale::broker_environment())
         .envs(environment.iter().cloned())
         .stdin(Stdio::null())
         .stdout(Stdio::null())

@@ -42,6 +42,7 @@ impl ProxiedBroker {
             ("admin.addr", "127.0.0.1:0"),
             ("rpc.addr", "127.0.0.1:0"),
             ("topics.offsets_partitions", "1"),
+            ("storage.wal_file_bytes", "2097152"),
         ];
         let settings = settings
             .into_iter()

@@ -47,6 +47,8 @@ impl Fixture {
             ("group.consumer_heartbeat_interval_ms", "100"),
             ("group.consumer_assignment_interval_ms", "0"),
             ("topics.offsets_partitions", "2"),
+            ("topics.transactions_partitions", "2"),
+            ("storage.wal_file_bytes", "2097152"),
         ];
         Broker::with_settings(&[&quick_groups, settings].concat()).unwrap()
     }
