@@ -13,7 +13,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 
 
 def workspace_libraries() -> dict[str, pathlib.Path]:
-    build = ["cargo", "test", "--quiet", "--locked", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
+    build = [f"{HERE}/../minimal-path", "cargo", "test", "-q", "--locked", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
     messages = map(json.loads, subprocess.check_output(build, cwd=HERE).splitlines())
     artifacts = [message for message in messages if message["reason"] == "compiler-artifact"]
     # Build scripts may have their own copy of a library, with fewer features.
