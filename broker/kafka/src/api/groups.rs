@@ -1,82 +1,28 @@
 //! Consumer groups in Kafka's words: requests become events of [`logd_groups`], answers become
 //! responses, refusals become codes.
 //!
-//! Promise: a request's event is in its group's queue when [`take`] returns, so a connection's
+//! Promise: a request's event is in its group's queue when its handler returns, so a connection's
 //! requests reach their groups in order; the answer comes with the future it returns.
 //! Not here: any rule about groups.
 
-mod consumer_describe;
-mod consumer_heartbeat;
-mod denied;
-mod membership;
-mod offsets;
-mod overview;
-mod removal;
+pub(super) mod consumer_describe;
+pub(super) mod consumer_heartbeat;
+pub(super) mod denied;
+pub(super) mod membership;
+pub(super) mod offsets;
+pub(super) mod overview;
+pub(super) mod removal;
 mod staged;
 
 pub(super) use staged::{Refused, commit as stage, refused};
 
+use super::Services;
 use super::errors::told;
-use super::{Answer, Answering, Context, Services, later, ready};
-use logd_base::access::{Kind, Operation};
 use logd_groups::{Name, OFFSETS_TOPIC, Refusal};
-use logd_proto::api::served::Request;
 use logd_proto::{ErrorCode, StrBytes};
 use logd_replication::partition::Partition;
 use std::future::Future;
 use std::sync::Arc;
-
-pub async fn take(services: Arc<Services>, context: Context, request: Request) -> Answering {
-    if let Some(refusal) = denied::refusal(&services, &context, &request) {
-        return ready(refusal);
-    }
-    if services.share.coordinator().is_in_use()
-        && let Some(refusal) = Box::pin(denied::id_conflict(&services, &context, &request)).await
-    {
-        return ready(refusal);
-    }
-    let groups = &services.groups;
-    match request {
-        Request::JoinGroup(r) => {
-            later(membership::join(groups, &context, r, services.stop()).await)
-        }
-        Request::SyncGroup(r) => {
-            later(membership::sync(groups, &context, r, services.stop()).await)
-        }
-        Request::Heartbeat(r) => later(membership::heartbeat(groups, r).await),
-        Request::LeaveGroup(r) => later(membership::leave(groups, &context, r).await),
-        Request::OffsetCommit(r) => {
-            let topics = services.cluster.view();
-            let readable = services.question(&context, Operation::Read, Kind::Topic);
-            later(offsets::commit(groups, &*topics, &context, readable, r).await)
-        }
-        Request::OffsetFetch(r) => {
-            let topics = services.cluster.view();
-            later(offsets::fetch(&services, topics, &context, r).await)
-        }
-        Request::DeleteGroups(r) => {
-            let deletable = services.question(&context, Operation::Delete, Kind::Group);
-            later(removal::delete_groups(&services, deletable, r).await)
-        }
-        Request::OffsetDelete(r) => {
-            let topics = services.cluster.view();
-            let readable = services.question(&context, Operation::Read, Kind::Topic);
-            later(removal::delete_offsets(groups, &topics, readable, r).await)
-        }
-        Request::DescribeGroups(r) => later(overview::describe(&services, &context, r).await),
-        // These do not overlap with other requests of their connection.
-        Request::ConsumerGroupHeartbeat(r) => {
-            later(consumer_heartbeat::heartbeat(services, context, r))
-        }
-        Request::ConsumerGroupDescribe(r) => {
-            later(consumer_describe::describe(services, context, r))
-        }
-        Request::ListGroups(r) => later(overview::list(services, context, r)),
-        // All other APIs have a row of their own in `api`'s table, so none gets here. If one did, a
-        // closed connection would be better than a wrong answer.
-        _ => Box::pin(std::future::ready(Answer::Close)),
-    }
-}
 
 impl Services {
     /// The partition that a group's state is kept in, if this broker has a replica of it.

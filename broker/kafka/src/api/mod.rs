@@ -1,4 +1,4 @@
-//! What requests mean: one match over [`Request`], one file per family, errors to codes in one table.
+//! The Kafka API handlers, one file per family. `dispatch` declares each API, and `errors` maps errors to codes.
 //!
 //! Promise: an answer is given only for what is committed. What must keep the order of a connection's
 //! requests (appends, group requests) is queued before [`Handler::take`] returns; the rest is done in
@@ -7,23 +7,23 @@
 
 mod acls;
 mod addresses;
+mod audit;
 mod cluster;
 mod configs;
 mod delete_records;
+mod dispatch;
 mod elect;
 mod errors;
 mod features;
 mod fetch;
 mod find_coordinator;
-pub mod groups;
+mod groups;
 mod leader_epoch;
 mod level;
 mod list_offsets;
 mod log_dirs;
 mod metadata;
-mod metadata_changes;
 mod operations;
-mod orders;
 mod partitions;
 mod permission;
 mod private_topics;
@@ -46,6 +46,8 @@ mod users;
 mod versions;
 
 pub use addresses::{internal_address, internal_listener, node_at_internal_address};
+pub use dispatch::Api;
+pub(crate) use dispatch::is_pipelined;
 pub use fetch::{CacheLimits as FetchSessionLimits, SessionCounts, Sessions as FetchSessions};
 pub use repacking::Repacking;
 pub use request_time::RequestTimer;
@@ -63,7 +65,6 @@ use logd_proto::{ErrorCode, StrBytes, Uuid};
 use logd_replication::cluster::Cluster;
 use logd_replication::partition::{Leadership, Partition, Registry, epoch_of};
 use logd_storage::Disk;
-use orders::Order;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
@@ -174,136 +175,9 @@ pub struct Services {
     pub stopping: watch::Receiver<bool>,
 }
 
-/// The broker's [`Handler`].
-#[derive(Debug, Clone)]
-pub struct Api(pub Arc<Services>);
-
 /// A response at once.
 fn ready(response: impl Into<Response>) -> Answering {
     Box::pin(std::future::ready(Answer::Respond(response.into())))
-}
-
-/// A response from a future that owns what it needs.
-fn later<R: Into<Response>>(future: impl Future<Output = R> + Send + 'static) -> Answering {
-    Box::pin(async move { Answer::Respond(future.await.into()) })
-}
-
-impl Handler for Api {
-    fn has_produce_quota(&self, context: &Context) -> bool {
-        self.0.has_produce_quota(context)
-    }
-
-    fn request_timer(&self, context: &Context) -> RequestTimer {
-        RequestTimer::new(&self.0, context)
-    }
-
-    fn charge_connection(&self, client: IpAddr) -> Duration {
-        self.0.connected(client)
-    }
-
-    fn connection_closed(&self, connection: u64) {
-        // A stopping broker closes the connections itself, which must not use up the records' deliveries.
-        if !*self.0.stopping.borrow() {
-            self.0.share.connection_closed(connection);
-        }
-    }
-
-    async fn take(&self, context: Context, request: Request) -> Answering {
-        let services = self.0.clone();
-        let order = Order::of(&request).map(|order| (order, context.clone()));
-        let permits = |operation, kind| services.may_use_some(&context, operation, kind);
-        let metadata = metadata_changes::needs_catch_up(request.api(), permits)
-            .then(|| services.cluster.metadata.clone());
-        let answering = match request {
-            Request::ApiVersions(r) => {
-                let cluster = &services.cluster;
-                let broker = (cluster.cluster_id(), cluster.node_id());
-                ready(versions::answer(
-                    &r,
-                    context.version,
-                    &cluster.view(),
-                    broker,
-                ))
-            }
-            Request::Metadata(r) => later(metadata::answer(services, context, r)),
-            Request::Produce(r) => produce::take(services, context, r).await,
-            Request::Fetch(r) => later(fetch::answer(services, context, r)),
-            Request::ListOffsets(r) => later(list_offsets::answer(services, context, r)),
-            Request::OffsetForLeaderEpoch(r) => later(leader_epoch::answer(services, context, r)),
-            Request::CreateTopics(r) => later(topics::create(services, context, r)),
-            Request::DeleteTopics(r) => later(topics::delete(services, context, r)),
-            Request::CreatePartitions(r) => later(partitions::create(services, context, r)),
-            Request::DeleteRecords(r) => later(delete_records::delete(services, context, r)),
-            Request::InitProducerId(r) => later(producer_id::answer(services, context, r)),
-            Request::FindCoordinator(r) => later(find_coordinator::answer(services, context, r)),
-            Request::DescribeCluster(r) => ready(cluster::describe(&services, &context, &r)),
-            Request::DescribeTopicPartitions(r) => {
-                ready(topic_partitions::describe(&services, &context, &r))
-            }
-            Request::AlterReplicaLogDirs(r) => ready(log_dirs::alter(&services, &context, &r)),
-            Request::DescribeLogDirs(r) => ready(log_dirs::describe(&services, &context, r)),
-            Request::DescribeProducers(r) => later(producers::describe(services, context, r)),
-            Request::ListConfigResources(r) => ready(configs::list(&services, &context, &r)),
-            Request::UnregisterBroker(r) => later(unregister::unregister(services, context, r)),
-            Request::UpdateFeatures(r) => later(features::update(services, context, r)),
-            Request::DescribeQuorum(r) => later(quorum::describe(services, context, r)),
-            Request::AlterPartitionReassignments(r) => later(reassign::alter(services, context, r)),
-            Request::ListPartitionReassignments(r) => ready(reassign::list(&services, &context, r)),
-            Request::DescribeAcls(r) => ready(acls::describe(&services, &context, r)),
-            Request::CreateAcls(r) => later(acls::create(services, context, r)),
-            Request::DeleteAcls(r) => later(acls::delete(services, context, r)),
-            Request::AlterClientQuotas(r) => later(quotas::alter(services, context, r)),
-            Request::DescribeClientQuotas(r) => ready(quotas::describe(&services, &context, &r)),
-            Request::DescribeUserScramCredentials(r) => {
-                ready(users::describe(&services, &context, &r))
-            }
-            Request::AlterUserScramCredentials(r) => later(users::alter(services, context, r)),
-            Request::DescribeConfigs(r) => ready(configs::describe(&services, &context, &r)),
-            Request::IncrementalAlterConfigs(r) => {
-                later(configs::incremental(services, context, r))
-            }
-            Request::AlterConfigs(r) => later(configs::replace(services, context, r)),
-            Request::ElectLeaders(r) => later(elect::elect(services, context, r)),
-            Request::AddPartitionsToTxn(r) => {
-                later(transactions::add_partitions(services, context, r))
-            }
-            Request::AddOffsetsToTxn(r) => later(transactions::add_offsets(services, context, r)),
-            Request::EndTxn(r) => later(transactions::end(services, context, r)),
-            Request::WriteTxnMarkers(r) => later(transactions::write_markers(services, context, r)),
-            Request::TxnOffsetCommit(r) => {
-                later(transactions::commit_offsets(services, context, r))
-            }
-            Request::DescribeTransactions(r) => later(transactions::describe(services, context, r)),
-            Request::ListTransactions(r) => later(transactions::list(services, context, r)),
-            Request::ShareGroupHeartbeat(r) => later(share::heartbeat(services, context, r)),
-            Request::ShareGroupDescribe(r) => later(share::describe(services, context, r)),
-            Request::ShareFetch(r) => Box::pin(share::fetch(services, context, r)),
-            Request::ShareAcknowledge(r) => later(share::acknowledge(services, context, r)),
-            Request::DescribeShareGroupOffsets(r) => {
-                later(share::describe_offsets(services, context, r))
-            }
-            Request::AlterShareGroupOffsets(r) => later(share::alter_offsets(services, context, r)),
-            Request::DeleteShareGroupOffsets(r) => {
-                later(share::delete_offsets(services, context, r))
-            }
-            other => Box::pin(groups::take(services, context, other)).await,
-        };
-        if order.is_none() && metadata.is_none() {
-            return answering;
-        }
-        Box::pin(async move {
-            if let Some(metadata) = metadata {
-                metadata.catch_up().await;
-            }
-            let answer = answering.await;
-            if let (Some((order, context)), Answer::Respond(response)) = (order, &answer)
-                && let Some(change) = order.done(response)
-            {
-                context.audit_change(&change);
-            }
-            answer
-        })
-    }
 }
 
 impl Services {

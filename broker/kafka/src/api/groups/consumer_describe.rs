@@ -16,7 +16,7 @@ use logd_replication::cluster::ClusterState;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-pub(super) async fn describe(
+pub async fn describe(
     services: Arc<Services>,
     context: Context,
     request: ConsumerGroupDescribeRequest,

@@ -23,7 +23,7 @@ const DEFAULT_REBALANCE_TIMEOUT_MS: i32 = 300_000;
 
 type Error = (ErrorCode, String);
 
-pub(super) async fn heartbeat(
+pub async fn heartbeat(
     services: Arc<Services>,
     context: Context,
     request: ConsumerGroupHeartbeatRequest,

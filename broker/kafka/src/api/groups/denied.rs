@@ -16,8 +16,8 @@ use logd_proto::messages::{
 };
 use logd_proto::{ErrorCode, message};
 
-/// The answer to a client that may not use the group; nothing if it may.
-pub(super) fn refusal(
+/// The response to a request that must not reach its group. `None` for all other requests.
+pub async fn rejection(
     services: &Services,
     context: &Context,
     request: &Request,
@@ -32,15 +32,18 @@ pub(super) fn refusal(
         Request::OffsetDelete(r) => (Operation::Delete, &r.group_id),
         _ => return None,
     };
-    if services.may(context, operation, Resource::group(group)) {
+    if !services.may(context, operation, Resource::group(group)) {
+        return response(context, request, errors::denied(Kind::Group));
+    }
+    if !services.share.coordinator().is_in_use() {
         return None;
     }
-    response(context, request, errors::denied(Kind::Group))
+    Box::pin(id_conflict(services, context, request)).await
 }
 
 /// The answer to a request that would create a consumer group with the id of a share group. Consumer groups do not depend on
 /// the share coordinator: if that does not respond, the request passes.
-pub(super) async fn id_conflict(
+async fn id_conflict(
     services: &Services,
     context: &Context,
     request: &Request,

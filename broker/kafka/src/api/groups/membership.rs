@@ -30,7 +30,7 @@ const SYNC_PROTOCOL_SINCE: i16 = 5;
 /// From here on several leave at once (KIP-345).
 const LEAVE_BATCH_SINCE: i16 = 3;
 
-pub(super) async fn join<S: Future<Output = ()>>(
+pub async fn join<S: Future<Output = ()>>(
     groups: &Coordinator,
     context: &Context,
     request: JoinGroupRequest,
@@ -131,7 +131,7 @@ pub(super) fn not_joined(version: i16, member_id: &Name, code: ErrorCode) -> Joi
     })
 }
 
-pub(super) async fn sync<S: Future<Output = ()>>(
+pub async fn sync<S: Future<Output = ()>>(
     groups: &Coordinator,
     context: &Context,
     request: SyncGroupRequest,
@@ -197,7 +197,7 @@ fn sync_event(request: &SyncGroupRequest) -> Sync {
     }
 }
 
-pub(super) async fn heartbeat(
+pub async fn heartbeat(
     groups: &Coordinator,
     request: HeartbeatRequest,
 ) -> impl Future<Output = HeartbeatResponse> + use<> {
@@ -225,7 +225,7 @@ pub(super) async fn heartbeat(
     }
 }
 
-pub(super) async fn leave(
+pub async fn leave(
     groups: &Coordinator,
     context: &Context,
     request: LeaveGroupRequest,

@@ -10,8 +10,8 @@ use super::{code, instance, name, outcome, settled, verdict, wire};
 use futures_util::future::join_all;
 use logd_base::access::{Kind, Operation, Resource};
 use logd_groups::{
-    Answer, Commit, CommittedOffset, Coordinator, Event, Fetched, FetchedOffset, Name,
-    OffsetToCommit, Refusal, Verdicts, Wanted,
+    Answer, Commit, CommittedOffset, Event, Fetched, FetchedOffset, Name, OffsetToCommit, Refusal,
+    Verdicts, Wanted,
 };
 use logd_proto::api::served::ApiKey;
 use logd_proto::messages::offset_commit_request::{
@@ -109,15 +109,15 @@ impl Weighed {
     }
 }
 
-pub(super) async fn commit<T: Topics + 'static>(
-    groups: &Coordinator,
-    topics: &T,
+pub async fn commit(
+    services: &Services,
     context: &Context,
-    readable: Question<'_>,
     request: OffsetCommitRequest,
-) -> impl Future<Output = OffsetCommitResponse> + use<T> {
+) -> impl Future<Output = OffsetCommitResponse> + use<> {
+    let topics = services.cluster.view();
+    let readable = services.question(context, Operation::Read, Kind::Topic);
     let (group, by_id) = (request.group_id.clone(), context.version >= TOPIC_IDS_SINCE);
-    let weighed = Weighed::new(topics, readable, request, by_id);
+    let weighed = Weighed::new(&*topics, readable, request, by_id);
     let submitted = if weighed.commit.offsets.is_empty() {
         None
     } else {
@@ -126,7 +126,7 @@ pub(super) async fn commit<T: Topics + 'static>(
             ..weighed.commit.clone()
         };
         let event = |ticket| Event::Commit(ticket, commit);
-        Some(groups.submit(&group, event).await)
+        Some(services.groups.submit(&group, event).await)
     };
     async move {
         let verdicts = match submitted {
@@ -246,13 +246,12 @@ struct Underway {
     submitted: Result<Answer<Result<Fetched, Refusal>>, ErrorCode>,
 }
 
-pub(super) async fn fetch<T: Topics + Send + Sync + 'static>(
+pub async fn fetch(
     services: &Arc<Services>,
-    topics: Arc<T>,
     context: &Context,
     request: OffsetFetchRequest,
-) -> impl Future<Output = OffsetFetchResponse> + use<T> {
-    let version = context.version;
+) -> impl Future<Output = OffsetFetchResponse> + use<> {
+    let (version, topics) = (context.version, services.cluster.view());
     let mut shown = services.question(context, Operation::Describe, Kind::Group);
     let (mut underway, stable) = (Vec::new(), request.require_stable);
     for group in requested(version, request) {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 /// From here on a group that does not exist is an error; before, it is a dead one.
 const NOT_FOUND_SINCE: i16 = 6;
 
-pub(super) async fn list(
+pub async fn list(
     services: Arc<Services>,
     context: Context,
     request: ListGroupsRequest,
@@ -83,7 +83,7 @@ fn row(group: &Listed) -> ListedGroup {
     })
 }
 
-pub(super) async fn describe(
+pub async fn describe(
     services: &Services,
     context: &Context,
     request: DescribeGroupsRequest,

@@ -1,11 +1,11 @@
 //! DeleteGroups and OffsetDelete.
 
-use super::super::Services;
 use super::super::errors::told;
-use super::super::permission::Question;
+use super::super::{Context, Services};
 use super::{code, name, outcome, settled, verdict};
 use futures_util::future::join_all;
-use logd_groups::{Coordinator, Event, Name, Refusal, Verdicts};
+use logd_base::access::{Kind, Operation};
+use logd_groups::{Event, Name, Refusal, Verdicts};
 use logd_proto::messages::delete_groups_response::DeletableGroupResult;
 use logd_proto::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -14,14 +14,14 @@ use logd_proto::messages::{
     DeleteGroupsRequest, DeleteGroupsResponse, OffsetDeleteRequest, OffsetDeleteResponse,
 };
 use logd_proto::{ErrorCode, StrBytes, message};
-use logd_replication::cluster::ClusterState;
 use std::future::Future;
 
-pub(super) async fn delete_groups(
+pub async fn delete_groups(
     services: &Services,
-    mut deletable: Question<'_>,
+    context: &Context,
     request: DeleteGroupsRequest,
 ) -> impl Future<Output = DeleteGroupsResponse> + use<> {
+    let mut deletable = services.question(context, Operation::Delete, Kind::Group);
     let mut underway = Vec::with_capacity(request.groups_names.len());
     for group in request.groups_names {
         let submitted = match deletable.check(&group) {
@@ -57,12 +57,13 @@ pub(super) async fn delete_groups(
     }
 }
 
-pub(super) async fn delete_offsets(
-    groups: &Coordinator,
-    topics: &ClusterState,
-    mut readable: Question<'_>,
+pub async fn delete_offsets(
+    services: &Services,
+    context: &Context,
     request: OffsetDeleteRequest,
 ) -> impl Future<Output = OffsetDeleteResponse> + use<> {
+    let topics = services.cluster.view();
+    let mut readable = services.question(context, Operation::Read, Kind::Topic);
     let asked = request.topics.into_iter().map(|topic| {
         let allowed = readable.check(&topic.name);
         let known = topics.topic(&topic.name);
@@ -78,7 +79,7 @@ pub(super) async fn delete_offsets(
     let asked: Asked = asked.collect();
     let places: Vec<(Name, i32)> = asked.iter().flat_map(places).collect();
     let event = |ticket| Event::DeleteOffsets(ticket, places);
-    let submitted = groups.submit(&request.group_id, event).await;
+    let submitted = services.groups.submit(&request.group_id, event).await;
     async move { deleted(asked, outcome(submitted).await) }
 }
 

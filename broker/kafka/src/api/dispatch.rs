@@ -1,0 +1,317 @@
+//! Declares each Kafka API once: its pipelining, metadata catch-up, auditing and handler.
+//!
+//! No column has a default, and a served API without a row does not compile.
+
+use super::audit::{self, AuditPolicy};
+use super::groups::{
+    consumer_describe, consumer_heartbeat, denied, membership, offsets, overview, removal,
+};
+use super::{
+    Answer, Answering, Context, Handler, RequestTimer, Services, acls, cluster, configs,
+    delete_records, elect, features, fetch, find_coordinator, leader_epoch, list_offsets, log_dirs,
+    metadata, partitions, produce, producer_id, producers, quorum, quotas, ready, reassign, share,
+    topic_partitions, topics, transactions, unregister, users, versions,
+};
+use MetadataPolicy::{CatchUp, Local};
+use logd_base::access::Kind::{self, Cluster, Group, Topic};
+use logd_base::access::Operation::{self, Alter, AlterConfigs, Create, Delete};
+use logd_proto::api::served::{ApiKey, Request, Response};
+use logd_proto::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+struct ApiPolicy {
+    pipelining: Pipelining,
+    metadata: MetadataPolicy,
+    audit: AuditPolicy,
+}
+
+enum Pipelining {
+    /// The request runs beside the other pipelined requests of its connection.
+    Pipelined,
+    /// The request waits for the earlier ones of its connection, and later ones wait for it.
+    Serial,
+}
+
+enum MetadataPolicy {
+    /// The handler uses the metadata that this broker has.
+    Local,
+    /// Kafka forwards the request to its controller, which validates it against all earlier changes. So this broker
+    /// catches up before it polls the handler, which must be deferred. Only a client with this permission on some
+    /// resource of these kinds causes that traffic. The handler still authorizes each resource.
+    CatchUp(Operation, &'static [Kind]),
+}
+
+impl ApiPolicy {
+    fn needs_catch_up(&self, permits: impl Fn(Operation, Kind) -> bool) -> bool {
+        match self.metadata {
+            Local => false,
+            CatchUp(operation, kinds) => kinds.iter().any(|kind| permits(operation, *kind)),
+        }
+    }
+}
+
+/// A row is `key: Pipelining, MetadataPolicy, AuditPolicy => handler;`. Whatever the handler's expression awaits is done
+/// before the connection's next request starts, so appends and group events are queued in order.
+macro_rules! api_table {
+    (
+        services: $services:ident, context: $context:ident, request: $request:ident;
+        $($api:ident: $pipelining:ident, $metadata:expr, $audit:ident $(($describe:path))? => $handler:expr;)+
+    ) => {
+        const fn policy(api: ApiKey) -> Option<&'static ApiPolicy> {
+            match api {
+                $(ApiKey::$api => {
+                    const POLICY: &ApiPolicy = &ApiPolicy {
+                        pipelining: Pipelining::$pipelining,
+                        metadata: $metadata,
+                        audit: AuditPolicy::$audit $((|request, response| match (request, response) {
+                            (Request::$api(request), Response::$api(response)) => $describe(request, response),
+                            _ => None,
+                        }))?,
+                    };
+                    Some(POLICY)
+                })+
+                _ => None,
+            }
+        }
+
+        #[allow(unused_variables, reason = "the SASL rows ignore their requests")]
+        async fn start_handler($services: Arc<Services>, $context: Context, request: Request) -> Answering {
+            match request {
+                $(Request::$api($request) => $handler,)+
+                _ => close(),
+            }
+        }
+    };
+}
+
+api_table! {
+    services: s, context: c, request: r;
+
+    // Records
+    Produce: Pipelined, Local, Unaudited => produce::take(s, c, r).await;
+    Fetch: Pipelined, Local, Unaudited => defer(fetch::answer(s, c, r));
+    ListOffsets: Serial, Local, Unaudited => defer(list_offsets::answer(s, c, r));
+    OffsetForLeaderEpoch: Serial, Local, Unaudited => defer(leader_epoch::answer(s, c, r));
+    DescribeProducers: Serial, Local, Unaudited => defer(producers::describe(s, c, r));
+    DeleteRecords: Serial, Local, FromResponse(audit::deleted_records) => defer(delete_records::delete(s, c, r));
+
+    // Topics
+    Metadata: Serial, Local, Unaudited => defer(metadata::answer(s, c, r));
+    DescribeTopicPartitions: Serial, Local, Unaudited => ready(topic_partitions::describe(&s, &c, &r));
+    CreateTopics: Serial, CatchUp(Create, &[Cluster, Topic]), Unaudited => defer(topics::create(s, c, r));
+    DeleteTopics: Serial, CatchUp(Delete, &[Cluster, Topic]), InHandler => defer(topics::delete(s, c, r));
+    CreatePartitions: Serial, CatchUp(Alter, &[Topic]), Unaudited => defer(partitions::create(s, c, r));
+    ElectLeaders: Serial, CatchUp(Alter, &[Cluster]), Unaudited => defer(elect::elect(s, c, r));
+    AlterPartitionReassignments: Serial, CatchUp(Alter, &[Cluster]), FromResponse(audit::reassignments)
+        => defer(reassign::alter(s, c, r));
+    ListPartitionReassignments: Serial, Local, Unaudited => ready(reassign::list(&s, &c, r));
+
+    // Consumer groups. Boxing keeps their futures out of the one that every request uses.
+    FindCoordinator: Serial, Local, Unaudited => defer(find_coordinator::answer(s, c, r));
+    JoinGroup: Pipelined, Local, Unaudited => defer(Box::pin(membership::join(&s.groups, &c, r, s.stop())).await);
+    SyncGroup: Pipelined, Local, Unaudited => defer(Box::pin(membership::sync(&s.groups, &c, r, s.stop())).await);
+    Heartbeat: Pipelined, Local, Unaudited => defer(Box::pin(membership::heartbeat(&s.groups, r)).await);
+    LeaveGroup: Pipelined, Local, Unaudited => defer(Box::pin(membership::leave(&s.groups, &c, r)).await);
+    OffsetCommit: Serial, Local, Unaudited => defer(Box::pin(offsets::commit(&s, &c, r)).await);
+    OffsetFetch: Serial, Local, Unaudited => defer(Box::pin(offsets::fetch(&s, &c, r)).await);
+    DescribeGroups: Serial, Local, Unaudited => defer(Box::pin(overview::describe(&s, &c, r)).await);
+    ListGroups: Serial, Local, Unaudited => defer(overview::list(s, c, r));
+    ConsumerGroupHeartbeat: Serial, Local, Unaudited => defer(consumer_heartbeat::heartbeat(s, c, r));
+    ConsumerGroupDescribe: Serial, Local, Unaudited => defer(consumer_describe::describe(s, c, r));
+    DeleteGroups: Serial, Local, FromResponse(audit::deleted_groups)
+        => defer(Box::pin(removal::delete_groups(&s, &c, r)).await);
+    OffsetDelete: Serial, Local, FromResponse(audit::deleted_offsets)
+        => defer(Box::pin(removal::delete_offsets(&s, &c, r)).await);
+
+    // Share groups
+    ShareGroupHeartbeat: Serial, Local, Unaudited => defer(share::heartbeat(s, c, r));
+    ShareGroupDescribe: Serial, Local, Unaudited => defer(share::describe(s, c, r));
+    ShareFetch: Serial, Local, Unaudited => Box::pin(share::fetch(s, c, r));
+    ShareAcknowledge: Serial, Local, Unaudited => defer(share::acknowledge(s, c, r));
+    DescribeShareGroupOffsets: Serial, Local, Unaudited => defer(share::describe_offsets(s, c, r));
+    AlterShareGroupOffsets: Serial, Local, InHandler => defer(share::alter_offsets(s, c, r));
+    DeleteShareGroupOffsets: Serial, Local, InHandler => defer(share::delete_offsets(s, c, r));
+
+    // Transactions
+    InitProducerId: Serial, Local, Unaudited => defer(producer_id::answer(s, c, r));
+    AddPartitionsToTxn: Serial, Local, Unaudited => defer(transactions::add_partitions(s, c, r));
+    AddOffsetsToTxn: Serial, Local, Unaudited => defer(transactions::add_offsets(s, c, r));
+    TxnOffsetCommit: Serial, Local, Unaudited => defer(transactions::commit_offsets(s, c, r));
+    EndTxn: Serial, Local, Unaudited => defer(transactions::end(s, c, r));
+    DescribeTransactions: Serial, Local, Unaudited => defer(transactions::describe(s, c, r));
+    ListTransactions: Serial, Local, Unaudited => defer(transactions::list(s, c, r));
+    WriteTxnMarkers: Serial, Local, FromResponse(audit::ended_transactions)
+        => defer(transactions::write_markers(s, c, r));
+
+    // Brokers and configuration
+    ApiVersions: Serial, Local, Unaudited => ready(api_versions(&s, &c, &r));
+    DescribeCluster: Serial, Local, Unaudited => ready(cluster::describe(&s, &c, &r));
+    DescribeQuorum: Serial, Local, Unaudited => defer(quorum::describe(s, c, r));
+    DescribeLogDirs: Serial, Local, Unaudited => ready(log_dirs::describe(&s, &c, r));
+    AlterReplicaLogDirs: Serial, Local, Unaudited => ready(log_dirs::alter(&s, &c, &r));
+    UnregisterBroker: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(unregister::unregister(s, c, r));
+    UpdateFeatures: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(features::update(s, c, r));
+    ListConfigResources: Serial, Local, Unaudited => ready(configs::list(&s, &c, &r));
+    DescribeConfigs: Serial, Local, Unaudited => ready(configs::describe(&s, &c, &r));
+    AlterConfigs: Serial, CatchUp(AlterConfigs, &[Cluster, Topic, Group]), InHandler
+        => defer(configs::replace(s, c, r));
+    IncrementalAlterConfigs: Serial, CatchUp(AlterConfigs, &[Cluster, Topic, Group]), InHandler
+        => defer(configs::incremental(s, c, r));
+
+    // Access control
+    DescribeAcls: Serial, Local, Unaudited => ready(acls::describe(&s, &c, r));
+    CreateAcls: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(acls::create(s, c, r));
+    DeleteAcls: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(acls::delete(s, c, r));
+    DescribeClientQuotas: Serial, Local, Unaudited => ready(quotas::describe(&s, &c, &r));
+    AlterClientQuotas: Serial, CatchUp(AlterConfigs, &[Cluster]), InHandler => defer(quotas::alter(s, c, r));
+    DescribeUserScramCredentials: Serial, Local, Unaudited => ready(users::describe(&s, &c, &r));
+    AlterUserScramCredentials: Serial, CatchUp(Alter, &[Cluster]), InHandler => defer(users::alter(s, c, r));
+
+    // The connection's authenticator handles these before dispatch.
+    SaslHandshake: Serial, Local, Unaudited => close();
+    SaslAuthenticate: Serial, Local, Unaudited => close();
+}
+
+// `ApiKey` is non-exhaustive, so a `match` cannot check this.
+const _: () = {
+    let mut apis = ApiKey::ALL;
+    while let [api, rest @ ..] = apis {
+        assert!(policy(*api).is_some(), "a served API has no row");
+        apis = rest;
+    }
+};
+
+/// Whether a request may run beside other such requests of its connection.
+pub(crate) fn is_pipelined(api: ApiKey) -> bool {
+    policy(api).is_some_and(|policy| matches!(policy.pipelining, Pipelining::Pipelined))
+}
+
+/// Leaves the work to the future that yields the response.
+fn defer<R: Into<Response>>(future: impl Future<Output = R> + Send + 'static) -> Answering {
+    Box::pin(async move { Answer::Respond(future.await.into()) })
+}
+
+fn close() -> Answering {
+    Box::pin(std::future::ready(Answer::Close))
+}
+
+fn api_versions(
+    services: &Services,
+    context: &Context,
+    request: &ApiVersionsRequest,
+) -> ApiVersionsResponse {
+    let cluster = &services.cluster;
+    let broker = (cluster.cluster_id(), cluster.node_id());
+    versions::answer(request, context.version, &cluster.view(), broker)
+}
+
+/// The broker's [`Handler`].
+#[derive(Debug, Clone)]
+pub struct Api(pub Arc<Services>);
+
+impl Handler for Api {
+    fn has_produce_quota(&self, context: &Context) -> bool {
+        self.0.has_produce_quota(context)
+    }
+
+    fn request_timer(&self, context: &Context) -> RequestTimer {
+        RequestTimer::new(&self.0, context)
+    }
+
+    fn charge_connection(&self, client: IpAddr) -> Duration {
+        self.0.connected(client)
+    }
+
+    fn connection_closed(&self, connection: u64) {
+        // A stopping broker closes the connections itself, which must not use up the records' deliveries.
+        if !*self.0.stopping.borrow() {
+            self.0.share.connection_closed(connection);
+        }
+    }
+
+    async fn take(&self, context: Context, request: Request) -> Answering {
+        let services = &self.0;
+        let Some(policy) = policy(request.api()) else {
+            return close();
+        };
+        if let Some(response) = denied::rejection(services, &context, &request).await {
+            return ready(response);
+        }
+        let audited = policy.audit.retain(&context, &request);
+        let metadata = policy
+            .needs_catch_up(|operation, kind| services.may_use_some(&context, operation, kind))
+            .then(|| services.cluster.metadata.clone());
+        let handler = start_handler(services.clone(), context, request).await;
+        if audited.is_none() && metadata.is_none() {
+            return handler;
+        }
+        Box::pin(async move {
+            if let Some(metadata) = metadata {
+                metadata.catch_up().await;
+            }
+            let outcome = handler.await;
+            if let (Some(audited), Answer::Respond(response)) = (audited, &outcome) {
+                audited.record(response);
+            }
+            outcome
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The names of the served APIs that meet a condition, sorted.
+    fn served(condition: impl Fn(ApiKey, &ApiPolicy) -> bool) -> String {
+        let all = ApiKey::ALL.iter().copied();
+        let chosen = all.filter(|api| condition(*api, policy(*api).unwrap()));
+        let mut names: Vec<_> = chosen.map(ApiKey::name).collect();
+        names.sort_unstable();
+        names.join(" ")
+    }
+
+    #[test]
+    fn every_served_api_is_audited_or_has_a_reason_not_to_be() {
+        let reads = "Describe List Fetch Metadata FindCoordinator ApiVersions OffsetForLeaderEpoch";
+        let client_traffic = "Produce Heartbeat JoinGroup SyncGroup LeaveGroup OffsetCommit ShareAcknowledge ToTxn EndTxn Sasl";
+        let unaudited = served(|api, policy| {
+            let mut exempt = reads.split(' ').chain(client_traffic.split(' '));
+            matches!(policy.audit, AuditPolicy::Unaudited)
+                && !exempt.any(|word| api.name().contains(word))
+        });
+        // These administrative requests delete nothing and grant nothing.
+        assert_eq!(
+            unaudited,
+            "AlterReplicaLogDirs CreatePartitions CreateTopics ElectLeaders"
+        );
+    }
+
+    #[test]
+    fn only_records_and_group_membership_are_pipelined() {
+        assert_eq!(
+            served(|api, _| is_pipelined(api)),
+            "Fetch Heartbeat JoinGroup LeaveGroup Produce SyncGroup"
+        );
+    }
+
+    #[test]
+    fn a_client_reaches_the_controller_only_with_changes_that_it_may_make() {
+        let apis = |granted: (Operation, Kind)| {
+            served(|_, policy| {
+                policy.needs_catch_up(|operation, kind| (operation, kind) == granted)
+            })
+        };
+        assert_eq!(apis((Operation::Write, Topic)), "");
+        assert_eq!(apis((Operation::Describe, Cluster)), "");
+        assert_eq!(apis((Create, Topic)), "CreateTopics");
+        assert_eq!(apis((Delete, Topic)), "DeleteTopics");
+        assert_eq!(apis((Alter, Topic)), "CreatePartitions");
+        assert_eq!(
+            apis((AlterConfigs, Group)),
+            "AlterConfigs IncrementalAlterConfigs"
+        );
+    }
+}
