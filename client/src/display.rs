@@ -2,6 +2,7 @@
 
 use jiff::fmt::friendly::{Designator, Spacing, SpanPrinter};
 use jiff::{Span, SpanRound, Unit};
+use logd_properties::units::{parse_duration, parse_size};
 
 /// The text as one word of a shell command.
 pub fn shell_word(word: &str) -> String {
@@ -14,27 +15,13 @@ pub fn shell_word(word: &str) -> String {
 
 /// A positive size with an optional binary unit.
 pub fn byte_count(text: &str) -> Option<i64> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "kib" => 10,
-        "mib" => 20,
-        "gib" => 30,
-        "tib" => 40,
-        _ => return None,
-    };
-    let count: i64 = digits.parse().ok()?;
-    count.checked_mul(1 << shift).filter(|bytes| *bytes > 0)
+    parse_size(text).ok().filter(|bytes| *bytes > 0)
 }
 
 /// The milliseconds of a span such as `7d`, which brokers do not understand.
 fn milliseconds(text: &str) -> Option<i64> {
-    let span: Span = text.parse().ok()?;
-    let days = SpanRound::new()
-        .largest(Unit::Millisecond)
-        .days_are_24_hours();
-    let span = span.round(days).ok()?;
-    Some(span.get_milliseconds()).filter(|ms| *ms > 0)
+    let ms = i64::try_from(parse_duration(text)?.as_millis());
+    ms.ok().filter(|ms| *ms > 0)
 }
 
 /// A topic config as brokers take it: `7d` becomes milliseconds and `5MiB` becomes bytes. Any other value is unchanged,
@@ -82,7 +69,7 @@ mod tests {
         assert_eq!(milliseconds("7d"), Some(604_800_000));
         assert_eq!(milliseconds("90 minutes"), Some(5_400_000));
         assert_eq!(milliseconds("1w"), Some(604_800_000));
-        for wrong in ["", "-7d", "soon", "5", "1 month"] {
+        for wrong in ["", "-7d", "soon", "5", "1 month", "1M", "0s"] {
             assert_eq!(milliseconds(wrong), None, "{wrong:?}");
         }
     }

@@ -3,6 +3,8 @@
 //! Values may be passwords, so no error and no `Debug` output here contains one.
 
 pub mod jaas;
+#[cfg(feature = "units")]
+pub mod units;
 
 use java_properties::{LineContent, PropertiesIter};
 use std::fs::File;

@@ -4,7 +4,7 @@
 //! setting's name ends with. `GB` is refused, because people mean either of two sizes by it.
 //! Not here: which values a setting takes (`start`).
 
-use jiff::{Span, SpanRelativeTo};
+use logd_properties::units::{SIZE_PREFIXES, SizeError, parse_duration, parse_size};
 
 /// What a setting's number counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,9 +34,6 @@ const TIMES: [(&str, i64); 5] = [
     ("s", 1_000),
     ("ms", 1),
 ];
-
-/// Letters of the units of sizes: each is 1024 times the one after it.
-const SIZES: [(&str, u32); 4] = [("t", 40), ("g", 30), ("m", 20), ("k", 10)];
 
 impl Unit {
     /// By the last word of a setting's name, in the file's form or in Kafka's; `None` if its
@@ -72,7 +69,10 @@ impl Unit {
             return Ok(number);
         }
         match self {
-            Unit::Bytes => bytes(text),
+            Unit::Bytes => parse_size(text).map_err(|error| match error {
+                SizeError::Ambiguous { prefix, shift } => either(&prefix.to_uppercase(), shift),
+                SizeError::Invalid => self.takes().to_owned(),
+            }),
             _ => milliseconds(text)
                 .filter(|ms| ms % self.milliseconds() == 0)
                 .map(|ms| ms / self.milliseconds())
@@ -86,7 +86,9 @@ impl Unit {
             return None;
         }
         if self == Unit::Bytes {
-            let unit = SIZES.iter().find(|(_, bits)| number % (1 << bits) == 0);
+            let unit = SIZE_PREFIXES
+                .iter()
+                .find(|(_, bits)| number % (1 << bits) == 0);
             return unit
                 .map(|(letter, bits)| format!("{}{}iB", number >> bits, letter.to_uppercase()));
         }
@@ -104,45 +106,11 @@ impl Unit {
     }
 }
 
-/// A span of time that has the same length whenever it begins: months and years do not.
+/// A duration in any letter case, if it is a whole number of milliseconds.
 fn milliseconds(text: &str) -> Option<i64> {
-    let span: Span = text.to_ascii_lowercase().parse().ok()?;
-    let length = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-    let is_whole = length.subsec_nanos() % 1_000_000 == 0;
-    let ms = i64::try_from(length.as_millis()).ok()?;
-    (is_whole && ms >= 0).then_some(ms)
-}
-
-/// A size with its unit. Written here because libraries count fractions in floating point.
-fn bytes(text: &str) -> Result<i64, String> {
-    let refused = || Unit::Bytes.takes().to_owned();
-    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.');
-    let (number, unit) = text.split_at(end.unwrap_or(text.len()));
-    let unit = unit.trim_start().to_ascii_lowercase();
-    let power = |letter: &str| SIZES.iter().find(|(l, _)| *l == letter);
-    let bits = match unit.strip_suffix("ib").or_else(|| unit.strip_suffix('i')) {
-        Some(letter) => power(letter).ok_or_else(refused)?.1,
-        None if unit == "b" => 0,
-        None => {
-            let letter = unit.strip_suffix('b').unwrap_or(&unit);
-            let (letter, bits) = power(letter).ok_or_else(refused)?;
-            return Err(either(&letter.to_uppercase(), *bits));
-        }
-    };
-    let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
-    if whole.is_empty() || part.is_empty() {
-        return Err(refused());
-    }
-    let digits = format!("{whole}{part}").parse::<i128>();
-    let digits = digits.ok().and_then(|d| d.checked_mul(1 << bits));
-    let parts = u32::try_from(part.len()).ok();
-    let parts = parts.and_then(|n| 10_i128.checked_pow(n));
-    match (digits, parts) {
-        (Some(digits), Some(parts)) if digits % parts == 0 => {
-            i64::try_from(digits / parts).map_err(|_| refused())
-        }
-        _ => Err(refused()),
-    }
+    let length = parse_duration(&text.to_ascii_lowercase())?;
+    let is_whole = length.subsec_nanos().is_multiple_of(1_000_000);
+    i64::try_from(length.as_millis()).ok().filter(|_| is_whole)
 }
 
 /// Says why `GB` is not taken, and what to write.
@@ -310,7 +278,7 @@ mod tests {
 
         #[test]
         fn no_size_overflows_or_is_rounded(whole: u64, part in 0..1000_u32, power in 0..4_usize) {
-            let (letter, bits) = SIZES[power];
+            let (letter, bits) = SIZE_PREFIXES[power];
             let thousandths = (i128::from(whole) * 1000 + i128::from(part)) << bits;
             let exact = i64::try_from(thousandths / 1000).ok().filter(|_| thousandths % 1000 == 0);
             let read = Unit::Bytes.read(&format!("{whole}.{part:03}{letter}iB"));

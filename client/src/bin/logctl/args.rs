@@ -8,6 +8,7 @@ use logd_client::Compression;
 pub use logd_client::display::byte_count;
 use logd_client::display::config_value;
 use logd_client::properties::{KAFKA_PORT, address};
+use logd_properties::units::parse_timeout;
 
 /// Who is asked if the user names nobody.
 pub const BROKER: &str = "127.0.0.1:9092";
@@ -44,23 +45,11 @@ pub fn node_path(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// `500ms`, `10s`, `2m`, `1h`; a number alone counts seconds.
+/// `500ms`, `10s`, `1m30s`, `1d`; a number alone counts seconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
     const EXPECTED: &str = "expected a positive duration such as 500ms, 10s or 2m";
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let seconds = match &text[digits.len()..] {
-        "ms" => 0.001,
-        "s" | "" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(EXPECTED.to_owned()),
-    };
-    let count: f64 = digits.parse().map_err(|_| EXPECTED)?;
-    let duration = Duration::try_from_secs_f64(count * seconds).map_err(|_| EXPECTED)?;
-    match duration.is_zero() {
-        true => Err(EXPECTED.to_owned()),
-        false => Ok(duration),
-    }
+    let duration = parse_timeout(text).filter(|duration| !duration.is_zero());
+    duration.ok_or_else(|| EXPECTED.to_owned())
 }
 
 /// `key=value`; the value may be empty and may contain further `=`.
@@ -201,7 +190,22 @@ mod tests {
         assert_eq!(seen("1.5s"), 1500);
         assert_eq!(seen("3"), 3000);
         assert_eq!(seen("2m"), 120_000);
-        for wrong in ["", "s", "0s", "-1s", "10 parsecs", "1d", "inf", "1e300h"] {
+        assert_eq!(seen("1m30s"), 90_000);
+        assert_eq!(seen("1d"), 86_400_000);
+        for text in [".5m", "30.s", "+30s", "3e1", "3e1s"] {
+            assert_eq!(seen(text), 30_000, "{text}");
+        }
+        for wrong in [
+            "",
+            "s",
+            "0s",
+            "-1s",
+            "10 parsecs",
+            "1m30",
+            "1M",
+            "inf",
+            "1e300h",
+        ] {
             assert!(duration(wrong).is_err(), "{wrong:?}");
         }
     }
@@ -212,6 +216,8 @@ mod tests {
         assert_eq!(size("500KiB"), Ok(500 << 10));
         assert_eq!(size("5mib"), Ok(5 << 20));
         assert_eq!(size("1GiB"), Ok(1 << 30));
+        assert_eq!(size("+1KiB"), Ok(1024));
+        assert_eq!(size("1.5 Ki"), Ok(1536));
         for wrong in [
             "",
             "0",
