@@ -8,6 +8,7 @@
 //! waits for records does not hold up a produce.
 //! Not here: the order of the answers.
 
+use crate::api::is_pipelined;
 use bytes::Bytes;
 use logd_network::{FREE_BYTES, MemoryPermit, SharedLimits};
 use logd_proto::api::served::ApiKey;
@@ -71,7 +72,7 @@ impl Pipeline {
             .as_ref()
             .map(|(frame, _)| (kind(frame), frame.len()))?;
         if let Some(&(last, _)) = self.in_flight.back()
-            && !(last.is_some_and(overlaps) && kind.is_some_and(overlaps))
+            && !(last.is_some_and(is_pipelined) && kind.is_some_and(is_pipelined))
         {
             return None;
         }
@@ -116,18 +117,6 @@ impl Pipeline {
 /// A request's kind is in its first two bytes.
 pub(super) fn kind(frame: &[u8]) -> Option<ApiKey> {
     ApiKey::from_code(i16::from_be_bytes(*frame.first_chunk()?))
-}
-
-fn overlaps(kind: ApiKey) -> bool {
-    matches!(
-        kind,
-        ApiKey::Produce
-            | ApiKey::Fetch
-            | ApiKey::JoinGroup
-            | ApiKey::SyncGroup
-            | ApiKey::Heartbeat
-            | ApiKey::LeaveGroup
-    )
 }
 
 #[cfg(test)]
