@@ -1,19 +1,17 @@
 //! `logd healthcheck`: asks the broker that has the same settings whether it is ready. It is for
 //! container images without an HTTP client.
 //!
-//! Promise: an answer within `PATIENCE`, from the same `/readyz` that everybody else asks.
+//! Promise: an answer within `TIMEOUT`, from the same `/readyz` that everybody else asks.
 //! Not here: what ready means (see `admin`).
 
+use logd_http::{HttpError, StatusCode, probe};
 use std::fmt;
-use std::io::{self, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+use tokio::runtime::Builder;
 
 /// The broker answers from memory, and callers of the check time out a little later than this.
-const PATIENCE: Duration = Duration::from_secs(3);
-
-/// More than the HTTP head and the one line of the body.
-const ANSWER_BYTES_MAX: usize = 4096;
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What the broker said of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,15 +32,21 @@ impl fmt::Display for Verdict {
 
 /// Asks the broker whose admin address is `admin`.
 pub fn ask(admin: SocketAddr) -> Verdict {
-    let address = reachable(admin);
-    match get_readyz(address) {
-        Ok(answer) => read(&answer).unwrap_or_else(|| {
-            Verdict::NotReady(format!(
-                "{address} does not answer as a broker's admin port"
-            ))
-        }),
-        Err(error) => Verdict::NotReady(format!("{address} does not answer: {error}")),
-    }
+    let address = reachable(admin).to_string();
+    let runtime = match Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return Verdict::NotReady(format!("the check cannot start: {error}")),
+    };
+    Verdict::NotReady(
+        match runtime.block_on(probe(&address, "/readyz", TIMEOUT)) {
+            Ok((StatusCode::OK, _)) => return Verdict::Ready,
+            Ok((_, line)) => line,
+            Err(HttpError::Invalid(_)) => {
+                format!("{address} does not answer as a broker's admin port")
+            }
+            Err(error) => format!("{address} does not answer: {error}"),
+        },
+    )
 }
 
 /// A broker that listens on all addresses is reached on loopback.
@@ -55,44 +59,10 @@ fn reachable(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, address.port())
 }
 
-fn get_readyz(address: SocketAddr) -> io::Result<String> {
-    let deadline = Instant::now() + PATIENCE;
-    // The standard library refuses a timeout of zero.
-    let left = || {
-        let left = deadline.saturating_duration_since(Instant::now());
-        left.max(Duration::from_millis(1))
-    };
-    let mut socket = TcpStream::connect_timeout(&address, left())?;
-    socket.set_write_timeout(Some(left()))?;
-    let request = format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    socket.write_all(request.as_bytes())?;
-    let mut answer = vec![0; ANSWER_BYTES_MAX];
-    let mut filled = 0;
-    loop {
-        socket.set_read_timeout(Some(left()))?;
-        let read = socket.read(&mut answer[filled..])?;
-        filled += read;
-        // A full buffer reads zero bytes too.
-        if read == 0 {
-            answer.truncate(filled);
-            return Ok(String::from_utf8_lossy(&answer).into_owned());
-        }
-    }
-}
-
-/// `None` if it is not HTTP.
-fn read(answer: &str) -> Option<Verdict> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    let status = head.strip_prefix("HTTP/1.1 ")?.split(' ').next()?;
-    Some(match status {
-        "200" => Verdict::Ready,
-        _ => Verdict::NotReady(body.lines().next().unwrap_or_default().trim().to_owned()),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::{Read, Write};
     use std::net::TcpListener;
 
     /// Answers one connection.
@@ -119,6 +89,20 @@ mod tests {
                 .to_string()
                 .contains("does not answer as a broker")
         );
+    }
+
+    #[test]
+    fn a_long_response_is_cut_off() {
+        let long = format!("HTTP/1.1 503 Busy\r\n\r\n{}", "x".repeat(5000));
+        assert_eq!(ask(serve(long.leak())), Verdict::NotReady("x".repeat(4096)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_broker_times_out() {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap().to_string();
+        let error = probe(&address, "/readyz", TIMEOUT).await.unwrap_err();
+        assert_eq!(error.to_string(), "no progress for 3s");
     }
 
     #[test]

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use hyper::StatusCode;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio::sync::Mutex;
@@ -15,7 +14,7 @@ use url::form_urlencoded::{Serializer, byte_serialize};
 use url::{Host, Url};
 
 use super::error::SettingsError;
-use super::http::{self, HttpError};
+use super::http::{self, SendError, StatusCode};
 use crate::error::LoginError;
 use crate::{Login, Tls};
 
@@ -125,8 +124,8 @@ impl TokenEndpoint {
         let url = &self.url;
         let (status, body) = self.request().await.map_err(|error| {
             LoginError::TokenUnavailable(match error {
-                HttpError::Transport(why) | HttpError::Invalid(why) => format!("{url}: {why}"),
-                HttpError::Tls(error) => format!("{url} (see {}): {error}", self.client.ca_setting),
+                SendError::Http(why) => format!("{url}: {why}"),
+                SendError::Tls(error) => format!("{url} (see {}): {error}", self.client.ca_setting),
             })
         })?;
         let json = (self.client.parse_json)(body.as_bytes()).unwrap_or_default();
@@ -135,7 +134,7 @@ impl TokenEndpoint {
         Ok(token)
     }
 
-    async fn request(&self) -> Result<(StatusCode, String), HttpError> {
+    async fn request(&self) -> Result<(StatusCode, String), SendError> {
         let client = &self.client;
         let encoded = |bytes: &[u8]| byte_serialize(bytes).collect::<String>();
         let (id, secret) = (client.client_id.as_bytes(), &client.client_secret);
@@ -150,9 +149,13 @@ impl TokenEndpoint {
             .extend_pairs(client.scope.iter().map(|scope| ("scope", scope)))
             .finish()
             .into();
-        let (url, tls) = (&self.url, client.tls.as_ref());
-        let response = http::send("POST", url, &headers, &form, tls, STALL_LIMIT, || ());
-        let mut response = response.await?;
+        let request = http::Request {
+            method: "POST",
+            headers: &headers,
+            body: form,
+            ..http::request(&self.url, STALL_LIMIT)
+        };
+        let mut response = http::send(&self.url, client.tls.as_ref(), request).await?;
         Ok((response.status, response.text().await?))
     }
 }

@@ -2,23 +2,20 @@
 
 use super::keys::KeySet;
 use crate::config::start::{JwksLocation, OAuthConfig};
-use bytes::Bytes;
-use http::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
-use http::{Request, StatusCode, Uri};
-use http_body_util::{BodyExt, Empty, LengthLimitError, Limited};
-use hyper_util::rt::TokioIo;
+use http::Uri;
 use logd_crypto::{TrustStore, read_file};
+use logd_http::{Request, Socket, StatusCode};
 use rustls::pki_types::ServerName;
 use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_MIB_MAX: usize = 1;
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// Never reached: [`LOAD_TIMEOUT`] ends a stalled load first.
+const STALL_LIMIT: Duration = LOAD_TIMEOUT.saturating_mul(2);
 
 type AnyError = Box<dyn Error + Send + Sync>;
 
@@ -91,17 +88,42 @@ impl JwksSource {
         loaded.unwrap_or_else(|_| Err(format!("no complete response within {LOAD_TIMEOUT:?}")))
     }
 
-    async fn get(&self, url: &Uri) -> Result<Bytes, AnyError> {
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    async fn get(&self, url: &Uri) -> Result<Vec<u8>, AnyError> {
+        let stream = self.connect(url).await?;
+        let host = url.authority().map_or("", |host| host.as_str());
+        let target = url.path_and_query().map_or("/", |path| path.as_str());
+        let headers = [
+            (
+                "accept",
+                "application/jwk-set+json, application/json".to_owned(),
+            ),
+            ("user-agent", format!("logd/{}", env!("CARGO_PKG_VERSION"))),
+            ("connection", "close".to_owned()),
+        ];
+        let mut request = Request::get(host, target, STALL_LIMIT);
+        request.headers = &headers;
+        let mut response = logd_http::send(stream, request).await?;
+        match response.status {
+            StatusCode::OK => Ok(response.bytes(RESPONSE_MIB_MAX).await?),
+            status if status.is_redirection() => {
+                Err(format!("HTTP {status}: redirects are not followed; use the final URL").into())
+            }
+            status => Err(format!("HTTP {status}").into()),
+        }
+    }
+
+    async fn connect(&self, url: &Uri) -> Result<Box<dyn Socket>, AnyError> {
+        let host = url.host().unwrap_or_default();
         let default_port = if self.tls.is_some() { 443 } else { 80 };
-        let socket = TcpStream::connect((host, url.port_u16().unwrap_or(default_port))).await?;
+        let address = format!("{host}:{}", url.port_u16().unwrap_or(default_port));
+        let socket = logd_http::connect(&address, STALL_LIMIT).await?;
         let Some(tls) = &self.tls else {
-            return exchange(socket, url).await;
+            return Ok(Box::new(socket));
         };
-        let name = ServerName::try_from(host.to_owned())?;
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
         let stream = tls.connect(name, socket).await;
         let stream = stream.map_err(|error| format!("TLS failed (see oauth.ca_file): {error}"))?;
-        exchange(Box::new(stream), url).await
+        Ok(Box::new(stream))
     }
 }
 
@@ -116,38 +138,4 @@ fn connector(ca_file: Option<&Path>) -> Result<TlsConnector, AnyError> {
     };
     let config = trusted.client_config()?.with_no_client_auth();
     Ok(Arc::new(config).into())
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    url: &Uri,
-) -> Result<Bytes, AnyError> {
-    let request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
-        .header(HOST, url.authority().map_or("", |host| host.as_str()))
-        .header(ACCEPT, "application/jwk-set+json, application/json")
-        .header(USER_AGENT, concat!("logd/", env!("CARGO_PKG_VERSION")))
-        .header(CONNECTION, "close")
-        .body(Empty::<Bytes>::new())?;
-    let (mut sender, driver) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // Dropping the set closes the connection.
-    let mut connection = tokio::task::JoinSet::new();
-    connection.spawn(driver);
-    let response = sender.send_request(request).await?;
-    match response.status() {
-        StatusCode::OK => {}
-        status if status.is_redirection() => {
-            return Err(
-                format!("HTTP {status}: redirects are not followed; use the final URL").into(),
-            );
-        }
-        status => return Err(format!("HTTP {status}").into()),
-    }
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX);
-    match body.collect().await {
-        Ok(body) => Ok(body.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => {
-            Err("the response is larger than 1 MiB".into())
-        }
-        Err(error) => Err(error),
-    }
 }

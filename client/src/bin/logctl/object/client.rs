@@ -9,7 +9,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use instant_xml::FromXml;
 use logd_client::Tls;
-use logd_client::properties::http::{self, HttpError, Response};
+use logd_client::properties::http::{self, HttpError, Response, SendError};
 use md5::{Digest, Md5};
 use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
 use rusty_s3::{Bucket, Credentials, Method, S3Action, UrlStyle};
@@ -108,7 +108,7 @@ struct ErrorDocument {
 /// Why one attempt failed.
 #[derive(Debug)]
 pub enum AttemptError {
-    Http(HttpError),
+    Send(SendError),
     Server {
         status: u16,
         code: String,
@@ -118,7 +118,7 @@ pub enum AttemptError {
 
 impl From<HttpError> for AttemptError {
     fn from(error: HttpError) -> Self {
-        Self::Http(error)
+        Self::Send(error.into())
     }
 }
 
@@ -138,7 +138,7 @@ impl AttemptError {
 
     fn is_transient(&self) -> bool {
         match self {
-            Self::Http(error) => matches!(error, HttpError::Transport(_)),
+            Self::Send(error) => matches!(error, SendError::Http(HttpError::Transport(_))),
             Self::Server { status, code, .. } => {
                 matches!(status, 429 | 500 | 502..=504)
                     || matches!(
@@ -261,18 +261,15 @@ impl S3Client {
         tracing::debug!(method = %request.method, location = %request.location, at = http::address(&url), "S3 request");
         let (tls, stall_limit) = (self.tls.as_ref(), self.retry_for / 2);
         let was_answered = self.was_answered.clone();
-        let on_answer = move || was_answered.store(true, Ordering::Relaxed);
-        let (headers, body) = (&request.headers, &request.body);
-        let mut response = http::send(
-            request.method.to_str(),
-            &url,
-            headers,
-            body,
-            tls,
-            stall_limit,
-            on_answer,
-        )
-        .await?;
+        let outgoing = http::Request {
+            method: request.method.to_str(),
+            headers: &request.headers,
+            body: request.body.clone(),
+            on_response: Arc::new(move || was_answered.store(true, Ordering::Relaxed)),
+            ..http::request(&url, stall_limit)
+        };
+        let sent = http::send(&url, tls, outgoing).await;
+        let mut response = sent.map_err(AttemptError::Send)?;
         if response.status.is_success() {
             self.preferred.store(retry.turn, Ordering::Relaxed);
             return Ok(response);
@@ -353,13 +350,13 @@ impl S3Client {
     fn explain(&self, request: &Request, turn: usize, error: AttemptError) -> S3Error {
         let (location, at) = (&request.location, http::address(self.endpoint(turn)));
         let (status, failure) = match error {
-            AttemptError::Http(HttpError::Tls(error)) => (None, error.into()),
-            AttemptError::Http(HttpError::Transport(why)) => {
+            AttemptError::Send(SendError::Tls(error)) => (None, error.into()),
+            AttemptError::Send(SendError::Http(HttpError::Transport(why))) => {
                 let failure = Failure::new(Exit::Unreachable, format!("{location}: {at}: {why}"));
                 let hint = "check that the broker is running, and the address and scheme in --endpoint or AWS_ENDPOINT_URL";
                 (None, failure.hint(hint))
             }
-            AttemptError::Http(HttpError::Invalid(why)) => {
+            AttemptError::Send(SendError::Http(HttpError::Invalid(why))) => {
                 let failure = Failure::new(Exit::Failed, format!("{location}: {at}: {why}"));
                 let hint =
                     "check that this is the S3 port, and whether it needs http:// or https://";
