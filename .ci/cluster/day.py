@@ -24,7 +24,7 @@ import history
 import replicas
 from harness.report import until
 from network import Loopback, Namespaces
-from processes import Broker, Cluster
+from processes import FaultCluster, Node
 from workload import OFFSETS_TOPIC, QUIET, TOPIC, Workload
 
 CATCH_UP_WITHIN = 40
@@ -63,7 +63,7 @@ class Day:
     @property
     def nodes(self):
         """The brokers, and the witness of a cluster with two replicas."""
-        return self.cluster.nodes
+        return self.cluster.all_nodes
 
     def leader(self):
         return self.cluster.busiest(TOPIC)
@@ -116,7 +116,7 @@ class Day:
         witnesses = 1 if replicas == 2 else 0
         self.network = network(count + witnesses)
         settings = {**(self.scenario.settings or {}), **(bank.SETTINGS if self.scenario.bank else {}), **(SINGLE_COPY if witnesses else {})}
-        self.cluster = Cluster(self.options.logd, self.folder, self.network, count, replicas, settings, witnesses)
+        self.cluster = FaultCluster(self.options.logd, self.folder, self.network, count, replicas, settings, witnesses)
         self.recorder = history.Recorder(self.folder / "history.jsonl")
         self.scenario.prepare(self)
         self.cluster.start()
@@ -174,7 +174,7 @@ class Day:
         # A late copy is another thing: what a client wrote into a connection before it gave that up may come after all.
         # Where an operator has accepted a loss, or a producer has given records up, the gap is there.
         is_there = self.workload.loss_began is not None or self.workload.gave_up
-        for broker in filter(Broker.alive, [] if is_there else self.brokers):
+        for broker in filter(Node.alive, [] if is_there else self.brokers):
             if times := broker.counted('logd_partition_sequences_refused_total{place="gap"}'):
                 self.anomalies.append(("gap-invented", f"{broker.name} told producers {times} times that they had left a gap"))
         self.anomalies += [("broker-ended", end) for end in self.cluster.unexpected_ends()]

@@ -12,7 +12,7 @@ from typing import Any
 
 from harness.driver import CI, install
 from harness.report import DEADLINE, until
-from processes import Broker, Cluster
+from processes import FaultCluster, Node
 
 TREE_TOPIC = "__tree"
 
@@ -62,7 +62,7 @@ def mode(server: Any) -> str | None:
     return next((line.removeprefix("Mode: ") for line in lines if line.startswith("Mode: ")), None)
 
 
-class Ensemble(Cluster):  # type: ignore[misc]
+class Ensemble(FaultCluster):  # type: ignore[misc]
     name: str
 
     @property
@@ -105,11 +105,11 @@ class Logd(Ensemble):
             broker.settings["LOGD_ZOOKEEPER__LISTEN"] = broker.address("zookeeper")
 
     def is_replicated(self, leader: Any) -> bool:
-        partitions = self.metadata(leader, [TREE_TOPIC])["topics"].get(TREE_TOPIC, {}).get("partitions", [])
+        partitions = leader.try_metadata([TREE_TOPIC])["topics"].get(TREE_TOPIC, {}).get("partitions", [])
         return bool(partitions) and len(partitions[0]["isr"]) == len(self.brokers) and all(broker.ready() for broker in self.brokers)
 
 
-class ZooKeeperServer(Broker):  # type: ignore[misc]
+class ZooKeeperServer(Node):  # type: ignore[misc]
     """Has the timeouts of ZooKeeper's sample configuration, and syncs every write, as is its default."""
 
     def command(self) -> list[str]:

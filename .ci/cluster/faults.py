@@ -157,7 +157,7 @@ def lossy(cluster, loss_percent, delay_ms, jitter_ms, seed):
     """Everything that brokers send is delayed and partly lost, until the end of the block."""
     workers = []
     try:
-        for broker in cluster.nodes:
+        for broker in cluster.all_nodes:
             command = [*cluster.network.inside(broker.index), sys.executable, str(HERE / "delay.py"), *map(str, (loss_percent, delay_ms, jitter_ms, seed))]
             with open(broker.home / "delay.log", "ab") as log:
                 workers.append(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True))

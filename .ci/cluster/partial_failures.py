@@ -13,7 +13,7 @@ from catalogue import scenario
 from day import Day
 from harness.report import DEADLINE, until
 from network import both_ways
-from processes import Broker
+from processes import Node
 from two_replicas import own_disks, wait_replicated
 from workload import OFFSETS_TOPIC, TOPIC
 
@@ -31,13 +31,13 @@ def stock_scenario(**options: Any) -> Callable[[Callable[[Day], None]], None]:
     return register
 
 
-def node_ids(day: Day) -> dict[Broker, int]:
+def node_ids(day: Day) -> dict[Node, int]:
     return {broker: recovery.node_ids(day, [broker]).pop() for broker in day.brokers}
 
 
-def controller(day: Day, nodes: dict[Broker, int]) -> Broker:
+def controller(day: Day, nodes: dict[Node, int]) -> Node:
     """The broker that leads the metadata quorum. A witness that leads it is restarted."""
-    def find() -> list[Broker]:
+    def find() -> list[Node]:
         quorum = day.logctl("cluster", "quorum")
         found = [broker for broker, node in nodes.items() if node == quorum["leader"]]
         if not found:
@@ -46,7 +46,7 @@ def controller(day: Day, nodes: dict[Broker, int]) -> Broker:
                 day.restart(witness)
                 wait_replicated(day)
         return found
-    leaders: list[Broker] = until(DEADLINE, "a broker is the controller", find, pause=0.2)
+    leaders: list[Node] = until(DEADLINE, "a broker is the controller", find, pause=0.2)
     return leaders[0]
 
 
@@ -81,12 +81,12 @@ def assert_progress(day: Day, seconds: float = 0, within: float = PROGRESS_WITHI
     day.note(f"all clients make progress; the longest wait was {longest:.1f} s")
 
 
-def choose_victim(day: Day, is_controller: bool) -> Broker:
+def choose_victim(day: Day, is_controller: bool) -> Node:
     """Returns a broker that coordinates the group, leads every second partition and follows the others."""
     wait_replicated(day)
     nodes = node_ids(day)
     leader = controller(day, nodes)
-    victim: Broker = day.chance.choice([broker for broker in day.brokers if (broker is leader) == is_controller])
+    victim: Node = day.chance.choice([broker for broker in day.brokers if (broker is leader) == is_controller])
     others = [node for broker, node in nodes.items() if broker is not victim]
     prefer_leaders(day, lambda topic, index: nodes[victim] if topic == OFFSETS_TOPIC or index % 2 == 0 else others[index // 2 % len(others)])
     wait_replicated(day)
@@ -95,7 +95,7 @@ def choose_victim(day: Day, is_controller: bool) -> Broker:
     return victim
 
 
-def assert_survives(day: Day, victim: Broker) -> None:
+def assert_survives(day: Day, victim: Node) -> None:
     """Clients make progress for as long as the fault lasts, and the metadata takes a write."""
     assert_progress(day, FAULT_SECONDS)
     asked = next(broker for broker in day.brokers if broker is not victim)
@@ -122,7 +122,7 @@ def leader_isolated(day: Day) -> None:
     assert_recovers(day)
 
 
-def block_outbound(day: Day, victim: Broker, peers: list[Broker]) -> None:
+def block_outbound(day: Day, victim: Node, peers: list[Node]) -> None:
     peers = [peer for peer in peers if peer is not victim]
     day.note(f"{victim.name} cannot connect to {', '.join(peer.name for peer in peers)}")
     day.network.block_connections({(victim.index, peer.index) for peer in peers})
@@ -145,9 +145,9 @@ def controller_outbound_blocked(day: Day) -> None:
 # --- disks -----------------------------------------------------------------------------------------------------
 
 
-def hang_disk(day: Day, victim: Broker) -> None:
+def hang_disk(day: Day, victim: Node) -> None:
     def gave_way() -> bool:
-        topics = day.cluster.metadata(asked, [TOPIC, OFFSETS_TOPIC])["topics"]
+        topics = asked.try_metadata([TOPIC, OFFSETS_TOPIC])["topics"]
         leaders = {partition["leader"] for topic in topics.values() for partition in topic["partitions"]}
         return bool(leaders) and leaders.isdisjoint({node, -1})
     asked, node = next(broker for broker in day.brokers if broker is not victim), node_ids(day)[victim]

@@ -25,7 +25,7 @@ from harness.namespaces import enter_private_network
 from harness.report import until
 from network import both_ways
 from partial_failures import controller, node_ids, prefer_leaders
-from processes import Broker
+from processes import Node
 
 ISOLATION_SECONDS = (3.0, 6.0)
 LONG_PAUSE_SECONDS = (3.0, 8.0)
@@ -41,7 +41,7 @@ LOAD_LIMIT_SECONDS = 4 * DEADLINE_SECONDS
 PREFERRED_TRANSFER = re.compile(r'led by its preferred leader again topic="?([^"\s]+)"? partition=(\d+)')
 
 
-def epochs(day: Any, observer: Broker, nodes: set[int]) -> dict[str, int] | None:
+def epochs(day: Any, observer: Node, nodes: set[int]) -> dict[str, int] | None:
     """Returns the epoch of every Raft group, or None unless `nodes` lead all groups and are in sync."""
     partitions = day.logctl("partition", "list", asked=observer)["partitions"]
     quorum = day.logctl("cluster", "quorum", asked=observer)
@@ -52,7 +52,7 @@ def epochs(day: Any, observer: Broker, nodes: set[int]) -> dict[str, int] | None
     return {"metadata": quorum["term"]} | {f"{p['topic']}/{p['partition']}": p["epoch"] for p in partitions}
 
 
-def stable_epochs(day: Any, brokers: list[Broker], nodes: dict[Broker, int]) -> dict[str, int]:
+def stable_epochs(day: Any, brokers: list[Node], nodes: dict[Node, int]) -> dict[str, int]:
     """Waits until `brokers` lead all groups and are in sync; returns the epochs."""
     wanted = {nodes[broker] for broker in brokers}
     what = f"nodes {sorted(wanted)} lead all groups and are in sync"
@@ -65,7 +65,7 @@ def preferred_transfers(day: Any) -> collections.Counter[str]:
     return collections.Counter(f"{topic}/{index}" for topic, index in PREFERRED_TRANSFER.findall(logs))
 
 
-def observe(day: Any, brokers: list[Broker], nodes: dict[Broker, int], recover: Callable[[], None]) -> tuple[list[str], int]:
+def observe(day: Any, brokers: list[Node], nodes: dict[Node, int], recover: Callable[[], None]) -> tuple[list[str], int]:
     """Runs `recover` once `brokers` lead all groups. Returns the groups whose leader was deposed since, and the longest acknowledgement gap in ms."""
     earlier_transfers = preferred_transfers(day)
     before = stable_epochs(day, brokers, nodes)
@@ -86,7 +86,7 @@ def observe(day: Any, brokers: list[Broker], nodes: dict[Broker, int], recover: 
     return deposed, gap_ms
 
 
-def isolate_and_heal(day: Any, nodes: dict[Broker, int], _number: int) -> tuple[list[str], int]:
+def isolate_and_heal(day: Any, nodes: dict[Node, int], _number: int) -> tuple[list[str], int]:
     victim = day.chance.choice(day.brokers)
     majority = [broker for broker in day.brokers if broker is not victim]
     seconds = day.chance.uniform(*ISOLATION_SECONDS)
@@ -102,7 +102,7 @@ def isolate_and_heal(day: Any, nodes: dict[Broker, int], _number: int) -> tuple[
     return observe(day, majority, nodes, heal)
 
 
-def pause_and_resume(day: Any, nodes: dict[Broker, int], number: int) -> tuple[list[str], int]:
+def pause_and_resume(day: Any, nodes: dict[Node, int], number: int) -> tuple[list[str], int]:
     victims, seconds = day.brokers, day.chance.uniform(*LONG_PAUSE_SECONDS)
     if number % 3 == 0:
         leader = controller(day, nodes)

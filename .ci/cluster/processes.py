@@ -5,14 +5,11 @@ Promise: they end with the process that started them, every wait has a deadline,
 Not here: where they live (see `network`), what is done to them (see `faults`).
 """
 
-import contextlib
 import pathlib
-import urllib.error
-import urllib.request
 
-from harness.process import Process, clean_environment, logd_command, stop_all
+from harness.broker import Cluster, Logd
+from harness.process import clean_environment, stop_all
 from harness.report import DEADLINE, until
-from harness.wire import Connection
 
 READY_WITHIN = 60
 SETTINGS = {
@@ -25,97 +22,63 @@ SETTINGS = {
 }
 
 
-class Broker(Process):
+class Node(Logd):
+    """A broker at its place in the cluster's network. Its `settings` add to the cluster's."""
+
     stop_within = 40
 
-    def __init__(self, cluster, index):
-        self.cluster, self.index, self.home = cluster, index, cluster.home / f"broker-{index}"
-        super().__init__(self.home.name, self.home / "broker.log")
+    def __init__(self, cluster, index, tls):
+        self.cluster, self.index, name = cluster, index, f"broker-{index}"
+        super().__init__(cluster.binary, None, rpc=self.address("rpc"), admin=self.address("admin"), tls=tls, name=name,
+                         log_path=cluster.home / name / "broker.log", listen=cluster.network.address(index, "kafka"))
         self.home.mkdir()
-        self.data = self.home / "data"
-        self.settings = {}  # beyond the cluster's: further ports, preloaded libraries and their switches
 
     def address(self, door):
         host, port = self.cluster.network.address(self.index, door)
         return f"{host}:{port}"
 
     def command(self):
-        seeds = [node.address("rpc") for node in self.cluster.nodes] if len(self.cluster.nodes) > 1 else []
-        command = logd_command(self.cluster.binary, self.data, *map(self.address, ("kafka", "admin", "rpc")), seeds)
-        return [*self.cluster.network.inside(self.index), *command, "--insecure", *(["--witness"] if self in self.cluster.witnesses else [])]
+        return [*self.cluster.network.inside(self.index), *super().command(), "--insecure", *(["--witness"] if self in self.cluster.witnesses else [])]
 
     def environment(self):
         return clean_environment(self.cluster.settings | self.settings)
 
-    def start(self):
+    def start(self, wait=False):
         assert not self.alive(), f"{self.name} runs already"
-        return super().start()
+        return super().start(wait)
 
-    def ready(self):
-        self.assert_alive()
-        return self.page("/readyz") == 200
-
-    def page(self, path):
-        """The status that the admin port answers, or None."""
+    def try_metadata(self, topics=()):
         try:
-            with urllib.request.urlopen(f"http://{self.address('admin')}{path}", timeout=3) as answer:
-                return answer.status
-        except urllib.error.HTTPError as refused:
-            return refused.code
-        except OSError:
-            return None
-
-    def counted(self, series):
-        """What a counter at /metrics has come to since this process began."""
-        with urllib.request.urlopen(f"http://{self.address('admin')}/metrics", timeout=5) as answer:
-            lines = answer.read().decode().splitlines()
-        return int(float(next(line.removeprefix(f"{series} ") for line in lines if line.startswith(f"{series} "))))
+            return self.metadata(list(topics), timeout=5)
+        except (OSError, AssertionError):
+            return {"brokers": [], "topics": {}}
 
 
-class Cluster:
-    broker_class = Broker
+class FaultCluster(Cluster):
+    """A cluster on a network that can be cut, whose queries tolerate failed brokers."""
 
-    def __init__(self, binary, home, network, count, replicas, settings=None, witnesses=0):
+    broker_class = Node
+
+    def __init__(self, binary, home, network, count, replicas, settings=None, witnesses=0, tls=None):
         self.binary, self.home, self.network = str(binary), pathlib.Path(home), network
         self.settings = {**SETTINGS, "LOGD_TOPICS__DEFAULT_REPLICATION_FACTOR": str(replicas), **(settings or {})}
-        self.brokers = []
-        self.brokers += [self.broker_class(self, index) for index in range(count)]
-        self.witnesses = [self.broker_class(self, count + index) for index in range(witnesses)]
-
-    @property
-    def nodes(self):
-        """Every process: the brokers that hold partitions, then the witnesses."""
-        return self.brokers + self.witnesses
-
-    @property
-    def bootstrap(self):
-        return ",".join(broker.address("kafka") for broker in self.brokers)
-
-    def start(self):
-        for broker in self.nodes:
-            broker.start()
-        self.wait_ready()
+        nodes = [self.broker_class(self, index, tls) for index in range(count + witnesses)]
+        for node in nodes:
+            node.seeds = [seed.rpc for seed in nodes] if len(nodes) > 1 else []
+        super().__init__(brokers=nodes[:count], witnesses=nodes[count:])
 
     def wait_ready(self, within=READY_WITHIN):
         def all_ready():
-            waiting = [broker.name for broker in self.nodes if not broker.ready()]
+            waiting = [broker.name for broker in self.all_nodes if not broker.ready()]
             self.waited_for = waiting
-            return not waiting and all(len(self.metadata(b)["brokers"]) == len(self.brokers) for b in self.brokers)
+            return not waiting and all(len(b.try_metadata()["brokers"]) == len(self.brokers) for b in self.brokers)
         until(within, lambda: f"every broker is ready and knows the others; not ready: {self.waited_for or 'none, but Metadata lists fewer'}", all_ready, pause=0.2)
-
-    def metadata(self, broker, topics=()):
-        host, port = self.network.address(broker.index, "kafka")
-        try:
-            with Connection(port, timeout=5, host=host) as connection:
-                return connection.metadata(list(topics))
-        except (OSError, AssertionError):
-            return {"brokers": [], "topics": {}}
 
     def leaders(self, topic):
         """{partition: broker} as the first broker that answers sees it; partitions without a leader are left out."""
         addresses = {self.network.address(broker.index, "kafka"): broker for broker in self.brokers}
-        for broker in filter(Broker.alive, self.brokers):
-            told = self.metadata(broker, [topic])
+        for broker in filter(Node.alive, self.brokers):
+            told = broker.try_metadata([topic])
             nodes = {node: addresses.get((host, port)) for node, host, port, _ in told["brokers"]}
             partitions = told["topics"].get(topic, {}).get("partitions", [])
             leaders = {p["index"]: nodes[p["leader"]] for p in partitions if nodes.get(p["leader"])}
@@ -126,8 +89,8 @@ class Cluster:
     def holders(self, topic):
         """{partition: its brokers} as a broker that answers sees it."""
         addresses = {self.network.address(broker.index, "kafka"): broker for broker in self.brokers}
-        for broker in filter(Broker.alive, self.brokers):
-            told = self.metadata(broker, [topic])
+        for broker in filter(Node.alive, self.brokers):
+            told = broker.try_metadata([topic])
             nodes = {node: addresses[host, port] for node, host, port, _ in told["brokers"] if (host, port) in addresses}
             partitions = told["topics"].get(topic, {}).get("partitions", [])
             if partitions:
@@ -142,19 +105,14 @@ class Cluster:
         return until(DEADLINE, f"somebody leads {topic}", found, pause=0.2)
 
     def unexpected_ends(self):
-        return [f"{b.name} ended by itself with status {b.process.returncode}:\n{b.log_tail(15)}" for b in self.nodes
+        return [f"{b.name} ended by itself with status {b.process.returncode}:\n{b.log_tail(15)}" for b in self.all_nodes
                 if b.process is not None and not b.alive() and not b.expected_end]
-
-    def panics(self):
-        return [f"{b.name} panicked: {line}" for b in self.nodes for line in b.log_text().splitlines() if "panicked at" in line]
 
     def stop(self):
         """All in order; {broker's name: exit status}."""
-        running = [broker for broker in self.nodes if broker.alive()]
+        running = [broker for broker in self.all_nodes if broker.alive()]
         return {broker.name: status for broker, status in zip(running, stop_all(running))}
 
     def close(self):
-        for broker in self.nodes:
-            with contextlib.suppress(OSError):
-                broker.kill()
+        self.kill()
         self.network.close()

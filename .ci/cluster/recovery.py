@@ -16,7 +16,7 @@ def partitions(day):
 
 def node_ids(day, brokers):
     addresses = {day.network.address(broker.index, "kafka") for broker in brokers}
-    told = day.cluster.metadata(brokers[0])["brokers"]
+    told = brokers[0].try_metadata()["brokers"]
     return {node for node, host, port, _ in told if (host, port) in addresses}
 
 

@@ -16,7 +16,7 @@ from catalogue import scenario
 from day import Day
 from harness.report import DEADLINE, until
 from network import both_ways
-from processes import Broker
+from processes import Node
 from workload import OFFSETS_TOPIC, TOPIC
 
 # Shorter than the producers' delivery timeout, so that a slow failover is reported as such.
@@ -50,7 +50,7 @@ def assert_available(day: Day, within: int = FAILOVER_WITHIN) -> None:
 def assert_same_leaders(day: Day) -> None:
     """Every node names the same leaders and coordinators, since a client may keep asking any one of them."""
     def views() -> list[list[int]]:
-        topics = [day.cluster.metadata(node, [TOPIC, OFFSETS_TOPIC])["topics"] for node in day.nodes]
+        topics = [node.try_metadata([TOPIC, OFFSETS_TOPIC])["topics"] for node in day.nodes]
         return [[partition["leader"] for topic in view.values() for partition in topic["partitions"]] for view in topics]
 
     def agree() -> bool:
@@ -59,7 +59,7 @@ def assert_same_leaders(day: Day) -> None:
     until(FAILOVER_WITHIN, lambda: f"all nodes name the same leaders: {views()}", agree, pause=0.2)
 
 
-def assert_single_copy(day: Day, survivor: Broker) -> None:
+def assert_single_copy(day: Day, survivor: Node) -> None:
     def is_alone() -> bool:
         return bool(survivor.counted("logd_partitions_single_copy") >= day.workload.partitions)
     assert_available(day)
@@ -67,7 +67,7 @@ def assert_single_copy(day: Day, survivor: Broker) -> None:
     day.note(f"{survivor.name} leads alone")
 
 
-def assert_offline(day: Day, asked: Broker) -> None:
+def assert_offline(day: Day, asked: Node) -> None:
     """No record is acknowledged, and `logctl topic describe` says why."""
     day.wait(2)
     before = dict(day.workload.highest)
@@ -102,7 +102,7 @@ def failover_scenario(**options: Any) -> Callable[[Callable[[Day], None]], None]
     return register
 
 
-def kill(day: Day, *brokers: Broker) -> None:
+def kill(day: Day, *brokers: Node) -> None:
     """All are paused first, so that none reacts to another's death."""
     day.note(f"kill -9 {' and '.join(broker.name for broker in brokers)}")
     for broker in brokers:
@@ -111,12 +111,12 @@ def kill(day: Day, *brokers: Broker) -> None:
         broker.kill()
 
 
-def start(day: Day, broker: Broker) -> None:
+def start(day: Day, broker: Node) -> None:
     day.restart(broker)
     until(DEADLINE, f"{broker.name} is ready", broker.ready, pause=0.2)
 
 
-def in_turn(day: Day) -> list[tuple[Broker, Broker]]:
+def in_turn(day: Day) -> list[tuple[Node, Node]]:
     """(failing broker, survivor), for either broker."""
     first, second = day.chance.sample(day.brokers, 2)
     return [(first, second), (second, first)]
@@ -243,7 +243,7 @@ def replica_copies_what_it_missed(day: Day) -> None:
 # --- two nodes fail --------------------------------------------------------------------------------------------
 
 
-def lose_both(day: Day) -> tuple[Broker, Broker]:
+def lose_both(day: Day) -> tuple[Node, Node]:
     """Kills one broker, and the other after it has acknowledged records alone. Returns them in that order."""
     stale, survivor = in_turn(day)[0]
     kill(day, stale)
@@ -331,7 +331,7 @@ def witness_down(day: Day) -> None:
 # --- reassignments ---------------------------------------------------------------------------------------------
 
 
-def replacements(day: Day, broker: Broker) -> dict[str, list[int]]:
+def replacements(day: Day, broker: Node) -> dict[str, list[int]]:
     """For each partition of the workload on `broker`, its replicas with the third broker in that one's place."""
     [node], everybody = recovery.node_ids(day, [broker]), recovery.node_ids(day, day.brokers)
     held = [p for p in recovery.partitions(day) if p["topic"] == TOPIC and node in p["target"]]

@@ -106,7 +106,7 @@ def goes_on(admin, bootstrap, expected):
 
 
 def compare(brokers, expected, allowed):
-    bootstrap, nodes = ",".join(broker.kafka for broker in brokers), len(brokers)
+    bootstrap, nodes = ",".join(broker.bootstrap for broker in brokers), len(brokers)
     admin = kit.admin_of(bootstrap)
     topics, wrong = tried(lambda: kit.topics_of(admin))
     if wrong:
@@ -143,10 +143,10 @@ def compare(brokers, expected, allowed):
         check("exceptions", line)
 
 
-def wait_for_leaders(brokers: list[kit.Broker]) -> None:
+def wait_for_leaders(brokers: list[kit.ReleaseBroker]) -> None:
     """A ready broker's partitions may still be electing, and librdkafka's offset queries report those as unknown without a retry."""
-    def leaderless(broker: kit.Broker) -> list[str]:
-        with kit.connect(broker.kafka) as connection:
+    def leaderless(broker: kit.ReleaseBroker) -> list[str]:
+        with kit.connect(broker.bootstrap) as connection:
             topics = connection.metadata(None)["topics"]
         return [f"{name}/{each['index']}" for name, found in topics.items() for each in found["partitions"] if each["leader"] < 0]
 
@@ -163,7 +163,7 @@ def open_and_compare(logd, archive):
         if "backups" in expected:
             backups.restore(logd, Path(folder), env, expected)
             env |= backups.settings(Path(folder) / backups.BUCKET) | mirrors.settings(Path(folder) / mirrors.LINKS)
-        brokers = [kit.Broker(logd, Path(folder) / b["folder"], b["rpc"], manifest["seeds"], env) for b in manifest["brokers"]]
+        brokers = [kit.ReleaseBroker(logd, Path(folder) / b["folder"], b["rpc"], manifest["seeds"], env) for b in manifest["brokers"]]
         if "s3_key_file" in manifest:
             brokers = [broker.with_services(Path(folder) / manifest["s3_key_file"]) for broker in brokers]
         try:

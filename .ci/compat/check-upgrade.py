@@ -30,6 +30,7 @@ import mirroring  # noqa: E402
 import share_protocol  # noqa: E402
 import tiering  # noqa: E402
 import two_replicas  # noqa: E402
+from harness.broker import Cluster  # noqa: E402
 from harness.process import clean_environment, stop_all  # noqa: E402
 from kit import check, tried, wait  # noqa: E402
 from upgrade_clients import AuthenticatedTransactions  # noqa: E402
@@ -62,15 +63,14 @@ def unpacked(archive, folder):
     return program
 
 
-class Cluster:
+class UpgradeCluster(Cluster):
     """Brokers that keep their addresses and directories, whichever build runs there."""
 
     def __init__(self, folder, old, logctl, size):
         self.logctl, self.rpc = logctl, [f"127.0.0.1:{kit.free_port()}" for _ in range(size)]
         self.has_transactions = old.name not in WITHOUT_TRANSACTIONS_AND_LOGINS
         env = ENV | TRANSACTIONS_ENV if self.has_transactions else ENV
-        self.brokers = [kit.Broker(old, Path(folder) / f"broker-{n + 1}", rpc, self.rpc, env) for n, rpc in enumerate(self.rpc)]
-        self.bootstrap = ",".join(broker.kafka for broker in self.brokers)
+        super().__init__(brokers=[kit.ReleaseBroker(old, Path(folder) / f"broker-{n + 1}", rpc, self.rpc, env) for n, rpc in enumerate(self.rpc)])
         self.old, self.bucket = old, Path(folder) / "bucket"
         self.bucket.mkdir()
         self.links = Path(folder) / "links"
@@ -84,8 +84,7 @@ class Cluster:
         """Until all vote on metadata, and use what all of them understand."""
         for broker in self.brokers:
             self.launch(broker, self.old)
-        for broker in self.brokers:
-            broker.wait_ready(PATIENCE)
+        self.wait_ready(PATIENCE)
         self.admin = kit.admin_of(self.bootstrap)
         roles = ["leader"] + ["voter"] * (len(self.brokers) - 1)
         wait("all brokers vote on metadata", lambda: sorted(m["role"] for m in self.ask("cluster quorum")["members"]) == roles)
@@ -126,7 +125,7 @@ class Cluster:
             for partition in partitions:
                 with contextlib.suppress(RuntimeError):  # not yet: it still catches up, or its disk is slow
                     self.tell(f"partition transfer-leader {ORDERS}/{partition}")
-            return any(kit.leader_of(self.admin, ORDERS, p) == broker.kafka for p in partitions)
+            return any(kit.leader_of(self.admin, ORDERS, p) == broker.bootstrap for p in partitions)
 
         wait("it leads again", leads)
         if self.has_transactions:
@@ -136,12 +135,12 @@ class Cluster:
     def launch(self, broker, logd):
         """Starts the given build with the settings that it knows."""
         settings = tiering.settings(self.bucket) | mirroring.settings(self.links)
-        broker.logd, broker.env = str(logd), {name: value for name, value in broker.env.items() if name not in settings}
+        broker.binary, broker.settings = str(logd), {name: value for name, value in broker.settings.items() if name not in settings}
         if Path(logd).name not in WITHOUT_TIERING_AND_MIRRORING:
-            broker.env |= settings
+            broker.settings |= settings
         return broker.start()
 
-    def start(self, broker, logd):
+    def start_build(self, broker, logd):
         """The given build on the directory that is there. What is wrong then, with the last line of its log."""
         begun = broker.log_path.stat().st_size
         try:
@@ -163,7 +162,7 @@ class Cluster:
         """In order, as the README has it."""
         if broker.process and (code := broker.stop()) != 0:
             return f"the build before ended with {code} when it was told to stop"
-        return self.start(broker, logd)
+        return self.start_build(broker, logd)
 
     def rolling_restart(self, logd):
         for broker in self.brokers:
@@ -171,12 +170,10 @@ class Cluster:
                 raise RuntimeError(f"{broker.name}, started as {logd.name}: {wrong}")
 
     def kill_and_start_all(self, logd):
-        for broker in self.brokers:
-            broker.kill()
+        self.kill()
         for broker in self.brokers:
             self.launch(broker, logd)
-        for broker in self.brokers:
-            broker.wait_ready(PATIENCE)
+        self.wait_ready(PATIENCE)
         self.tell("cluster health --wait healthy")
 
     def stop(self):
@@ -290,7 +287,7 @@ class Clients:
 
     def check_restarted(self, broker):
         if self.transactions:
-            self.transactions.check_logins(broker.kafka)
+            self.transactions.check_logins(broker.bootstrap)
             self.transactions.check_transactional_offsets()
         if self.services:
             self.services.check(broker)
@@ -425,7 +422,7 @@ def rollback(cluster, old, new):
         check(when, kit.differs(now, {"level": level, "records": values}), f"level {level}, all records, and the same producer goes on")
 
     cluster.tell(f"topic create {ORDERS} -p 1")
-    producer = wait("a producer id", lambda: kit.new_producer(cluster.brokers[0].kafka))
+    producer = wait("a producer id", lambda: kit.new_producer(cluster.brokers[0].bootstrap))
     cluster.tell(f"cluster config set node.feature_level_max={level}")
     check_records("the level is held")
     cluster.rolling_restart(new)
@@ -459,7 +456,7 @@ def lose(cluster, clients, broker):
     cluster.lead(broker)
     broker.kill()
     clients.go_on()
-    if wrong := cluster.start(broker, broker.logd):
+    if wrong := cluster.start_build(broker, broker.binary):
         raise RuntimeError(wrong)
     clients.check_restarted(broker)
 
@@ -470,7 +467,7 @@ SCENARIOS = {"upgrade": (upgrade, 3), "mixed": (mixed, 3), "rollback": (rollback
 
 def run(act, size, old, new, logctl):
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
-        cluster = Cluster(folder, old, logctl, size)
+        cluster = UpgradeCluster(folder, old, logctl, size)
         failed = kit.failures
         try:
             _, wrong = tried(lambda: act(cluster, old, new))

@@ -8,14 +8,13 @@ import subprocess
 import sys
 import tarfile
 import time
-import urllib.error
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from harness.broker import Logd
+from harness.broker import get as get
 from harness.ports import free_port
-from harness.process import Process, clean_environment, logd_command
-from harness.report import until
+from harness.process import clean_environment
 from harness.wire import Connection, batch, string
 
 HERE = Path(__file__).resolve().parent
@@ -25,50 +24,31 @@ FOREVER = 10**15  # a time in milliseconds that no test outlives
 SOURCES = {1: "topic", 2: "node", 3: "cluster", 8: "group"}  # of configurations that somebody set
 
 
-def get(url, timeout=5):
-    """Status, content type and body; status 0 if nobody answers."""
-    try:
-        with urllib.request.urlopen(url, timeout=timeout) as answer:
-            return answer.status, answer.headers.get_content_type(), answer.read().decode()
-    except urllib.error.HTTPError as error:
-        return error.code, error.headers.get_content_type(), error.read().decode()
-    except OSError as error:
-        return 0, "", str(error)
+class ReleaseBroker(Logd):
+    """A broker of any release, on a given data directory and with that release's defaults."""
 
-
-class Broker(Process):
-    """A broker of any release, on a given data directory. Its addresses are text."""
-
-    stop_within = 60
+    stop_within, ready_within = 60, 120
+    answers = Logd.ready
 
     def __init__(self, logd, data, rpc=None, seeds=(), env=None):
-        self.logd, self.data, self.seeds, self.env = os.path.abspath(logd), Path(data), list(seeds), env or {}
-        super().__init__(self.data.name, self.data.parent / f"{self.data.name}.log")
-        self.kafka, self.admin = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
-        self.rpc = rpc or f"127.0.0.1:{free_port()}"
+        data = Path(data)
+        super().__init__(os.path.abspath(logd), None, env, rpc or f"127.0.0.1:{free_port()}", free_port(), list(seeds), auto_create=None,
+                         data=data, name=data.name, log_path=data.parent / f"{data.name}.log")
+
+    def start(self, wait=False):
+        return super().start(wait)
 
     def with_services(self, s3_key_file=None):
         """Opens the ZooKeeper port and, given a key file, the S3 port."""
         self.zookeeper, self.s3 = f"127.0.0.1:{free_port()}", f"127.0.0.1:{free_port()}"
-        self.env = self.env | {"LOGD_ZOOKEEPER__LISTEN": self.zookeeper}
+        self.settings |= {"LOGD_ZOOKEEPER__LISTEN": self.zookeeper}
         if s3_key_file:
-            self.env |= {"LOGD_S3__LISTEN": self.s3, "LOGD_S3__KEY_FILE": str(s3_key_file)}
-        return self
-
-    def command(self):
-        return logd_command(self.logd, self.data, self.kafka, self.admin, self.rpc, self.seeds)
-
-    def environment(self):
-        return clean_environment(self.env)
-
-    def wait_ready(self, seconds=120):
-        url = f"http://{self.admin}/readyz"
-        until(seconds, lambda: f"ready ({get(url)[2].strip()}):\n{self.log_tail(15)}", lambda: self.assert_alive() or get(url)[0] == 200, pause=0.1)
+            self.settings |= {"LOGD_S3__LISTEN": self.s3, "LOGD_S3__KEY_FILE": str(s3_key_file)}
         return self
 
     def logctl(self, *words):
         """The JSON output of the logctl that lies beside this broker's program."""
-        command = [Path(self.logd).with_name("logctl"), *words, "--brokers", self.kafka, "--rpc", self.rpc, "--timeout", "2m", "-q", "-o", "json"]
+        command = [Path(self.binary).with_name("logctl"), *words, "--brokers", self.bootstrap, "--rpc", self.rpc, "--timeout", "2m", "-q", "-o", "json"]
         done = subprocess.run(command, capture_output=True, text=True, stdin=subprocess.DEVNULL, env=clean_environment())
         if done.returncode:
             raise RuntimeError(f"logctl {' '.join(words)} exits with {done.returncode}: {' '.join((done.stderr or done.stdout).split())}")
@@ -375,10 +355,10 @@ def main():
     import access
 
     with tempfile.TemporaryDirectory(prefix="logd-compat-") as folder:
-        broker = Broker(sys.argv[1], Path(folder) / "data", env={"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"} | access.ENV)
+        broker = ReleaseBroker(sys.argv[1], Path(folder) / "data", env={"LOGD_GROUP__INITIAL_REBALANCE_DELAY_MS": "0"} | access.ENV)
         try:
             broker.with_services().start().wait_ready()
-            sys.exit(subprocess.run([sys.argv[2], broker.kafka, broker.zookeeper], timeout=180).returncode)
+            sys.exit(subprocess.run([sys.argv[2], broker.bootstrap, broker.zookeeper], timeout=180).returncode)
         finally:
             broker.stop()
 

@@ -304,7 +304,7 @@ def make(which, logd, logctl, release):
             (folder / name).mkdir()
         env |= backups.settings(folder / backups.BUCKET) | mirrors.settings(folder / mirrors.LINKS)
         key_file = kit.write_s3_key(folder)
-        brokers = [kit.Broker(logd, folder / str(n + 1), rpc, seeds, env).with_services(key_file) for n, rpc in enumerate(seeds or [None])]
+        brokers = [kit.ReleaseBroker(logd, folder / str(n + 1), rpc, seeds, env).with_services(key_file) for n, rpc in enumerate(seeds or [None])]
         try:
             expected = live(which, brokers, logctl)
         finally:
@@ -335,7 +335,7 @@ def live(which, brokers, logctl):
             for broker in brokers:
                 broker.wait_ready()
             step(f"brokers are up: {act.__name__}")
-            user = User(",".join(broker.kafka for broker in brokers), brokers, logctl)
+            user = User(",".join(broker.bootstrap for broker in brokers), brokers, logctl)
             user.clock += 10**9 * (act is second)
             act(user)
             number = 1 + (act is second)

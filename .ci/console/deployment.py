@@ -15,7 +15,7 @@ from typing import Any
 from confluent_kafka import Producer
 
 from cluster.network import Loopback
-from cluster.processes import Cluster
+from cluster.processes import FaultCluster
 from harness import driver
 from harness.closed import Authority, Closed
 from harness.ports import HOST, free_port
@@ -46,7 +46,7 @@ def run_tests(report: Report, tests: Iterable[Callable[..., None]], *arguments: 
                 raise
 
 
-class Deployment(Cluster):
+class Deployment(FaultCluster):
     """If it is secured, logctl and the Kafka clients are a super user. `services` adds the ZooKeeper and S3 ports."""
 
     def __init__(self, options: argparse.Namespace, secured: bool = False, services: bool = False, network: Any = None,
@@ -64,7 +64,7 @@ class Deployment(Cluster):
                              "ssl.key.location": admin["key"]}
             self.logctl_environment["LOGCTL_TLS"] = str(home / "ca/admin")
             settings |= authority.broker() | {"LOGD_AUTH__MECHANISMS": "SCRAM-SHA-256,SCRAM-SHA-512", "LOGD_AUTH__SUPER_USERS": "User:CN=admin;User:operator"}
-        super().__init__(options.logd, home, network or Loopback(3), count=3, replicas=3, settings=settings)
+        super().__init__(options.logd, home, network or Loopback(3), count=3, replicas=3, settings=settings, tls=self.tls)
         self.logctl_environment["LOGCTL_BROKERS"] = self.bootstrap
         self.processes: list[subprocess.Popen[bytes]] = []
         if services:
@@ -88,13 +88,7 @@ class Deployment(Cluster):
             process.kill()
             process.wait()
         self.close()
-        assert not self.panics(), self.panics()
-
-    def metadata(self, broker: Any, topics: Iterable[str] = ()) -> Any:
-        host, port = self.network.address(broker.index, "kafka")
-        with contextlib.suppress(OSError, AssertionError), Connection(port, timeout=5, host=host, tls=self.tls) as connection:
-            return connection.metadata(list(topics))
-        return {"brokers": [], "topics": {}}
+        self.assert_no_panic()
 
     def console(self, index: int = 0) -> str:
         return f"http://{self.brokers[index].address('admin')}/console"

@@ -97,7 +97,7 @@ class Kafka(brokers.Kafka):
         cleanup.callback(self.kill)
 
 
-class Cluster:
+class ClusterClient:
     """What clients can do with either system."""
 
     def __init__(self, *members: brokers.Broker) -> None:
@@ -181,7 +181,7 @@ class Cluster:
         send(self.producer(topic), topic, keys, partition)
 
 
-class Target(Cluster):
+class Target(ClusterClient):
     """Running logd brokers with a client file for LINK."""
 
     def __init__(self, options: argparse.Namespace, cleanup: contextlib.ExitStack, source: str, size: int = 3,
@@ -199,8 +199,7 @@ class Target(Cluster):
 
     def close(self) -> None:
         self.logd.kill()
-        for broker in self.brokers:
-            assert "panicked" not in broker.log_text(), f"a panic is in {broker.log_path}"
+        self.logd.assert_no_panic()
 
     def has_final_level(self) -> bool:
         info = self.query("cluster", "info")
@@ -247,15 +246,15 @@ class Target(Cluster):
             return [each for each in self.status()["topics"] if each["name"] == topic]
         return dict(until(DEADLINE, lambda: f"{topic} {what}: {status() or self.status()}", lambda: next(filter(condition, status()), None), pause=0.3))
 
-    def catch_up(self, source: Cluster, topic: str) -> None:
+    def catch_up(self, source: ClusterClient, topic: str) -> None:
         """Waits for the records that the source has now."""
         ends = source.offsets(topic)
         self.wait_topic(topic, f"reaches {ends}", lambda status: len(status["partitions"]) == len(ends) and all(
             (partition["end_offset"] or 0) >= end for partition, end in zip(status["partitions"], ends, strict=True)))
 
 
-def start_both(options: argparse.Namespace, cleanup: contextlib.ExitStack) -> tuple[Cluster, Target]:
+def start_both(options: argparse.Namespace, cleanup: contextlib.ExitStack) -> tuple[ClusterClient, Target]:
     kafka = Kafka(options, cleanup).start(wait=False)
     target = Target(options, cleanup, kafka.bootstrap)
     kafka.wait_ready()
-    return Cluster(kafka), target
+    return ClusterClient(kafka), target

@@ -12,7 +12,7 @@ from confluent_kafka import TopicPartition
 from harness.agents import CODECS
 from harness.report import DEADLINE, until
 from harness.wire import Reader, batch, crc32c, whole_batches
-from migration.clusters import EARLIEST, Cluster, Target, complete, send, wait_equal
+from migration.clusters import EARLIEST, ClusterClient, Target, complete, send, wait_equal
 
 HEADER_BYTES, MARKER_BYTES = 61, 78
 DAY_MS = 86_400_000
@@ -40,7 +40,7 @@ class Batch:
         return self.base, self.data[12:16], self.data[43:53], record.varint_bytes()
 
 
-def batches(cluster: Cluster, topic: str, partition: int = 0) -> list[Batch]:
+def batches(cluster: ClusterClient, topic: str, partition: int = 0) -> list[Batch]:
     found: list[Batch] = []
     start, end = cluster.offset(topic, partition, EARLIEST), cluster.offset(topic, partition)
 
@@ -61,7 +61,7 @@ def contents(records: Iterable[Any]) -> list[object]:
     return [(each.partition(), each.offset(), each.timestamp(), each.key(), each.value(), each.headers()) for each in records]
 
 
-def compare(source: Cluster, target: Target, topic: str) -> None:
+def compare(source: ClusterClient, target: Target, topic: str) -> None:
     """For a topic that neither side changes: the offsets, the bytes of each batch, and the records in both isolation levels."""
     target.catch_up(source, topic)
     wait_equal(f"the start of {topic}", lambda: target.offsets(topic, EARLIEST), source.offsets(topic, EARLIEST))
@@ -76,14 +76,14 @@ def compare(source: Cluster, target: Target, topic: str) -> None:
         assert_same(f"{topic}, {isolation}", contents(source.read(topic, isolation)), contents(target.read(topic, isolation)))
 
 
-def write_codecs(source: Cluster, topic: str) -> None:
+def write_codecs(source: ClusterClient, topic: str) -> None:
     source.create(topic)
     for codec in CODECS:
         send(source.producer(topic, {"compression.type": codec}), topic, range(50))
     assert {each.codec for each in batches(source, topic)} == set(CODECS)
 
 
-def write_trimmed(source: Cluster, topic: str) -> None:
+def write_trimmed(source: ClusterClient, topic: str) -> None:
     """Five batches of ten records; the log starts inside the second."""
     source.create(topic)
     for _ in range(5):
@@ -91,7 +91,7 @@ def write_trimmed(source: Cluster, topic: str) -> None:
     trim(source, topic, 13)
 
 
-def trim(source: Cluster, topic: str, offset: int) -> None:
+def trim(source: ClusterClient, topic: str, offset: int) -> None:
     source.admin.list_topics(topic, DEADLINE)
     complete(source.admin.delete_records([TopicPartition(topic, 0, offset)]))
     assert 0 < batches(source, topic)[0].base < source.offset(topic, 0, EARLIEST) == offset
@@ -99,12 +99,12 @@ def trim(source: Cluster, topic: str, offset: int) -> None:
     wait_for_checkpoint(source, "log-start-offset-checkpoint", topic, offset)
 
 
-def wait_for_checkpoint(source: Cluster, name: str, topic: str, offset: int) -> None:
+def wait_for_checkpoint(source: ClusterClient, name: str, topic: str, offset: int) -> None:
     path = source.brokers[0].data / name
     until(DEADLINE, f"{name} has offset {offset} for {topic}", lambda: f"{topic} 0 {offset}" in path.read_text().splitlines())
 
 
-def write_compacted(source: Cluster, topic: str) -> None:
+def write_compacted(source: ClusterClient, topic: str) -> None:
     """Runs Kafka's cleaner until the log has gaps, thinned batches, and emptied and rewritten markers. Then compaction stops."""
     source.create(topic, 1, {"cleanup.policy": "compact", "segment.ms": 100, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 1})
     plain = source.producer(topic, {"compression.type": "zstd", "linger.ms": 1000})

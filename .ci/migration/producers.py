@@ -12,7 +12,7 @@ from harness.background import Background
 from harness.java import java
 from harness.process import Process
 from harness.report import DEADLINE, until
-from migration.clusters import Cluster, write_properties
+from migration.clusters import ClusterClient, write_properties
 
 ORDERS, BALANCES, PAYMENTS = "orders", "balances", "payments"
 CLICKS, INVOICES = "clicks", "invoices"
@@ -31,7 +31,7 @@ class JavaProgram(Process):
 class JavaProducer(JavaProgram):
     """Kafka's VerifiableProducer, made idempotent. Writes ORDERS."""
 
-    def __init__(self, options: argparse.Namespace, cluster: Cluster, prefix: int) -> None:
+    def __init__(self, options: argparse.Namespace, cluster: ClusterClient, prefix: int) -> None:
         config = write_properties(options.scratch / "producer.properties", {
             "enable.idempotence": "true", "retries": 2**31 - 1, "delivery.timeout.ms": 900_000, "max.block.ms": 900_000, "compression.type": "gzip"})
         super().__init__(options, f"java-producer-{prefix}", *java(options.tools / "newest"), "-Dlog4j2.level=WARN",
@@ -63,7 +63,7 @@ class Writer(Background):
 class IdempotentProducer(Writer):
     """librdkafka. Writes ORDERS, and updates and deletes the keys of the compacted BALANCES."""
 
-    def __init__(self, cluster: Cluster, prefix: int) -> None:
+    def __init__(self, cluster: ClusterClient, prefix: int) -> None:
         super().__init__(cluster.producer(ORDERS, {"compression.type": "lz4", "message.timeout.ms": 900_000}), prefix)
         self.balances: dict[bytes, bytes | None] = {}
 
@@ -88,7 +88,7 @@ class IdempotentProducer(Writer):
 class TransactionalProducer(Writer):
     """librdkafka. Each transaction writes to all partitions of PAYMENTS, and every third is aborted."""
 
-    def __init__(self, cluster: Cluster, prefix: int) -> None:
+    def __init__(self, cluster: ClusterClient, prefix: int) -> None:
         super().__init__(cluster.transactional_producer(PAYMENTS, "payer"), prefix)
 
     def finish(self, operation: Callable[[float], None]) -> bool:
@@ -121,7 +121,7 @@ class TransactionalProducer(Writer):
 class UnacknowledgedProducer(Writer):
     """librdkafka with acks=0. Writes CLICKS, and takes what it has sent for stored."""
 
-    def __init__(self, cluster: Cluster, prefix: int) -> None:
+    def __init__(self, cluster: ClusterClient, prefix: int) -> None:
         super().__init__(cluster.producer(CLICKS, {"enable.idempotence": False, "acks": 0, "client.id": f"clicks-{prefix}"}), prefix)
 
     def work(self) -> None:
@@ -137,7 +137,7 @@ class Processor(Writer):
 
     GROUP = "invoicing"
 
-    def __init__(self, cluster: Cluster, offset_reset: str) -> None:
+    def __init__(self, cluster: ClusterClient, offset_reset: str) -> None:
         super().__init__(Producer(cluster.client_settings), 0)
         self.consumer = Consumer(cluster.client_settings | {"group.id": self.GROUP, "auto.offset.reset": offset_reset})
 

@@ -16,7 +16,7 @@ from harness.closed import Authority, metrics
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
 from migration import logs
-from migration.clusters import EARLIEST, FAST_LOGD, Cluster, Target, complete, parser, retried, wait_equal, write_properties
+from migration.clusters import EARLIEST, FAST_LOGD, ClusterClient, Target, complete, parser, retried, wait_equal, write_properties
 from zookeeper.kafka_failover import KafkaBroker
 from zookeeper.servers import ZooKeeper, run_steps
 
@@ -64,7 +64,7 @@ class Scenario:
         for server in (zookeeper, self.kafka):
             cleanup.callback(server.kill)
             server.start()
-        self.source = Cluster(self.kafka)
+        self.source = ClusterClient(self.kafka)
         self.target = Target(options, cleanup, self.address, settings=FAST_LOGD | {"LOGD_AUTH__ACLS": "on", "LOGD_AUTH__SUPER_USERS": "User:ANONYMOUS"})
 
     def set_password(self, user, name):

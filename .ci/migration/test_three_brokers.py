@@ -8,7 +8,7 @@ from harness import driver
 from harness.ports import HOST
 from harness.report import DEADLINE, Report, until
 from migration import logs
-from migration.clusters import FAST_KAFKA, Cluster, Kafka, Target, parser, send, wait_equal
+from migration.clusters import FAST_KAFKA, ClusterClient, Kafka, Target, parser, send, wait_equal
 from zookeeper.servers import run_steps
 
 TABLE, KEYS = "table", 3000
@@ -28,7 +28,7 @@ class Scenario:
             listener = f"PLAINTEXT://{node.bootstrap}"
             node.settings |= {"node.id": number, "process.roles": "broker", "listeners": listener, "advertised.listeners": listener,
                               "controller.quorum.bootstrap.servers": f"{HOST}:{nodes[0].controller_port}"}
-        self.source = Cluster(*(node.start(wait=False) for node in nodes))
+        self.source = ClusterClient(*(node.start(wait=False) for node in nodes))
         self.target = Target(options, cleanup, self.source.bootstrap)
         for node in nodes:
             node.wait_ready()

@@ -7,7 +7,7 @@ from harness.ports import HOST
 from harness.report import Report
 from harness.wire import Connection
 from migration import logs
-from migration.clusters import Cluster, Kafka, Target, parser, send, wait_equal
+from migration.clusters import ClusterClient, Kafka, Target, parser, send, wait_equal
 from zookeeper.servers import run_steps
 
 # REGROWN is longer than its mirror again before logd sees it, so only the leader epochs show the loss.
@@ -25,7 +25,7 @@ class Scenario:
                               "unclean.leader.election.interval.ms": 1000,
                               "offsets.topic.replication.factor": 2}  # verify fails while a group coordinator is offline
             node.start(wait=False)
-        self.source = Cluster(self.first, self.second)
+        self.source = ClusterClient(self.first, self.second)
         self.target = Target(options, cleanup, self.source.bootstrap)
         for broker in self.source.brokers:
             broker.wait_ready()

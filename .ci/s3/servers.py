@@ -179,10 +179,6 @@ class Store(brokers.Cluster):
             return all(topic["partitions"] and all(len(partition["isr"]) >= 3 for partition in topic["partitions"]) for topic in topics)
         until(DEADLINE, "each partition of the store has three in-sync replicas", in_sync, pause=0.2)
 
-    def assert_no_panic(self) -> None:
-        for broker in self.brokers:
-            assert "panicked" not in broker.log_text(), f"a panic is in {broker.log_path}"
-
 
 class SeaweedFS(brokers.Broker):
     """Master, volume server, filer and S3 gateway in one process, with one copy of the data (replication 000)."""

@@ -69,9 +69,9 @@ class Deployment(brokers.Cluster):
 
     def __exit__(self, *_: object) -> None:
         self.kill()
+        self.assert_no_panic()
         for broker in self.brokers:
             log = broker.log_text()
-            assert "panicked" not in log, f"a panic is in {broker.log_path}"
             assert not any(key in log for key in self.secret_keys), f"a secret key is in {broker.log_path}"
 
     def start_healthy(self) -> None:

@@ -27,7 +27,7 @@ from harness import driver
 from harness.process import Process
 from harness.report import DEADLINE, until
 from harness.wire import Connection, batches_in
-from migration.clusters import Cluster, Kafka, Target, complete, parser, retried, write_properties
+from migration.clusters import ClusterClient, Kafka, Target, complete, parser, retried, write_properties
 from migration.producers import JavaProgram
 
 RECORD_BYTES, RATE, PARTITIONS = 1024, 10_000, 4
@@ -62,7 +62,7 @@ def peak_memory(processes: Sequence[Process], action: Callable[[], object]) -> l
     return list(map(max, zip(*samples, strict=True)))
 
 
-def count(cluster: Cluster, topic: str, partitions: int) -> int:
+def count(cluster: ClusterClient, topic: str, partitions: int) -> int:
     """The sum of the end offsets, with one request per broker."""
     def attempt() -> int:
         futures = cluster.admin.list_offsets({TopicPartition(topic, each): OffsetSpec.latest() for each in range(partitions)}, request_timeout=10)
@@ -70,7 +70,7 @@ def count(cluster: Cluster, topic: str, partitions: int) -> int:
     return retried(attempt)
 
 
-def arrival_times(cluster: Cluster, topic: str, start: int, records: int) -> list[float]:
+def arrival_times(cluster: ClusterClient, topic: str, start: int, records: int) -> list[float]:
     times: list[float] = []
     with Connection(cluster.leaders(topic)[0], DEADLINE) as connection:
         while len(times) < records:
@@ -84,7 +84,7 @@ def arrival_times(cluster: Cluster, topic: str, start: int, records: int) -> lis
 class Link:
     name = "link"
 
-    def __init__(self, target: Target, source: Cluster) -> None:
+    def __init__(self, target: Target, source: ClusterClient) -> None:
         self.target, self.source = target, source
         self.workers: list[Process] = []
 
@@ -123,7 +123,7 @@ class MirrorMaker(Link):
 
 
 class Benchmark:
-    def __init__(self, options: argparse.Namespace, source: Cluster) -> None:
+    def __init__(self, options: argparse.Namespace, source: ClusterClient) -> None:
         self.options, self.source = options, source
         self.wide_partitions, self.wide_records = self.scaled(1000), self.scaled(300_000)
 
@@ -139,7 +139,7 @@ class Benchmark:
         for broker in copier.target.brokers:
             broker.discard()
 
-    def produce(self, target: Target, cluster: Cluster, topic: str, records: int, rate: object = "max") -> None:
+    def produce(self, target: Target, cluster: ClusterClient, topic: str, records: int, rate: object = "max") -> None:
         result = target.query("bench", "produce", topic, "--size", RECORD_BYTES, "--records", records, "--rate", rate, "--duration", "1h",
                               "--compression", "zstd", bootstrap=cluster.bootstrap)
         assert result["failed"] == 0, result
@@ -194,12 +194,12 @@ class Benchmark:
         self.produce(target, target, topic, 1)
         return time.monotonic() - started
 
-    def fill_wide(self, target: Target, cluster: Cluster) -> None:
+    def fill_wide(self, target: Target, cluster: ClusterClient) -> None:
         complete(cluster.admin.create_topics([NewTopic(WIDE, self.wide_partitions, len(cluster.brokers))]))
         self.wait_wide(cluster, 0)
         self.produce(target, cluster, WIDE, self.wide_records)
 
-    def wait_wide(self, cluster: Cluster, records: int) -> None:
+    def wait_wide(self, cluster: ClusterClient, records: int) -> None:
         until(DEADLINE, "all partitions have leaders", lambda: sum(map(bool, cluster.leaders(WIDE).values())) == self.wide_partitions, pause=0.5)
         until(DEADLINE, f"{WIDE} has {records} records", lambda: count(cluster, WIDE, self.wide_partitions) >= records, pause=0.5)
 
@@ -233,7 +233,7 @@ def main() -> None:
     with contextlib.ExitStack() as cleanup:
         kafka = Kafka(options, cleanup, {"log.initial.task.delay.ms": 100, "log.segment.delete.delay.ms": 100})
         kafka.jvm = ["java", "-Xms1g", "-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20"]
-        benchmark = Benchmark(options, Cluster(kafka.start()))
+        benchmark = Benchmark(options, ClusterClient(kafka.start()))
         print(f"Scale {options.scale:g}, replication factor {options.brokers}.\n\n| Measure | Link | MirrorMaker 2 | Ratio | Target |\n|---|--:|--:|--:|---|")
         if "speed" in options.sections:
             print_rows(benchmark.speed(Link), benchmark.speed(MirrorMaker))
