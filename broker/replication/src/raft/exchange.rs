@@ -20,6 +20,7 @@ use super::runtime::{Scheduler, off_the_loop};
 use super::snapshot_install::install_snapshot;
 use super::state_machine::Machine;
 use super::types::{DiskId, Timers, TypeConfig};
+use super::vote::vote_ignoring_lease;
 use super::wire;
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::v1::group_message::Kind;
@@ -405,10 +406,12 @@ async fn answer(
         }
         Kind::EntryPiece(piece) => Kind::EntryArrived(parcels.arrived(key, piece).await?),
         Kind::Vote(request) => {
-            let pre_vote = request.pre_vote;
+            let (pre_vote, transfer) = (request.pre_vote, request.transfer);
             let request = wire::ask_vote_in(request).map_err(said)?;
             let response = if pre_vote {
                 raft.pre_vote(request).await
+            } else if transfer {
+                vote_ignoring_lease(raft, request).await
             } else {
                 raft.vote(request).await
             };

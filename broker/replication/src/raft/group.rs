@@ -2,7 +2,6 @@
 
 use super::exchange::{Exchange, Registration};
 use super::log_store::LogStore;
-use super::mutants::restores_leaders;
 use super::network::{Network, Transport};
 use super::proposal::{Pending, ProposeError, Reply};
 use super::role::{OnRole, Role, RoleCell};
@@ -16,7 +15,7 @@ use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::impls::BasicNode;
 use openraft::metrics::RaftServerMetrics;
-use openraft::{Config, Raft, SnapshotPolicy};
+use openraft::{Config, Raft, SnapshotPolicy, StepDownPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -416,7 +415,13 @@ fn config(spec: &GroupSpec) -> Result<Arc<Config>, String> {
         enable_heartbeat: true,
         // A replica that was damaged is written again from the start; `floor` keeps it from voting meanwhile.
         allow_log_reversion: Some(true),
-        enable_leader_restore: Some(restores_leaders()),
+        // A restarted leader would campaign at once, without a pre-vote.
+        enable_leader_restore: Some(false),
+        // The task behind this policy wakes for every append. A partition's leader never removes itself.
+        removed_leader_step_down: match ticks {
+            true => Config::default().removed_leader_step_down,
+            false => StepDownPolicy::Never,
+        },
         enable_pre_vote: Some(true),
         heartbeat_interval: heartbeat,
         election_timeout_min: election_min,

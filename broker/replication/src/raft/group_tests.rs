@@ -1,9 +1,10 @@
 //! Behaviour of openraft that logd relies on and that differs between its versions. The replicas run on one thread, with
 //! simulated disks and time.
 
-use super::codec::decode_membership;
+use super::codec::{decode_membership, encode_membership};
 use super::log_store::MEMBERSHIP;
 use super::test_entries::{Deaf, follower_spec, to_follower};
+use super::types::Membership;
 use super::{CallError, DiskId, Exchange, Group, Timers, Transport};
 use crate::test_support::disk_options;
 use futures_util::future::BoxFuture;
@@ -206,4 +207,51 @@ async fn a_commit_index_of_a_later_term_than_its_sender_commits_nothing() {
     sleep(SECOND).await;
     let members = follower.members();
     assert_eq!((members.last_index, members.applied), (index + 1, index));
+}
+
+#[tokio::test(start_paused = true)]
+async fn openrafts_lease_blocks_no_transfer_resignation_or_fence() {
+    let (_cluster, [first, second]) = TestCluster::start(Timers::None).await;
+    first.hand_over(2).await.unwrap();
+    let term = second.serving(SECOND).await.unwrap().term;
+    second.resign(1);
+    sleep(SECOND).await;
+    assert_eq!(second.role().term, term + 1);
+    assert_eq!(first.fence().await.unwrap().term, term + 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_is_elected_after_its_removal_resigns() {
+    let (cluster, [leader, _voter, removed]) = TestCluster::start(Timers::None).await;
+    let (term, index) = removed.last_entry();
+    leader.close().await;
+    let restarted = cluster.open(1).await;
+    let remaining = Membership::new_with_defaults(vec![BTreeSet::from([1, 2])], []);
+    let removal = Kind::Append(rpc::AppendRequest {
+        vote: Some(rpc::Vote {
+            term,
+            voted_for: 1,
+            committed: true,
+        }),
+        previous: Some(rpc::LogId { term, index }),
+        committed: None,
+        entries: vec![rpc::Entry {
+            term,
+            index: index + 1,
+            kind: u32::from(MEMBERSHIP) + 1,
+            body: encode_membership(&remaining).unwrap(),
+            ..rpc::Entry::default()
+        }],
+    });
+    let message = GroupMessage {
+        to: 3,
+        ..to_follower(removal)
+    };
+    cluster.call(message, SECOND).await.unwrap();
+    removed.take_over().await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(restarted.role().leader, Some(3));
+    assert!(!removed.is_serving() && !removed.outlook().leads);
+    restarted.take_over().await.unwrap();
+    restarted.serving(SECOND).await.unwrap();
 }

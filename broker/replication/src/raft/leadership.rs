@@ -11,6 +11,7 @@ use super::proposal::ProposeError;
 use super::role::RoleCell;
 use super::state_machine::Apply;
 use super::types::{DiskId, LeaderId, Outcome, Proposal, RaftVote, TypeConfig, log_id};
+use super::vote::vote_ignoring_lease;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
@@ -247,9 +248,7 @@ impl<A: Apply> Group<A> {
             while role.role().term == term {
                 // A vote needs the whole log. Earlier proposals may have been written only since.
                 let last = log.bounds().last.map(|id| log_id(id.term, id.index));
-                let mut vote = VoteRequest::new(next, last);
-                vote.leadership_transfer = true;
-                match raft.vote(vote).await {
+                match vote_ignoring_lease(&raft, VoteRequest::new(next, last)).await {
                     Ok(response) if !response.vote_granted => sleep(STEP_DOWN_AGAIN).await,
                     _ => return,
                 }

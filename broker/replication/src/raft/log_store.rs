@@ -212,7 +212,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     ) -> Result<Vec<LogId>, io::Error> {
         let (first, last) = range.into_inner();
         let starts = self.log.terms();
-        // The last id of each term: openraft 0.10.0-alpha.37 expects these, whatever its documentation says.
+        // The last id of each term.
         let lasts = starts
             .iter()
             .zip(starts.iter().skip(1))

@@ -7,11 +7,12 @@
 use super::group::Group;
 use super::proposal::{ProposeError, refused};
 use super::state_machine::Apply;
-use super::types::{DiskId, TypeConfig};
+use super::types::{DiskId, Membership, Payload, TypeConfig};
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::impls::BasicNode;
+use openraft::raft::Precondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ impl<A: Apply> Group<A> {
         let is_committed = stored.log_id().as_ref().map(|id| id.index()) <= applied;
         Members {
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             changing: voter_sets.len() > 1 || !is_committed,
             joint: match voter_sets.len() > 1 && is_committed {
                 true => voter_sets.clone(),
@@ -94,10 +95,32 @@ impl<A: Apply> Group<A> {
 
     /// Makes these the voters. Former voters that are not among them leave the group.
     ///
+    /// Every change goes through joint consensus, which openraft's `change_membership` skips where it can. The leader of two
+    /// voters would then commit alone, while the other still counts itself as a voter and may be chosen in a failover.
+    ///
     /// # Errors
     /// As [`Group::add_learner`]; also if one of them is not a member yet.
     pub async fn set_voters(&self, voters: BTreeSet<DiskId>) -> Result<(), ProposeError> {
-        self.change(ChangeMembers::ReplaceAllVoters(voters)).await
+        self.check_majority().await?;
+        let stored = self
+            .raft
+            .with_raft_state(|state| state.membership_state.effective().clone());
+        let stored = stored.await.map_err(|e| change_refused(e.into()))?;
+        let mut membership = stored.membership().clone();
+        let mut last_membership_log_id = *stored.log_id();
+        loop {
+            membership = next_membership(&membership, &voters)?;
+            let unchanged = Precondition::LastMembershipLogId {
+                last_membership_log_id,
+            };
+            let append =
+                self.raft
+                    .append_membership(membership.clone(), Payload::Blank, [unchanged]);
+            last_membership_log_id = Some(append.await.map_err(change_refused)?.log_id);
+            if membership.get_joint_config().len() == 1 {
+                return Ok(());
+            }
+        }
     }
 
     /// Removes a learner: it is not written to any more.
@@ -112,18 +135,34 @@ impl<A: Apply> Group<A> {
     async fn change(&self, change: ChangeMembers<DiskId, BasicNode>) -> Result<(), ProposeError> {
         self.check_majority().await?;
         let changed = self.raft.change_membership(change, false).await;
-        changed.map(drop).map_err(|error| match error {
-            RaftError::APIError(error) => change_refused(error),
-            RaftError::Fatal(error) => ProposeError::Stopped(error.to_string()),
-        })
+        changed.map(drop).map_err(change_refused)
     }
 }
 
-fn change_refused(error: ClientWriteError<TypeConfig>) -> ProposeError {
+/// The joint membership that leads to `voters`, or the final one if `current` has that set already.
+fn next_membership(
+    current: &Membership,
+    voters: &BTreeSet<DiskId>,
+) -> Result<Membership, ProposeError> {
+    let before = current.get_joint_config();
+    let old = before.last().filter(|_| !before.contains(voters));
+    let after: Vec<_> = old.into_iter().chain([voters]).cloned().collect();
+    let votes = |sets: &[BTreeSet<DiskId>], id: &DiskId| sets.iter().any(|set| set.contains(id));
+    let nodes: BTreeMap<_, _> = current
+        .nodes()
+        .filter(|(id, _)| votes(&after, id) || !votes(before, id))
+        .map(|(id, node)| (*id, node.clone()))
+        .collect();
+    Membership::new(after, nodes).map_err(|error| ProposeError::ChangeRefused(error.to_string()))
+}
+
+fn change_refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {
+    use ClientWriteError::{ChangeMembershipError, PreconditionFailed};
     match error {
-        ClientWriteError::ChangeMembershipError(error) => {
+        RaftError::APIError(error @ (ChangeMembershipError(_) | PreconditionFailed(_))) => {
             ProposeError::ChangeRefused(error.to_string())
         }
-        other => refused(other),
+        RaftError::APIError(other) => refused(other),
+        RaftError::Fatal(error) => ProposeError::Stopped(error.to_string()),
     }
 }

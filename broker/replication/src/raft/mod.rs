@@ -18,6 +18,7 @@ mod lane;
 mod leadership;
 mod log_store;
 mod members;
+#[cfg(feature = "mutants")]
 mod mutants;
 mod network;
 mod parcels;
@@ -31,6 +32,7 @@ mod snapshot_install;
 mod state_machine;
 mod throttle;
 mod types;
+mod vote;
 mod wire;
 
 #[cfg(test)]
@@ -50,7 +52,7 @@ pub use lane::Lane;
 pub use leadership::Outlook;
 pub use members::Members;
 #[cfg(feature = "mutants")]
-pub use mutants::{TieredMutant, restore_leaders};
+pub use mutants::TieredMutant;
 pub use network::{Alone, Transport};
 pub use parcels::together_bytes_max;
 pub use proposal::{Pending, ProposeError, Refusal};

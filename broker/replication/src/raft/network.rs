@@ -16,8 +16,8 @@ use super::lane::{Lane, LanePermit, LaneSelector};
 use super::parcels;
 use super::room::{FullDisks, NO_ROOM, id_of};
 use super::throttle::Throttle;
-use super::types::{CallError, DiskId, LogId, RaftVote, TypeConfig};
-use super::wire::{self, WireError};
+use super::types::{AppendResult, CallError, DiskId, LogId, RaftVote, TypeConfig};
+use super::wire::{self, AppendRange, WireError};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{BoxStream, Stream, StreamExt};
@@ -25,13 +25,12 @@ use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc, GroupMessage};
 use logd_storage::{EntryId, Log, LogKey};
 use openraft::alias::SnapshotOf;
-use openraft::entry::RaftEntry as _;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::BasicNode;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use std::future::Future;
 use std::io;
@@ -113,7 +112,7 @@ pub(super) struct Network {
     pub delays_commits: Arc<AtomicBool>,
 }
 
-type Replies<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type Replies<'s> = BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>;
 
 pub(super) struct Peer {
     key: LogKey,
@@ -128,6 +127,7 @@ pub(super) struct Peer {
     /// The last append took more than half of its deadline.
     is_late: AtomicBool,
     lanes: LaneSelector,
+    sends_heartbeats: bool,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -146,6 +146,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             delays_commits: self.delays_commits.clone(),
             is_late: AtomicBool::new(false),
             lanes: LaneSelector::default(),
+            sends_heartbeats: false,
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: DiskId, node: &BasicNode) -> Self::Network {
+        Peer {
+            sends_heartbeats: true,
+            ..self.new_client(target, node).await
         }
     }
 }
@@ -196,9 +204,10 @@ impl Peer {
                 io::Error::other("what follows has been purged: this replica needs a snapshot");
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
+        let last = AppendRange::of(&request).last;
         let mut request = wire::append_out(request).map_err(not_understood)?;
         if !follows && self.has_entries_of_earlier_terms(&request).await? {
-            return Ok(Prepared::Answered(AppendEntriesResponse::Success));
+            return Ok(Prepared::Answered(Ok(last)));
         }
         self.pace(payload_bytes(&request) as u64).await;
         let together = self.transport.together_bytes_max(self.to);
@@ -210,7 +219,7 @@ impl Peer {
         }
         if !follows {
             let answer = self.probe(&request, request.previous).await?;
-            if !matches!(answer, AppendEntriesResponse::Success) {
+            if answer.is_err() {
                 return Ok(Prepared::Answered(answer));
             }
         }
@@ -231,7 +240,7 @@ impl Peer {
             return Ok(false);
         };
         let answer = self.probe(request, Some(id_of(last))).await?;
-        Ok(matches!(answer, AppendEntriesResponse::Success))
+        Ok(answer == Ok(Some(wire::id_in(id_of(last)))))
     }
 
     /// An append without entries tells whether the follower has `previous`, and whether this replica still leads,
@@ -240,21 +249,30 @@ impl Peer {
         &self,
         request: &rpc::AppendRequest,
         previous: Option<rpc::LogId>,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
         let question = rpc::AppendRequest {
             previous,
             entries: Vec::new(),
             ..*request
         };
-        self.appended(self.call(Kind::Append(question), APPEND_DEADLINE).await?)
+        let previous = previous.map(wire::id_in);
+        let range = AppendRange {
+            previous,
+            last: previous,
+        };
+        self.appended(
+            self.call(Kind::Append(question), APPEND_DEADLINE).await?,
+            range,
+        )
     }
 
     fn appended(
         &self,
         answer: Kind,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        range: AppendRange,
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
         match answer {
-            Kind::Appended(response) => wire::appended_in(response).map_err(not_understood),
+            Kind::Appended(response) => wire::appended_in(response, range).map_err(not_understood),
             other => Err(self.unexpected(&other)),
         }
     }
@@ -277,17 +295,31 @@ impl Peer {
         })
     }
 
+    /// Sends an append that is not pipelined.
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        timeout: Duration,
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
+        let range = AppendRange::of(&request);
+        match self.prepared(request, false).await? {
+            Prepared::Whole(request) => {
+                self.appended(self.call(Kind::Append(request), timeout).await?, range)
+            }
+            Prepared::Answered(result) => Ok(result),
+        }
+    }
+
     /// Sends one pipelined append now, and resolves to its response. A heartbeat has no lane.
     fn append_in_row<'s>(
         &'s self,
-        (previous, last): (Option<LogId>, Option<LogId>),
+        range: AppendRange,
         request: Result<Prepared, RPCError<TypeConfig>>,
         permit: Option<LanePermit<'s>>,
-    ) -> BoxFuture<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>> {
+    ) -> BoxFuture<'s, Result<AppendResult, RPCError<TypeConfig>>> {
         let request = match request {
             Ok(Prepared::Whole(request)) => request,
             Ok(Prepared::Answered(answer)) => {
-                let answer = answer.into_stream_result(previous, last);
                 return Box::pin(std::future::ready(Ok(answer)));
             }
             Err(error) => return Box::pin(std::future::ready(Err(error))),
@@ -309,8 +341,7 @@ impl Peer {
             let is_late = sent.elapsed() > APPEND_DEADLINE / 2;
             self.is_late.store(is_late, Ordering::Relaxed);
             let answer = answer.map_err(|error| self.failed(error))?;
-            let response = self.appended(answer)?;
-            Ok(response.into_stream_result(previous, last))
+            self.appended(answer, range)
         })
     }
 
@@ -325,7 +356,7 @@ impl Peer {
 enum Prepared {
     Whole(rpc::AppendRequest),
     /// What the replica would answer.
-    Answered(AppendEntriesResponse<TypeConfig>),
+    Answered(AppendResult),
 }
 
 /// Includes what was sent ahead: such an append must take the bulk lane, or the next entry's pieces could overtake it.
@@ -357,10 +388,7 @@ fn until_failure<'s>(answers: impl Stream<Item = Answered> + Send + 's) -> Repli
 }
 
 /// The last entry that was sent, and what became of it.
-type Answered = (
-    Option<LogId>,
-    Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>,
-);
+type Answered = (Option<LogId>, Result<AppendResult, RPCError<TypeConfig>>);
 
 fn failed(error: CallError) -> RPCError<TypeConfig> {
     match error {
@@ -390,29 +418,30 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        match self.prepared(request, false).await? {
-            Prepared::Whole(request) => {
-                self.appended(self.call(Kind::Append(request), APPEND_DEADLINE).await?)
-            }
-            Prepared::Answered(answer) => Ok(answer),
-        }
+    ) -> Result<AppendResult, RPCError<TypeConfig>> {
+        self.append(request, APPEND_DEADLINE).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<Replies<'s>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let peer: &'s Peer = self;
+        // openraft sends the next heartbeat only when this one has ended.
+        if peer.sends_heartbeats {
+            let timeout = option.hard_ttl();
+            let replies: Replies<'s> =
+                Box::pin(input.then(move |request| peer.append(request, timeout)));
+            return Box::pin(std::future::ready(Ok(replies)));
+        }
         let input = CommitDelay::new(input, peer.delays_commits.clone());
         let input = input.enumerate().then(move |(nth, request)| async move {
-            let previous = request.prev_log_id;
-            let last = request.entries.last().map(|e| e.log_id()).or(previous);
-            // A heartbeat is a stream of one empty request. It must not wait behind records.
+            let range = AppendRange::of(&request);
+            // An empty first request follows nothing, so it need not wait behind records.
             let in_order = nth > 0 || !request.entries.is_empty();
             let prepared = peer.prepared(request, nth > 0).await;
             let permit = match &prepared {
@@ -421,11 +450,11 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 }
                 _ => None,
             };
-            (previous, last, prepared, permit)
+            (range, prepared, permit)
         });
-        let answers = input.map(move |(previous, last, request, permit)| {
-            peer.append_in_row((previous, last), request, permit)
-                .map(move |answer| (last, answer))
+        let answers = input.map(move |(range, request, permit)| {
+            peer.append_in_row(range, request, permit)
+                .map(move |answer| (range.last, answer))
         });
         let replies = until_failure(answers.buffered(IN_A_ROW));
         Box::pin(std::future::ready(Ok(replies)))
@@ -552,7 +581,7 @@ mod tests {
     use super::super::types::log_id;
     use super::*;
     use futures_util::stream;
-    use openraft::raft::StreamAppendError;
+    use openraft::raft::AppendError;
 
     fn sent(index: u64, taken: u64) -> Answered {
         (Some(log_id(1, index)), Ok(Ok(Some(log_id(1, taken)))))
@@ -600,7 +629,10 @@ mod tests {
         let conflict = || {
             (
                 Some(log_id(1, 5)),
-                Ok(Err(StreamAppendError::Conflict(log_id(1, 4)))),
+                Ok(Err(AppendError::Conflict {
+                    log_id: log_id(1, 4),
+                    hint: None,
+                })),
             )
         };
         for bad in [sent(5, 3), conflict()] {

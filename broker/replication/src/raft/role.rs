@@ -3,7 +3,7 @@
 //! The role follows from the durable vote and from the applied blank entry of its term, so a leader serves only
 //! once the entries of earlier terms are known to be committed.
 
-use super::types::{CONTROLLER, DiskId, RaftVote};
+use super::types::{CONTROLLER, DiskId, Membership, RaftVote};
 use crate::metrics;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -90,6 +90,13 @@ impl RoleCell {
         if self.leads_in(term) {
             self.abandoned.fetch_max(term, Ordering::AcqRel);
             self.tell();
+        }
+    }
+
+    /// A replica can win an election just after its removal has reached its log.
+    pub fn resign_if_removed(&self, term: u64, membership: &Membership) {
+        if membership.get_node(&self.me).is_none() {
+            self.resign(term);
         }
     }
 

@@ -11,10 +11,11 @@ use super::state_machine::{Apply, Machine, entry_id};
 use super::types::{
     CONTROLLER, DiskId, LeaderId, Membership, Payload, RaftEntry, RaftVote, TypeConfig, log_id,
 };
+use super::vote::vote_ignoring_lease;
 use openraft::Raft;
 use openraft::entry::RaftEntry as _;
 use openraft::impls::BasicNode;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::vote::RaftLeaderId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,10 +62,10 @@ impl<A: Apply> Group<A> {
         let term = loop {
             let term = next_term(&self.raft).await?;
             let any_log = Some(log_id(u64::MAX, u64::MAX));
-            let mut request = VoteRequest::new(controller_vote(term, false), any_log);
-            request.leadership_transfer = true;
-            // Refused only if a vote that had passed the flag took this term.
-            if self.raft.vote(request).await.map_err(stopped)?.vote_granted {
+            let request = VoteRequest::new(controller_vote(term, false), any_log);
+            let response = vote_ignoring_lease(&self.raft, request).await;
+            // Refused only if a message that had passed the flag changed the vote meanwhile.
+            if response.map_err(stopped)?.vote_granted {
                 break term;
             }
         };
@@ -106,10 +107,8 @@ impl<A: Apply> Group<A> {
             leader_commit: None,
             entries: vec![entry],
         };
-        match self.raft.append_entries(request).await.map_err(stopped)? {
-            AppendEntriesResponse::Success => {}
-            refusal => return Err(ProposeError::ChangeRefused(refusal.to_string())),
-        }
+        let result = self.raft.append_entries(request).await.map_err(stopped)?;
+        result.map_err(|refusal| ProposeError::ChangeRefused(refusal.to_string()))?;
         self.raft.trigger().elect(false).await.map_err(stopped)
     }
 

@@ -3,6 +3,7 @@
 use super::state_machine::Machine;
 use super::types::{LogId, RaftVote, TypeConfig, log_id};
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use logd_storage::Log;
 use openraft::Raft;
 use openraft::alias::SnapshotOf;
@@ -15,6 +16,7 @@ pub(super) async fn install_snapshot(
     vote: RaftVote,
     snapshot: SnapshotOf<TypeConfig, Bytes>,
 ) -> Result<SnapshotResponse<TypeConfig>, Box<dyn Error + Send + Sync>> {
+    // Conflicts are intended here, and the installation reports a higher vote.
     let empty_append = |prev_log_id, leader_commit| {
         raft.append_entries(AppendEntriesRequest {
             vote,
@@ -22,6 +24,7 @@ pub(super) async fn install_snapshot(
             leader_commit,
             entries: Vec::new(),
         })
+        .map_ok(drop)
     };
     // A replica that holds the snapshot's last entry only commits up to it, and openraft then skips the snapshot.
     // Installing it would move openraft's log progress back, and could be acknowledged before the fsync.

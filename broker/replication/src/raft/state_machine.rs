@@ -164,6 +164,8 @@ impl Machine {
                     .map_or_else(|| self.log.bounds().end_offset, |row| row.base_offset);
                 if self.role.leads_in(term) {
                     inner.owner.is_elected();
+                    self.role
+                        .resign_if_removed(term, inner.membership.membership());
                 }
                 inner.owner.term_began(term, end);
                 self.role.term_began(term);

@@ -142,8 +142,9 @@ pub(super) type CommittedLeaderId = <LeaderId as RaftLeaderId>::Committed;
 pub(super) type RaftVote = Vote<LeaderId>;
 pub(super) type LogId = openraft::LogId<CommittedLeaderId>;
 pub(super) type Membership = openraft::Membership<DiskId, BasicNode>;
-pub(super) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, DiskId, BasicNode>;
-pub(super) type Payload = EntryPayload<Proposal, DiskId, BasicNode>;
+pub(super) type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
+pub(super) type Payload = EntryPayload<Proposal, Membership>;
+pub(super) type AppendResult = openraft::raft::AppendResult<TypeConfig>;
 pub(super) type RaftEntry = Entry<CommittedLeaderId, Payload>;
 
 /// One configuration serves partitions and the metadata group.
@@ -158,6 +159,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = RaftVote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<DiskId, BasicNode>;
     type Payload = Payload;
     type Entry = RaftEntry;
     type AsyncRuntime = super::runtime::Runtime;

@@ -8,7 +8,7 @@ use super::codec::{CodecError, decode_membership, encode_membership};
 use super::log_store::{BLANK, MEMBERSHIP};
 use super::room::DATA;
 use super::types::{
-    ControlKind, EntryKind, LeaderId, LogId, Payload, Proposal, RaftEntry, RaftVote,
+    AppendResult, ControlKind, EntryKind, LeaderId, LogId, Payload, Proposal, RaftEntry, RaftVote,
     StoredMembership, TypeConfig, log_id,
 };
 use bytes::Bytes;
@@ -17,7 +17,7 @@ use logd_storage::EntryId;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::entry::RaftEntry as _;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::storage::Snapshot;
 use openraft::vote::RaftLeaderId;
@@ -142,7 +142,7 @@ pub(super) fn append_in(
 ) -> Result<AppendEntriesRequest<TypeConfig>, WireError> {
     let entries = request.entries.into_iter().map(entry_in);
     let vote = vote_in(request.vote)?;
-    // A replication task that outlives its term can read the commit index of a later one. openraft would
+    // Up to 0.1.2, a leader whose term has ended can send the commit index of a later one. openraft would
     // then commit this request's entries, which that term may have replaced.
     let committed = request
         .committed
@@ -155,31 +155,48 @@ pub(super) fn append_in(
     })
 }
 
-pub(super) fn appended_out(response: AppendEntriesResponse<TypeConfig>) -> rpc::AppendResponse {
-    let outcome = match response {
-        AppendEntriesResponse::Success => Outcome::Success(true),
-        AppendEntriesResponse::PartialSuccess(upto) => {
-            Outcome::Partial(upto.as_ref().map(id_out).unwrap_or_default())
-        }
-        AppendEntriesResponse::Conflict => Outcome::Conflict(true),
-        AppendEntriesResponse::HigherVote(vote) => Outcome::HigherVote(vote_out(&vote)),
+pub(super) fn appended_out(result: AppendResult) -> rpc::AppendResponse {
+    let outcome = match result {
+        Ok(_) => Outcome::Success(true),
+        Err(AppendError::Conflict { .. }) => Outcome::Conflict(true),
+        Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_out(&vote)),
     };
     rpc::AppendResponse {
         outcome: Some(outcome),
     }
 }
 
+/// The entries of an append request. Its response does not repeat them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AppendRange {
+    pub previous: Option<LogId>,
+    /// Equals `previous` if the request has no entries.
+    pub last: Option<LogId>,
+}
+
+impl AppendRange {
+    pub fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
+        let previous = request.prev_log_id;
+        let last = request.entries.last().map(|e| e.log_id()).or(previous);
+        Self { previous, last }
+    }
+}
+
 pub(super) fn appended_in(
     response: rpc::AppendResponse,
-) -> Result<AppendEntriesResponse<TypeConfig>, WireError> {
+    range: AppendRange,
+) -> Result<AppendResult, WireError> {
     let outcome = response.outcome.ok_or(WireError::Missing("outcome"))?;
     Ok(match outcome {
-        Outcome::Success(_) => AppendEntriesResponse::Success,
-        Outcome::Partial(upto) => AppendEntriesResponse::PartialSuccess(
-            (upto != rpc::LogId::default()).then(|| id_in(upto)),
-        ),
-        Outcome::Conflict(_) => AppendEntriesResponse::Conflict,
-        Outcome::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote_in(Some(vote))?),
+        Outcome::Success(_) => Ok(range.last),
+        Outcome::Partial(upto) => Ok((upto != rpc::LogId::default()).then(|| id_in(upto))),
+        Outcome::Conflict(_) => Err(AppendError::Conflict {
+            log_id: range
+                .previous
+                .ok_or(WireError::Missing("conflicting entry"))?,
+            hint: None,
+        }),
+        Outcome::HigherVote(vote) => Err(AppendError::HigherVote(vote_in(Some(vote))?)),
     })
 }
 
@@ -187,15 +204,17 @@ pub(super) fn ask_vote_out(request: &VoteRequest<TypeConfig>, pre_vote: bool) ->
     rpc::VoteRequest {
         vote: Some(vote_out(&request.vote)),
         last: request.last_log_id.as_ref().map(id_out),
-        transfer: request.leadership_transfer,
+        transfer: request.leadership_transfer_from.is_some(),
         pre_vote,
     }
 }
 
+/// The caller acts on the flags `transfer` and `pre_vote`.
 pub(super) fn ask_vote_in(request: rpc::VoteRequest) -> Result<VoteRequest<TypeConfig>, WireError> {
-    let mut asked = VoteRequest::new(vote_in(request.vote)?, request.last.map(id_in));
-    asked.leadership_transfer = request.transfer;
-    Ok(asked)
+    Ok(VoteRequest::new(
+        vote_in(request.vote)?,
+        request.last.map(id_in),
+    ))
 }
 
 pub(super) fn voted_out(response: &VoteResponse<TypeConfig>) -> rpc::VoteResponse {
@@ -325,18 +344,28 @@ mod tests {
 
     #[test]
     fn answers_come_back_as_they_were() {
-        for response in [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(None),
-            AppendEntriesResponse::PartialSuccess(Some(log_id(2, 5))),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(vote()),
+        let range = AppendRange {
+            previous: Some(log_id(2, 4)),
+            last: Some(log_id(2, 6)),
+        };
+        let conflict = AppendError::Conflict {
+            log_id: log_id(2, 4),
+            hint: None,
+        };
+        for result in [
+            Ok(range.last),
+            Err(conflict),
+            Err(AppendError::HigherVote(vote())),
         ] {
             assert_eq!(
-                appended_in(appended_out(response.clone())).unwrap(),
-                response
+                appended_in(appended_out(result.clone()), range).unwrap(),
+                result
             );
         }
+        let partial = rpc::AppendResponse {
+            outcome: Some(Outcome::Partial(id_out(&log_id(2, 5)))),
+        };
+        assert_eq!(appended_in(partial, range).unwrap(), Ok(Some(log_id(2, 5))));
         let voted = VoteResponse::<TypeConfig>::new(vote(), Some(log_id(1, 1)), true);
         assert_eq!(voted_in(voted_out(&voted)).unwrap(), voted);
     }

@@ -1,6 +1,6 @@
 //! A bounded channel for openraft, whose memory follows its content.
 //!
-//! A group has four of these, and they rarely hold more than two messages. tokio's channel allocates blocks of 32 and
+//! A group has six of these, and they rarely hold more than two messages. tokio's channel allocates blocks of 32 and
 //! cycles through them, which costs an idle group 30 KB and a busy one a cache miss per message.
 
 use openraft::OptionalSend;
