@@ -22,6 +22,7 @@ mod members;
 mod mutants;
 mod network;
 mod parcels;
+mod pipeline;
 mod proposal;
 mod replay;
 mod role;

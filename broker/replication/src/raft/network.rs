@@ -3,8 +3,7 @@
 //! Invariant: every call has a deadline, and an answer that does not fit the question fails the
 //! call. An append waits longer than openraft would have it: the transport fails it when the peer
 //! is gone, and a slow disk must not make the leader send everything again.
-//! Appends of one replication go out in a row, a few ahead of their answers: a round trip, and a follower's
-//! sync, do not hold back the next. An answer that is not a success ends the row, and openraft begins anew.
+//! Appends are sent ahead of their responses (see `pipeline`).
 //! A large entry's payload goes ahead of its append (see `parcels`).
 //! Not here: connections (whoever implements [`Transport`]).
 
@@ -14,6 +13,7 @@ use super::exchange::Exchange;
 use super::files::{self, SendError, Travelling};
 use super::lane::{Lane, LanePermit, LaneSelector};
 use super::parcels;
+use super::pipeline::{InFlightAppend, pipeline};
 use super::room::{FullDisks, NO_ROOM, id_of};
 use super::throttle::Throttle;
 use super::types::{AppendResult, CallError, DiskId, LogId, RaftVote, TypeConfig};
@@ -44,9 +44,6 @@ const APPEND_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The deadline of an append that follows a late one.
 const LATE_APPEND_DEADLINE: Duration = Duration::from_secs(30);
-
-/// Appends that are on their way to one replica of one group at most; each is a megabyte or one batch.
-const IN_A_ROW: usize = 4;
 
 /// How long a snapshot's state, or a piece of its files, may take: it is small, but its disk may be slow.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
@@ -115,6 +112,7 @@ pub(super) struct Network {
 type Replies<'s> = BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>;
 
 pub(super) struct Peer {
+    topic_id: Bytes,
     key: LogKey,
     generation: u32,
     to: DiskId,
@@ -135,6 +133,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: DiskId, _node: &BasicNode) -> Self::Network {
         Peer {
+            topic_id: Bytes::copy_from_slice(&self.key.topic),
             key: self.key,
             generation: self.generation,
             to: target,
@@ -175,7 +174,7 @@ impl Peer {
 
     fn message(&self, kind: Kind, in_order: bool) -> GroupMessage {
         GroupMessage {
-            topic_id: Bytes::copy_from_slice(&self.key.topic),
+            topic_id: self.topic_id.clone(),
             partition: self.key.partition,
             to: self.to,
             kind: Some(kind),
@@ -192,7 +191,7 @@ impl Peer {
     }
 
     /// Prepares an append: waits until the rate allows its bytes, and sends a payload that is too
-    /// long ahead of it. `follows`: other appends go before it in a row, so it is accepted if they
+    /// long ahead of it. `follows`: other appends go before it in the pipeline, so it is accepted if they
     /// are.
     async fn prepared(
         &self,
@@ -310,20 +309,23 @@ impl Peer {
         }
     }
 
-    /// Sends one pipelined append now, and resolves to its response. A heartbeat has no lane.
-    fn append_in_row<'s>(
+    /// Sends a pipelined append before it returns. Without a permit it takes the stream of the heartbeats.
+    fn send_pipelined<'s>(
         &'s self,
         range: AppendRange,
         request: Result<Prepared, RPCError<TypeConfig>>,
         permit: Option<LanePermit<'s>>,
-    ) -> BoxFuture<'s, Result<AppendResult, RPCError<TypeConfig>>> {
+    ) -> InFlightAppend<
+        impl Future<Output = Result<AppendResult, RPCError<TypeConfig>>> + Send + Unpin,
+    > {
+        let not_sent =
+            |result| InFlightAppend::new(range.last, 0, std::future::ready(result).left_future());
         let request = match request {
             Ok(Prepared::Whole(request)) => request,
-            Ok(Prepared::Answered(answer)) => {
-                return Box::pin(std::future::ready(Ok(answer)));
-            }
-            Err(error) => return Box::pin(std::future::ready(Err(error))),
+            Ok(Prepared::Answered(result)) => return not_sent(Ok(result)),
+            Err(error) => return not_sent(Err(error)),
         };
+        let bytes = payload_bytes(&request);
         let message = self.message(Kind::Append(request), permit.is_some());
         // Without the longer deadline, a follower that is always late would never be counted.
         let deadline = match self.is_late.load(Ordering::Relaxed) {
@@ -331,18 +333,17 @@ impl Peer {
             false => APPEND_DEADLINE,
         };
         let sent = Instant::now();
-        let answer = match &permit {
+        let response = match &permit {
             Some(permit) => self.transport.call_in_lane(message, permit.lane, deadline),
             None => self.transport.call(message, deadline),
         };
-        Box::pin(async move {
-            let answer = answer.await;
+        let response = response.map(move |response| {
             drop(permit);
             let is_late = sent.elapsed() > APPEND_DEADLINE / 2;
             self.is_late.store(is_late, Ordering::Relaxed);
-            let answer = answer.map_err(|error| self.failed(error))?;
-            self.appended(answer, range)
-        })
+            self.appended(response.map_err(|error| self.failed(error))?, range)
+        });
+        InFlightAppend::new(range.last, bytes, response.right_future())
     }
 
     fn unexpected(&self, answer: &Kind) -> RPCError<TypeConfig> {
@@ -368,27 +369,10 @@ fn payload_bytes(request: &rpc::AppendRequest) -> usize {
 }
 
 /// Whether an append follows an entry below the last purged one: the log cannot go on from there.
-/// The caller's error ends the row, and openraft's next orders are heard.
+/// The caller's error ends the pipeline, and openraft's next orders are heard.
 fn is_outdated(previous: Option<&LogId>, purged: Option<EntryId>) -> bool {
     purged.is_some_and(|purged| previous.is_none_or(|id| id.index() < purged.index))
 }
-
-/// Passes answers on up to the first that is no full success: what was sent behind it is void.
-fn until_failure<'s>(answers: impl Stream<Item = Answered> + Send + 's) -> Replies<'s> {
-    let over = |ended: &mut bool, (whole, answer): (bool, _)| {
-        let pass = (!*ended).then_some(answer);
-        *ended = !whole;
-        std::future::ready(pass)
-    };
-    let judged = answers.map(|(last, answer)| {
-        let whole = matches!(&answer, Ok(Ok(upto)) if *upto == last);
-        (whole, answer)
-    });
-    Box::pin(judged.scan(false, over))
-}
-
-/// The last entry that was sent, and what became of it.
-type Answered = (Option<LogId>, Result<AppendResult, RPCError<TypeConfig>>);
 
 fn failed(error: CallError) -> RPCError<TypeConfig> {
     match error {
@@ -439,7 +423,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             return Box::pin(std::future::ready(Ok(replies)));
         }
         let input = CommitDelay::new(input, peer.delays_commits.clone());
-        let input = input.enumerate().then(move |(nth, request)| async move {
+        let appends = input.enumerate().then(move |(nth, request)| async move {
             let range = AppendRange::of(&request);
             // An empty first request follows nothing, so it need not wait behind records.
             let in_order = nth > 0 || !request.entries.is_empty();
@@ -450,13 +434,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 }
                 _ => None,
             };
-            (range, prepared, permit)
+            peer.send_pipelined(range, prepared, permit)
         });
-        let answers = input.map(move |(range, request, permit)| {
-            peer.append_in_row(range, request, permit)
-                .map(move |answer| (range.last, answer))
-        });
-        let replies = until_failure(answers.buffered(IN_A_ROW));
+        let replies: Replies<'s> = Box::pin(pipeline(appends));
         Box::pin(std::future::ready(Ok(replies)))
     }
 
@@ -580,12 +560,6 @@ fn as_streaming(error: RPCError<TypeConfig>) -> StreamingError<TypeConfig> {
 mod tests {
     use super::super::types::log_id;
     use super::*;
-    use futures_util::stream;
-    use openraft::raft::AppendError;
-
-    fn sent(index: u64, taken: u64) -> Answered {
-        (Some(log_id(1, index)), Ok(Ok(Some(log_id(1, taken)))))
-    }
 
     #[test]
     fn a_payload_that_was_sent_ahead_counts_for_the_lane() {
@@ -622,31 +596,5 @@ mod tests {
         tokio::time::advance(Duration::from_secs(2)).await;
         full.keeps_up(7);
         assert_eq!(pauses.next(), Some(TRY_AGAIN));
-    }
-
-    #[tokio::test]
-    async fn a_row_ends_with_the_first_answer_that_is_no_full_success() {
-        let conflict = || {
-            (
-                Some(log_id(1, 5)),
-                Ok(Err(AppendError::Conflict {
-                    log_id: log_id(1, 4),
-                    hint: None,
-                })),
-            )
-        };
-        for bad in [sent(5, 3), conflict()] {
-            let answers = stream::iter([sent(4, 4), bad, sent(6, 6)]);
-            let passed: Vec<_> = until_failure(answers).collect().await;
-            assert_eq!(
-                passed.len(),
-                2,
-                "the bad one is told, what was sent behind it is not"
-            );
-        }
-        let whole: Vec<_> = until_failure(stream::iter([sent(4, 4), sent(5, 5)]))
-            .collect()
-            .await;
-        assert_eq!(whole.len(), 2);
     }
 }
