@@ -58,6 +58,11 @@ impl Encoder {
         }
     }
 
+    /// Reserves space for so many more copied bytes.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.open.reserve(bytes);
+    }
+
     /// Appends a message with its prefix.
     pub fn push(&mut self, envelope: peer::Envelope) {
         self.prefix(envelope.encoded_len());

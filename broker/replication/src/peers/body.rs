@@ -3,18 +3,20 @@
 //! A layer on each side changes bodies: a caller's own body takes the place of the one that `tonic` made, and a server
 //! gets the body as it arrived. The rest of the call is `tonic`'s.
 
+use super::request_table::RequestTable;
 use http_body::Frame;
 use logd_proto::rpc::exchange::{Arriving, Encoder};
 use logd_proto::rpc::peer::Envelope;
+use logd_proto::rpc::peer::envelope;
+use logd_proto::rpc::v1::group_message::Kind;
 use parking_lot::Mutex;
+use prost::Message;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::iter;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::{Body as HttpBody, Bytes, Service, http};
@@ -91,28 +93,54 @@ impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for Receiving
     }
 }
 
-/// A request's body: one call after another, until nobody makes any more.
-pub(super) struct Calls {
-    calls: mpsc::Receiver<Envelope>,
-    is_awaited: IsAwaited,
+/// An HTTP body that carries a table's requests until the table is closed.
+pub(super) struct RequestBody {
+    table: Arc<RequestTable>,
+    /// Empty between polls; kept for its capacity.
+    batch: Vec<Envelope>,
     pieces: VecDeque<Bytes>,
 }
 
-/// Whether the caller still waits for the response to a message.
-pub(super) type IsAwaited = Box<dyn Fn(&Envelope) -> bool + Send>;
-
-impl Calls {
-    /// Messages that are no longer awaited are dropped: on a slow link, retries would pile up behind them.
-    pub fn body(calls: mpsc::Receiver<Envelope>, is_awaited: IsAwaited) -> Body {
+impl RequestBody {
+    pub fn boxed(table: Arc<RequestTable>) -> Body {
         Body::new(Self {
-            calls,
-            is_awaited,
+            table,
+            batch: Vec::new(),
             pieces: VecDeque::new(),
         })
     }
 }
 
-impl HttpBody for Calls {
+/// The bytes of encoded messages, or slightly more.
+#[derive(Default)]
+struct EncodedSize {
+    copied: usize,
+    referenced: usize,
+}
+
+impl EncodedSize {
+    const MESSAGE_OVERHEAD_BYTES: usize = 128;
+    const ENTRY_OVERHEAD_BYTES: usize = 48;
+
+    fn add(&mut self, request: &Envelope) {
+        self.copied += Self::MESSAGE_OVERHEAD_BYTES;
+        if let Some(envelope::Body::Group(message)) = &request.body
+            && let Some(Kind::Append(append)) = &message.kind
+        {
+            for entry in &append.entries {
+                self.copied += Self::ENTRY_OVERHEAD_BYTES + entry.head.len();
+                match entry.body.len() {
+                    bytes @ BY_REFERENCE_BYTES_MIN.. => self.referenced += bytes,
+                    bytes => self.copied += bytes,
+                }
+            }
+        } else {
+            self.copied += request.encoded_len();
+        }
+    }
+}
+
+impl HttpBody for RequestBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -121,20 +149,19 @@ impl HttpBody for Calls {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         while self.pieces.is_empty() {
-            let Some(first) = ready!(self.calls.poll_recv(cx)) else {
-                return Poll::Ready(None);
+            let Self { table, batch, .. } = &mut *self;
+            let mut size = EncodedSize::default();
+            let take = |request| {
+                size.add(&request);
+                batch.push(request);
+                size.copied + size.referenced < COALESCED_BYTES_MAX
             };
-            let Self {
-                calls, is_awaited, ..
-            } = &mut *self;
-            let queued = iter::once(first).chain(iter::from_fn(|| calls.try_recv().ok()));
-            let mut encoder = Encoder::new(BY_REFERENCE_BYTES_MIN);
-            for envelope in queued.filter(is_awaited) {
-                encoder.push(envelope);
-                if encoder.bytes() >= COALESCED_BYTES_MAX {
-                    break;
-                }
+            if !ready!(table.poll_unsent(cx, take)) {
+                return Poll::Ready(None);
             }
+            let mut encoder = Encoder::new(BY_REFERENCE_BYTES_MIN);
+            encoder.reserve(size.copied);
+            batch.drain(..).for_each(|request| encoder.push(request));
             self.pieces = encoder.finish();
         }
         let piece = self.pieces.pop_front();
@@ -184,17 +211,52 @@ impl Messages {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use logd_proto::rpc::v1::{AppendRequest, Entry, GroupMessage};
+    use std::task::Waker;
+    use std::time::Duration;
+
+    fn append(partition: u32) -> envelope::Body {
+        let entry = Entry {
+            body: vec![0; 1_000].into(),
+            ..Entry::default()
+        };
+        let append = AppendRequest {
+            entries: vec![entry],
+            ..AppendRequest::default()
+        };
+        envelope::Body::Group(GroupMessage {
+            partition,
+            kind: Some(Kind::Append(append)),
+            ..GroupMessage::default()
+        })
+    }
 
     #[tokio::test]
-    async fn calls_that_have_timed_out_are_not_sent() {
-        let (sender, calls) = mpsc::channel(8);
-        for id in 1..=5 {
-            sender.try_send(Envelope { id, body: None }).unwrap();
+    async fn requests_are_sent_in_order_unless_cancelled() {
+        let table = RequestTable::new(7);
+        let send = |n| table.send(append(n), Duration::from_secs(1)).unwrap();
+        let _awaited: Vec<_> = (0..300).map(send).step_by(2).collect();
+        let mut sent = Messages::new(RequestBody::boxed(table.clone()), 2_000);
+        for n in (0..300).step_by(2) {
+            assert_eq!(sent.next().await.unwrap().unwrap().body, Some(append(n)));
         }
-        drop(sender);
-        let mut sent = Messages::new(Calls::body(calls, Box::new(|call| call.id % 2 == 0)), 100);
-        for expected in [Some(2), Some(4), None] {
-            assert_eq!(sent.next().await.unwrap().map(|call| call.id), expected);
-        }
+        table.close();
+        assert_eq!(sent.next().await.unwrap(), None);
+    }
+
+    #[test]
+    fn a_frame_of_many_appends_is_encoded_without_reallocation() {
+        let table = RequestTable::new(7);
+        let send = |n| table.send(append(n), Duration::from_secs(1)).unwrap();
+        let _awaited: Vec<_> = (0..300).map(send).collect();
+        let mut body = RequestBody::boxed(table.clone());
+        let mut encode = || {
+            let frame = Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
+            assert!(
+                matches!(frame, Poll::Ready(Some(Ok(frame))) if frame.data_ref().unwrap().len() > 100_000)
+            );
+        };
+        encode();
+        assert!(allocation_counter::measure(encode).count_total <= 3);
     }
 }

@@ -7,7 +7,7 @@
 //! again once it has acknowledged a heartbeat.
 
 use super::address_book::AddressBook;
-use super::body::{Calls, IsAwaited, Passed, Sending};
+use super::body::{Passed, RequestBody, Sending};
 use super::call::PeerClient;
 use super::compatibility::{Incompatibility, check_compatibility};
 use super::connector::Connector;
@@ -17,24 +17,22 @@ use super::failure_detector::{
     PeerState,
 };
 use super::reachable::ReachableEncoder;
+use super::request_table::{HEARTBEAT_ID, RequestTable, ResponseFuture};
 use super::server::{caller_headers, disk_of};
 use super::{MESSAGE_BYTES_MAX, PeerAddress, PeerRequestHandler};
 use crate::raft::{CallError, DiskId, Lane};
-use futures_util::future::BoxFuture;
 use futures_util::stream;
 use logd_proto::rpc::peer::Envelope;
 use logd_proto::rpc::peer::broker_client::BrokerClient;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{IdentifyRequest, IdentifyResponse, Ping};
-use parking_lot::Mutex;
-use std::collections::HashMap;
+use parking_lot::RwLock;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Streaming};
@@ -46,29 +44,32 @@ const REDIAL_MAX: Duration = Duration::from_secs(1);
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Calls that wait to be written: enough for the appends in flight of 16,000 groups. Beyond it, a group's appends can
-/// change their order, and are then sent again.
-const QUEUED_REQUESTS_MAX: usize = 65_536;
-
 /// Numbers connections across links, because a peer that changes its address gets a new link.
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 
-type PendingRequests = Arc<Mutex<HashMap<u64, oneshot::Sender<Body>>>>;
-
-/// The open connection: where calls are written, and who waits for answers.
-#[derive(Clone)]
+/// The request tables of a connection. Dropping them fails their requests and ends their streams.
 struct RequestStreams {
-    urgent: mpsc::Sender<Envelope>,
-    small: mpsc::Sender<Envelope>,
-    bulk: mpsc::Sender<Envelope>,
-    waiting: PendingRequests,
+    urgent: Arc<RequestTable>,
+    small: Arc<RequestTable>,
+    bulk: Arc<RequestTable>,
+}
+
+impl RequestStreams {
+    fn tables(&self) -> [Arc<RequestTable>; 3] {
+        [&self.urgent, &self.small, &self.bulk].map(Arc::clone)
+    }
+}
+
+impl Drop for RequestStreams {
+    fn drop(&mut self) {
+        self.tables().iter().for_each(|table| table.close());
+    }
 }
 
 /// Sends requests over a peer's current connection.
 pub(super) struct RequestSender {
     to: DiskId,
-    next: AtomicU64,
-    streams: watch::Sender<Result<RequestStreams, String>>,
+    streams: RwLock<Result<RequestStreams, String>>,
 }
 
 /// The connection to one peer. Dropping it disconnects.
@@ -82,7 +83,7 @@ impl Drop for PeerLink {
     fn drop(&mut self) {
         self.task.abort();
         let why = "it does not belong to this cluster any more".to_owned();
-        drop(self.sender.streams.send_replace(Err(why)));
+        *self.sender.streams.write() = Err(why);
     }
 }
 
@@ -98,8 +99,7 @@ impl PeerLink {
         address_book.set_verified(to, None);
         let sender = Arc::new(RequestSender {
             to,
-            next: AtomicU64::new(1),
-            streams: watch::channel(Err("not connected yet".to_owned())).0,
+            streams: RwLock::new(Err("not connected yet".to_owned())),
         });
         detector.set_state(to, &PeerState::Unknown);
         let task = LinkTask {
@@ -121,71 +121,30 @@ impl PeerLink {
         &self.address
     }
 
-    pub fn sender(&self) -> Arc<RequestSender> {
-        self.sender.clone()
+    pub fn sender(&self) -> &RequestSender {
+        &self.sender
     }
 }
 
 impl RequestSender {
-    /// Queues the request before it returns, unless the queue is full, so requests are sent in the order of the
-    /// calls. Without a `lane`, the kind of request decides.
-    pub fn call(
+    /// Queues a request. Without a `lane`, its kind decides.
+    pub fn send(
         &self,
         body: Body,
         lane: Option<Lane>,
         timeout: Duration,
-    ) -> BoxFuture<'static, Result<Body, CallError>> {
-        let to = self.to;
-        let unreachable = move |why: String| CallError::Unreachable { to, why };
-        let (queue, waiting) = match &*self.streams.borrow() {
-            Ok(streams) => {
-                let queue = match lane.or_else(|| lane_of(&body)) {
-                    None => &streams.urgent,
-                    Some(Lane::Small) => &streams.small,
-                    Some(Lane::Bulk) => &streams.bulk,
-                };
-                (queue.clone(), streams.waiting.clone())
-            }
-            Err(why) => return Box::pin(std::future::ready(Err(unreachable(why.clone())))),
+    ) -> Result<ResponseFuture, CallError> {
+        let streams = self.streams.read();
+        let streams = streams.as_ref().map_err(|why| CallError::Unreachable {
+            to: self.to,
+            why: why.clone(),
+        })?;
+        let table = match lane.or_else(|| lane_of(&body)) {
+            None => &streams.urgent,
+            Some(Lane::Small) => &streams.small,
+            Some(Lane::Bulk) => &streams.bulk,
         };
-        let id = self.next.fetch_add(1, Ordering::Relaxed);
-        let (answered, response) = oneshot::channel();
-        waiting.lock().insert(id, answered);
-        // However this call ends, nobody waits for its answer any more.
-        let guard = PendingGuard(waiting, id);
-        let envelope = Envelope {
-            id,
-            body: Some(body),
-        };
-        let unsent = match queue.try_send(envelope) {
-            Ok(()) => None,
-            Err(TrySendError::Full(envelope) | TrySendError::Closed(envelope)) => Some(envelope),
-        };
-        let lost = move || unreachable("the connection was lost".into());
-        let exchange = async move {
-            if let Some(envelope) = unsent {
-                queue.send(envelope).await.map_err(|_| lost())?;
-            }
-            response.await.map_err(|_| lost())
-        };
-        Box::pin(async move {
-            let _guard = guard;
-            match tokio::time::timeout(timeout, exchange).await {
-                Ok(response) => response,
-                Err(_) => Err(CallError::TimedOut {
-                    to,
-                    patience: timeout,
-                }),
-            }
-        })
-    }
-}
-
-struct PendingGuard(PendingRequests, u64);
-
-impl Drop for PendingGuard {
-    fn drop(&mut self) {
-        self.0.lock().remove(&self.1);
+        table.send(body, timeout)
     }
 }
 
@@ -262,10 +221,7 @@ impl LinkTask {
     }
 
     fn disconnect(&self, why: &str) {
-        // Dropping the senders ends the streams, and dropping the waiters fails their requests.
-        if let Ok(streams) = self.sender.streams.send_replace(Err(why.to_owned())) {
-            streams.waiting.lock().clear();
-        }
+        *self.sender.streams.write() = Err(why.to_owned());
     }
 
     /// `is_joining`: the peer runs and is about to join the cluster, which needs no warning.
@@ -293,19 +249,17 @@ impl LinkTask {
             self.connector.channel(&address)
         )?;
         let encrypted = encrypted && bulk_encrypted;
-        let (urgent, to_urgent) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        let (small, to_small) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        let (bulk, to_bulk) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        let waiting = PendingRequests::default();
-        let is_awaited = || -> IsAwaited {
-            let callers = waiting.clone();
-            Box::new(move |call| callers.lock().contains_key(&call.id))
+        let table = || RequestTable::new(self.sender.to);
+        let streams = RequestStreams {
+            urgent: table(),
+            small: table(),
+            bulk: table(),
         };
         let opened = async {
             let (urgent, small, bulk) = tokio::try_join!(
-                self.exchange(channel.clone(), to_urgent, Box::new(|_| true)),
-                self.exchange(channel, to_small, is_awaited()),
-                self.exchange(bulk_channel, to_bulk, is_awaited()),
+                self.exchange(channel.clone(), &streams.urgent),
+                self.exchange(channel, &streams.small),
+                self.exchange(bulk_channel, &streams.bulk),
             )?;
             Ok::<_, String>([urgent, small, bulk])
         };
@@ -322,12 +276,6 @@ impl LinkTask {
                 address, registered, "connected to a peer at its new address"
             );
         }
-        let streams = RequestStreams {
-            urgent,
-            small,
-            bulk,
-            waiting,
-        };
         Ok(PeerConnection {
             streams,
             responses,
@@ -413,11 +361,10 @@ impl LinkTask {
     async fn exchange(
         &self,
         channel: Channel,
-        calls: mpsc::Receiver<Envelope>,
-        is_awaited: IsAwaited,
+        table: &Arc<RequestTable>,
     ) -> Result<Streaming<Envelope>, String> {
         let mut request = Request::new(stream::empty::<Envelope>());
-        let body = Passed::new(Calls::body(calls, is_awaited));
+        let body = Passed::new(RequestBody::boxed(table.clone()));
         request.extensions_mut().insert(body);
         *request.metadata_mut() = caller_headers(&*self.handler, self.sender.to)?;
         let mut client = BrokerClient::new(Sending(channel))
@@ -439,21 +386,26 @@ impl LinkTask {
             encrypted,
         } = opened;
         let ours = self.handler.identity().start;
-        let waiting = streams.waiting.clone();
-        let pings = streams.urgent.clone();
-        drop(self.sender.streams.send_replace(Ok(streams)));
+        let [urgent_table, small_table, bulk_table] = streams.tables();
+        *self.sender.streams.write() = Ok(streams);
+        let _timers: JoinSet<_> = [&urgent_table, &small_table, &bulk_table]
+            .into_iter()
+            .cloned()
+            .map(|table| async move { table.run_timer().await })
+            .collect();
+        let mut needs_tls = pin!(self.connector.wants_better_than(encrypted));
         let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut timer = HeartbeatTimer::new(Instant::now());
-        // The request ID and send time of the unacknowledged heartbeat.
-        let mut in_flight: Option<(u64, Instant)> = None;
+        // The send time of the unacknowledged heartbeat.
+        let mut in_flight: Option<Instant> = None;
         let mut reachable = ReachableEncoder::new(features);
         loop {
-            let response = tokio::select! {
-                response = urgent.message() => response,
-                response = small.message() => response,
-                response = bulk.message() => response,
-                () = self.connector.wants_better_than(encrypted) => {
+            let (table, response) = tokio::select! {
+                response = urgent.message() => (&urgent_table, response),
+                response = small.message() => (&small_table, response),
+                response = bulk.message() => (&bulk_table, response),
+                () = &mut needs_tls => {
                     return "rpc.tls is on now".into();
                 }
                 _ = ticks.tick() => {
@@ -466,16 +418,13 @@ impl LinkTask {
                             return why;
                         }
                     }
-                    // A full queue is tried again at the next tick.
-                    if in_flight.is_none() && let Ok(slot) = pings.try_reserve() {
-                        let id = self.sender.next.fetch_add(1, Ordering::Relaxed);
-                        let body = Some(Body::Ping(Ping {
+                    if in_flight.is_none() {
+                        in_flight = Some(Instant::now());
+                        urgent_table.send_heartbeat(Body::Ping(Ping {
                             start: ours,
                             disk_is_slow: self.detector.own_disk_is_slow(),
                             hears: reachable.encode(self.detector.live_peers()),
                         }));
-                        in_flight = Some((id, Instant::now()));
-                        slot.send(Envelope { id, body });
                     }
                     continue;
                 }
@@ -483,7 +432,7 @@ impl LinkTask {
             match response {
                 Ok(Some(envelope)) => {
                     timer.record_response(Instant::now());
-                    if let Some((_, sent)) = in_flight.take_if(|(id, _)| *id == envelope.id) {
+                    if let Some(sent) = in_flight.take_if(|_| envelope.id == HEARTBEAT_ID) {
                         self.detector.record_ack(self.sender.to, sent);
                         let alive = PeerState::Alive {
                             connection,
@@ -494,11 +443,7 @@ impl LinkTask {
                         self.set_state(&alive, false);
                         continue;
                     }
-                    let waiter = waiting.lock().remove(&envelope.id);
-                    match (waiter, envelope.body) {
-                        (Some(waiter), Some(body)) => drop(waiter.send(body)),
-                        _ => debug!(id = envelope.id, "an answer nobody waits for any more"),
-                    }
+                    table.complete(envelope);
                 }
                 Ok(None) => return "the peer ended it".into(),
                 Err(status) => return status.message().to_owned(),

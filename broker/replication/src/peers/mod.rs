@@ -16,6 +16,7 @@ mod incoming;
 mod link;
 mod listener;
 mod reachable;
+mod request_table;
 mod server;
 mod tunnel;
 mod tunnel_service;
@@ -45,6 +46,7 @@ use logd_proto::rpc::v1::{
     Orphans, Outlooks, ProposeRequest, ProposeResponse,
 };
 use parking_lot::RwLock;
+use request_table::ResponseFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -233,21 +235,21 @@ impl Peers {
         body: Body,
         timeout: Duration,
     ) -> Result<Body, CallError> {
-        self.call_body(to, body, None, timeout).await
+        self.send(to, body, None, timeout)?.await
     }
 
-    fn call_body(
+    fn send(
         &self,
         to: DiskId,
         body: Body,
         lane: Option<Lane>,
         timeout: Duration,
-    ) -> BoxFuture<'static, Result<Body, CallError>> {
+    ) -> Result<ResponseFuture, CallError> {
         match self.0.links.read().get(&to) {
-            Some(link) => link.sender().call(body, lane, timeout),
+            Some(link) => link.sender().send(body, lane, timeout),
             None => {
                 let why = "it is no broker of this cluster".into();
-                Box::pin(std::future::ready(Err(CallError::Unreachable { to, why })))
+                Err(CallError::Unreachable { to, why })
             }
         }
     }
@@ -259,13 +261,13 @@ impl Peers {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Kind, CallError>> {
         let to = message.to;
-        let response = self.call_body(to, Body::Group(message), lane, timeout);
+        let response = self.send(to, Body::Group(message), lane, timeout);
         Box::pin(async move {
             let refused = |why: &str| CallError::Refused {
                 to,
                 why: why.to_owned(),
             };
-            match response.await? {
+            match response?.await? {
                 Body::Group(GroupMessage {
                     kind: Some(Kind::Refused(why)),
                     ..

@@ -10,7 +10,7 @@ use super::incoming::Caller;
 use super::reachable::ReachableDecoder;
 use super::{MESSAGE_BYTES_MAX, PeerRequestHandler, PeerServerContext, disk_id};
 use crate::raft::DiskId;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, CatchUnwind};
 use futures_util::stream::poll_fn;
 use futures_util::{FutureExt, Stream, StreamExt};
 use logd_proto::rpc::peer::Envelope;
@@ -24,6 +24,7 @@ use logd_proto::rpc::v1::{
 use std::future::ready;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
+use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
 use tonic::metadata::MetadataMap;
@@ -276,7 +277,37 @@ impl Broker for BrokerService {
 }
 
 /// Resolves to `None` if the handler panicked.
-type PendingResponse = BoxFuture<'static, Option<Body>>;
+enum PendingResponse {
+    /// The frequent case, which needs no second box.
+    Append(CatchUnwind<AssertUnwindSafe<BoxFuture<'static, Kind>>>),
+    Other(BoxFuture<'static, Option<Body>>),
+}
+
+impl PendingResponse {
+    fn ready(response: Body) -> Self {
+        Self::Other(Box::pin(ready(Some(response))))
+    }
+}
+
+impl Future for PendingResponse {
+    type Output = Option<Body>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Body>> {
+        match self.get_mut() {
+            Self::Append(response) => response
+                .poll_unpin(cx)
+                .map(|kind| kind.ok().map(group_response)),
+            Self::Other(response) => response.poll_unpin(cx),
+        }
+    }
+}
+
+fn group_response(kind: Kind) -> Body {
+    Body::Group(GroupMessage {
+        kind: Some(kind),
+        ..GroupMessage::default()
+    })
+}
 
 /// Starts the requests in the order of their arrival, until the peer is gone.
 async fn read(
@@ -342,28 +373,23 @@ fn start(
         },
         None => DONE,
     };
-    Box::pin(ready(Some(response)))
+    PendingResponse::ready(response)
 }
 
 fn deliver(context: &PeerServerContext, message: GroupMessage) -> PendingResponse {
     let is_append = matches!(message.kind, Some(Kind::Append(_)));
-    let mut response = context.exchange.deliver(message).map(|kind| {
-        Body::Group(GroupMessage {
-            kind: Some(kind),
-            ..GroupMessage::default()
-        })
-    });
+    let mut response = context.exchange.deliver(message);
     // The first poll queues the message at its group, which keeps appends in order.
     match (&mut response).now_or_never() {
-        Some(response) => Box::pin(ready(Some(response))),
-        None if is_append => Box::pin(AssertUnwindSafe(response).catch_unwind().map(Result::ok)),
-        None => spawned(response),
+        Some(response) => PendingResponse::ready(group_response(response)),
+        None if is_append => PendingResponse::Append(AssertUnwindSafe(response).catch_unwind()),
+        None => spawned(response.map(group_response)),
     }
 }
 
 /// Runs a handler to its end even if the connection is lost.
 fn spawned(handler: impl Future<Output = Body> + Send + 'static) -> PendingResponse {
-    Box::pin(tokio::spawn(handler).map(Result::ok))
+    PendingResponse::Other(Box::pin(tokio::spawn(handler).map(Result::ok)))
 }
 
 #[cfg(test)]

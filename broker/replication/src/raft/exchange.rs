@@ -32,15 +32,6 @@ use parking_lot::RwLock;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// One open group, as its peers see it.
-trait Member: Send + Sync {
-    fn replica(&self) -> DiskId;
-    fn generation(&self) -> u32;
-    fn receive(&self, kind: Kind) -> BoxFuture<'static, Kind>;
-    /// Whether a replica votes in the group.
-    fn votes(&self, replica: DiskId) -> bool;
-}
-
 /// Whether a disk's broker has been heard a moment ago.
 pub type Hears = Arc<dyn Fn(DiskId) -> bool + Send + Sync>;
 
@@ -62,7 +53,7 @@ pub(super) struct Registration {
 /// This broker's open groups.
 #[derive(Clone)]
 pub struct Exchange {
-    groups: Arc<RwLock<HashMap<LogKey, Arc<dyn Member>>>>,
+    groups: Arc<RwLock<HashMap<LogKey, Arc<GroupEndpoint>>>>,
     parcels: Parcels,
     pub(super) hears: Hears,
     just_resumed: JustResumed,
@@ -179,7 +170,7 @@ impl Exchange {
         }
     }
 
-    fn find(&self, message: GroupMessage) -> Result<(Arc<dyn Member>, Kind), String> {
+    fn find(&self, message: GroupMessage) -> Result<(Arc<GroupEndpoint>, Kind), String> {
         let topic = <[u8; 16]>::try_from(&message.topic_id[..])
             .map_err(|_| format!("a topic id of {} bytes", message.topic_id.len()))?;
         let key = LogKey {
@@ -192,12 +183,12 @@ impl Exchange {
         }
         let member = self.groups.read().get(&key).cloned();
         let member = member.ok_or("the group is not open here")?;
-        if member.replica() != message.to {
-            let (meant, here) = (message.to, member.replica());
+        if member.replica != message.to {
+            let (meant, here) = (message.to, member.replica);
             return Err(format!("it is for disk {meant}, this is disk {here}"));
         }
-        if member.generation() != message.generation {
-            let (theirs, ours) = (message.generation, member.generation());
+        if member.generation != message.generation {
+            let (theirs, ours) = (message.generation, member.generation);
             return Err(format!(
                 "it is of generation {theirs} of the group, this replica of {ours}: one of them is from before a forced recovery"
             ));
@@ -206,6 +197,7 @@ impl Exchange {
     }
 }
 
+/// One open group, as its peers see it.
 struct GroupEndpoint {
     key: LogKey,
     parcels: Parcels,
@@ -299,16 +291,6 @@ impl GroupEndpoint {
             self.role.hands_over(from.term, from.voted_for, request.to);
         }
     }
-}
-
-impl Member for GroupEndpoint {
-    fn replica(&self) -> DiskId {
-        self.replica
-    }
-
-    fn generation(&self) -> u32 {
-        self.generation
-    }
 
     fn votes(&self, replica: DiskId) -> bool {
         let metrics = self.raft.metrics();
@@ -317,7 +299,7 @@ impl Member for GroupEndpoint {
         configs.iter().any(|voters| voters.contains(&replica))
     }
 
-    fn receive(&self, mut kind: Kind) -> BoxFuture<'static, Kind> {
+    fn receive(self: Arc<Self>, mut kind: Kind) -> BoxFuture<'static, Kind> {
         let fences = self.role.fences();
         if let Some(why) = self.leader_refusal(&kind) {
             return Box::pin(std::future::ready(Kind::Refused(why.into())));
@@ -355,14 +337,16 @@ impl Member for GroupEndpoint {
             }
             _ => {}
         }
-        let (raft, inbox) = (self.raft.clone(), self.inbox.clone());
-        let (key, parcels) = (self.key, self.parcels.clone());
-        let voter = matches!(kind, Kind::Vote(_)).then(|| self.role.clone());
+        let is_vote = matches!(kind, Kind::Vote(_));
         Box::pin(async move {
-            let answer = answer(&raft, key, &parcels, inbox, kind).await;
+            let answer = match kind {
+                Kind::Append(request) => self.append(request).await,
+                // Boxed, so that the rare requests do not enlarge the future of each append.
+                other => Box::pin(self.handle(other)).await,
+            };
             // Raft may have granted this vote after a fence, in a later term. The candidate must not be elected: its
             // log would look as if it descended from the failover.
-            if voter.is_some_and(|role| role.fences() != fences) {
+            if is_vote && self.role.fences() != fences {
                 return Kind::Refused(FENCED.into());
             }
             let answer = answer.unwrap_or_else(Kind::Refused);
@@ -387,69 +371,71 @@ fn check_files(inbox: &Inbox, request: &rpc::SnapshotRequest) -> Result<(), Stri
     Ok(())
 }
 
-async fn answer(
-    raft: &Raft<TypeConfig, Machine>,
-    key: LogKey,
-    parcels: &Parcels,
-    inbox: Inbox,
-    kind: Kind,
-) -> Result<Kind, String> {
-    fn said(error: impl std::fmt::Display) -> String {
-        error.to_string()
+fn reason(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}
+
+impl GroupEndpoint {
+    async fn append(&self, mut request: rpc::AppendRequest) -> Result<Kind, String> {
+        let _until_appended = self.parcels.fill(self.key, &mut request)?;
+        let request = wire::append_in(request).map_err(reason)?;
+        let response = self.raft.append_entries(request).await.map_err(reason)?;
+        Ok(Kind::Appended(wire::appended_out(response)))
     }
-    Ok(match kind {
-        Kind::Append(mut request) => {
-            let _until_appended = parcels.fill(key, &mut request)?;
-            let request = wire::append_in(request).map_err(said)?;
-            let response = raft.append_entries(request).await.map_err(said)?;
-            Kind::Appended(wire::appended_out(response))
-        }
-        Kind::EntryPiece(piece) => Kind::EntryArrived(parcels.arrived(key, piece).await?),
-        Kind::Vote(request) => {
-            let (pre_vote, transfer) = (request.pre_vote, request.transfer);
-            let request = wire::ask_vote_in(request).map_err(said)?;
-            let response = if pre_vote {
-                raft.pre_vote(request).await
-            } else if transfer {
-                vote_ignoring_lease(raft, request).await
-            } else {
-                raft.vote(request).await
-            };
-            Kind::Voted(wire::voted_out(&response.map_err(said)?))
-        }
-        Kind::Offer(offer) => {
-            let wanted = off_the_loop(move || inbox.offered(&offer)).await;
-            Kind::Wanted(wanted.map_err(said)??)
-        }
-        Kind::Piece(piece) => {
-            let wanted = off_the_loop(move || inbox.arrived(&piece)).await;
-            Kind::Wanted(wanted.map_err(said)??)
-        }
-        Kind::Snapshot(request) => {
-            let checked = off_the_loop(move || {
-                let files = check_files(&inbox, &request);
-                files.map(|()| (inbox, request))
-            });
-            let (inbox, request) = checked.await.map_err(said)??;
-            let (vote, snapshot) = wire::snapshot_in(request).map_err(said)?;
-            let response = install_snapshot(raft, inbox.log(), vote, snapshot).await;
-            let vote = Some(wire::vote_out(&response.map_err(said)?.vote));
-            Kind::SnapshotTaken(rpc::SnapshotResponse { vote })
-        }
-        Kind::Transfer(request) => {
-            let request = wire::transfer_in(request).map_err(said)?;
-            let response = raft.handle_transfer_leader(request).await.map_err(said)?;
-            let refused = response.err().map(said).unwrap_or_default();
-            Kind::Transferred(rpc::TransferResponse { refused })
-        }
-        Kind::Appended(_)
-        | Kind::EntryArrived(_)
-        | Kind::Voted(_)
-        | Kind::SnapshotTaken(_)
-        | Kind::Transferred(_)
-        | Kind::Wanted(_)
-        | Kind::Refused(_) => return Err("an answer without a question".into()),
-    })
+
+    async fn handle(&self, kind: Kind) -> Result<Kind, String> {
+        let (raft, inbox) = (&self.raft, self.inbox.clone());
+        Ok(match kind {
+            Kind::Append(request) => self.append(request).await?,
+            Kind::EntryPiece(piece) => {
+                Kind::EntryArrived(self.parcels.arrived(self.key, piece).await?)
+            }
+            Kind::Vote(request) => {
+                let (pre_vote, transfer) = (request.pre_vote, request.transfer);
+                let request = wire::ask_vote_in(request).map_err(reason)?;
+                let response = if pre_vote {
+                    raft.pre_vote(request).await
+                } else if transfer {
+                    vote_ignoring_lease(raft, request).await
+                } else {
+                    raft.vote(request).await
+                };
+                Kind::Voted(wire::voted_out(&response.map_err(reason)?))
+            }
+            Kind::Offer(offer) => {
+                let wanted = off_the_loop(move || inbox.offered(&offer)).await;
+                Kind::Wanted(wanted.map_err(reason)??)
+            }
+            Kind::Piece(piece) => {
+                let wanted = off_the_loop(move || inbox.arrived(&piece)).await;
+                Kind::Wanted(wanted.map_err(reason)??)
+            }
+            Kind::Snapshot(request) => {
+                let checked = off_the_loop(move || {
+                    let files = check_files(&inbox, &request);
+                    files.map(|()| (inbox, request))
+                });
+                let (inbox, request) = checked.await.map_err(reason)??;
+                let (vote, snapshot) = wire::snapshot_in(request).map_err(reason)?;
+                let response = install_snapshot(raft, inbox.log(), vote, snapshot).await;
+                let vote = Some(wire::vote_out(&response.map_err(reason)?.vote));
+                Kind::SnapshotTaken(rpc::SnapshotResponse { vote })
+            }
+            Kind::Transfer(request) => {
+                let request = wire::transfer_in(request).map_err(reason)?;
+                let response = raft.handle_transfer_leader(request).await.map_err(reason)?;
+                let refused = response.err().map(reason).unwrap_or_default();
+                Kind::Transferred(rpc::TransferResponse { refused })
+            }
+            Kind::Appended(_)
+            | Kind::EntryArrived(_)
+            | Kind::Voted(_)
+            | Kind::SnapshotTaken(_)
+            | Kind::Transferred(_)
+            | Kind::Wanted(_)
+            | Kind::Refused(_) => return Err("an answer without a question".into()),
+        })
+    }
 }
 
 #[cfg(test)]
