@@ -430,7 +430,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let prepared = peer.prepared(request, nth > 0).await;
             let permit = match &prepared {
                 Ok(Prepared::Whole(request)) if in_order => {
-                    Some(peer.lanes.acquire(payload_bytes(request)).await)
+                    let is_heavy = peer.log.is_heavy();
+                    Some(peer.lanes.acquire(payload_bytes(request), is_heavy).await)
                 }
                 _ => None,
             };
