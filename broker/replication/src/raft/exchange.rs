@@ -262,7 +262,7 @@ impl GroupEndpoint {
         if !self.has_headroom() {
             return Some(NO_HEADROOM);
         }
-        let is_swamped = self.room.is_some() && self.candidacy.log.is_swamped();
+        let is_swamped = self.room.is_some() && self.candidacy.log.should_refuse_append();
         is_swamped.then_some(TOO_FAST)
     }
 
@@ -486,5 +486,43 @@ mod tests {
         while disk.pump() {}
         assert_ne!(refusal(record()).await, TOO_FAST, "all is written");
         group.close().await;
+    }
+
+    #[tokio::test]
+    async fn a_follower_just_over_its_limit_refuses_only_heavy_logs() {
+        let options = DiskOptions {
+            pump: Pump::Manual,
+            tail_budget_bytes: 100_000,
+            ..disk_options()
+        };
+        let disk = Disk::open(Arc::new(SimFs::new(1)), "/data".as_ref(), options, &|_| {}).unwrap();
+        let [light, heavy] = [0, 1].map(|partition| {
+            let key = LogKey {
+                topic: [7; 16],
+                partition,
+            };
+            disk.open_log(key, LogOptions::default()).unwrap()
+        });
+        let exchange = Exchange::new(Arc::new(|_| false), Arc::new(|| true), Arc::new(|| true));
+        let _groups = (
+            follower(&exchange, light).await,
+            follower(&exchange, heavy.clone()).await,
+        );
+        let mut entries = records(1, 0..9);
+        for entry in &mut entries {
+            entry.body = vec![0; 50_000].into();
+        }
+        heavy.append(entries, Box::new(|_| {})).unwrap();
+        for (partition, is_refused) in [(0, false), (1, true)] {
+            let append = Kind::Append(rpc::AppendRequest {
+                entries: vec![rpc::Entry::default()],
+                ..rpc::AppendRequest::default()
+            });
+            let response = exchange.deliver(GroupMessage {
+                partition,
+                ..to_follower(append)
+            });
+            assert_eq!(response.await == Kind::Refused(TOO_FAST.into()), is_refused);
+        }
     }
 }
