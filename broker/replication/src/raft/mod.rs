@@ -39,6 +39,8 @@ mod wire;
 #[cfg(test)]
 mod group_tests;
 #[cfg(test)]
+mod memory_tests;
+#[cfg(test)]
 mod snapshot_tests;
 #[cfg(test)]
 mod suite_tests;
