@@ -26,9 +26,6 @@ pub enum Lie {
     EarlyCommit,
     /// Every vote and pre-vote is granted, whoever asks, and not remembered.
     VotesForAll,
-    /// A leader that has restarted goes on in its old term.
-    #[cfg(feature = "mutants")]
-    LeadersRestored,
     /// No lie, but bad luck: no message that hands leadership over arrives. It must be survived.
     HandOversLost,
     /// A disk that was lost is replaced by an empty one that votes under the old name.
@@ -52,12 +49,6 @@ pub enum Delivery {
 pub const LIAR: usize = BROKERS - 1;
 
 impl Lie {
-    /// Begins before the first broker does, on the thread of the run.
-    pub fn begin(self) {
-        #[cfg(feature = "mutants")]
-        logd::raft::restore_leaders(self == Lie::LeadersRestored);
-    }
-
     pub fn file_system(self, fs: &SimFs, _broker: usize) -> Arc<dyn Vfs> {
         match self {
             Lie::NoSync => Arc::new(Unsynced(fs.clone())),

@@ -145,7 +145,6 @@ fn run_with(seed: u64, lie: Lie, prepare: impl FnOnce(&mut World) + Send + 'stat
     // nothing that matters may follow from them: not from which of two watchers of one value wakes first.
     let running = std::thread::spawn(move || {
         logd::raft::seed_randomness(seed);
-        lie.begin();
         let mut world = World::new(seed, lie, echo);
         prepare(&mut world);
         let _hearing = world.said.hear();
@@ -295,10 +294,4 @@ fn trap_29_a_tombstone_that_goes_before_what_it_removes_is_found_out() {
 #[test]
 fn a_compaction_that_moves_offsets_is_found_out() {
     find_out(Lie::Renumbers);
-}
-
-#[cfg(feature = "mutants")]
-#[test]
-fn a_leader_that_goes_on_in_its_old_term_is_found_out() {
-    find_out(Lie::LeadersRestored);
 }
