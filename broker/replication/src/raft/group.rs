@@ -381,9 +381,12 @@ async fn initialize(
 fn start_core(
     spec: &GroupSpec,
     network: Network,
-    store: LogStore,
+    mut store: LogStore,
     machine: Machine,
 ) -> BoxFuture<'_, Result<Raft<TypeConfig, Machine>, String>> {
+    if spec.timers == Timers::Own {
+        store.skip_startup_lease();
+    }
     Box::pin(async move {
         let built = Raft::build(spec.replica, config(spec)?, network, store, machine).await;
         let raft = built.map_err(|e| e.to_string())?;

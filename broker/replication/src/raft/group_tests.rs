@@ -255,3 +255,14 @@ async fn a_replica_that_is_elected_after_its_removal_resigns() {
     restarted.take_over().await.unwrap();
     restarted.serving(SECOND).await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn restarted_metadata_voters_elect_within_one_election_timeout() {
+    let (cluster, groups) = TestCluster::start::<3>(Timers::Own).await;
+    for group in groups {
+        group.close().await;
+    }
+    let restarted = [cluster.open(2).await, cluster.open(3).await];
+    sleep(5 * SECOND / 2).await;
+    assert!(restarted.iter().any(Group::is_serving));
+}

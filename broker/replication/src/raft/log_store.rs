@@ -37,15 +37,28 @@ pub(super) struct LogStore {
     log: Log,
     stamp: Stamp,
     role: Arc<RoleCell>,
+    skips_startup_lease: bool,
 }
 
 impl LogStore {
     pub fn new(log: Log, stamp: Stamp, role: Arc<RoleCell>) -> io::Result<Self> {
-        let store = Self { log, stamp, role };
+        let store = Self {
+            log,
+            stamp,
+            role,
+            skips_startup_lease: false,
+        };
         if let Some(vote) = store.vote()? {
             store.saw_vote(&vote);
         }
         Ok(store)
+    }
+
+    /// openraft starts with a full lease for the leader of a committed vote. That protects lease reads, which logd does not use,
+    /// and delays the first election after a cluster's restart. This presents the vote as uncommitted, as openraft does
+    /// with a restarted leader's own. It still excludes every other candidate of its term.
+    pub fn skip_startup_lease(&mut self) {
+        self.skips_startup_lease = true;
     }
 
     fn saw_vote(&self, vote: &RaftVote) {
@@ -203,7 +216,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<RaftVote>, io::Error> {
-        self.vote()
+        Ok(self.vote()?.map(|vote| RaftVote {
+            committed: vote.committed && !self.skips_startup_lease,
+            ..vote
+        }))
     }
 
     async fn get_key_log_ids(
