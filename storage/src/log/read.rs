@@ -50,12 +50,12 @@ struct Piece {
 
 impl Piece {
     fn check(&self) -> Result<(), ReadError> {
-        if !self.verifies {
-            return self.file.check(&self.ordinals);
-        }
-        let ledger = self.file.ledger(self.ordinals.end)?;
         // The caller has made sure that the piece is in memory.
         let mut loaded = self.bytes.end;
+        if !self.verifies {
+            return self.file.check_loaded(&self.ordinals, loaded);
+        }
+        let ledger = self.file.ledger(self.ordinals.end)?;
         self.ordinals.clone().try_for_each(|ordinal| {
             self.file
                 .check_payload(&ledger.row(ordinal)?, &self.map, &mut loaded)
@@ -134,6 +134,27 @@ fn place_of(state: &State, index: u64) -> Place {
     }
 }
 
+/// Whether no entry before the tail ends after `offset`.
+fn is_in_tail(state: &State, offset: i64) -> bool {
+    offset >= state.start_offset
+        && state
+            .tail
+            .front()
+            .is_some_and(|t| t.row.base_offset <= offset)
+}
+
+/// The first segment that ends after `offset`, unless the tail serves that offset.
+fn segment_to_read(state: &State, offset: i64) -> Option<Segment> {
+    if is_in_tail(state, offset) {
+        return None;
+    }
+    let before = |s: &Segment| s.next_offset <= offset;
+    let in_base = state.base.get(state.base.partition_point(before));
+    in_base
+        .or_else(|| state.segments.get(state.segments.partition_point(before)))
+        .cloned()
+}
+
 /// Entries of the tail from an index on.
 fn tail_from(state: &State, index: u64) -> impl Iterator<Item = &TailEntry> {
     let first = state.tail_first().unwrap_or(index);
@@ -146,6 +167,15 @@ impl Segment {
     /// entry that was not in the tail then.
     fn readable_rows(&self) -> u64 {
         self.rows.min(self.file.written_rows())
+    }
+
+    /// The bytes from the entry that contains `offset` to the segment's end.
+    fn bytes_from(&self, offset: i64) -> Result<u64, ReadError> {
+        let (rows, ledger) = self.readable()?;
+        match ledger.partition_point(0, |r| r.end_offset() <= offset)? {
+            at if at < rows => Ok(self.bytes.saturating_sub(ledger.row(at)?.position)),
+            _ => Ok(0),
+        }
     }
 
     pub fn readable(&self) -> Result<(u64, Ledger), ReadError> {
@@ -234,6 +264,12 @@ impl LogInner {
     }
 
     pub fn find_offset(&self, offset: i64) -> Result<Option<Row>, ReadError> {
+        let state = self.state.lock();
+        if is_in_tail(&state, offset) {
+            let at = state.tail.partition_point(|t| t.row.end_offset() <= offset);
+            return Ok(state.tail.get(at).map(|t| t.row));
+        }
+        drop(state);
         self.search(|s| s.next_offset <= offset, |r| r.end_offset() <= offset)
     }
 
@@ -470,6 +506,29 @@ impl Log {
         })
     }
 
+    /// Whether [`Log::read`] and [`Log::read_verified`] can plan this read from memory. If not, call them where blocking is
+    /// allowed. Like [`ReadPlan::resident`], this is a hint: the kernel may evict a page at any time.
+    pub fn can_plan_without_io(&self, mut offset: i64, max_bytes: usize) -> bool {
+        let mut left = max_bytes as u64;
+        loop {
+            let Some(segment) = segment_to_read(&self.0.state.lock(), offset) else {
+                return true;
+            };
+            if !self.0.engine.open_files.may_lend_maps() || !segment.file.is_index_cached() {
+                return false;
+            }
+            if !segment.sealed {
+                return true;
+            }
+            match segment.bytes_from(offset) {
+                Ok(bytes) if bytes > left => return true,
+                Ok(bytes) => (offset, left) = (segment.next_offset, left - bytes),
+                // The read reports it.
+                Err(_) => return false,
+            }
+        }
+    }
+
     /// Plans a read of whole data entries from the one that contains `offset` up to `limit_offset`.
     ///
     /// # Errors
@@ -692,3 +751,7 @@ impl LogInner {
         Ok(tail.into_iter().find(|row| hit(row)))
     }
 }
+
+#[cfg(test)]
+#[path = "read_tests.rs"]
+mod tests;

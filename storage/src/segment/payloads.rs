@@ -39,11 +39,19 @@ impl SegmentFile {
 
     /// Compares payloads with the checksums in their rows, once per row and start.
     pub fn check(self: &Arc<Self>, ordinals: &Range<u64>) -> Result<(), ReadError> {
+        self.check_loaded(ordinals, 0)
+    }
+
+    /// As [`Self::check`]. Payloads that end at or before `loaded` are in memory, and cause no readahead.
+    pub fn check_loaded(
+        self: &Arc<Self>,
+        ordinals: &Range<u64>,
+        mut loaded: usize,
+    ) -> Result<(), ReadError> {
         let end = ordinals
             .end
             .min(self.unchecked_rows.load(Ordering::Acquire));
         let ledger = self.ledger(end)?;
-        let mut loaded = 0;
         for ordinal in ordinals.start..end {
             if is_set(&self.checked.lock(), ordinal) {
                 continue;

@@ -1,11 +1,32 @@
 //! A segment's rows: read one by one, and searched.
 
 use super::payloads::{AHEAD_BYTES, load, lost};
-use super::{damage, row_at};
+use super::{SegmentFile, damage, row_at};
 use crate::error::ReadError;
 use crate::segment::ledger::{Layout, ROW_BYTES, Row};
 use crate::vfs::Mapped;
 use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Asking the kernel about the pages of a longer index costs more than a switch of threads.
+const PROBED_BYTES_MAX: u64 = 2 << 20;
+
+impl SegmentFile {
+    /// Whether the index is known to be open and wholly in the page cache. Never waits for the disk.
+    pub fn is_index_cached(self: &Arc<Self>) -> bool {
+        let rows = self.written_rows();
+        // A writer holds the lock while it opens or grows the files.
+        let is_open = self
+            .handles
+            .try_lock()
+            .is_some_and(|handles| handles.ledger.is_some() || handles.ledger_map.is_some());
+        is_open
+            && row_at(rows) <= PROBED_BYTES_MAX
+            && self
+                .ledger_map(rows)
+                .is_ok_and(|map| map.resident(0..map.len()))
+    }
+}
 
 /// Rows of a segment, over a map.
 #[derive(Debug)]

@@ -44,6 +44,9 @@ pub(super) const READ_COMMITTED: i8 = 1;
 /// A client may not keep a request parked for longer than this, whatever it asks for.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
+/// A response is full once the next batches of so many partitions did not fit. Each attempt may have to read an index.
+const OVERFLOWS_MAX: usize = 16;
+
 /// Partitions for which one request waits for the bucket. More downloads would evict each other before they are sent.
 const DOWNLOADS_MAX: usize = 32;
 const CACHE_BYTES_PER_DOWNLOAD: usize = 8 << 20;
@@ -105,6 +108,8 @@ struct Pass {
     /// What counts towards the client's minimum: `bytes`, and room that was too small for the next
     /// batch. Kafka fills that room with the beginning of the batch.
     filled: usize,
+    /// Partitions whose next batch was larger than the rest of the response.
+    overflows: usize,
     /// A partition has what its client should know at once: an error, a better replica, or downloaded records.
     urgent: bool,
     /// Counted in the metrics if this pass becomes the answer.
@@ -344,7 +349,10 @@ async fn read_all(reader: &Reader<'_>, wanted: &[Wanted], previous: Pass) -> Pas
         let Context { api, version, .. } = *context;
         response.error = errors::understood(api, version, response.error);
         let bytes = response.record_bytes();
-        left = left.saturating_sub(bytes);
+        left = match pass.overflows < OVERFLOWS_MAX {
+            true => left.saturating_sub(bytes),
+            false => 0,
+        };
         pass.bytes += bytes;
         if !response.error.is_none() {
             metrics::error_answered(response.error);
@@ -402,6 +410,9 @@ async fn read_one(
         true => outcome.bytes.max(request.max_bytes),
         false => outcome.bytes,
     };
+    pass.overflows += usize::from(
+        wants_records && outcome.more && outcome.bytes == 0 && left <= max_bytes && pass.bytes > 0,
+    );
     if outcome.bytes > 0 {
         pass.served.push(Served {
             traffic: partition.traffic().clone(),

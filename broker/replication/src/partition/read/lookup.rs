@@ -2,7 +2,7 @@
 
 use super::batches::one_piece;
 use super::remote::TimeQuery;
-use super::{LogReader, ReadError};
+use super::{CONSUMER_READS, LogReader, ReadError};
 use crate::partition::replica::LogOffsets;
 use bytes::Bytes;
 use logd_proto::record_batch::{CompressionError, RecordStream, RecordsError};
@@ -90,12 +90,12 @@ impl LogReader {
         offsets: LogOffsets,
     ) -> Result<Option<TimeOffset>, ReadError> {
         loop {
-            let row = match query {
-                TimeQuery::At(ms) => self.replica.log.row_at_time(ms, from),
-                TimeQuery::MaxTimestamp => {
-                    self.replica.log.row_max_time(from, offsets.high_watermark)
-                }
-            };
+            let log = self.replica.log.clone();
+            let scan = CONSUMER_READS.run(move || match query {
+                TimeQuery::At(ms) => log.row_at_time(ms, from),
+                TimeQuery::MaxTimestamp => log.row_max_time(from, offsets.high_watermark),
+            });
+            let row = scan.await.map_err(|_| ReadError::Interrupted)?;
             let Some(row) = row.filter(|r| r.base_offset < offsets.high_watermark) else {
                 return Ok(None);
             };

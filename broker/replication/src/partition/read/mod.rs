@@ -22,6 +22,7 @@ use crate::raft::ReadThreads;
 use bytes::Bytes;
 use logd_proto::fetch::AbortedTransaction;
 use logd_proto::record_batch::BatchError;
+use logd_storage::{Log, ReadPlan};
 use marker_index::MarkerIndex;
 use outcomes::StableBatches;
 use parking_lot::Mutex;
@@ -81,6 +82,7 @@ pub struct ReadOutcome {
 }
 
 /// A read of committed offsets from whichever tier has them.
+#[derive(Clone)]
 struct RangeRead {
     offsets: Range<i64>,
     max_bytes: usize,
@@ -100,6 +102,14 @@ impl RangeRead {
             committed_only: false,
             verifies: true,
             download_wait,
+        }
+    }
+
+    fn plan(&self, log: &Log) -> Result<ReadPlan, logd_storage::ReadError> {
+        let Range { start, end } = self.offsets;
+        match self.verifies {
+            true => log.read_verified(start, end, self.max_bytes),
+            false => log.read(start, end, self.max_bytes, self.at_least_one),
         }
     }
 }
@@ -279,12 +289,8 @@ impl LogReader {
     }
 
     async fn read_from_disk(&self, read: &RangeRead) -> Result<RangeOutcome, ReadError> {
-        let (log, from, limit) = (&self.replica.log, read.offsets.start, read.offsets.end);
-        let plan = || match read.verifies {
-            true => log.read_verified(from, limit, read.max_bytes),
-            false => log.read(from, limit, read.max_bytes, read.at_least_one),
-        };
-        let (slices, next_offset) = load_slices(from, limit, plan).await?;
+        let from = read.offsets.start;
+        let (slices, next_offset) = load_slices(&self.replica.log, read).await?;
         let batches = if read.committed_only {
             let high_watermark = self.replica.progress.high_watermark();
             let stable = self
@@ -384,8 +390,8 @@ impl LogReader {
         limit: i64,
         max_bytes: usize,
     ) -> Result<(Vec<Bytes>, i64), ReadError> {
-        let plan = || self.replica.log.read_verified(offset, limit, max_bytes);
-        load_slices(offset, limit, plan).await
+        let read = RangeRead::verified(offset..limit, max_bytes, Duration::ZERO);
+        load_slices(&self.replica.log, &read).await
     }
 
     /// Where an epoch ends, for a client that looks for the point where its log and ours diverge
@@ -450,32 +456,33 @@ impl LogReader {
     }
 }
 
-/// The slices of a planned read, and the offset behind them. A range that is not in memory is read ahead on a blocking
-/// thread first.
-async fn load_slices(
-    offset: i64,
-    limit: i64,
-    plan: impl Fn() -> Result<logd_storage::ReadPlan, logd_storage::ReadError>,
-) -> Result<(Vec<Bytes>, i64), ReadError> {
-    if offset >= limit {
+/// The slices of a local read, and the offset behind them. Whatever is not in memory, index or records, is read on a
+/// blocking thread.
+async fn load_slices(log: &Log, read: &RangeRead) -> Result<(Vec<Bytes>, i64), ReadError> {
+    let offset = read.offsets.start;
+    if read.offsets.is_empty() || (read.max_bytes == 0 && !read.at_least_one) {
         return Ok((Vec::new(), offset));
     }
-    let mut again = true;
-    loop {
-        let plan = plan()?;
-        let next_offset = plan.next_offset;
-        if plan.resident {
-            return Ok((plan.slices, next_offset));
+    let planned = log
+        .can_plan_without_io(offset, read.max_bytes)
+        .then(|| read.plan(log));
+    let plan = match planned.transpose()? {
+        Some(plan) if plan.resident => plan,
+        planned => {
+            let (log, read) = (log.clone(), read.clone());
+            let load = move || {
+                let warm = |plan: ReadPlan| plan.warm().map(|()| plan);
+                match planned.map_or_else(|| read.plan(&log), Ok).and_then(warm) {
+                    // The segment was compacted between the plan and the read, which happens once at most.
+                    Err(logd_storage::ReadError::Moved { .. }) => read.plan(&log).and_then(warm),
+                    other => other,
+                }
+            };
+            let loaded = Box::pin(CONSUMER_READS.run(load)).await;
+            loaded.map_err(|_| ReadError::Interrupted)??
         }
-        let warm = move || plan.warm().map(|()| (plan.slices, next_offset));
-        let warmed = Box::pin(CONSUMER_READS.run(warm)).await;
-        match warmed.map_err(|_| ReadError::Interrupted)? {
-            // The segment was compacted between the plan and the read, which happens once at
-            // most.
-            Err(logd_storage::ReadError::Moved { .. }) if again => again = false,
-            other => return Ok(other?),
-        }
-    }
+    };
+    Ok((plan.slices, plan.next_offset))
 }
 
 /// Compares the leader epoch that a client knows with ours (KIP-320).
