@@ -42,6 +42,9 @@ use tracing::{debug, warn};
 /// Answers that may wait to be written before no more requests are read.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
+/// A connection lets other tasks run after so many bytes of requests and responses. tokio's budget counts only operations.
+const BYTES_PER_TURN: usize = 256 << 10;
+
 /// When a connection ends, how long its client may read nothing, and then how long it may take to
 /// close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -172,6 +175,7 @@ struct ConnectionState<S, H> {
     pipeline: Pipeline,
     in_flight: FuturesOrdered<ResponseFuture>,
     outbox: Outbox,
+    bytes_since_yield: usize,
 
     deadlines: Deadlines,
     read_progress: ReadProgress,
@@ -211,6 +215,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             pipeline: Pipeline::default(),
             in_flight: FuturesOrdered::new(),
             outbox: Outbox::default(),
+            bytes_since_yield: 0,
             deadlines: Deadlines::new(limits.timeouts, Instant::now()),
             read_progress: connection.limits.track_reads(),
             paused_since: None,
@@ -228,6 +233,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
     async fn run(&mut self) -> Result<Infallible, CloseReason> {
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
+            if self.bytes_since_yield >= BYTES_PER_TURN {
+                self.bytes_since_yield = 0;
+                tokio::task::yield_now().await;
+            }
             self.apply_settings();
             let draining = *self.connection.stopping.borrow() || self.auth_failure.is_some();
             if draining && self.in_flight.is_empty() {
@@ -333,6 +342,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
         match authenticator.classify(kind(&frame), Instant::now()) {
             Disposition::Serve => {
                 self.pipeline.started(&frame);
+                self.bytes_since_yield += frame.len();
                 let response = self.dispatch(frame, memory).await?;
                 self.in_flight.push_back(response);
             }
@@ -512,6 +522,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
     fn on_written(&mut self, bytes: usize) {
         self.deadlines.progress(Instant::now());
         self.read_progress.took(bytes);
+        self.bytes_since_yield += bytes;
     }
 
     /// Queues all responses that are ready, so that they go out in one write.

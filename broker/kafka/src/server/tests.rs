@@ -104,7 +104,11 @@ fn connect(bounds: ConnectionLimits) -> Client {
 }
 
 fn connect_within(bounds: ConnectionLimits, limits: SharedLimits) -> Client {
-    let (pipe, socket) = tokio::io::duplex(PIPE_BYTES);
+    connect_over(bounds, limits, PIPE_BYTES)
+}
+
+fn connect_over(bounds: ConnectionLimits, limits: SharedLimits, pipe_bytes: usize) -> Client {
+    let (pipe, socket) = tokio::io::duplex(pipe_bytes);
     let handler = Arc::new(ManualHandler::default());
     let (stop, stopping) = watch::channel(false);
     let open = Arc::new(Admission {
@@ -596,4 +600,19 @@ async fn a_produce_request_is_finished_after_its_client_has_closed() {
         .handler
         .release_with(1, Answer::Nothing(Duration::ZERO));
     assert!(client.ended().await.is_empty());
+}
+
+#[tokio::test]
+async fn a_connection_yields_after_256_kib_of_requests() {
+    let limits = ConnectionLimits {
+        in_flight_max: 100,
+        ..bounds()
+    };
+    let mut client = connect_over(limits, SharedLimits::new(10, 10, 8 << 20), 1 << 20);
+    let frames: Vec<_> = (0..12).map(|id| padded(id, 64 << 10)).collect();
+    client.write(&frames.concat()).await;
+    let handler = client.handler.clone();
+    let next_task = tokio::spawn(async move { handler.taken.lock().len() });
+    assert_eq!(next_task.await.unwrap(), 4);
+    client.handler.has_taken(12).await;
 }
