@@ -429,8 +429,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
             self.has_produce_quota = timer.has_quota() || handler.has_produce_quota(&context);
         }
         let begun = Instant::now();
+        let handler = Arc::clone(handler);
         let taking = pin!(handler.take(context, request));
-        let mut answer = timer.measure_polls(taking).await;
+        let mut answer = self.respond_during(timer.measure_polls(taking)).await?;
         Ok(Box::pin(async move {
             let answer = timer.measure_polls(answer.as_mut()).await;
             if !matches!(api, ApiKey::Fetch | ApiKey::ShareFetch) {
@@ -466,6 +467,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin, H: Handler> ConnectionState<S, H> {
                 settled,
             })
         }))
+    }
+
+    /// Writes earlier responses while a request waits to be queued, for example for a saturated disk.
+    async fn respond_during<T>(
+        &mut self,
+        queueing: impl Future<Output = T>,
+    ) -> Result<T, CloseReason> {
+        let mut queueing = pin!(queueing);
+        loop {
+            let step = tokio::select! {
+                biased;
+                queued = &mut queueing => return Ok(queued),
+                written = self.outbox.write(&mut self.writer), if !self.outbox.is_done() => {
+                    written.map(|bytes| self.on_written(bytes)).map_err(CloseReason::Io)
+                }
+                // Unread responses are not accounted for here, so they must not pile up.
+                Some(first) = self.in_flight.next(), if self.outbox.is_done() => self.on_responses(first),
+            };
+            if let Err(reason) = step {
+                // Handlers are not cancelled halfway.
+                drop(queueing.await);
+                return Err(reason);
+            }
+        }
     }
 
     /// Fails if a deadline has passed, and sets the timer for the next. False if there is none.

@@ -28,6 +28,8 @@ const PIPE_BYTES: usize = 64 * 1024;
 #[derive(Default)]
 struct ManualHandler {
     taken: Mutex<Vec<i32>>,
+    /// Requests wait to be queued while a test holds this.
+    queue: tokio::sync::Mutex<()>,
     releases: Mutex<HashMap<i32, oneshot::Sender<Answer>>>,
 }
 
@@ -74,6 +76,7 @@ impl Handler for ManualHandler {
         let (tx, rx) = oneshot::channel();
         self.taken.lock().push(id);
         self.releases.lock().insert(id, tx);
+        drop(self.queue.lock().await);
         Box::pin(async move { rx.await.unwrap_or(Answer::Close) })
     }
 }
@@ -615,4 +618,28 @@ async fn a_connection_yields_after_256_kib_of_requests() {
     let next_task = tokio::spawn(async move { handler.taken.lock().len() });
     assert_eq!(next_task.await.unwrap(), 4);
     client.handler.has_taken(12).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn responses_are_written_in_order_while_a_later_request_waits_to_be_queued() {
+    let mut client = connect(bounds());
+    let handler = client.handler.clone();
+    client.send(1).await;
+    client.send(2).await;
+    handler.has_taken(2).await;
+    let saturated = handler.queue.lock().await;
+    client.send(3).await;
+    client.send(4).await;
+    handler.has_taken(3).await;
+    for id in [3, 2, 1] {
+        handler.release(id);
+    }
+    for id in [1, 2] {
+        let answered = tokio::time::timeout(Duration::from_secs(1), client.answered());
+        assert_eq!(answered.await, Ok(id));
+    }
+    assert_eq!(*handler.taken.lock(), [1, 2, 3]);
+    drop(saturated);
+    assert_eq!(client.answered().await, 3);
+    handler.has_taken(4).await;
 }
