@@ -2,15 +2,15 @@
 //! is looked at; the answers are awaited beside it.
 
 mod check;
+mod commits;
 mod error;
 
 use super::level::admitted;
 use super::{Answer, Answering, Context, Services, throttle};
 use bytes::Bytes;
 use check::check;
+use commits::{PendingBatch, PendingCommits};
 use error::ProduceError;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_base::metrics::{self, Stage};
 use logd_coordinator::Producer;
@@ -21,13 +21,11 @@ use logd_proto::produce::{
 use logd_proto::record_batch::BatchHeader;
 use logd_proto::{ErrorCode, StrBytes};
 use logd_replication::cluster::{ClusterState, Topic};
-use logd_replication::partition::{
-    AppendError, Appended, Partition, PartitionVerifier, PendingAppend, ProducerConnection,
-};
+use logd_replication::partition::{AppendError, Partition, PartitionVerifier, ProducerConnection};
 use logd_transactions::VerifyPartition;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::task::coop::{consume_budget, unconstrained};
+use tokio::task::coop::consume_budget;
 
 /// From here on a producer's records add their partitions to its transaction (KIP-890).
 const ADDS_SINCE: i16 = 12;
@@ -69,7 +67,11 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
     let deadline = begun + commit_timeout(&request);
     let checked_by = deadline.max(begun + LEADER_DEADLINE);
     let mut topics = Vec::with_capacity(request.topics.len());
-    let commits = FuturesUnordered::new();
+    let mut commits = PendingCommits::default();
+    let mut validation = Validation {
+        deadline: checked_by,
+        took: Duration::ZERO,
+    };
     for mut topic in request.topics {
         let view = services.cluster.view();
         let found = match context.version >= BY_TOPIC_ID {
@@ -99,7 +101,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
                         partition,
                         id,
                         acks,
-                        checked_by,
+                        &mut validation,
                     )
                     .await
                 }
@@ -107,11 +109,7 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
             };
             responses.push(match queued {
                 Ok(batch) => {
-                    commits.push(
-                        batch
-                            .response(version)
-                            .map(move |response| (slot, response)),
-                    );
+                    commits.push(slot, batch);
                     // Replaced when the outcome is known. After a timeout the batch may still be committed.
                     ProducePartitionResponse::failed(index, ErrorCode::RequestTimedOut)
                 }
@@ -120,14 +118,19 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
         }
         topics.push(topic_response(&topic, responses));
     }
+    let queued_at = Instant::now();
+    metrics::produce_stage(Stage::Validate, validation.took);
+    metrics::produce_stage(
+        Stage::Queue,
+        (queued_at - begun).saturating_sub(validation.took),
+    );
     // Even after a long check there is time left for the commit.
-    let deadline = deadline.max(Instant::now() + DEADLINE_MIN);
+    let deadline = deadline.max(queued_at + DEADLINE_MIN);
     Box::pin(async move {
-        let all = commits.for_each(|((topic, partition), response)| {
-            topics[topic].partitions[partition] = response;
-            std::future::ready(())
-        });
-        let _ = unconstrained(tokio::time::timeout_at(deadline.into(), all)).await;
+        if !commits.is_empty() {
+            commits.fill_responses(&mut topics, version, deadline).await;
+            metrics::produce_stage(Stage::Commit, queued_at.elapsed());
+        }
         let errors = topics
             .iter()
             .flat_map(|t| &t.partitions)
@@ -203,6 +206,12 @@ fn topic_response(
     }
 }
 
+/// The time for validating all batches of a request.
+struct Validation {
+    deadline: Instant,
+    took: Duration,
+}
+
 /// Validates one partition's batch and proposes it.
 async fn queue(
     services: &Services,
@@ -211,7 +220,7 @@ async fn queue(
     part: ProducePartition,
     transactional_id: Option<&StrBytes>,
     acks: i16,
-    checked_by: Instant,
+    validation: &mut Validation,
 ) -> Result<PendingBatch, ProduceError> {
     let (index, for_all) = (part.index, acks == ACKS_ALL);
     let partition = services.partition_of(&topic.id, topic.partitions.len(), index);
@@ -235,9 +244,9 @@ async fn queue(
         detached(part.records.unwrap_or_default(), context.request_bytes),
         context.version,
     );
-    let (batch, append_time) = check(services, &partition, records, version, checked_by).await?;
-    let checked = Instant::now();
-    metrics::produce_stage(Stage::Validate, checked - begun);
+    let checked = check(services, &partition, records, version, validation.deadline).await;
+    validation.took += begun.elapsed();
+    let (batch, append_time) = checked?;
     let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
     if let Err(why) = view.admits_batch(batch.bytes.len()) {
         let why = why.to_string();
@@ -262,10 +271,8 @@ async fn queue(
             .on_refused_write(describe_client(context), records);
     }
     let appending = appending.map_err(|error| ProduceError::append_failed(&error, version))?;
-    let queued_at = Instant::now();
-    metrics::produce_stage(Stage::Queue, queued_at - checked);
     Ok(PendingBatch {
-        queued_at,
+        appended: None,
         append_time,
         records,
         bytes,
@@ -339,59 +346,6 @@ fn in_transaction(
             Box::pin(async move { transactions.verify_partition(&verify).await })
         }),
         bumps_epoch: adds,
-    }
-}
-
-/// A proposed batch.
-struct PendingBatch {
-    queued_at: Instant,
-    /// -1 unless the topic uses LogAppendTime.
-    append_time: i64,
-    records: u64,
-    bytes: u64,
-    partition: Arc<Partition>,
-    appending: PendingAppend,
-    /// The client waits for as many replicas as the topic wants.
-    for_all: bool,
-}
-
-impl PendingBatch {
-    async fn response(mut self, version: i16) -> ProducePartitionResponse {
-        let index = self.partition.index();
-        match self.committed().await {
-            Ok(Appended {
-                base_offset,
-                log_start,
-                duplicate_of,
-            }) => ProducePartitionResponse {
-                log_append_time_ms: duplicate_of
-                    .filter(|_| self.append_time >= 0)
-                    .unwrap_or(self.append_time),
-                ..ProducePartitionResponse::appended(index, base_offset, log_start)
-            },
-            Err(error) => ProduceError::append_failed(&error, version).into_response(index),
-        }
-    }
-
-    async fn committed(&mut self) -> Result<Appended, AppendError> {
-        let appended = (&mut self.appending).await?;
-        if appended.duplicate_of.is_none() {
-            self.partition.traffic().produced(self.records, self.bytes);
-        }
-        if self.for_all {
-            self.partition
-                .writer()
-                .wait_for_min_isr(appended.base_offset)
-                .await?;
-        }
-        Ok(appended)
-    }
-}
-
-/// On drop, so that batches that time out are measured too.
-impl Drop for PendingBatch {
-    fn drop(&mut self) {
-        metrics::produce_stage(Stage::Commit, self.queued_at.elapsed());
     }
 }
 

@@ -34,6 +34,8 @@ mod write;
 mod write_meter;
 
 #[cfg(test)]
+mod batching_tests;
+#[cfg(test)]
 mod damage_tests;
 #[cfg(test)]
 mod ordering_tests;

@@ -3,12 +3,12 @@
 use super::exchange::{Exchange, Registration};
 use super::log_store::LogStore;
 use super::network::{Network, Transport};
-use super::proposal::{Pending, ProposeError, Reply};
+use super::proposal::{Pending, ProposeError};
+use super::proposal_queue::ProposalQueue;
 use super::role::{OnRole, Role, RoleCell};
 use super::state_machine::{Apply, Machine, OwnerHandle, entry_id};
 use super::throttle::Throttle;
-use super::types::{CommittedLeaderId, DiskId, Proposal, Stamp, Timers, TypeConfig};
-use crate::metrics;
+use super::types::{DiskId, Proposal, Stamp, Timers, TypeConfig};
 use futures_util::future::BoxFuture;
 use logd_storage::{Log, LogKey};
 use openraft::alias::WatchReceiverOf;
@@ -74,6 +74,7 @@ pub struct Group<A: Apply> {
     pub(super) raft: Raft<TypeConfig, Machine>,
     pub(super) server_metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     pub(super) machine: Machine,
+    pub(crate) proposals: Arc<ProposalQueue>,
     owner: OwnerHandle<A>,
     pub(super) role: Arc<RoleCell>,
     key: LogKey,
@@ -128,6 +129,7 @@ impl<A: Apply> Group<A> {
         let started = start_core(&spec, network, store, machine.clone()).await;
         let raft = started.map_err(raft_error)?;
         let exchange = spec.links.exchange.clone();
+        let proposals = ProposalQueue::new(raft.clone(), log.clone(), exchange.scheduler.clone());
         let inbox = machine.inbox().clone();
         let registration = Registration {
             replica: spec.replica,
@@ -142,6 +144,7 @@ impl<A: Apply> Group<A> {
             server_metrics: raft.server_metrics(),
             raft,
             machine,
+            proposals,
             owner,
             role,
             key,
@@ -244,13 +247,7 @@ impl<A: Apply> Group<A> {
     /// # Errors
     /// [`ProposeError::Stopped`] if the group's core has ended.
     pub async fn propose(&self, proposal: Proposal) -> Result<Pending, ProposeError> {
-        let (reply, pending) = Reply::pair();
-        self.raft
-            .client_write_ff(proposal, Some(reply))
-            .await
-            .map_err(|e| ProposeError::Stopped(e.to_string()))?;
-        metrics::raft_proposed();
-        Ok(pending)
+        self.proposals.propose(proposal, None).await
     }
 
     /// As [`Group::propose`], but the entry is appended in `term` or not at all. The Raft core
@@ -264,12 +261,7 @@ impl<A: Apply> Group<A> {
         proposal: Proposal,
         term: u64,
     ) -> Result<Pending, ProposeError> {
-        let (reply, pending) = Reply::pair();
-        let write = self.raft.write(proposal).responder(reply);
-        let queued = write.with_leader(CommittedLeaderId::new(term)).await;
-        queued.map_err(|error| ProposeError::Stopped(error.to_string()))?;
-        metrics::raft_proposed();
-        Ok(pending)
+        self.proposals.propose(proposal, Some(term)).await
     }
 
     /// Consumers read from a follower: from now on, followers learn of each commit without delay.

@@ -10,6 +10,7 @@
 mod candidacy;
 mod codec;
 mod commit_delay;
+mod countdown;
 mod exchange;
 mod files;
 mod force;
@@ -24,6 +25,7 @@ mod network;
 mod parcels;
 mod pipeline;
 mod proposal;
+mod proposal_queue;
 mod replay;
 mod role;
 mod room;
@@ -48,6 +50,7 @@ mod suite_tests;
 pub(crate) mod test_entries;
 
 pub use codec::CodecError;
+pub use countdown::Countdown;
 pub use exchange::{Exchange, Room};
 pub use force::{ForceError, electorates, force_alone, force_alone_saying, replace_log};
 pub use group::{Group, GroupSpec, Links, OpenError};

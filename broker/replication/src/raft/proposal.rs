@@ -1,16 +1,22 @@
 //! The outcome of a proposal, on its way from openraft to the proposer.
 
+use super::countdown::Countdown;
 use super::types::{DiskId, Outcome, TypeConfig};
 use crate::metrics;
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::{ClientWriteResult, responder::Responder};
+use parking_lot::{Mutex, MutexGuard};
 use std::any::Any;
+use std::collections::VecDeque;
+use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Instant;
-use tokio::sync::oneshot;
+
+/// A group without proposals keeps memory for this many at most.
+const IDLE_SLOTS_MAX: usize = 32;
 
 /// Why a proposal was not taken, or is not known to be committed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,92 +33,204 @@ pub enum ProposeError {
     Stopped(String),
 }
 
+/// All that is shared about one proposal, in one allocation.
+#[derive(Debug, Default)]
+struct ResultSlot {
+    /// See [`Refusal`].
+    verdict: AtomicU8,
+    state: Mutex<SlotState>,
+}
+
+#[derive(Debug, Default)]
+struct SlotState {
+    result: Option<Result<Outcome, ProposeError>>,
+    aborted: bool,
+    waiter: Option<Waker>,
+    /// The proposer's countdown, and any others. Apart, so that the usual case allocates nothing.
+    countdown: Option<Countdown>,
+    more_countdowns: Vec<Countdown>,
+}
+
+impl ResultSlot {
+    fn count_in(&self, countdown: &Countdown) {
+        let mut state = self.state.lock();
+        if state.aborted || matches!(state.result, Some(Err(_))) {
+            countdown.interrupt();
+        } else if state.result.is_none() {
+            countdown.increment();
+            let earlier = state.countdown.replace(countdown.clone());
+            state.more_countdowns.extend(earlier);
+        }
+    }
+
+    fn resolve(&self, result: Result<Outcome, ProposeError>) {
+        let mut state = self.state.lock();
+        state.result = Some(result);
+        Self::wake(state);
+    }
+
+    fn abort(&self) {
+        let mut state = self.state.lock();
+        state.aborted = true;
+        Self::wake(state);
+    }
+
+    fn wake(mut state: MutexGuard<'_, SlotState>) {
+        let is_applied = matches!(state.result, Some(Ok(_)));
+        let (waiter, countdown) = (state.waiter.take(), state.countdown.take());
+        let more = std::mem::take(&mut state.more_countdowns);
+        drop(state);
+        for countdown in countdown.into_iter().chain(more) {
+            match is_applied {
+                true => countdown.decrement(),
+                false => countdown.interrupt(),
+            }
+        }
+        if let Some(waiter) = waiter {
+            waiter.wake();
+        }
+    }
+
+    fn poll(&self, cx: &Context<'_>, abortable: bool) -> Poll<Result<Outcome, ProposeError>> {
+        let mut state = self.state.lock();
+        if let Some(result) = &state.result {
+            return Poll::Ready(result.clone());
+        }
+        if abortable && state.aborted {
+            return Poll::Ready(Err(ProposeError::Unknown));
+        }
+        state.waiter = Some(cx.waker().clone());
+        Poll::Pending
+    }
+}
+
 /// Whether a proposal was refused: it is not in the log, and never will be. Clones share the
 /// answer.
 #[derive(Debug, Clone, Default)]
-pub struct Refusal(Arc<AtomicU8>);
+pub struct Refusal(Arc<ResultSlot>);
 
 impl Refusal {
     const REFUSED: u8 = 1;
     const APPLIED: u8 = 2;
 
     pub fn is_certain(&self) -> bool {
-        self.0.load(Ordering::Acquire) == Self::REFUSED
+        self.0.verdict.load(Ordering::Acquire) == Self::REFUSED
     }
 
     /// Whether the entry was applied instead. Set just after the owner has seen the entry, and before it sees the next.
     pub fn was_applied(&self) -> bool {
-        self.0.load(Ordering::Acquire) == Self::APPLIED
+        self.0.verdict.load(Ordering::Acquire) == Self::APPLIED
     }
 
     pub(crate) fn set(&self) {
-        self.0.store(Self::REFUSED, Ordering::Release);
+        self.0.verdict.store(Self::REFUSED, Ordering::Release);
     }
 
     fn set_applied(&self) {
-        self.0.store(Self::APPLIED, Ordering::Release);
+        self.0.verdict.store(Self::APPLIED, Ordering::Release);
+    }
+}
+
+/// A group's proposals that have no outcome yet, oldest first.
+#[derive(Clone, Default)]
+pub(super) struct UnresolvedProposals(Arc<Mutex<VecDeque<Arc<ResultSlot>>>>);
+
+impl UnresolvedProposals {
+    pub fn add(&self) -> (WriteReply, Pending) {
+        let slot = Arc::new(ResultSlot::default());
+        self.0.lock().push_back(slot.clone());
+        let reply = Reply {
+            refusal: Refusal(slot.clone()),
+            unresolved: self.clone(),
+            proposed: Instant::now(),
+            result: PhantomData,
+        };
+        (reply, Pending(slot))
+    }
+
+    pub fn abort(&self) {
+        let slots = self.0.lock().clone();
+        slots.iter().for_each(|slot| slot.abort());
+    }
+
+    /// Nearly always the first.
+    fn remove(&self, slot: &Arc<ResultSlot>) {
+        let mut slots = self.0.lock();
+        if let Some(at) = slots.iter().position(|other| Arc::ptr_eq(other, slot)) {
+            slots.remove(at);
+        }
+        if slots.is_empty() {
+            slots.shrink_to(IDLE_SLOTS_MAX);
+        }
     }
 }
 
 /// Where a proposal's outcome goes. Unlike openraft's own, it does not mind that nobody waits any
-/// more: a client may go away.
+/// more: a client may go away. If it is dropped unused, the outcome is unknown.
 pub struct Reply<T> {
-    to: oneshot::Sender<T>,
-    proposed: Instant,
     refusal: Refusal,
+    unresolved: UnresolvedProposals,
+    proposed: Instant,
+    result: PhantomData<fn(T)>,
 }
 
-impl Reply<ClientWriteResult<TypeConfig>> {
-    pub(super) fn pair() -> (Self, Pending) {
-        let (to, answer) = oneshot::channel();
-        let refusal = Refusal::default();
-        let reply = Self {
-            to,
-            proposed: Instant::now(),
-            refusal: refusal.clone(),
-        };
-        (reply, Pending { answer, refusal })
-    }
-}
+pub(super) type WriteReply = Reply<ClientWriteResult<TypeConfig>>;
 
 impl<T: Send + 'static> Responder<TypeConfig, T> for Reply<T> {
     fn on_complete(self, result: T) {
         metrics::raft_committed(self.proposed.elapsed());
         // openraft leaves the type open; what is proposed has this one.
-        let written = (&result as &dyn Any).downcast_ref::<ClientWriteResult<TypeConfig>>();
+        let Some(written) = (&result as &dyn Any).downcast_ref::<ClientWriteResult<TypeConfig>>()
+        else {
+            return;
+        };
         match written {
-            Some(Ok(_)) => self.refusal.set_applied(),
-            Some(Err(ClientWriteError::ForwardToLeader(_))) => self.refusal.set(),
-            _ => {}
+            Ok(_) => self.refusal.set_applied(),
+            Err(ClientWriteError::ForwardToLeader(_)) => self.refusal.set(),
+            Err(_) => {}
         }
-        let _ = self.to.send(result);
+        self.refusal.0.resolve(match written {
+            Ok(response) => Ok(response.data.clone()),
+            Err(error) => Err(refused(error.clone())),
+        });
+    }
+}
+
+impl<T> Drop for Reply<T> {
+    fn drop(&mut self) {
+        let slot = &self.refusal.0;
+        self.unresolved.remove(slot);
+        if !self.refusal.was_applied() && slot.state.lock().result.is_none() {
+            slot.resolve(Err(ProposeError::Unknown));
+        }
     }
 }
 
 /// A queued proposal: resolves when its entry is applied, or known not to be.
 #[derive(Debug)]
-pub struct Pending {
-    answer: oneshot::Receiver<ClientWriteResult<TypeConfig>>,
-    refusal: Refusal,
-}
+pub struct Pending(Arc<ResultSlot>);
 
 impl Pending {
     /// For those who must know of a refusal even if nobody waits here any more.
     pub fn refusal(&self) -> Refusal {
-        self.refusal.clone()
+        Refusal(self.0.clone())
+    }
+
+    pub(crate) fn count_in(&self, countdown: &Countdown) {
+        self.0.count_in(countdown);
+    }
+
+    /// As `poll`, but the outcome is [`ProposeError::Unknown`] once the group's waiting writes are aborted.
+    pub(crate) fn poll_abortable(&self, cx: &Context<'_>) -> Poll<Result<Outcome, ProposeError>> {
+        self.0.poll(cx, true)
     }
 }
 
 impl Future for Pending {
     type Output = Result<Outcome, ProposeError>;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = Pin::new(&mut self.answer).poll(cx);
-        answer.map(|answer| match answer {
-            Ok(Ok(response)) => Ok(response.data),
-            Ok(Err(error)) => Err(refused(error)),
-            Err(_) => Err(ProposeError::Unknown),
-        })
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.poll(cx, false)
     }
 }
 

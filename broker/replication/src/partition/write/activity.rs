@@ -3,12 +3,9 @@
 use logd_proto::Uuid;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 use tokio::sync::Notify;
-use tokio::sync::futures::OwnedNotified;
 
 /// The partitions of one broker that the stall detector has to visit.
 #[derive(Debug, Default)]
@@ -37,7 +34,8 @@ pub struct WriteActivity {
     pub is_marked: AtomicBool,
     /// The number of waiting writes in each [`WriteStage`].
     waiting: [AtomicUsize; 2],
-    pub abort: Arc<Notify>,
+    /// Fails the writes that are not proposed yet.
+    pub abort: Notify,
     pub is_stalled: AtomicBool,
 }
 
@@ -48,7 +46,7 @@ impl WriteActivity {
             active: OnceLock::new(),
             is_marked: AtomicBool::new(false),
             waiting: Default::default(),
-            abort: Arc::default(),
+            abort: Notify::new(),
             is_stalled: AtomicBool::new(false),
         }
     }
@@ -79,7 +77,6 @@ impl WriteActivity {
         WaitingWrite {
             stage,
             activity: self.clone(),
-            aborted: Box::pin(self.abort.clone().notified_owned()),
         }
     }
 }
@@ -91,19 +88,10 @@ pub enum WriteStage {
     Proposed,
 }
 
-/// Counts a write as waiting until it is dropped. Resolves when the write's client should try elsewhere.
+/// Counts a write as waiting until it is dropped.
 pub struct WaitingWrite {
     stage: WriteStage,
     activity: Arc<WriteActivity>,
-    aborted: Pin<Box<OwnedNotified>>,
-}
-
-impl Future for WaitingWrite {
-    type Output = ();
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.aborted.as_mut().poll(cx)
-    }
 }
 
 impl Drop for WaitingWrite {

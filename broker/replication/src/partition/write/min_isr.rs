@@ -24,7 +24,7 @@ impl LogWriter {
     }
 
     /// The effective `min.insync.replicas`, if that is more than the majority that commits every batch.
-    fn min_isr(&self) -> Option<i64> {
+    pub(super) fn min_isr(&self) -> Option<i64> {
         let configured = usize::try_from(self.replica.config.read().min_insync_replicas()).ok();
         let configured = configured.filter(|replicas| *replicas > 1)?;
         let voters = self.replica.raft.voter_count();

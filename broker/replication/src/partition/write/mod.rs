@@ -1,8 +1,8 @@
 //! The write path: check the lease and the sequence, propose in order, respond when the entry is applied.
 //!
 //! The append lock is held from a batch's sequence check until it is proposed, so the log has the order of the checks. The
-//! lock is fair, and so is granted even to a future that nobody polls. A connection polls nothing else while it queues a
-//! request, so whatever waits for the lock beyond its own request (a deferred batch, a marker) runs in a task of its own.
+//! lock is fair, and so is granted even to a future that nobody polls. A connection does not always poll its earlier
+//! requests, so whatever waits for the lock beyond its own request (a deferred batch, a marker) runs in a task of its own.
 
 mod activity;
 mod marker;
@@ -25,7 +25,7 @@ use super::producer::{
 use super::replica::LocalReplica;
 use super::state::PartitionState;
 use crate::metrics;
-use crate::raft::{Pending, Proposal, ProposeError};
+use crate::raft::{Countdown, Pending, Proposal, ProposeError};
 use activity::{WaitingWrite, WriteStage};
 use parking_lot::Mutex;
 use std::pin::Pin;
@@ -159,7 +159,7 @@ impl LogWriter {
                     writer: self.clone(),
                     source: request.source,
                     pending,
-                    aborted: self.activity.waiting_write(WriteStage::Proposed),
+                    _waiting: self.activity.waiting_write(WriteStage::Proposed),
                 }
             }
             SequenceCheck::Duplicate(original) => AppendState::Duplicate(
@@ -402,9 +402,22 @@ enum AppendState {
         writer: Arc<LogWriter>,
         source: BatchSource,
         pending: Pending,
-        aborted: WaitingWrite,
+        _waiting: WaitingWrite,
     },
     Deferred(JoinHandle<Result<Appended, AppendError>>),
+}
+
+impl PendingAppend {
+    /// The caller need not poll this batch before `countdown` ends. A batch that waits for more than its commit ends it at once.
+    pub fn count_in(&self, countdown: &Countdown) {
+        match &self.0 {
+            AppendState::Duplicate(_) => {}
+            AppendState::Proposed {
+                writer, pending, ..
+            } if writer.min_isr().is_none() => pending.count_in(countdown),
+            _ => countdown.interrupt(),
+        }
+    }
 }
 
 impl Future for PendingAppend {
@@ -421,17 +434,11 @@ impl Future for PendingAppend {
                 writer,
                 source,
                 pending,
-                aborted,
+                ..
             } => {
-                let error = match Pin::new(pending).poll(cx) {
-                    Poll::Ready(Ok(entry)) => {
-                        return Poll::Ready(Ok(writer.appended(entry.base_offset, None)));
-                    }
-                    Poll::Ready(Err(error)) => writer.append_error(error),
-                    Poll::Pending => {
-                        ready!(Pin::new(aborted).poll(cx));
-                        AppendError::Unknown
-                    }
+                let error = match ready!(pending.poll_abortable(cx)) {
+                    Ok(entry) => return Poll::Ready(Ok(writer.appended(entry.base_offset, None))),
+                    Err(error) => writer.append_error(error),
                 };
                 writer.on_failed(*source, &error);
                 writer.wake_deferred();

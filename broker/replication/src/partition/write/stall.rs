@@ -22,7 +22,9 @@ impl LogWriter {
     /// Resolves when a write that is not proposed yet should stop waiting: at once if this replica cannot lead.
     pub(super) async fn writes_aborted(&self) {
         if self.lease.can_lead() {
-            self.activity.waiting_write(WriteStage::Queued).await;
+            let aborted = self.activity.abort.notified();
+            let _waiting = self.activity.waiting_write(WriteStage::Queued);
+            aborted.await;
         }
     }
 
@@ -56,6 +58,7 @@ impl LogWriter {
     /// Fails the waiting produce requests. A batch that was proposed may still be committed.
     pub fn abort_writes(&self) {
         self.activity.abort.notify_waiters();
+        self.replica.raft.proposals.abort_waits();
         self.wake_deferred();
     }
 
