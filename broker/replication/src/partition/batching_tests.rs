@@ -2,7 +2,7 @@
 
 use super::tests::{numbered, pumping, working_disk};
 use super::*;
-use crate::raft::Countdown;
+use crate::raft::{Countdown, seed_randomness};
 use crate::test_support::open_on;
 use futures_util::FutureExt;
 use std::pin::pin;
@@ -112,4 +112,88 @@ fn queueing_a_batch_allocates_little() {
         allocations.count_total < 3 * BATCHES as u64,
         "{allocations:?}"
     );
+}
+
+fn set_scheduler_busy(is_busy: bool) {
+    seed_randomness(u64::from(!is_busy));
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_share_rounds_only_while_the_scheduler_is_busy() {
+    for (is_busy, rounds) in [(true, 5), (false, 20)] {
+        let (disk, partition) = open_paused().await;
+        set_scheduler_busy(is_busy);
+        let (mut batches, mut log_ends) = (Vec::new(), BTreeSet::new());
+        for sequence in 0..20 {
+            batches.push(append(&partition, sequence).await);
+            if sequence % 5 == 4 {
+                while disk.pump() {}
+                run_until_idle().await;
+            }
+            log_ends.insert(partition.offsets().log_end);
+        }
+        assert_eq!(log_ends.len(), rounds, "{log_ends:?}");
+        assert_eq!(log_ends.first(), Some(&1), "an idle partition never waits");
+        let _pump = pumping(&disk);
+        for (batch, offset) in batches.into_iter().zip(0..) {
+            assert_eq!(batch.await.unwrap().base_offset, offset);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_collection_ends_early_and_is_never_overtaken() {
+    for (cause, log_end) in [
+        ("deadline", 2),
+        ("flush", 2),
+        ("urgent", 3),
+        ("full", 3_000),
+    ] {
+        let (disk, partition) = open_paused().await;
+        set_scheduler_busy(true);
+        let mut batches = vec![append(&partition, 0).await, append(&partition, 1).await];
+        assert_eq!(partition.offsets().log_end, 1);
+        match cause {
+            "deadline" => tokio::time::sleep(Duration::from_millis(100)).await,
+            "flush" => partition.raft().proposals.flush().await,
+            "urgent" => drop(partition.raft().propose(numbered(10, 0).proposal()).await),
+            _ => {
+                for sequence in 2..3_000 {
+                    batches.push(
+                        partition
+                            .writer()
+                            .append(numbered(9, sequence))
+                            .await
+                            .unwrap(),
+                    );
+                }
+                assert!(partition.offsets().log_end > 1_000);
+                partition.raft().proposals.flush().await;
+            }
+        }
+        run_until_idle().await;
+        assert_eq!(partition.offsets().log_end, log_end, "{cause}");
+        let _pump = pumping(&disk);
+        for (batch, offset) in batches.into_iter().zip(0..) {
+            assert_eq!(batch.await.unwrap().base_offset, offset, "{cause}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_term_refuses_collected_batches_even_if_their_request_has_gone() {
+    let (disk, partition) = open_paused().await;
+    set_scheduler_busy(true);
+    let _in_flight = append(&partition, 0).await;
+    let term = partition.leadership().term;
+    let collected = partition.writer.propose(numbered(9, 1).proposal(), term);
+    let refusal = collected.await.unwrap().refusal();
+    let resume_disk = async {
+        run_until_idle().await;
+        let _pump = pumping(&disk);
+    };
+    let (transfer, ()) = tokio::join!(partition.raft().hand_over(2), resume_disk);
+    assert!(transfer.is_err() && partition.leadership().term > term);
+    assert!(refusal.is_certain());
+    assert_eq!(partition.offsets().log_end, 1);
 }

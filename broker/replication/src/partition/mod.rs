@@ -429,7 +429,11 @@ impl Partition {
         is_eligible: impl Fn(DiskId) -> bool,
     ) -> Result<(), ProposeError> {
         let _no_appends_meanwhile = self.writer.lock_appends().await;
-        self.wait_until_committed(DRAIN_TIMEOUT).await;
+        let drain = async {
+            self.raft().proposals.flush().await;
+            self.wait_until_committed(DRAIN_TIMEOUT).await
+        };
+        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drain).await;
         match self.raft().heir_in_order(preferred, is_eligible).await {
             Some(transferee) => self.raft().hand_over(transferee).await,
             None => Err(ProposeError::ChangeRefused(

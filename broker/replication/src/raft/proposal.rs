@@ -148,6 +148,14 @@ impl UnresolvedProposals {
         (reply, Pending(slot))
     }
 
+    /// A countdown for the newest proposal, if there is any.
+    pub fn watch_last(&self) -> Option<Countdown> {
+        let last = self.0.lock().back()?.clone();
+        let countdown = Countdown::default();
+        last.count_in(&countdown);
+        Some(countdown)
+    }
+
     pub fn abort(&self) {
         let slots = self.0.lock().clone();
         slots.iter().for_each(|slot| slot.abort());

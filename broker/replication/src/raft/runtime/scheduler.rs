@@ -14,15 +14,23 @@ use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// Tasks that a worker takes from the shared queue before it yields: a few hundred microseconds of work.
 const TASKS_PER_TURN: usize = 64;
 
 /// Tasks that may run ahead of the shared queue because they woke each other.
 const CHAIN_MAX: usize = 16;
+
+/// The scheduler is busy if its tasks took one part in `BUSY_DIVISOR` of the workers' time during the last `LOAD_WINDOW`.
+/// They take about a quarter when small batches saturate a broker.
+const BUSY_DIVISOR: u32 = 16;
+const LOAD_WINDOW: Duration = Duration::from_millis(50);
 
 /// Resolves to a task's output, or fails if the task panicked or its runtime has shut down. Dropping it detaches the task.
 pub type JoinHandle<T> = oneshot::Receiver<T>;
@@ -38,6 +46,26 @@ pub struct Scheduler {
 struct Shared {
     ready: Mutex<ReadyQueue>,
     live: Mutex<LiveTasks>,
+    load: Mutex<LoadWindow>,
+    is_busy: AtomicBool,
+}
+
+#[derive(Default)]
+struct LoadWindow {
+    since: Option<Instant>,
+    worked: Duration,
+}
+
+impl LoadWindow {
+    /// If the turn ends the window, returns whether that was busy.
+    fn add_turn(&mut self, begun: Instant, ended: Instant, workers: u32) -> Option<bool> {
+        self.worked += ended - begun;
+        let length = ended - *self.since.get_or_insert(begun);
+        (length >= LOAD_WINDOW).then(|| {
+            self.since = Some(ended);
+            std::mem::take(&mut self.worked) * BUSY_DIVISOR >= length * workers
+        })
+    }
 }
 
 #[derive(Default)]
@@ -72,10 +100,26 @@ impl Scheduler {
             let count = tokio::runtime::Handle::current().metrics().num_workers();
             self.shared.ready.lock().awake_workers = count;
             let pool = Arc::new(WorkerPool(self.shared.clone()));
-            (0..count).map(|_| pool.clone().work()).collect()
+            (0..count)
+                .map(|_| pool.clone().work(count as u32))
+                .collect()
         });
         let _entered = self.shared.enter();
         start();
+    }
+
+    /// Spawns a detached task.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.enter(|| drop(spawn(task)));
+    }
+
+    /// Whether saving Raft rounds is worth some latency.
+    pub fn is_busy(&self) -> bool {
+        // Simulated work takes no time, so the seed decides. Its parity changes with every draw.
+        match super::SEED.get() {
+            Some(seed) => seed.is_multiple_of(2),
+            None => self.shared.is_busy.load(Ordering::Relaxed),
+        }
     }
 }
 
@@ -191,11 +235,15 @@ impl Drop for EnterGuard {
 struct WorkerPool(Arc<Shared>);
 
 impl WorkerPool {
-    async fn work(self: Arc<Self>) {
+    async fn work(self: Arc<Self>, workers: u32) {
         let wake = Arc::new(Notify::new());
         loop {
+            let begun = Instant::now();
             // tokio's budget is meant for one task; a turn has a limit of its own.
             tokio::task::coop::unconstrained(async { self.0.run_turn() }).await;
+            if let Some(is_busy) = self.0.load.lock().add_turn(begun, Instant::now(), workers) {
+                self.0.is_busy.store(is_busy, Ordering::Relaxed);
+            }
             if self.0.try_idle(&wake) {
                 wake.notified().await;
             } else {

@@ -95,3 +95,18 @@ fn the_end_of_the_runtime_frees_waiting_tasks() {
     drop(runtime);
     assert_eq!(Arc::strong_count(&resource), 1);
 }
+
+#[test]
+fn the_load_follows_the_last_window() {
+    let (mut load, start) = (LoadWindow::default(), Instant::now());
+    let at = |ms| start + Duration::from_millis(ms);
+    for (begun, ended, expected) in [
+        (0, 5, None),
+        (48, 50, Some(true)),
+        (95, 100, Some(false)),
+        (100, 140, None),
+        (9_000, 9_001, Some(false)),
+    ] {
+        assert_eq!(load.add_turn(at(begun), at(ended), 2), expected, "{begun}");
+    }
+}
