@@ -74,6 +74,7 @@ pub(crate) struct Engine {
     pub making: Mutex<()>,
     pub open_files: Arc<OpenFiles>,
     next_segment: AtomicU64,
+    opened: Instant,
     pub stats: Stats,
     /// Large writes go straight to their segments.
     placing: AtomicBool,
@@ -189,6 +190,7 @@ impl Engine {
             open_files: Arc::new(OpenFiles::new(options.open_segments_max)),
             // The start's number makes it unique for ever without being written anywhere.
             next_segment: AtomicU64::new(identity.start << 32),
+            opened: Instant::now(),
             stats: Stats::default(),
             placing: AtomicBool::new(false),
             placed_before: AtomicU64::new(0),
@@ -211,6 +213,14 @@ impl Engine {
             keeper_wake: Condvar::new(),
             options,
         })
+    }
+
+    /// Without threads, each WAL group counts as a millisecond, so that a simulation can be repeated.
+    pub fn uptime(&self) -> Duration {
+        match self.options.pump {
+            Pump::Threads => self.opened.elapsed(),
+            Pump::Manual => Duration::from_millis(self.stats.groups.load(Ordering::Relaxed)),
+        }
     }
 
     pub fn log_dir(&self, key: LogKey) -> PathBuf {
@@ -428,6 +438,13 @@ impl Engine {
     pub fn is_swamped(&self) -> bool {
         let most = self.options.tail_budget_bytes.saturating_mul(SWAMPED);
         self.tail_bytes.load(Ordering::Relaxed) > most
+    }
+
+    /// Whether a light log with `uncopied_bytes` in memory may exceed the hard limit. All such logs share one more budget.
+    pub fn exempts_from_hard_limit(&self, uncopied_bytes: u64) -> bool {
+        let budget = self.options.tail_budget_bytes;
+        uncopied_bytes <= (budget / RESERVE_SHARE_DIVISOR) as u64
+            && self.tail_bytes.load(Ordering::Relaxed) <= budget.saturating_mul(SWAMPED + 1)
     }
 
     /// Somebody waits for progress, or memory grows faster than it is given back.

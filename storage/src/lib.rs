@@ -22,6 +22,7 @@
 //! and the group's file is used again when a checkpoint has synced the segment. Sealed segments may
 //! be rewritten with fewer records (see `log::rewrite`). All numbers are little-endian.
 
+mod append_rate;
 mod bypass;
 mod checkpoint;
 mod codec;

@@ -253,6 +253,7 @@ impl Log {
         check_entries(&state, &entries)?;
         let (staged, sealed) = self.0.stage_entries(&mut state, entries, checksums, done);
         engine.tail_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.0.append_rate.record(bytes, || engine.uptime());
         bypass::enqueue(&self.0, &mut state, staged, bytes as u64);
         drop(state);
         engine.copies.push(sealed);
@@ -402,6 +403,20 @@ impl Log {
     /// Several times as much is staged on its disk as memory allows for: refuse what can be sent again.
     pub fn is_swamped(&self) -> bool {
         self.0.engine.is_swamped()
+    }
+
+    /// Whether the log has recently taken bulk data: more than about 128 KiB per second, not counting the first 4 KiB of
+    /// each append. Takes no lock.
+    pub fn is_heavy(&self) -> bool {
+        self.0.is_heavy()
+    }
+
+    /// Whether to refuse an append that can be sent again. Like [`Log::is_swamped`], except that light logs with little in
+    /// memory have a higher limit.
+    pub fn should_refuse_append(&self) -> bool {
+        let engine = &self.0.engine;
+        let is_exempt = || engine.exempts_from_hard_limit(self.0.state.lock().uncopied_bytes());
+        self.is_swamped() && (self.is_heavy() || !is_exempt())
     }
 
     /// False if an append of so many bytes should wait until its disk is not [saturated](crate::Disk::is_saturated). Small

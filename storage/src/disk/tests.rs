@@ -129,6 +129,26 @@ fn a_wal_budget_above_the_disk_size_does_not_fill_the_disk() {
     }
 }
 
+#[test]
+fn light_logs_are_refused_later_than_heavy_ones() {
+    let options = DiskOptions {
+        tail_budget_bytes: 20_000,
+        ..options()
+    };
+    let disk = open(&SimFs::new(1), options);
+    let logs = [0, 1].map(|partition| log_of(&disk, partition));
+    let refused = || logs.each_ref().map(Log::should_refuse_append);
+    append(&logs[0], 80_000);
+    assert_eq!(logs.each_ref().map(Log::is_heavy), [true, false]);
+    assert_eq!(refused(), [false, false]);
+    append(&logs[1], 100);
+    assert_eq!(refused(), [true, false]);
+    append(&logs[0], 20_000);
+    assert_eq!(refused(), [true, true]);
+    run_until_idle(&disk);
+    assert_eq!(refused(), [false, false]);
+}
+
 /// Segments of one entry of one byte, which is its offset.
 fn log_with_segments(disk: &Disk, count: usize) -> (Log, EntryId) {
     let log = log_of(disk, 0);

@@ -1,6 +1,7 @@
 //! The part of a log that its handles and the disk's workers share.
 
 use crate::LogKey;
+use crate::append_rate::AppendRate;
 use crate::engine::Engine;
 use crate::error::{Damage, WriteError};
 use crate::log::state::{Captured, State};
@@ -20,6 +21,7 @@ pub(crate) struct LogInner {
     pub key: LogKey,
     pub engine: Arc<Engine>,
     pub state: Mutex<State>,
+    pub append_rate: AppendRate,
     /// Held while an extent of this log is written.
     pub extent_write: Mutex<()>,
     pub is_follower: AtomicBool,
@@ -37,11 +39,16 @@ impl LogInner {
             key: state.key,
             engine,
             state: Mutex::new(state),
+            append_rate: AppendRate::default(),
             extent_write: Mutex::default(),
             is_follower: AtomicBool::new(false),
             has_readers: AtomicBool::new(false),
             source: Mutex::default(),
         })
+    }
+
+    pub fn is_heavy(&self) -> bool {
+        self.append_rate.is_heavy(|| self.engine.uptime())
     }
 
     pub fn wants_page_cache(&self) -> bool {
