@@ -6,7 +6,7 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::{Attributes, Compression, CompressionError, HEADER_BYTES, NONE, checksum, compress};
+use super::{Attributes, Compression, CompressionError, HEADER_BYTES, NONE, checksum};
 
 /// Why a batch cannot be written.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +71,15 @@ impl BatchBuilder {
             producer_id: NONE,
             producer_epoch: -1,
             base_sequence: -1,
+        }
+    }
+
+    /// Like [`new`](Self::new), but reuses the memory of `buffer`.
+    pub fn with_buffer(mut buffer: Vec<u8>) -> BatchBuilder {
+        buffer.clear();
+        BatchBuilder {
+            buffer,
+            ..BatchBuilder::new()
         }
     }
 
@@ -189,14 +198,30 @@ impl BatchBuilder {
     /// # Errors
     /// When there are no records, or too many bytes of them.
     pub fn build(self) -> Result<Bytes, BuildError> {
+        // Callers account for a batch by its length, so it keeps no spare capacity.
+        Ok(self
+            .build_in_place(&mut Vec::new())?
+            .into_boxed_slice()
+            .into())
+    }
+
+    /// Like [`build`](Self::build), but returns the batch in the builder's buffer. `scratch` is working memory for
+    /// compression, to be kept for the next call.
+    ///
+    /// # Errors
+    /// As `build`.
+    pub fn build_in_place(self, scratch: &mut Vec<u8>) -> Result<Vec<u8>, BuildError> {
         let last_offset_delta = self.count.checked_sub(1).ok_or(BuildError::TooLarge)?;
         if last_offset_delta < 0 {
             return Err(BuildError::Empty);
         }
-        let mut batch = match (self.compression, self.buffer.split_at_checked(HEADER_BYTES)) {
-            (Compression::None, _) | (_, None) => self.buffer,
-            (codec, Some((header, records))) => [header, &compress(codec, records)?].concat(),
-        };
+        let mut batch = self.buffer;
+        if self.compression != Compression::None {
+            let records = batch.get(HEADER_BYTES..).unwrap_or_default();
+            let compressed = self.compression.compress_in(records, scratch)?;
+            batch.truncate(HEADER_BYTES);
+            batch.extend_from_slice(&compressed);
+        }
         let size = length(batch.len().saturating_sub(super::LENGTH_OVERHEAD))?;
         let mut header = batch.as_mut_slice();
         header.put_i64(self.base_offset);
@@ -216,8 +241,7 @@ impl BatchBuilder {
         if let Some(bytes) = batch.get_mut(17..super::CHECKSUMMED_FROM) {
             bytes.copy_from_slice(&crc.to_be_bytes());
         }
-        // Callers account for a batch by its length, so it keeps no spare capacity.
-        Ok(batch.into_boxed_slice().into())
+        Ok(batch)
     }
 }
 
@@ -240,6 +264,7 @@ fn length(length: usize) -> Result<i32, BuildError> {
     i32::try_from(length).map_err(|_| BuildError::TooLarge)
 }
 
+#[inline]
 pub(super) fn put_nullable(out: &mut impl BufMut, bytes: Option<&[u8]>) -> Result<(), BuildError> {
     match bytes {
         None => put_varint(out, -1),

@@ -4,6 +4,9 @@
 //!
 //! Not here: where the compressed bytes begin and end.
 
+mod lz4;
+
+use std::borrow::Cow;
 use std::io::{self, Read};
 
 use flate2::bufread::MultiGzDecoder;
@@ -90,6 +93,40 @@ impl Compression {
             .find(|codec| codec.name() == name)
     }
 
+    /// Like [`decompress`], but replaces the contents of `output`, so that its memory is reused.
+    ///
+    /// # Errors
+    /// As [`decompress`].
+    pub fn decompress_into(
+        self,
+        input: &[u8],
+        limit: usize,
+        output: &mut Vec<u8>,
+    ) -> Result<(), CompressionError> {
+        if self == Compression::Lz4
+            && let Some(bytes) = lz4::decode(input, limit, output)
+        {
+            output.truncate(bytes);
+            return check_limit(self, bytes, limit);
+        }
+        output.clear();
+        decode(self, input, limit, output)
+    }
+
+    /// Like [`compress`], but the result may be in `scratch`.
+    pub(super) fn compress_in<'a>(
+        self,
+        input: &[u8],
+        scratch: &'a mut Vec<u8>,
+    ) -> Result<Cow<'a, [u8]>, CompressionError> {
+        if self == Compression::Lz4
+            && let Some(frame) = lz4::encode(input, scratch)
+        {
+            return Ok(Cow::Borrowed(frame));
+        }
+        compress(self, input).map(Cow::Owned)
+    }
+
     pub(super) fn malformed(self, reason: impl ToString) -> CompressionError {
         CompressionError::Malformed {
             codec: self,
@@ -139,31 +176,46 @@ pub fn decompress(
     input: &[u8],
     limit: usize,
 ) -> Result<Vec<u8>, CompressionError> {
+    let mut output = Vec::new();
+    decode(codec, input, limit, &mut output)?;
+    Ok(output)
+}
+
+/// `output` is empty.
+fn decode(
+    codec: Compression,
+    input: &[u8],
+    limit: usize,
+    output: &mut Vec<u8>,
+) -> Result<(), CompressionError> {
     match codec {
-        Compression::None if input.len() > limit => {
-            Err(CompressionError::TooLarge { codec, limit })
+        Compression::None => {
+            check_limit(codec, input.len(), limit).map(|()| output.extend_from_slice(input))
         }
-        Compression::None => Ok(input.to_vec()),
-        Compression::Gzip => read_capped(codec, gunzip(input), limit),
-        Compression::Snappy => unsnappy(input, limit),
-        Compression::Lz4 => read_capped(codec, unlz4(input)?, limit),
-        Compression::Zstd => read_capped(codec, unzstd(input)?, limit),
+        Compression::Gzip => read_capped(codec, gunzip(input), limit, output),
+        Compression::Snappy => unsnappy(input, limit, output),
+        Compression::Lz4 => read_capped(codec, unlz4(input)?, limit, output),
+        Compression::Zstd => read_capped(codec, unzstd(input)?, limit, output),
     }
+}
+
+fn check_limit(codec: Compression, bytes: usize, limit: usize) -> Result<(), CompressionError> {
+    if bytes > limit {
+        return Err(CompressionError::TooLarge { codec, limit });
+    }
+    Ok(())
 }
 
 fn read_capped(
     codec: Compression,
     decoder: impl Read,
     limit: usize,
-) -> Result<Vec<u8>, CompressionError> {
+    output: &mut Vec<u8>,
+) -> Result<(), CompressionError> {
     let one_more = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
-    let mut output = Vec::new();
-    let read = decoder.take(one_more).read_to_end(&mut output);
-    if output.len() > limit {
-        return Err(CompressionError::TooLarge { codec, limit });
-    }
-    read.map_err(|error| codec.malformed(error))?;
-    Ok(output)
+    let read = decoder.take(one_more).read_to_end(output);
+    check_limit(codec, output.len(), limit)?;
+    read.map(drop).map_err(|error| codec.malformed(error))
 }
 
 pub(super) type Gunzip<'a> = MultiGzDecoder<&'a [u8]>;
@@ -214,16 +266,17 @@ pub(super) fn unzstd(input: &[u8]) -> Result<Unzstd<'_>, CompressionError> {
     set.map(|()| decoder).map_err(malformed)
 }
 
-fn unsnappy(input: &[u8], limit: usize) -> Result<Vec<u8>, CompressionError> {
-    let codec = Compression::Snappy;
-    let (mut blocks, mut output) = (snappy::Blocks::new(input), Vec::new());
+fn unsnappy(input: &[u8], limit: usize, output: &mut Vec<u8>) -> Result<(), CompressionError> {
+    let mut blocks = snappy::Blocks::new(input);
     while let Some((block, length)) = blocks.next()? {
-        if output.len().saturating_add(length) > limit {
-            return Err(CompressionError::TooLarge { codec, limit });
-        }
-        snappy::append_block(&mut output, block, length)?;
+        check_limit(
+            Compression::Snappy,
+            output.len().saturating_add(length),
+            limit,
+        )?;
+        snappy::append_block(output, block, length)?;
     }
-    Ok(output)
+    Ok(())
 }
 
 #[cfg(test)]

@@ -125,11 +125,24 @@ impl Records {
     /// # Errors
     /// When the header or the compressed bytes are broken. The checksum is not looked at.
     pub fn open(batch: &Bytes, output_bytes_max: usize) -> Result<Records, RecordsError> {
+        Records::open_with(batch, |codec, body| {
+            decompress(codec, body, output_bytes_max).map(Bytes::from)
+        })
+    }
+
+    /// Like [`open`](Self::open), but compressed records go through the caller's function.
+    ///
+    /// # Errors
+    /// When the header is broken, or the function fails.
+    pub fn open_with(
+        batch: &Bytes,
+        decode: impl FnOnce(Compression, &[u8]) -> Result<Bytes, CompressionError>,
+    ) -> Result<Records, RecordsError> {
         let (header, codec) = opened(batch)?;
         let body = batch.slice(HEADER_BYTES..header.size());
         let body = match codec {
             Compression::None => body,
-            codec => Bytes::from(decompress(codec, &body, output_bytes_max)?),
+            codec => decode(codec, &body)?,
         };
         Ok(Records { header, body })
     }
@@ -158,6 +171,7 @@ impl Records {
     }
 
     /// Turns what a record borrowed into [`Bytes`] that share this memory.
+    #[inline]
     pub fn share(&self, borrowed: &[u8]) -> Bytes {
         // An empty slice may point anywhere.
         if borrowed.is_empty() {
