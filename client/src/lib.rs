@@ -83,6 +83,7 @@ mod admin;
 mod offsets;
 mod settings;
 
+mod buffer_pool;
 mod record;
 
 mod producer;

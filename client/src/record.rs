@@ -125,6 +125,7 @@ pub struct ConsumedRecord {
 
 impl ConsumedRecord {
     /// `record` is one of `batch`, whose memory it shares.
+    #[inline]
     pub(crate) fn of(
         record: &record_batch::Record<'_>,
         batch: &Records,
@@ -142,7 +143,10 @@ impl ConsumedRecord {
             timestamp: record.timestamp,
             key: record.key.map(|key| batch.share(key)),
             value: record.value.map(|value| batch.share(value)),
-            headers: headers.collect(),
+            headers: match record.headers.is_empty() {
+                true => Vec::new(),
+                false => headers.collect(),
+            },
         }
     }
 }

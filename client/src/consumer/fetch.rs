@@ -29,6 +29,7 @@ use tokio::task::JoinError;
 
 use super::memory::Reservation;
 use super::options::{FetchOptions, PartitionKey};
+use crate::buffer_pool::BufferPool;
 use crate::cluster::{DedicatedConnections, cap};
 use crate::error::RequestError;
 use crate::record::{ConsumedRecord, RecordHeader};
@@ -39,6 +40,9 @@ const HELD_BYTES_MAX: usize = 256 << 20;
 /// An uncompressed response within both limits is unpacked in about 200 µs.
 const INLINE_BYTES_MAX: usize = 2 << 20;
 const INLINE_RECORDS_MAX: i64 = 2_000;
+
+/// The encoded size of an empty record.
+const RECORD_BYTES_MIN: usize = 7;
 
 /// What to read of one partition.
 #[derive(Clone, Debug)]
@@ -220,7 +224,7 @@ fn unpack(
         }
     }
     let mut room = Room::new(held_bytes_max);
-    room.reserved = memory.bytes();
+    (room.reserved, room.buffers) = (memory.bytes(), memory.buffers());
     let mut received = 0;
     let got = answered.into_iter().map(|(want, partition)| {
         let result = match ErrorCode::from_code(partition.error_code) {
@@ -270,6 +274,7 @@ struct Room {
     read: usize,
     /// What was allocated for their records.
     decoded: usize,
+    buffers: Arc<BufferPool>,
 }
 
 impl Room {
@@ -280,11 +285,32 @@ impl Room {
             reserved: usize::MAX,
             read: 0,
             decoded: 0,
+            buffers: BufferPool::new(0),
         }
     }
 
     fn take(&mut self, bytes: usize) {
         self.left = self.left.saturating_sub(bytes);
+    }
+
+    fn open(&self, batch: &Bytes) -> Result<Records, RecordsError> {
+        Records::open_with(batch, |codec, compressed| {
+            let (mut buffer, lease) = self.buffers.take();
+            codec.decompress_into(compressed, self.left, &mut buffer)?;
+            Ok(lease.freeze(buffer))
+        })
+    }
+
+    /// How many records to allocate for. The headers are believed as far as the bytes and the reservation allow.
+    fn expected_records(&self, bytes: &Bytes) -> usize {
+        let headers = batches(bytes.clone()).map_while(Result::ok);
+        let counts = headers.map(|(header, batch)| {
+            (header.record_count as usize).min(batch.len() / RECORD_BYTES_MIN)
+        });
+        let free = self.reserved.saturating_sub(self.read + self.decoded);
+        counts
+            .sum::<usize>()
+            .min(free / size_of::<ConsumedRecord>())
     }
 
     fn is_untouched(&self) -> bool {
@@ -332,6 +358,7 @@ fn read_records(
     room: &mut Room,
 ) -> Result<Taken, RecordsError> {
     let mut out = Taken {
+        records: Vec::with_capacity(room.expected_records(&bytes)),
         next_offset: want.offset,
         ..Taken::default()
     };
@@ -343,7 +370,7 @@ fn read_records(
         verify_checksum(&bytes, &header)?;
         let mut end = header.next_offset();
         if aborted.shows(&header) {
-            match Records::open(&bytes, room.left) {
+            match room.open(&bytes) {
                 Err(RecordsError::Compression(CompressionError::TooLarge { .. })) => {
                     if !room.is_untouched() {
                         break;
@@ -366,6 +393,7 @@ fn read_records(
             break;
         }
     }
+    out.records.shrink_to_fit();
     Ok(out)
 }
 

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
+use crate::buffer_pool::BufferPool;
+
 /// Assumed until a response has been decompressed.
 const INITIAL_EXPANSION: usize = 4;
 
@@ -24,6 +26,7 @@ pub(super) struct FetchMemory {
     has_backlog: AtomicBool,
     /// Notified when a refused reservation may succeed.
     pub changed: Notify,
+    buffers: Arc<BufferPool>,
 }
 
 impl FetchMemory {
@@ -34,6 +37,7 @@ impl FetchMemory {
             expansion: AtomicUsize::new(INITIAL_EXPANSION),
             has_backlog: AtomicBool::new(false),
             changed: Notify::new(),
+            buffers: BufferPool::new(limit),
         })
     }
 
@@ -82,6 +86,11 @@ impl Reservation {
         self.bytes
     }
 
+    /// The buffers for decompressed batches.
+    pub fn buffers(&self) -> Arc<BufferPool> {
+        Arc::clone(&self.memory.buffers)
+    }
+
     /// The size of a response that is likely to fit. Batches that do not fit are fetched again.
     pub fn response_bytes(&self) -> i32 {
         let bytes = self.bytes / self.memory.expansion.load(Ordering::Relaxed);
@@ -94,6 +103,9 @@ impl Reservation {
             self.memory
                 .expansion
                 .store(1 + decoded.div_ceil(read), Ordering::Relaxed);
+        }
+        if received == 0 {
+            self.memory.buffers.trim();
         }
         self.memory.take(received + decoded)
     }

@@ -25,6 +25,7 @@ use logd_proto::record_batch::Compression;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::buffer_pool::BufferPool;
 use crate::cluster::{Cluster, TopicInfo};
 use crate::error::{DeliveryError, MetadataError, SendError};
 use crate::record::Record;
@@ -198,8 +199,9 @@ impl ProducerBuilder {
             batch_bytes: options.batch_bytes,
             linger: options.linger,
         };
+        let buffers = BufferPool::new(options.buffered_bytes_max);
         let shared = Arc::new(Shared {
-            queues: Mutex::new(Queues::new(limits)),
+            queues: Mutex::new(Queues::new(limits, buffers)),
             wake: Notify::new(),
             buffer: Semaphore::new(options.buffered_bytes_max),
             undelivered: AtomicU64::new(0),

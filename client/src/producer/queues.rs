@@ -14,6 +14,7 @@ use logd_proto::record_batch::{BatchBuilder, BuildError};
 use tokio::time::Instant;
 
 use super::delivery::{Delivery, PendingDeliveries};
+use crate::buffer_pool::{BufferLease, BufferPool};
 use crate::record::Record;
 
 /// A partition by name.
@@ -36,6 +37,7 @@ pub(crate) struct Batch {
     /// Ascending in the order batches were begun.
     pub id: u64,
     pub builder: BatchBuilder,
+    pub lease: BufferLease,
     pub deliveries: PendingDeliveries,
     /// What it holds of the producer's buffer.
     pub permits: usize,
@@ -53,6 +55,7 @@ pub(crate) struct Limits {
 #[derive(Debug)]
 pub(crate) struct Queues {
     limits: Limits,
+    pub buffers: Arc<BufferPool>,
     /// Those that are emptied go: each look at what is due would pass every partition that ever had records.
     topics: BTreeMap<Arc<str>, BTreeMap<i32, VecDeque<Batch>>>,
     /// Topics that have refused full batches, and how large theirs are since.
@@ -76,9 +79,10 @@ pub(crate) struct Pushed {
 }
 
 impl Queues {
-    pub fn new(limits: Limits) -> Queues {
+    pub fn new(limits: Limits, buffers: Arc<BufferPool>) -> Queues {
         Queues {
             limits,
+            buffers,
             topics: BTreeMap::new(),
             smaller: BTreeMap::new(),
             next_id: 0,
@@ -110,9 +114,11 @@ impl Queues {
             }
             (last.full, has_filled) = (true, true);
         }
+        let (buffer, lease) = self.buffers.take();
         let mut batch = Batch {
             id: self.next_id,
-            builder: BatchBuilder::new(),
+            builder: BatchBuilder::with_buffer(buffer),
+            lease,
             deliveries: PendingDeliveries::default(),
             permits: 0,
             born: now(),
@@ -263,10 +269,11 @@ mod tests {
     const LINGER: Duration = Duration::from_millis(10);
 
     fn queues() -> Queues {
-        Queues::new(Limits {
+        let limits = Limits {
             batch_bytes: 300,
             linger: LINGER,
-        })
+        };
+        Queues::new(limits, BufferPool::new(0))
     }
 
     fn lane(partition: i32) -> LaneKey {

@@ -32,6 +32,9 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// A batch with more invalid records fails as a whole, because isolating each takes several requests and a producer id.
 const ISOLATED_RECORDS_MAX: usize = 16;
 
+/// A producer without records frees its spare buffers after this time.
+const TRIM_AFTER: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(super) enum Command {
     /// Answered when everything sent before is settled.
@@ -82,6 +85,8 @@ pub(super) struct Sender {
     /// How often in a row nobody gave out a producer id, and why the last time.
     unidentified: Option<(u32, RequestError)>,
     flights: u64,
+    /// Working memory for compression; `None` if no batch was built since the buffers were trimmed.
+    scratch: Option<Vec<u8>>,
     refreshing: HashSet<Arc<str>>,
     flushes: Vec<(u64, oneshot::Sender<()>)>,
     // Bounded by what is outstanding: one answer per request, one report per helper.
@@ -112,6 +117,7 @@ impl Sender {
             identification: Identification::Unknown,
             unidentified: None,
             flights: 0,
+            scratch: None,
             refreshing: HashSet::new(),
             flushes: Vec::new(),
             answers: mpsc::unbounded_channel(),
@@ -131,6 +137,7 @@ impl Sender {
                 return;
             }
             let wake_at = self.next_deadline(now);
+            let trim_at = (wake_at.is_none() && self.scratch.is_some()).then(|| now + TRIM_AFTER);
             tokio::select! {
                 Some(answered) = self.answers.1.recv() => self.settle(answered),
                 Some(report) = self.reports.1.recv() => self.note(report),
@@ -140,6 +147,10 @@ impl Sender {
                 },
                 () = self.shared.wake.notified() => {}
                 () = sleep_until(wake_at) => {}
+                () = sleep_until(trim_at) => {
+                    self.scratch = None;
+                    self.shared.queues().buffers.trim();
+                }
             }
         }
     }
@@ -309,8 +320,9 @@ impl Sender {
         if self.shared.scope.is_some() {
             builder = builder.transactional();
         }
-        match builder.build() {
-            Ok(bytes) => {
+        match builder.build_in_place(self.scratch.get_or_insert_default()) {
+            Ok(buffer) => {
+                let bytes = batch.lease.freeze(buffer);
                 self.flights += 1;
                 let flight = self.flights;
                 lane.launch(Flight {
