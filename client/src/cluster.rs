@@ -112,6 +112,10 @@ impl TopicInfo {
     }
 
     pub(crate) fn partition(&self, index: i32) -> Option<&PartitionInfo> {
+        let direct = self.partitions.get(index as usize);
+        if direct.is_some_and(|partition| partition.index == index) {
+            return direct;
+        }
         let at = self.partitions.binary_search_by_key(&index, |p| p.index);
         self.partitions.get(at.ok()?)
     }
@@ -179,7 +183,7 @@ impl Dialled {
 #[derive(Debug, Default)]
 struct State {
     brokers: BTreeMap<i32, BrokerInfo>,
-    topics: HashMap<String, Known>,
+    topics: BTreeMap<String, Known>,
     connections: HashMap<(String, Purpose), Slot>,
 }
 
@@ -190,6 +194,8 @@ struct Known {
     /// Tells waiters whether the question that they wait to ask was answered meanwhile.
     since: Instant,
     renew_at: Instant,
+    /// The wall-clock millisecond in which `renew_at` was last checked.
+    checked_ms: Option<i64>,
 }
 
 /// Shared by everything a [`crate::Client`] makes.
@@ -445,6 +451,7 @@ impl Cluster {
                         info: Arc::new(topic_info(topic)),
                         since: now,
                         renew_at: now + self.metadata_age_max,
+                        checked_ms: None,
                     };
                     state.topics.insert(name.to_string(), known);
                 }
@@ -461,7 +468,7 @@ impl Cluster {
 
     /// A topic, from memory or from a broker; waits for one that is being created.
     pub async fn topic(self: &Arc<Self>, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
-        match self.remembered(name) {
+        match self.remembered(name, None) {
             Some(info) => Ok(info),
             None => self.await_topic(name).await,
         }
@@ -482,13 +489,15 @@ impl Cluster {
     }
 
     /// What is old is asked for anew, while the caller goes on with it.
-    fn remembered(self: &Arc<Self>, name: &str) -> Option<Arc<TopicInfo>> {
-        let now = Instant::now();
+    /// With `now_ms`, the age is checked once per millisecond, which saves a producer a clock read for each record.
+    pub fn remembered(self: &Arc<Self>, name: &str, now_ms: Option<i64>) -> Option<Arc<TopicInfo>> {
         let mut state = self.lock();
         let known = state.topics.get_mut(name)?;
-        if known.renew_at <= now {
+        let is_checked = now_ms.is_some() && known.checked_ms == now_ms;
+        known.checked_ms = now_ms;
+        if !is_checked && known.renew_at <= Instant::now() {
             // Tried again then, if it fails.
-            known.renew_at = now + self.settings.request_timeout;
+            known.renew_at = Instant::now() + self.settings.request_timeout;
             let (cluster, name) = (Arc::clone(self), name.to_owned());
             tokio::spawn(async move {
                 if let Err(error) = cluster.topic_now(&name).await {

@@ -296,42 +296,32 @@ impl Producer {
         let inner = &*self.inner;
         let bytes = record.encoded_bytes_max();
         let limit = inner.options.record_bytes_max;
-        if bytes > limit {
+        let Some(permits) = u32::try_from(bytes).ok().filter(|_| bytes <= limit) else {
             return Err(SendError::TooLarge { bytes, limit });
-        }
-        let info = inner.cluster.topic(topic).await?;
+        };
+        // The waits are rare, and boxed to keep this future small.
+        let mut now = Some(now_ms());
+        let info = match inner.cluster.remembered(topic, now) {
+            Some(info) => info,
+            None => {
+                now = None;
+                Box::pin(inner.cluster.await_topic(topic)).await?
+            }
+        };
         let partition = inner.place(&info, &record, bytes);
         if !info.has_partition(partition) {
+            now = None;
             Box::pin(inner.find_partition(topic, partition)).await?;
         }
-        inner.reserve(bytes).await?;
-        let timestamp = record.timestamp.unwrap_or_else(now_ms);
-        let pushed = {
-            let mut queues = inner.shared.queues();
-            if queues.closed {
-                inner.shared.buffer.add_permits(bytes);
-                return Err(SendError::Closed);
-            }
-            queues.push(
-                (&info.name, partition),
-                &record,
-                timestamp,
-                bytes,
-                Instant::now,
-            )
-        };
-        match pushed {
-            Ok(pushed) => {
-                if pushed.wake {
-                    inner.shared.wake.notify_one();
-                }
-                Ok(pushed.delivery)
-            }
-            Err(error) => {
-                inner.shared.buffer.add_permits(bytes);
-                Err(SendError::Encode(Arc::new(error)))
+        match inner.shared.buffer.try_acquire_many(permits) {
+            Ok(reserved) => reserved.forget(),
+            Err(_) => {
+                now = None;
+                Box::pin(inner.wait_for_buffer(permits)).await?;
             }
         }
+        let timestamp = record.timestamp.or(now).unwrap_or_else(now_ms);
+        inner.push((topic, partition), &record, timestamp, bytes)
     }
 
     /// The partition and cause of the most recent retry, as text for diagnostics. That batch may have succeeded since.
@@ -366,11 +356,44 @@ impl Producer {
 }
 
 impl Inner {
+    /// Queues a record for which `bytes` of the buffer are reserved.
+    fn push(
+        &self,
+        to: (&str, i32),
+        record: &Record,
+        timestamp: i64,
+        bytes: usize,
+    ) -> Result<Delivery, SendError> {
+        let pushed = {
+            let mut queues = self.shared.queues();
+            if queues.closed {
+                self.shared.buffer.add_permits(bytes);
+                return Err(SendError::Closed);
+            }
+            queues.push(to, record, timestamp, bytes, Instant::now)
+        };
+        match pushed {
+            Ok(pushed) => {
+                if pushed.wake {
+                    self.shared.wake.notify_one();
+                }
+                Ok(pushed.delivery)
+            }
+            Err(error) => {
+                self.shared.buffer.add_permits(bytes);
+                Err(SendError::Encode(Arc::new(error)))
+            }
+        }
+    }
+
     fn place(&self, info: &TopicInfo, record: &Record, bytes: usize) -> i32 {
         let chosen = record
             .partition
             .or_else(|| self.partitioner.as_ref()?.0(record, info));
         chosen.unwrap_or_else(|| {
+            if let [only] = info.partitions.as_slice() {
+                return only.index;
+            }
             let by_key = |key| self.options.key_hash.partition(key, info.partitions.len());
             let at = record.key.as_deref().and_then(by_key);
             let at = at.unwrap_or_else(|| self.sticky_partition(info, bytes));
@@ -416,17 +439,8 @@ impl Inner {
         place.partition
     }
 
-    /// Takes room out of the buffer. A caller that has to wait first sends off the batches that
-    /// linger.
-    async fn reserve(&self, bytes: usize) -> Result<(), SendError> {
-        let permits = u32::try_from(bytes).map_err(|_| SendError::TooLarge {
-            bytes,
-            limit: self.options.record_bytes_max,
-        })?;
-        if let Ok(room) = self.shared.buffer.try_acquire_many(permits) {
-            room.forget();
-            return Ok(());
-        }
+    /// Sends off the batches that linger, and reserves bytes of the buffer once they are free.
+    async fn wait_for_buffer(&self, permits: u32) -> Result<(), SendError> {
         self.shared.queues().flush();
         self.shared.wake.notify_one();
         let room = self.shared.buffer.acquire_many(permits).await;
