@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use logd_proto::messages::InitProducerIdRequest;
+use logd_proto::record_batch::Compression;
 use logd_proto::{ErrorCode, message};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -131,7 +132,7 @@ impl Sender {
         loop {
             let now = Instant::now();
             self.expire(now);
-            self.dispatch(now);
+            self.dispatch(now).await;
             self.answer_flushes();
             if abandoned && self.oldest().is_none() {
                 return;
@@ -207,7 +208,7 @@ impl Sender {
     }
 
     /// Sends whatever may be sent.
-    fn dispatch(&mut self, now: Instant) {
+    async fn dispatch(&mut self, now: Instant) {
         let unled = std::mem::take(&mut self.shared.queues().unled);
         unled.iter().for_each(|topic| self.refresh(topic));
         loop {
@@ -247,6 +248,10 @@ impl Sender {
             for (leader, (_, mut items)) in jobs {
                 items.sort_unstable_by(|a, b| a.lane.cmp(&b.lane));
                 self.submit(leader, items);
+            }
+            if self.options.compression != Compression::None {
+                // The tasks that write these requests wait for this thread, and brokers would idle while it compresses more.
+                tokio::task::yield_now().await;
             }
         }
     }
