@@ -4,6 +4,7 @@ mod member;
 mod prefetch;
 mod record;
 mod session;
+mod unpack;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ use crate::error::ConsumeError;
 use prefetch::Prefetch;
 pub use record::{Confirmation, ShareRecord};
 use session::MemberContext;
+use unpack::{Unpacked, unpack};
 
 /// Options of a [`ShareConsumer`]. Everything else, such as the lock duration, is a setting of the group.
 #[derive(Clone, Debug)]
@@ -26,6 +28,7 @@ pub struct ShareConsumerBuilder {
     group: String,
     topics: Vec<String>,
     max_records: usize,
+    max_buffered_bytes: usize,
     limit: usize,
 }
 
@@ -36,6 +39,7 @@ impl ShareConsumerBuilder {
             group,
             topics: Vec::new(),
             max_records: 100,
+            max_buffered_bytes: 64 << 20,
             limit: usize::MAX,
         }
     }
@@ -50,6 +54,13 @@ impl ShareConsumerBuilder {
     /// consumer starts with one, and locks more while the application keeps up.
     pub fn max_records(mut self, records: usize) -> Self {
         self.max_records = records;
+        self
+    }
+
+    /// Limits the memory of the records that are locked ahead of the application, after decompression; 64 MiB by default.
+    /// Batches beyond it stay compressed until their turn. A batch is always received and decompressed whole.
+    pub fn max_buffered_bytes(mut self, bytes: usize) -> Self {
+        self.max_buffered_bytes = bytes;
         self
     }
 
@@ -80,6 +91,7 @@ impl ShareConsumerBuilder {
             cluster: self.cluster,
             group: self.group.into(),
             member,
+            max_buffered_bytes: self.max_buffered_bytes,
             prefetch: watch::Sender::new(Prefetch::new(max_records, self.limit, Instant::now())),
             is_closing: watch::Sender::new(false),
             leaders_changed: Notify::new(),
@@ -91,6 +103,7 @@ impl ShareConsumerBuilder {
             changes: context.prefetch.subscribe(),
             context,
             task,
+            unpacking: JoinSet::new(),
             failures,
         })
     }
@@ -115,6 +128,8 @@ impl ShareConsumerBuilder {
 pub struct ShareConsumer {
     context: Arc<MemberContext>,
     task: JoinSet<Result<(), ConsumeError>>,
+    /// At most one deferred batch, whose result outlives a cancelled call.
+    unpacking: JoinSet<Unpacked>,
     changes: watch::Receiver<Prefetch>,
     failures: mpsc::Receiver<ConsumeError>,
 }
@@ -134,6 +149,7 @@ impl ShareConsumer {
                 let why = "the share consumer has returned as many records as its limit allows";
                 return Err(ConsumeError::Configuration(why.into()));
             }
+            self.finish_unpacking().await?;
             let mut next = None;
             self.context.prefetch.send_if_modified(|prefetch| {
                 let had_demand = prefetch.has_demand;
@@ -143,11 +159,31 @@ impl ShareConsumer {
             if let Some(record) = next {
                 return Ok(record);
             }
+            let deferred = self.changes.borrow().deferred();
+            if let Some((data, topic)) = deferred {
+                self.unpacking
+                    .spawn_blocking(move || unpack(&data, &topic, usize::MAX));
+                continue;
+            }
             tokio::select! {
                 _ = self.changes.changed() => {}
                 Some(error) = self.failures.recv() => return Err(error),
             }
         }
+    }
+
+    async fn finish_unpacking(&mut self) -> Result<(), ConsumeError> {
+        let mut unpacked = match self.unpacking.join_next().await {
+            None => return Ok(()),
+            Some(Ok(unpacked)) => unpacked,
+            Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is stopping.
+            Some(Err(_)) => std::future::pending().await,
+        };
+        self.context
+            .prefetch
+            .send_modify(|prefetch| prefetch.on_unpacked(&mut unpacked, Instant::now()));
+        unpacked.error.map_or(Ok(()), Err)
     }
 
     /// [`next`](ShareConsumer::next) as a stream, for combinators such as `for_each_concurrent`. It ends only at the

@@ -4,12 +4,15 @@
 //! window, which starts at a single record and grows only while the application keeps up. The time is an argument.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
-use logd_proto::{ErrorCode, Uuid};
+use logd_proto::messages::share_fetch_response::{AcquiredRecords, PartitionData};
+use logd_proto::{ErrorCode, Uuid, message};
 use tokio::time::Instant;
 
 use super::record::{Confirmation, ShareRecord};
+use super::unpack::Unpacked;
 
 /// How long a fetch waits for records if no other leader needs its part of the window.
 pub(super) const IDLE_WAIT: Duration = Duration::from_millis(500);
@@ -178,7 +181,47 @@ impl Prefetch {
         }
     }
 
-    /// Returns the next record that is still locked. Without one, fetching begins.
+    /// How many records at the front are in the same deferred batch.
+    fn deferred_len(&self) -> usize {
+        let batch = |held: &BufferedRecord| Some(held.record.deferred_batch.as_ref()?.as_ptr());
+        let first = self.buffered.front().and_then(batch);
+        let records = self.buffered.iter();
+        records
+            .take_while(|held| first.is_some() && batch(held) == first)
+            .count()
+    }
+
+    /// The batch to decompress before the next record can be taken, and its topic.
+    pub fn deferred(&self) -> Option<(PartitionData, Arc<str>)> {
+        let first = &self.buffered.front()?.record;
+        let records = first.deferred_batch.clone()?;
+        let last = &self.buffered.get(self.deferred_len() - 1)?.record;
+        let acquired = message!(AcquiredRecords {
+            first_offset: first.offset,
+            last_offset: last.offset
+        });
+        let data = message!(PartitionData {
+            partition_index: first.partition,
+            records,
+            acquired_records: vec![acquired]
+        });
+        Some((data, first.topic.clone()))
+    }
+
+    /// Fills in the records of the [deferred](Self::deferred) batch. Nothing may be taken between the two calls.
+    pub fn on_unpacked(&mut self, unpacked: &mut Unpacked, now: Instant) {
+        let count = self.deferred_len();
+        for held in self.buffered.iter_mut().take(count) {
+            held.record.deferred_batch = None;
+            if let Some(record) = unpacked.records.remove(&held.record.offset) {
+                held.record.record = record;
+            } else if held.check_lock(now) {
+                drop(held.record.finish(unpacked.missing()));
+            }
+        }
+    }
+
+    /// Returns the next record that is still locked, unless it is deferred. Without any, fetching begins.
     pub fn take(&mut self, now: Instant) -> Option<ShareRecord> {
         if let Some(interval) = self.returned.take() {
             // Jobs that this application cannot start soon are left to other members.
@@ -187,7 +230,10 @@ impl Prefetch {
             self.window = affordable.clamp(1, self.window as u128) as usize;
         }
         self.polled_at = now;
-        while let Some(mut next) = self.buffered.pop_front() {
+        let is_ready = |held: &mut BufferedRecord| {
+            held.record.deferred_batch.is_none() || !held.check_lock(now)
+        };
+        while let Some(mut next) = self.buffered.pop_front_if(is_ready) {
             self.window = match now < next.fetched_at + next.renewal_interval() {
                 true => (self.window + 1).min(self.max_records),
                 false => (self.window / 2).max(1),
@@ -198,7 +244,7 @@ impl Prefetch {
                 return Some(next.record);
             }
         }
-        self.has_demand = true;
+        self.has_demand = self.buffered.is_empty();
         None
     }
 
@@ -233,6 +279,7 @@ mod tests {
     fn records(count: usize, session: &UnboundedSender<Acknowledgement>) -> Vec<ShareRecord> {
         let record = |offset| ShareRecord {
             record: crate::consumer::tests::record(offset),
+            deferred_batch: None,
             topic_id: Uuid::default(),
             delivery_count: 1,
             session: Some(session.clone()),
@@ -314,5 +361,35 @@ mod tests {
         prefetch.on_fetched(2, records(1, &session), LOCK, now);
         prefetch.forget(1, (Uuid::default(), 0));
         assert_eq!(std::iter::from_fn(|| prefetch.take(now)).count(), 1);
+    }
+
+    #[test]
+    fn deferred_records_are_returned_only_once_they_are_unpacked() {
+        let (now, (session, mut sent)) = (Instant::now(), unbounded_channel());
+        let mut prefetch = Prefetch::new(100, usize::MAX, now);
+        let mut fetched = records(3, &session);
+        let batches = bytes::Bytes::from_static(b"ab");
+        for (record, start) in fetched.iter_mut().zip([0, 0, 1]) {
+            record.deferred_batch = Some(batches.slice(start..));
+        }
+        prefetch.on_fetched(1, fetched, LOCK, now);
+        assert!(prefetch.take(now).is_none() && prefetch.grant(1).is_none());
+        assert_eq!(
+            prefetch.deferred().unwrap().0.acquired_records[0].last_offset,
+            1
+        );
+        let mut unpacked = Unpacked::default();
+        unpacked
+            .records
+            .insert(1, crate::consumer::tests::record(1));
+        prefetch.on_unpacked(&mut unpacked, now);
+        let compacted = sent.try_recv().unwrap();
+        assert_eq!(
+            (compacted.offset, compacted.kind),
+            (0, AcknowledgeType::Gap)
+        );
+        assert_eq!(prefetch.take(now).unwrap().offset, 1);
+        assert!(prefetch.take(now).is_none() && !prefetch.has_demand);
+        assert!(prefetch.take(now + LOCK).is_none() && prefetch.has_demand);
     }
 }

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
 use logd_proto::{ErrorCode, Uuid};
 use tokio::sync::{mpsc, oneshot};
 
@@ -35,6 +36,8 @@ pub(super) struct Acknowledgement {
 #[derive(Debug)]
 pub struct ShareRecord {
     pub(super) record: ConsumedRecord,
+    /// While the batch is still compressed, `record` has only its position, and is not returned to the application.
+    pub(super) deferred_batch: Option<Bytes>,
     pub(super) topic_id: Uuid,
     pub(super) delivery_count: i16,
     /// The session that holds the lock; `None` once the record is acknowledged.
@@ -48,17 +51,17 @@ impl ShareRecord {
     }
 
     /// The record is processed, and is not delivered again.
-    pub fn accept(self) -> Confirmation {
+    pub fn accept(mut self) -> Confirmation {
         self.finish(AcknowledgeType::Accept)
     }
 
     /// The record is delivered again, to any member, unless it has reached the group's delivery limit.
-    pub fn release(self) -> Confirmation {
+    pub fn release(mut self) -> Confirmation {
         self.finish(AcknowledgeType::Release)
     }
 
     /// The record cannot be processed. It goes to the group's dead-letter topic, if there is one.
-    pub fn reject(self) -> Confirmation {
+    pub fn reject(mut self) -> Confirmation {
         self.finish(AcknowledgeType::Reject)
     }
 
@@ -71,7 +74,7 @@ impl ShareRecord {
         self.session.as_ref().is_some_and(|s| !s.is_closed())
     }
 
-    fn finish(mut self, kind: AcknowledgeType) -> Confirmation {
+    pub(super) fn finish(&mut self, kind: AcknowledgeType) -> Confirmation {
         let confirmation = self.send(kind);
         self.session = None;
         confirmation

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use logd_proto::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic,
 };
 use logd_proto::messages::share_fetch_response::PartitionData;
 use logd_proto::messages::{ShareFetchRequest, ShareFetchResponse};
-use logd_proto::record_batch::{Records, RecordsError, batches, verify_checksum};
+use logd_proto::record_batch::batches;
 use logd_proto::{ErrorCode, Uuid, message};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use super::prefetch::{FetchGrant, IDLE_WAIT, Prefetch};
 use super::record::{AcknowledgeType, Acknowledgement, ShareRecord};
+use super::unpack::unpack;
 use crate::cluster::{Cluster, DedicatedConnections, cap};
 use crate::connection::Connection;
 use crate::error::ConsumeError;
@@ -34,8 +34,7 @@ const GRANT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Applies if a response names none.
 const DEFAULT_LOCK_DURATION: Duration = Duration::from_secs(30);
 
-const FETCH_BYTES_MAX: i32 = 8 << 20;
-const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+const FETCH_BYTES_MAX: usize = 8 << 20;
 
 /// Smaller responses without compression are unpacked on the runtime's thread.
 const INLINE_BYTES_MAX: usize = 256 << 10;
@@ -49,6 +48,7 @@ pub(super) struct MemberContext {
     pub cluster: Arc<Cluster>,
     pub group: Arc<str>,
     pub member: String,
+    pub max_buffered_bytes: usize,
     pub prefetch: watch::Sender<Prefetch>,
     pub is_closing: watch::Sender<bool>,
     pub leaders_changed: Notify,
@@ -68,6 +68,11 @@ impl MemberContext {
             false
         });
         grant
+    }
+
+    /// The memory for one response. Fetches begin only while the buffer is empty, so it holds one from each leader at most.
+    fn response_bytes(&self) -> usize {
+        self.max_buffered_bytes / self.prefetch.borrow().leaders.max(1)
     }
 
     fn withdraw(&self, broker: i32) {
@@ -279,6 +284,7 @@ impl Session<'_> {
         let max_wait = grant
             .max_wait
             .min(if is_busy { BUSY_WAIT } else { IDLE_WAIT });
+        let max_bytes = self.context.response_bytes().clamp(1, FETCH_BYTES_MAX);
         let budget = |amount| if grant.records > 0 { amount } else { 0 };
         message!(ShareFetchRequest {
             group_id: Some((*self.context.group).into()),
@@ -286,7 +292,7 @@ impl Session<'_> {
             share_session_epoch: self.epoch,
             max_wait_ms: max_wait.as_millis() as i32,
             min_bytes: budget(1),
-            max_bytes: budget(FETCH_BYTES_MAX),
+            max_bytes: budget(max_bytes as i32),
             max_records: grant.records as i32,
             batch_size: grant.records as i32,
             share_acquire_mode: RECORD_LIMIT_MODE,
@@ -302,6 +308,12 @@ impl Session<'_> {
             millis @ 1.. => Duration::from_millis(millis.unsigned_abs().into()),
             _ => DEFAULT_LOCK_DURATION,
         };
+        let partitions = response
+            .responses
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        let received: usize = partitions.map(|data| data.records.len()).sum();
+        let mut free_bytes = self.context.response_bytes().saturating_sub(received);
         let (mut delivered, mut has_failed) = (Vec::new(), false);
         for topic in response.responses {
             for data in topic.partitions {
@@ -315,7 +327,10 @@ impl Session<'_> {
                     continue;
                 };
                 match ErrorCode::from_code(data.error_code) {
-                    ErrorCode::None => self.take_records(id, name, data, &mut delivered).await,
+                    ErrorCode::None => {
+                        self.take_records(id, name, data, &mut free_bytes, &mut delivered)
+                            .await
+                    }
                     code => {
                         has_failed = true;
                         if !code.is_retriable() {
@@ -347,6 +362,7 @@ impl Session<'_> {
         id: (Uuid, i32),
         topic: Arc<str>,
         data: PartitionData,
+        free_bytes: &mut usize,
         delivered: &mut Vec<ShareRecord>,
     ) {
         let is_plain = |(header, _): (logd_proto::record_batch::BatchHeader, _)| {
@@ -355,24 +371,37 @@ impl Session<'_> {
         let is_quick = data.records.len() <= INLINE_BYTES_MAX
             && batches(data.records.clone()).flatten().all(is_plain);
         let (acquired, name) = (data.acquired_records.clone(), topic.clone());
-        let (mut records, unreadable) = match is_quick {
-            true => unpack(&data, &name),
-            false => match tokio::task::spawn_blocking(move || unpack(&data, &name)).await {
-                Ok(unpacked) => unpacked,
-                // The runtime is stopping, and the locks end with the connection.
-                Err(_) => return,
-            },
+        let bytes_max = *free_bytes;
+        let mut unpacked = match is_quick {
+            true => unpack(&data, &name, bytes_max),
+            false => {
+                match tokio::task::spawn_blocking(move || unpack(&data, &name, bytes_max)).await {
+                    Ok(unpacked) => unpacked,
+                    // The runtime is stopping, and the locks end with the connection.
+                    Err(_) => return,
+                }
+            }
         };
-        let missing = if unreadable.is_some() {
-            AcknowledgeType::Release
-        } else {
-            AcknowledgeType::Gap
-        };
+        *free_bytes = bytes_max.saturating_sub(unpacked.decompressed_bytes);
         for range in acquired {
             for offset in range.first_offset..=range.last_offset {
-                match records.remove(&offset) {
+                let deferred_batch = unpacked.deferred_batch(offset);
+                let record = match deferred_batch {
+                    Some(_) => Some(ConsumedRecord {
+                        topic: topic.clone(),
+                        partition: id.1,
+                        offset,
+                        timestamp: -1,
+                        key: None,
+                        value: None,
+                        headers: Vec::new(),
+                    }),
+                    None => unpacked.records.remove(&offset),
+                };
+                match record {
                     Some(record) => delivered.push(ShareRecord {
                         record,
+                        deferred_batch,
                         topic_id: id.0,
                         delivery_count: range.delivery_count,
                         session: Some(self.sender.clone()),
@@ -380,21 +409,15 @@ impl Session<'_> {
                     None => self.pending.push(Acknowledgement {
                         partition: id,
                         offset,
-                        kind: missing,
+                        kind: unpacked.missing(),
                         confirm: None,
                         together_max: usize::MAX,
                     }),
                 }
             }
         }
-        if let Some((offset, source)) = unreadable {
-            let source = Arc::new(source);
-            self.context.report(ConsumeError::Corrupt {
-                topic,
-                partition: id.1,
-                offset,
-                source,
-            });
+        if let Some(error) = unpacked.error {
+            self.context.report(error);
         }
     }
 }
@@ -462,86 +485,4 @@ fn confirm(sent: Vec<Acknowledgement>, response: &ShareFetchResponse) -> Vec<Ack
         None
     });
     retries.collect()
-}
-
-type Unpacked = (BTreeMap<i64, ConsumedRecord>, Option<(i64, RecordsError)>);
-
-/// The acquired records by offset, and the first batch that could not be read.
-fn unpack(data: &PartitionData, topic: &Arc<str>) -> Unpacked {
-    let (mut found, mut unreadable) = (BTreeMap::new(), None);
-    let ranges = &data.acquired_records;
-    let is_acquired = |offset| {
-        let range = ranges.get(ranges.partition_point(|range| range.last_offset < offset));
-        range.is_some_and(|range| range.first_offset <= offset)
-    };
-    let mut offset = ranges.first().map_or(0, |range| range.first_offset);
-    for batch in batches(data.records.clone()) {
-        let read = || {
-            let (header, bytes) = batch?;
-            offset = header.base_offset;
-            verify_checksum(&bytes, &header)?;
-            let records = Records::open(&bytes, DECOMPRESSED_BYTES_MAX)?;
-            // A few records must not keep a whole decompressed batch in memory.
-            let is_whole = ranges.iter().any(|range| {
-                range.first_offset <= header.base_offset
-                    && header.last_offset() <= range.last_offset
-            });
-            let is_shared =
-                is_whole || header.attributes.compression() == Some(crate::Compression::None);
-            for record in records.iter().filter(|_| !header.attributes.is_control()) {
-                let record = record?;
-                if is_acquired(record.offset) {
-                    let mut consumed =
-                        ConsumedRecord::of(&record, &records, topic, data.partition_index);
-                    if !is_shared {
-                        copy_contents(&mut consumed);
-                    }
-                    found.insert(record.offset, consumed);
-                }
-            }
-            Ok(())
-        };
-        if let Err(error) = read() {
-            unreadable.get_or_insert((offset, error));
-        }
-    }
-    (found, unreadable)
-}
-
-fn copy_contents(record: &mut ConsumedRecord) {
-    let headers = record.headers.iter_mut().map(|(_, value)| value);
-    for bytes in headers
-        .chain([&mut record.key, &mut record.value])
-        .flatten()
-    {
-        *bytes = Bytes::copy_from_slice(bytes);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use logd_proto::messages::share_fetch_response::AcquiredRecords;
-    use logd_proto::record_batch::BatchBuilder;
-
-    use super::*;
-
-    #[test]
-    fn a_part_of_a_compressed_batch_does_not_keep_the_rest_in_memory() {
-        let mut batch = BatchBuilder::new().compression(crate::Compression::Lz4);
-        for _ in 0..3 {
-            batch.push(0, None, Some(b"job"), &[]).unwrap();
-        }
-        let acquired = message!(AcquiredRecords {
-            first_offset: 0,
-            last_offset: 1
-        });
-        let data = message!(PartitionData {
-            records: batch.build().unwrap(),
-            acquired_records: vec![acquired]
-        });
-        let (found, _) = unpack(&data, &"t".into());
-        let value = found[&1].value.as_ref().unwrap();
-        assert_eq!((found.len(), &value[..]), (2, &b"job"[..]));
-        assert!(value.is_unique());
-    }
 }
