@@ -1,4 +1,4 @@
-"""Measures every figure of benches/RESULTS.md, section by section, and prints Markdown. Run it on an idle machine.
+"""Runs logd-bench and the other scripts for the figures of the manual, and prints Markdown. Run it on an idle machine.
 
 A section that fails or times out keeps its logs and does not stop the others; the exit status is then 1.
 """
@@ -6,6 +6,7 @@ A section that fails or times out keeps its logs and does not stop the others; t
 import argparse
 import contextlib
 import ctypes
+import json
 import os
 import re
 import shlex
@@ -21,7 +22,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness import driver
-from harness.broker import Broker, Cluster, Logd
 from harness.ports import HOST, free_port
 from harness.process import clean_environment
 from harness.report import DEADLINE, until
@@ -37,49 +37,14 @@ LIBRDKAFKA_CONFIG = "#define WITH_C11THREADS 1\n" + "".join(
 )
 
 
-class KafkaBroker(Broker):
-    """A broker and controller with the settings and heap of `logd-bench compare`. With `pki`, it also has an SSL and a SASL_SSL listener."""
+@dataclass(frozen=True)
+class LaunchedCluster:
+    """A cluster of `logd-bench launch`. The address and the directory are its last broker's."""
 
-    kind = "kafka"
-
-    def __init__(self, jars: Path, scratch: Path, node: int, controllers: list[int], pki: Path | None) -> None:
-        super().__init__(scratch)
-        self.java = ["java", "-cp", f"{jars}/*"]
-        self.secure_ports = {"SSL": free_port(), "SASL_SSL": free_port()} if pki else {}
-        ports = {"PLAINTEXT": self.port, "CONTROLLER": controllers[node], **self.secure_ports}
-        settings = {
-            "node.id": node,
-            "process.roles": "broker,controller",
-            "listeners": ",".join(f"{name}://{HOST}:{port}" for name, port in ports.items()),
-            "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL",
-            "controller.listener.names": "CONTROLLER",
-            "controller.quorum.voters": ",".join(f"{voter}@{HOST}:{port}" for voter, port in enumerate(controllers)),
-            "log.dirs": self.data,
-            "auto.create.topics.enable": "false",
-            "offsets.topic.replication.factor": len(controllers),
-            "min.insync.replicas": len(controllers) // 2 + 1,
-            "log.initial.task.delay.ms": 100,
-            "log.segment.delete.delay.ms": 100,
-        }
-        if pki:
-            (self.home / "keystore.pem").write_text((pki / HOST / "tls.key").read_text() + (pki / HOST / "tls.crt").read_text())
-            settings |= {
-                "ssl.keystore.type": "PEM", "ssl.keystore.location": "keystore.pem",
-                "ssl.truststore.type": "PEM", "ssl.truststore.location": pki / "ca.crt",
-                "ssl.client.auth": "requested", "sasl.enabled.mechanisms": "SCRAM-SHA-512",
-                "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
-            }
-        (self.home / "server.properties").write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-        arguments = "-XX:TieredStopAtLevel=1 kafka.tools.StorageTool format -t bG9nZC1iZW5jaC1rYWZrYQ -c server.properties"
-        with self.log_path.open("w") as log:
-            subprocess.run([*self.java, *arguments.split()], cwd=self.home, stdout=log, stderr=log, check=True)
-
-    def command(self) -> list[str]:
-        tuning = "-Xms1G -Xmx1G -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 -XX:MaxInlineLevel=15"
-        return [*self.java, *tuning.split(), "kafka.Kafka", "server.properties"]
-
-
-AnyBroker = Logd | KafkaBroker
+    kind: str
+    target: str
+    bootstrap: str
+    data: str
 
 
 def run(line: str) -> None:
@@ -103,15 +68,9 @@ def in_background(line: str) -> Iterator[None]:
             process.kill()
 
 
-def target(brokers: list[AnyBroker], listener: str | None = None) -> str:
-    """One cluster, as an option of logd-bench."""
-    first, pids = brokers[0], [str(broker.process.pid) for broker in brokers if broker.process]
-    option = f"--broker {first.kind}={','.join(broker.bootstrap for broker in brokers)}/{','.join(pids)}"
-    return f"{option}@{HOST}:{first.secure_ports[listener] if isinstance(first, KafkaBroker) else first.port}" if listener else option
-
-
-def targets(brokers: list[AnyBroker], listener: str | None = None) -> str:
-    return " ".join(target([broker], listener) for broker in brokers)
+def targets(clusters: list[LaunchedCluster], kafka_tls: str | None = None) -> str:
+    """Options of logd-bench. With the address of a TLS listener of Kafka, they select TLS, which logd serves on its only port."""
+    return " ".join(f"--broker {c.target}" + (f"@{kafka_tls if c.kind == 'kafka' else c.bootstrap}" if kafka_tls else "") for c in clusters)
 
 
 @dataclass
@@ -123,39 +82,42 @@ class Setup:
     def scaled(self, amount: int) -> int:
         return max(1, int(amount * self.options.scale))
 
+    def cluster_flags(self) -> str:
+        return f"--kafka-version {self.options.kafka_version} --data-dir . --out {shlex.quote(f'{self.options.out}/{Path.cwd().name}')}"
+
     def compare(self, arguments: str, seconds: int = 4) -> None:
-        out = shlex.quote(f"{self.options.out}/{Path.cwd().name}")
-        run(f"logd-bench compare {arguments} --duration {self.scaled(seconds)} --kafka-version {self.options.kafka_version} --data-dir . --out {out}")
+        run(f"logd-bench compare {arguments} --duration {self.scaled(seconds)} {self.cluster_flags()}")
 
     def script(self, name: str, arguments: str, *needs: str) -> None:
         run(f"{shlex.join([f'{driver.CI}/python', *needs, f'{driver.ROOT}/benches/scripts/{name}', '--logd', self.options.logd])} {arguments}")
 
-    def logd_cluster(self) -> list[AnyBroker]:
-        cluster = Cluster(self.options.logd, Path.cwd()).start()
-        output_of(f"logctl cluster health --wait healthy -b {cluster.bootstrap} --rpc {HOST}:{cluster.brokers[0].rpc}")
-        return list(cluster.brokers)
+    def launch(self, arguments: str = "") -> list[LaunchedCluster]:
+        """By default one broker of each system. They run until the section ends."""
+        launcher = subprocess.Popen(shlex.split(f"logd-bench launch {arguments} {self.cluster_flags()}"), stdout=subprocess.PIPE)
+        line = launcher.stdout.readline() if launcher.stdout else b""
+        assert line, "the clusters did not start"
+        return [LaunchedCluster(c["name"], c["target"], c["nodes"][-1]["client_address"], c["nodes"][-1]["directory"]) for c in json.loads(line)]
 
-    def kafka_cluster(self, size: int = 3, pki: Path | None = None) -> list[AnyBroker]:
-        version = self.options.kafka_version
-        jars = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "logd-bench", f"kafka-{version}")
-        assert jars.is_dir(), f"{jars} is missing: the section `compare` fetches it"
-        controllers = [free_port() for _ in range(size)]
-        brokers: list[AnyBroker] = [KafkaBroker(jars, Path.cwd(), node, controllers, pki).start(wait=False) for node in range(size)]
-        for broker in brokers:
-            broker.wait_ready()
-        return brokers
+    def three_brokers(self, system: str = "logd") -> list[LaunchedCluster]:
+        return self.launch(f"--system {system} --brokers 3")
 
-    def pair(self, secured: bool = False) -> list[AnyBroker]:
-        """One broker of each system. Secured ones accept plaintext too."""
-        pki, settings = Path("pki").resolve(), {}
-        if secured:
-            for line in ("init pki", f"issue pki --broker {HOST}", "issue pki --user bench"):
-                output_of(f"logctl ca {line}")
-            settings = {
-                "LOGD_TLS__CERT_FILE": f"{pki}/{HOST}/tls.crt", "LOGD_TLS__KEY_FILE": f"{pki}/{HOST}/tls.key", "LOGD_TLS__CA_FILE": f"{pki}/ca.crt",
-                "LOGD_TLS__MODE": "optional", "LOGD_AUTH__MECHANISMS": "SCRAM-SHA-512", "LOGD_AUTH__REQUIRED": "false", "LOGD_AUTH__ACLS": "off",
-            }
-        return [Logd(self.options.logd, Path.cwd(), settings, auto_create=False).start(), *self.kafka_cluster(1, pki if secured else None)]
+    def secured_pair(self) -> tuple[list[LaunchedCluster], str, str]:
+        """Brokers that accept both plaintext and TLS, and the addresses of Kafka's SSL and SASL_SSL listeners."""
+        for line in ("init pki", f"issue pki --broker {HOST}", "issue pki --user bench"):
+            output_of(f"logctl ca {line}")
+        pki, ssl, sasl = Path("pki").resolve(), f"{HOST}:{free_port()}", f"{HOST}:{free_port()}"
+        (pki / "keystore.pem").write_text((pki / HOST / "tls.key").read_text() + (pki / HOST / "tls.crt").read_text())
+        settings = [
+            f"logd:tls.cert_file={pki}/{HOST}/tls.crt", f"logd:tls.key_file={pki}/{HOST}/tls.key", f"logd:tls.ca_file={pki}/ca.crt",
+            "logd:tls.mode=optional", "logd:auth.mechanisms=SCRAM-SHA-512", "logd:auth.required=false", "logd:auth.acls=off",
+            f"kafka:listeners=SSL://{ssl},SASL_SSL://{sasl}",
+            "kafka:listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_SSL:SASL_SSL",
+            "kafka:ssl.keystore.type=PEM", f"kafka:ssl.keystore.location={pki}/keystore.pem",
+            "kafka:ssl.truststore.type=PEM", f"kafka:ssl.truststore.location={pki}/ca.crt",
+            "kafka:ssl.client.auth=requested", "kafka:sasl.enabled.mechanisms=SCRAM-SHA-512",
+            "kafka:listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;",
+        ]
+        return self.launch(shlex.join(f"--set={setting}" for setting in settings)), ssl, sasl
 
     def client(self) -> str:
         """rdkafka_performance. The Python client's librdkafka has TLS, unlike logd-bench's."""
@@ -171,7 +133,7 @@ class Setup:
             print(*re.findall(r"librdkafka version \S+", subprocess.run([program], capture_output=True, text=True).stderr))
         return shlex.quote(str(program))
 
-    def producer(self, broker: AnyBroker) -> str:
+    def producer(self, broker: LaunchedCluster) -> str:
         return f"{self.client()} -P -b {broker.bootstrap} -t load -p 0 -s 1024 -a -1 -X linger.ms=5 -X log_level=3"
 
 
@@ -189,7 +151,7 @@ def queues(setup: Setup) -> None:
 
 def queue_failover(setup: Setup) -> None:
     amounts = f"--rounds {setup.scaled(3)} --seconds 7 --partitions 12 --rate 100"
-    run(f"logd-bench failover --share-group --fault kill --replicas 3 {target(setup.logd_cluster())} {amounts}")
+    run(f"logd-bench failover --share-group --fault kill --replicas 3 {targets(setup.three_brokers())} {amounts}")
 
 
 def queue_memory(setup: Setup) -> None:
@@ -208,7 +170,7 @@ def many_partitions(setup: Setup) -> None:
 
 
 def librdkafka(setup: Setup) -> None:
-    brokers = targets(setup.pair())
+    brokers = targets(setup.launch())
     for only in ("1 KiB", "100 B, 1 partition"):
         run(f"logd-bench throughput {brokers} --client {setup.client()} --seconds {setup.options.scale} --only '{only}'")
 
@@ -223,9 +185,9 @@ def steady_speed(progress: str) -> float:
 
 
 def idempotence(setup: Setup) -> None:
-    brokers = setup.pair()
+    brokers = setup.launch()
     modes = {"Off": "", "Off, 5 in flight": "-X max.in.flight=5", "On (5 in flight)": "-X enable.idempotence=true"}
-    speeds: dict[tuple[AnyBroker, str], list[float]] = {(broker, mode): [] for broker in brokers for mode in modes}
+    speeds: dict[tuple[LaunchedCluster, str], list[float]] = {(broker, mode): [] for broker in brokers for mode in modes}
     for broker in brokers:
         output_of(f"logctl topic create load -b {broker.bootstrap}")
         output_of(f"{setup.producer(broker)} -c {setup.scaled(500_000)}")
@@ -242,27 +204,29 @@ def idempotence(setup: Setup) -> None:
 
 
 def tls(setup: Setup) -> None:
-    brokers = targets(setup.pair(secured=True), "SSL")
+    pair, ssl, _ = setup.secured_pair()
+    brokers = targets(pair, ssl)
     run(f"logd-bench throughput {brokers} --client {setup.client()} --ca pki/ca.crt --seconds {setup.options.scale} --only '1 KiB, 1 partition'")
 
 
 def logins_and_quotas(setup: Setup) -> None:
-    brokers, rounds = setup.pair(secured=True), f"--rounds {setup.scaled(ROUNDS)} --seconds {setup.scaled(1)}"
+    brokers, ssl, sasl = setup.secured_pair()
+    rounds = f"--rounds {setup.scaled(ROUNDS)} --seconds {setup.scaled(1)}"
     Path("password").write_text("password-of-the-benchmark")
     for broker in brokers:
         for line in ("user set bench --new-password-file password", "quota set --of-client limited --produce 10000000", "topic create load"):
             output_of(f"logctl {line} -b {broker.bootstrap}")
     scram = "--tls pki/ca.crt --user bench --password-file password"
-    output_of(f"logd-bench logins {target(brokers[1:], 'SSL')} --tls pki/bench {rounds}")  # warms Kafka up
-    run(f"logd-bench logins {targets(brokers, 'SSL')} --tls pki/bench {rounds}")
-    run(f"logd-bench logins {targets(brokers, 'SASL_SSL')} {scram} {rounds}")
-    output_of(f"logd-bench latency {target(brokers[1:])} --rate 5000 {rounds}")
+    output_of(f"logd-bench logins {targets(brokers[1:], ssl)} --tls pki/bench {rounds}")  # warms Kafka up
+    run(f"logd-bench logins {targets(brokers, ssl)} --tls pki/bench {rounds}")
+    run(f"logd-bench logins {targets(brokers, sasl)} {scram} {rounds}")
+    output_of(f"logd-bench latency {targets(brokers[1:])} --rate 5000 {rounds}")
     for broker in brokers:
-        latency = f"logd-bench latency {target([broker])} {rounds}"
+        latency = f"logd-bench latency {targets([broker])} {rounds}"
         print(f"\n### {broker.kind}: a light producer alone")
         run(latency)
         print(f"\n### {broker.kind}: beside 50 SCRAM logins/s")
-        with in_background(f"logd-bench logins {target([broker], 'SASL_SSL')} {scram} --rate 50 --seconds 3600"):
+        with in_background(f"logd-bench logins {targets([broker], sasl)} {scram} --rate 50 --seconds 3600"):
             run(latency)
         print(f"\n### {broker.kind}: beside a producer at its quota of 10 MB/s")
         with in_background(f"{setup.producer(broker)} -X client.id=limited -c 2000000"):
@@ -272,17 +236,16 @@ def logins_and_quotas(setup: Setup) -> None:
 
 def creation(setup: Setup) -> None:
     sizes = f"--partitions {setup.scaled(1000)} --partitions {setup.scaled(4000)}"
-    for start_cluster in (setup.logd_cluster, setup.kafka_cluster):
-        brokers = start_cluster()
-        if isinstance(brokers[0], KafkaBroker):  # a JVM's first topic is much slower
-            output_of(f"logd-bench scale --replicas 3 {target(brokers)} --calm --partitions {setup.scaled(200)} --idle 1")
-        run(f"logd-bench scale --replicas 3 {target(brokers)} --calm {sizes} --idle {setup.scaled(5)}")
-        for broker in brokers:
-            broker.discard()
+    for system in ("logd", "kafka"):
+        brokers = setup.three_brokers(system)
+        if system == "kafka":  # a JVM's first topic is much slower
+            output_of(f"logd-bench scale --replicas 3 {targets(brokers)} --idle-only --partitions {setup.scaled(200)} --idle 1")
+        run(f"logd-bench scale --replicas 3 {targets(brokers)} --idle-only {sizes} --idle {setup.scaled(5)}")
+        until(DEADLINE, "the cluster has stopped", lambda: not kill_children())
 
 
 def failover(setup: Setup) -> None:
-    run(f"logd-bench failover --replicas 3 {target(setup.logd_cluster())} --rounds {setup.scaled(2)} --seconds 7 --partitions {setup.scaled(300)}")
+    run(f"logd-bench failover --replicas 3 {targets(setup.three_brokers())} --rounds {setup.scaled(2)} --seconds 7 --partitions {setup.scaled(300)}")
 
 
 def two_replicas(setup: Setup) -> None:
@@ -290,9 +253,9 @@ def two_replicas(setup: Setup) -> None:
 
 
 def rebuild(setup: Setup) -> None:
-    brokers = setup.logd_cluster()
+    brokers = setup.three_brokers()
     amounts = f"--gigabytes {setup.scaled(2)} --seconds {setup.scaled(5)}"
-    run(f"logd-bench catch-up --replicas 3 {target(brokers)} {amounts} --client {setup.client()} --empties {shlex.quote(str(brokers[-1].data))}")
+    run(f"logd-bench catch-up --replicas 3 {targets(brokers)} {amounts} --client {setup.client()} --empties {shlex.quote(brokers[0].data)}")
 
 
 def uploads(setup: Setup) -> None:

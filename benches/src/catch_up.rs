@@ -2,14 +2,13 @@
 //!
 //! The broker is killed, its data directory emptied, and it is started again under live traffic to another topic.
 
-use crate::broker::Target;
 use crate::failover::when_whole;
 use crate::load::{Fate, Load, Plan, percentile};
-use crate::processes::{Processes, Signal};
+use crate::processes::Processes;
 use crate::{Brokers, Client};
 use anyhow::{Context, Result, bail};
+use rustix::process::Signal;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 #[derive(clap::Args)]
@@ -50,7 +49,8 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
         .create_topic(bulk, options.partitions, replicas)
         .await?;
     target.create_topic(live, 3, replicas).await?;
-    fill(options, &target, bulk)?;
+    let records = options.gigabytes * 1_000_000_000 / 1024;
+    options.client.fill(&target.address, bulk, records)?;
     when_whole(&target, bulk)?;
     let plan = Plan {
         topic: live.into(),
@@ -62,7 +62,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     let load = Load::begin(&target, plan)?;
     tokio::time::sleep(Duration::from_secs(options.seconds)).await;
     let killed = load.begun.elapsed();
-    processes.signal(&target, nth, Signal::Kill)?;
+    processes.signal(&target, nth, Signal::KILL)?;
     processes.gone(&target, nth)?;
     empty(&options.empties)?;
     let back = Instant::now();
@@ -81,22 +81,6 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     );
     say("before", &fates, SETTLED, killed);
     say("while it is filled", &fates, begun + SETTLED, done);
-    Ok(())
-}
-
-fn fill(options: &Options, target: &Target, topic: &str) -> Result<()> {
-    let records = options.gigabytes * 1_000_000_000 / 1024;
-    let arguments = format!(
-        "-P -t {topic} -b {} -s 1024 -c {records} -a -1 -X linger.ms=5 -q",
-        target.address
-    );
-    let output = Command::new(&options.client.client)
-        .args(arguments.split_whitespace())
-        .output()?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    if !text.contains(" 0 failed)") {
-        bail!("the client lost records:\\n{text}");
-    }
     Ok(())
 }
 

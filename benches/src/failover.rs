@@ -5,10 +5,11 @@ use crate::Brokers;
 use crate::broker::{Placed, Target, turns};
 use crate::compare::topics;
 use crate::load::{Fate, Load, Plan, gaps, percentile};
-use crate::processes::{Processes, Signal};
+use crate::processes::Processes;
 use crate::report::{Rounds, head, row};
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
+use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -163,19 +164,15 @@ impl Once<'_> {
         match self.fault {
             Fault::Kill | Fault::Stop => {
                 let kills = self.fault == Fault::Kill;
-                let signal = if kills {
-                    Signal::Kill
-                } else {
-                    Signal::Terminate
-                };
+                let signal = if kills { Signal::KILL } else { Signal::TERM };
                 processes.signal(target, self.nth, signal)?;
                 std::thread::sleep(half * 2);
                 processes.gone(target, self.nth)
             }
             Fault::Pause => {
-                processes.signal(target, self.nth, Signal::Stop)?;
+                processes.signal(target, self.nth, Signal::STOP)?;
                 std::thread::sleep(half);
-                processes.signal(target, self.nth, Signal::Continue)?;
+                processes.signal(target, self.nth, Signal::CONT)?;
                 std::thread::sleep(half);
                 Ok(())
             }

@@ -5,12 +5,11 @@
 
 use crate::Client;
 use crate::broker::Target;
+use crate::compare::cluster::{logd, node::Node, process::Process};
 use crate::report::Rounds;
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -45,36 +44,20 @@ pub(crate) struct RecoveryOptions {
     scratch: Option<PathBuf>,
 }
 
-/// A logd of ours, killed when dropped.
-struct Process {
-    child: Child,
+/// A logd with its start time. It is killed when dropped.
+struct TimedBroker {
+    process: Process,
     address: String,
     made: Instant,
 }
 
-impl Process {
-    fn start(logd: &Path, data: &Path, port: u16) -> Result<Self> {
-        let address = format!("127.0.0.1:{port}");
-        let made = Instant::now();
-        let child = Command::new(logd)
-            .arg("--data-dir")
-            .arg(data)
-            .args([
-                "--kafka-addr",
-                &address,
-                "--admin-addr",
-                "127.0.0.1:0",
-                "--rpc-addr",
-                "127.0.0.1:0",
-            ])
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .with_context(|| logd.display().to_string())?;
+impl TimedBroker {
+    fn start(binary: &Path, node: &Node) -> Result<Self> {
+        let log = node.directory.with_extension("log");
         Ok(Self {
-            child,
-            address,
-            made,
+            made: Instant::now(),
+            process: Process::spawn("logd", logd::command(binary, node), &log)?,
+            address: node.client_address.clone(),
         })
     }
 
@@ -82,36 +65,10 @@ impl Process {
         Target {
             name: "logd".into(),
             address: self.address.clone(),
-            pids: vec![self.child.id()],
+            pids: vec![self.process.id()],
             tls: None,
         }
     }
-
-    /// SIGKILL, and wait until it is gone.
-    fn kill(&mut self) -> Result<()> {
-        self.child.kill()?;
-        self.child.wait()?;
-        Ok(())
-    }
-
-    fn still_runs(&mut self) -> Result<()> {
-        match self.child.try_wait()? {
-            None => Ok(()),
-            Some(status) => bail!("logd ended with {status}"),
-        }
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It may be gone already, and nobody is left to tell.
-        self.kill().ok();
-    }
-}
-
-/// A port nobody uses now. The same one serves every round, so that a client may be made before the broker.
-fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
 /// One ApiVersions request (version 0, correlation id 1), by hand: a library's own start would be timed too.
@@ -130,9 +87,9 @@ pub(crate) fn start(options: &StartOptions) -> Result<()> {
     let mut memory = Rounds::default();
     for _ in 0..options.rounds {
         let folder = tempfile::tempdir()?;
-        let mut logd = Process::start(&options.logd, folder.path(), free_port()?)?;
+        let logd = TimedBroker::start(&options.logd, &Node::allocate(1, folder.path())?[0])?;
         while ask(&logd.address).is_none() {
-            logd.still_runs()?;
+            logd.process.check_running()?;
             if logd.made.elapsed() > PATIENCE {
                 bail!("no answer within {PATIENCE:?}");
             }
@@ -152,9 +109,9 @@ pub(crate) async fn recovery(options: &RecoveryOptions) -> Result<()> {
         Some(scratch) => tempfile::tempdir_in(scratch)?,
         None => tempfile::tempdir()?,
     };
-    let port = free_port()?;
-    let mut logd = Process::start(&options.logd, folder.path(), port)?;
-    wait(&mut logd, |client| {
+    let nodes = Node::allocate(1, folder.path())?;
+    let mut logd = TimedBroker::start(&options.logd, &nodes[0])?;
+    wait(&logd, |client| {
         client.fetch_metadata(None, Duration::from_secs(1)).is_ok()
     })?;
     logd.target()
@@ -162,14 +119,14 @@ pub(crate) async fn recovery(options: &RecoveryOptions) -> Result<()> {
         .await?;
     let mut rounds = Rounds::default();
     let records = options.gigabytes * 1_000_000_000 / 1024;
-    fill(options, &logd, records)?;
+    options.client.fill(&logd.address, "recovery", records)?;
     for _ in 0..options.rounds {
         // Some records just before the kill: recovery must not find everything at rest.
-        fill(options, &logd, 100_000)?;
+        options.client.fill(&logd.address, "recovery", 100_000)?;
         let expected = ends(&logd, options.partitions)?;
-        logd.kill()?;
-        logd = Process::start(&options.logd, folder.path(), port)?;
-        wait(&mut logd, |client| {
+        drop(logd);
+        logd = TimedBroker::start(&options.logd, &nodes[0])?;
+        wait(&logd, |client| {
             ends_of(client, options.partitions).is_ok_and(|found| found == expected)
         })?;
         rounds.push(logd.made.elapsed().as_secs_f64());
@@ -183,27 +140,11 @@ pub(crate) async fn recovery(options: &RecoveryOptions) -> Result<()> {
     Ok(())
 }
 
-fn fill(options: &RecoveryOptions, logd: &Process, records: u64) -> Result<()> {
-    let arguments = format!(
-        "-P -t recovery -b {} -s 1024 -c {records} -a -1 -X linger.ms=5 -q",
-        logd.address
-    );
-    let output = Command::new(&options.client.client)
-        .args(arguments.split_whitespace())
-        .output()?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned()
-        + &String::from_utf8_lossy(&output.stderr);
-    if !text.contains(" 0 failed)") {
-        bail!("the client lost records:\n{text}");
-    }
-    Ok(())
-}
-
 /// Asks again and again, with one client, until the answer is yes.
-fn wait(logd: &mut Process, ready: impl Fn(&BaseConsumer) -> bool) -> Result<()> {
+fn wait(logd: &TimedBroker, ready: impl Fn(&BaseConsumer) -> bool) -> Result<()> {
     let client = logd.target().asker()?;
     while !ready(&client) {
-        logd.still_runs()?;
+        logd.process.check_running()?;
         if logd.made.elapsed() > PATIENCE {
             bail!("no right answer within {PATIENCE:?}");
         }
@@ -212,7 +153,7 @@ fn wait(logd: &mut Process, ready: impl Fn(&BaseConsumer) -> bool) -> Result<()>
     Ok(())
 }
 
-fn ends(logd: &Process, partitions: i32) -> Result<Vec<i64>> {
+fn ends(logd: &TimedBroker, partitions: i32) -> Result<Vec<i64>> {
     ends_of(&logd.target().asker()?, partitions)
 }
 

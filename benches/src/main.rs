@@ -56,6 +56,8 @@ enum Command {
     Compare(compare::Options),
     /// Regenerate the tables, the HTML report and the charts from results of `compare`
     Report(compare::report::Options),
+    /// Start the clusters of `compare` for another subcommand, as in `launch --brokers 3 -- failover --replicas 3`
+    Launch(compare::launch::Options),
     #[command(hide = true)]
     ExecChild { parent: u32, command: Vec<OsString> },
     /// Produce and consume with librdkafka's rdkafka_performance: MB/s, broker CPU seconds per GB, memory
@@ -108,6 +110,23 @@ struct Client {
     ca: Option<PathBuf>,
 }
 
+impl Client {
+    /// Writes records of 1 KiB, and fails unless all are acknowledged.
+    fn fill(&self, address: &str, topic: &str, records: u64) -> anyhow::Result<()> {
+        let output = std::process::Command::new(&self.client)
+            .args(["-P", "-t", topic, "-b", address, "-c", &records.to_string()])
+            .args("-s 1024 -a -1 -X linger.ms=5 -q".split(' '))
+            .output()?;
+        let bytes = [output.stdout, output.stderr].concat();
+        let text = String::from_utf8_lossy(&bytes);
+        anyhow::ensure!(
+            text.contains(" 0 failed)"),
+            "the client lost records:\n{text}"
+        );
+        Ok(())
+    }
+}
+
 #[tokio::main]
 async fn main() -> ExitCode {
     run(Args::parse()).await.unwrap_or_else(|error| {
@@ -122,6 +141,7 @@ async fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     match args.command {
         Command::Compare(options) => return compare::run(&options).await,
+        Command::Launch(options) => return compare::launch::run(&options).await,
         Command::Report(options) => compare::report::run(&options),
         Command::ExecChild { parent, command } => compare::exec_child(parent, &command),
         Command::Throughput(options) => throughput::run(&options).await,

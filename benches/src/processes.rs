@@ -4,6 +4,7 @@
 
 use crate::broker::Target;
 use anyhow::{Context, Result, bail};
+use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -14,25 +15,6 @@ use std::time::{Duration, Instant};
 /// A stop that takes longer than this is no graceful stop.
 const STOP_DEADLINE: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Signal {
-    Kill,
-    Terminate,
-    Stop,
-    Continue,
-}
-
-impl Signal {
-    fn flag(self) -> &'static str {
-        match self {
-            Signal::Kill => "-KILL",
-            Signal::Terminate => "-TERM",
-            Signal::Stop => "-STOP",
-            Signal::Continue => "-CONT",
-        }
-    }
-}
-
 /// How a process was started.
 struct Recipe {
     command: Vec<OsString>,
@@ -40,7 +22,7 @@ struct Recipe {
     folder: PathBuf,
 }
 
-/// The processes of one target. Those started here end with it.
+/// The processes of one target. Those started here keep running, as their predecessors would have.
 pub(crate) struct Processes {
     recipes: Vec<Recipe>,
     children: BTreeMap<usize, Child>,
@@ -56,14 +38,10 @@ impl Processes {
     }
 
     pub fn signal(&self, target: &Target, nth: usize, signal: Signal) -> Result<()> {
-        let pid = target.pids[nth].to_string();
-        // The shell's builtin: minimal systems have no kill program.
-        let kill = format!("kill {} {pid}", signal.flag());
-        let status = Command::new("sh").args(["-c", &kill]).status()?;
-        if !status.success() {
-            bail!("{}: kill {} {pid}: {status}", target.name, signal.flag());
-        }
-        Ok(())
+        let id = target.pids[nth];
+        let pid = Pid::from_raw(id.try_into()?).context("0 is no process id")?;
+        kill_process(pid, signal)
+            .with_context(|| format!("{}: cannot signal process {id}", target.name))
     }
 
     /// Waits until a process that was told to end is gone.
@@ -171,7 +149,7 @@ mod tests {
         };
         until_it_sleeps(first.id());
         let mut processes = Processes::of(&target).expect("readable");
-        processes.signal(&target, 0, Signal::Kill).expect("killed");
+        processes.signal(&target, 0, Signal::KILL).expect("killed");
         processes.gone(&target, 0).expect("gone");
         first.wait().expect("it ended");
         processes.revive(&mut target, 0).expect("it starts");
@@ -180,7 +158,7 @@ mod tests {
         let again = recipe(target.pids[0]).expect("readable");
         assert_eq!(again.command, ["sleep", "600"]);
         assert!(again.environment.contains(&("MARK".into(), "a=b".into())));
-        processes.signal(&target, 0, Signal::Kill).expect("killed");
+        processes.signal(&target, 0, Signal::KILL).expect("killed");
         processes.gone(&target, 0).expect("gone");
     }
 }

@@ -4,9 +4,10 @@
 use crate::Brokers;
 use crate::broker::{Placed, Target};
 use crate::failover::when_whole;
-use crate::processes::{Processes, Signal};
+use crate::processes::Processes;
 use crate::report::{head, row};
 use anyhow::{Result, bail};
+use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
 #[derive(clap::Args)]
@@ -19,8 +20,8 @@ pub(crate) struct Options {
     /// Seconds of rest whose CPU time is counted, behind as many of settling
     #[arg(long, default_value_t = 20)]
     idle: u64,
-    /// Kill nobody: only make them and let them rest
-    #[arg(long)]
+    /// Kill no broker: measure only creation and idle cost
+    #[arg(long = "idle-only", alias = "calm")]
     calm: bool,
 }
 
@@ -92,7 +93,7 @@ async fn one(options: &Options, partitions: i32, target: &mut Target) -> Result<
 fn kill_one(processes: &mut Processes, target: &mut Target, topic: &str) -> Result<Duration> {
     let nth = target.pids.len() - 1;
     let gone = target.address.split(',').nth(nth).map(str::to_owned);
-    processes.signal(target, nth, Signal::Kill)?;
+    processes.signal(target, nth, Signal::KILL)?;
     let took = until(target, topic, |p| all_led(p, gone.as_deref()))?;
     processes.gone(target, nth)?;
     processes.revive(target, nth)?;
@@ -102,7 +103,7 @@ fn kill_one(processes: &mut Processes, target: &mut Target, topic: &str) -> Resu
 
 fn kill_all(processes: &mut Processes, target: &mut Target, topic: &str) -> Result<Duration> {
     for nth in 0..target.pids.len() {
-        processes.signal(target, nth, Signal::Kill)?;
+        processes.signal(target, nth, Signal::KILL)?;
     }
     for nth in 0..target.pids.len() {
         processes.gone(target, nth)?;

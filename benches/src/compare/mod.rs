@@ -3,7 +3,8 @@
 //! [`runner`] schedules the rounds. A [`trial`] is one [`workload`] on one [`cluster`]; its [`load`] is checked by the
 //! [`verifier`]. The [`report`] is a function of the saved [`results`] alone.
 
-mod cluster;
+pub mod cluster;
+pub mod launch;
 mod load;
 mod machine;
 mod options;
@@ -25,7 +26,6 @@ pub use options::Options;
 use anyhow::{Result, ensure};
 use runner::Runner;
 use std::process::ExitCode;
-use tokio::signal::unix::{SignalKind, signal};
 
 pub async fn run(options: &Options) -> Result<ExitCode> {
     let workloads = options.load_workloads()?;
@@ -35,15 +35,11 @@ pub async fn run(options: &Options) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
 
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut hangup = signal(SignalKind::hangup())?;
+    let interruption = cluster::process::interruption()?;
     let mut runner = Runner::new(options, &workloads)?;
     let outcome = tokio::select! {
-        outcome = runner.run(&systems) => outcome.map(|()| None),
-        _ = interrupt.recv() => Ok(Some(130)),
-        _ = terminate.recv() => Ok(Some(143)),
-        _ = hangup.recv() => Ok(Some(129)),
+        outcome = Box::pin(runner.run(&systems)) => outcome.map(|()| None),
+        status = interruption => Ok(Some(status)),
     };
     let mut results = runner.shut_down().await;
     let signal_status = outcome?;
@@ -53,8 +49,8 @@ pub async fn run(options: &Options) -> Result<ExitCode> {
             .push("Interrupted before all rounds had finished.".into());
     }
     if !results.trials.is_empty() {
-        results.save(&options.out)?;
-        report::write(std::slice::from_ref(&results), &options.out)?;
+        results.save(&options.clusters.out)?;
+        report::write(std::slice::from_ref(&results), &options.clusters.out)?;
     }
     if let Some(status) = signal_status {
         eprintln!("Interrupted: stopped the brokers and removed their data.");

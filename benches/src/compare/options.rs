@@ -14,13 +14,6 @@ pub struct Options {
     /// queue-100-on-1, queue-100-on-12, queue-latency (these five together: queues), or all
     #[arg(value_name = "WORKLOAD", default_values = ["small-batches", "load-sweep"])]
     workloads: Vec<String>,
-    /// A system to measure; repeat for each. KIND is logd, logd:PATH, kafka, kafka-sync (fsync on every append) or
-    /// remote:HOST:PORT,... The first system is compared with each of the others
-    #[arg(long = "system", value_name = "[NAME=]KIND", default_values = ["logd", "kafka"])]
-    systems: Vec<SystemSpec>,
-    /// A broker setting for one system, such as logd:limits.requests_in_flight=64 or kafka:num.io.threads=4
-    #[arg(long = "set", value_name = "NAME:KEY=VALUE")]
-    settings: Vec<String>,
     /// Cluster size, instead of each workload's own. The replication factor is the same, up to 3
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=9))]
     brokers: Option<u32>,
@@ -36,15 +29,30 @@ pub struct Options {
     /// Unmeasured load on each new cluster, repeated up to six times while Kafka's JIT compiler is busy. logd gets a tenth of this
     #[arg(long, value_name = "SECONDS", default_value_t = 30.0, value_parser = seconds(0.0))]
     pub cluster_warmup: f64,
+    /// Validate the workloads and print them as JSON, without starting anything
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub clusters: ClusterOptions,
+}
+
+// The flags that `compare` shares with `launch`.
+#[derive(clap::Args)]
+pub struct ClusterOptions {
+    /// A system to measure; repeat for each. KIND is logd, logd:PATH, kafka, kafka-sync (fsync on every append) or
+    /// remote:HOST:PORT,... The first system is compared with each of the others. The default is logd and kafka, and
+    /// for the headline workloads also kafka-sync
+    #[arg(long = "system", value_name = "[NAME=]KIND")]
+    systems: Vec<SystemSpec>,
+    /// A broker setting for one system, such as logd:limits.requests_in_flight=64 or kafka:num.io.threads=4
+    #[arg(long = "set", value_name = "NAME:KEY=VALUE")]
+    settings: Vec<String>,
     /// Where the brokers store data, in a subdirectory that is removed afterwards; /dev/shm is a RAM disk
     #[arg(long, value_name = "DIR", default_value = "/var/tmp")]
     pub data_dir: PathBuf,
     /// Where to write results.json, report.html, the charts and the brokers' logs
     #[arg(long, value_name = "DIR", default_value = "target/compare")]
     pub out: PathBuf,
-    /// Validate the workloads and print them as JSON, without starting anything
-    #[arg(long)]
-    pub dry_run: bool,
     #[command(flatten)]
     pub kafka: super::cluster::kafka::KafkaOptions,
 }
@@ -67,9 +75,28 @@ impl Options {
         Ok(workloads)
     }
 
-    /// The selected systems, each with its `--set` settings.
     pub fn configured_systems(&self) -> Result<Vec<SystemSpec>> {
+        self.clusters.systems_or(&["logd", "kafka"])
+    }
+}
+
+impl ClusterOptions {
+    pub fn create_directories(&self) -> Result<()> {
+        for directory in [&self.data_dir, &self.out.join("logs")] {
+            std::fs::create_dir_all(directory)
+                .with_context(|| format!("cannot create {}", directory.display()))?;
+        }
+        Ok(())
+    }
+
+    /// The selected systems or else `defaults`, each with its `--set` settings.
+    pub fn systems_or(&self, defaults: &[&str]) -> Result<Vec<SystemSpec>> {
         let mut systems = self.systems.clone();
+        if systems.is_empty() {
+            for kind in defaults {
+                systems.push(kind.parse()?);
+            }
+        }
         if let Some(name) = first_repeated(systems.iter().map(|system| &system.name)) {
             bail!("two systems are named {name:?}; name one of them, as in --system old=logd:PATH");
         }

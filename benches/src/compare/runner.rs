@@ -14,7 +14,7 @@ use crate::broker::turns;
 use anyhow::{Context, Result};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// The warm-up repeats until a JVM spends at most this share of its CPU time on compiling.
 const WARM_JIT_SHARE: f64 = 0.05;
@@ -31,11 +31,8 @@ pub struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     pub fn new(options: &'a Options, workloads: &'a [Workload]) -> Result<Self> {
-        for directory in [&options.data_dir, &options.out.join("logs")] {
-            std::fs::create_dir_all(directory)
-                .with_context(|| format!("cannot create {}", directory.display()))?;
-        }
-        let machine = Machine::detect(&options.data_dir)?;
+        options.clusters.create_directories()?;
+        let machine = Machine::detect(&options.clusters.data_dir)?;
         // Hundreds of clients need more than the usual soft limit of 1,024 descriptors.
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum;
@@ -67,7 +64,7 @@ impl<'a> Runner<'a> {
     pub async fn run(&mut self, specs: &[SystemSpec]) -> Result<()> {
         let mut systems = Vec::new();
         for spec in specs {
-            let system = System::prepare(spec, &self.options.kafka).await?;
+            let system = System::prepare(spec, &self.options.clusters.kafka).await?;
             self.log(&format!("{}: {}", spec.name, system.info.version));
             self.results.systems.push(system.info.clone());
             systems.push(system);
@@ -121,13 +118,15 @@ impl<'a> Runner<'a> {
         let cluster = Cluster::start(
             system,
             size,
-            &self.options.data_dir,
-            &self.options.out.join("logs"),
+            &self.options.clusters.data_dir,
+            &self.options.clusters.out.join("logs"),
         )
         .await?;
         self.clusters.insert(index, cluster);
         let cluster = &self.clusters[&index];
-        self.supervise(cluster, cluster.wait_ready()).await?;
+        cluster
+            .supervise(&self.results.machine, cluster.wait_ready())
+            .await?;
 
         let seconds = self.options.cluster_warmup * system.warmup_share();
         if seconds == 0.0 {
@@ -138,8 +137,11 @@ impl<'a> Runner<'a> {
             let (mut cpu, mut jit_cpu) = (0.0, 0.0);
             for workload in workloads {
                 let workload = workload.for_cluster_warmup(seconds / workloads.len() as f64);
-                let trial = self
-                    .supervise(cluster, trial::run(cluster, &workload, &|_| {}))
+                let trial = cluster
+                    .supervise(
+                        &self.results.machine,
+                        trial::run(cluster, &workload, &|_| {}),
+                    )
                     .await
                     .context("warm-up")?;
                 for broker in trial.measurements.iter().flat_map(|m| &m.usage.brokers) {
@@ -167,7 +169,9 @@ impl<'a> Runner<'a> {
             return Ok(());
         };
         self.suspend_all_but(index);
-        self.supervise(cluster, cluster.resume()).await?;
+        cluster
+            .supervise(&self.results.machine, cluster.resume())
+            .await?;
         for workload in workloads {
             let label = format!(
                 "round {}/{}, {}",
@@ -176,38 +180,16 @@ impl<'a> Runner<'a> {
                 workload.name
             );
             let progress = |text: &str| self.log(&format!("{}: {label}: {text}", cluster.name));
-            let trial = self
-                .supervise(cluster, trial::run(cluster, workload, &progress))
+            let trial = cluster
+                .supervise(
+                    &self.results.machine,
+                    trial::run(cluster, workload, &progress),
+                )
                 .await;
             self.results.trials.push(trial.context(label)?);
-            self.results.save(&self.options.out)?;
+            self.results.save(&self.options.clusters.out)?;
         }
         Ok(())
-    }
-
-    /// Runs `work` until it finishes, a broker exits or the disk fills up.
-    async fn supervise<T>(
-        &self,
-        cluster: &Cluster,
-        work: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        const INTERVAL: Duration = Duration::from_millis(100);
-        let check = || cluster.check_health(&self.results.machine);
-        let mut work = Box::pin(work);
-        let error = loop {
-            check()?;
-            match tokio::time::timeout(INTERVAL, &mut work).await {
-                Ok(Ok(output)) => return Ok(output),
-                Ok(Err(error)) => break error,
-                Err(_still_running) => {}
-            }
-        };
-        // Connections break before a broker's exit status is available. Prefer the cause to the symptom.
-        for _ in 0..20 {
-            tokio::time::sleep(INTERVAL).await;
-            check()?;
-        }
-        Err(error)
     }
 
     fn suspend_all_but(&self, active: usize) {

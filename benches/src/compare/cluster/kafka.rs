@@ -25,7 +25,7 @@ const JVM_OPTIONS: [&str; 6] = [
 #[derive(clap::Args)]
 pub struct KafkaOptions {
     /// The Kafka release that Maven fetches into ~/.cache/logd-bench
-    #[arg(long, value_name = "VERSION", default_value = "4.3.1")]
+    #[arg(long, value_name = "VERSION", default_value = "4.4.0")]
     kafka_version: String,
     /// An existing Kafka installation, or a directory with its jars, instead of fetching one
     #[arg(long, value_name = "DIR", conflicts_with = "kafka_version")]
@@ -142,12 +142,16 @@ fn properties(node: &Node, cluster: &[Node], settings: &BTreeMap<String, String>
     let voters = voters.join(",");
     let replicas = cluster.len().min(3);
     let majority = replicas / 2 + 1;
+    // The harness needs its own listeners, so the setting adds to them.
+    let more = settings
+        .get("listeners")
+        .map_or(String::new(), |more| format!(",{more}"));
     let mut text = format!(
         "process.roles=broker,controller\n\
          node.id={id}\n\
          controller.quorum.voters={voters}\n\
          controller.listener.names=CONTROLLER\n\
-         listeners=PLAINTEXT://{client_address},CONTROLLER://{peer_address}\n\
+         listeners=PLAINTEXT://{client_address},CONTROLLER://{peer_address}{more}\n\
          log.dirs=data\n\
          auto.create.topics.enable=false\n\
          offsets.topic.replication.factor={replicas}\n\
@@ -161,6 +165,7 @@ fn properties(node: &Node, cluster: &[Node], settings: &BTreeMap<String, String>
     text.extend(
         settings
             .iter()
+            .filter(|(key, _)| *key != "listeners")
             .map(|(key, value)| format!("{key}={value}\n")),
     );
     text

@@ -4,7 +4,7 @@ use super::node::Node;
 use super::process;
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub struct Logd {
@@ -34,13 +34,7 @@ impl Logd {
         cluster: &[Node],
         settings: &BTreeMap<String, String>,
     ) -> Command {
-        let mut command = process::command(&self.binary);
-        command
-            .arg("--data-dir")
-            .arg(&node.directory)
-            .args(["--kafka-addr", &node.client_address])
-            .args(["--rpc-addr", &node.peer_address])
-            .args(["--admin-addr", "127.0.0.1:0"]);
+        let mut command = command(&self.binary, node);
         if cluster.len() > 1 {
             command.args(
                 cluster
@@ -64,6 +58,18 @@ impl Logd {
         }
         command
     }
+}
+
+/// Starts a single broker, with the settings of this process's environment.
+pub fn command(binary: &Path, node: &Node) -> Command {
+    let mut command = process::command(binary);
+    command
+        .arg("--data-dir")
+        .arg(&node.directory)
+        .args(["--kafka-addr", &node.client_address])
+        .args(["--rpc-addr", &node.peer_address])
+        .args(["--admin-addr", "127.0.0.1:0"]);
+    command
 }
 
 /// The deleted logs whose files logd has not removed yet.

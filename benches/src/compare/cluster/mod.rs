@@ -1,8 +1,8 @@
 //! A running cluster: local processes with a temporary data directory, or a remote address.
 
 pub mod kafka;
-mod logd;
-mod node;
+pub mod logd;
+pub mod node;
 pub mod process;
 pub mod system;
 
@@ -30,7 +30,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Cluster {
     pub name: String,
     bootstrap: String,
-    nodes: Vec<Node>,
+    pub nodes: Vec<Node>,
     // Declared before `directory`, so that the processes are gone when their data is removed.
     brokers: Vec<Process>,
     directory: Option<TempDir>,
@@ -91,8 +91,33 @@ impl Cluster {
         self.brokers.iter().map(Process::id).collect()
     }
 
+    /// Runs `work` until it finishes, a broker exits or the disk fills up.
+    pub async fn supervise<T>(
+        &self,
+        machine: &Machine,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        const INTERVAL: Duration = Duration::from_millis(100);
+        let check = || self.check_health(machine);
+        let mut work = Box::pin(work);
+        let error = loop {
+            check()?;
+            match tokio::time::timeout(INTERVAL, &mut work).await {
+                Ok(Ok(output)) => return Ok(output),
+                Ok(Err(error)) => break error,
+                Err(_still_running) => {}
+            }
+        };
+        // Connections break before a broker's exit status is available. Prefer the cause to the symptom.
+        for _ in 0..20 {
+            tokio::time::sleep(INTERVAL).await;
+            check()?;
+        }
+        Err(error)
+    }
+
     /// Fails if the disk is full or a broker has exited.
-    pub fn check_health(&self, machine: &Machine) -> Result<()> {
+    fn check_health(&self, machine: &Machine) -> Result<()> {
         if let Some(directory) = &self.directory {
             machine.check_free_space(directory.path())?;
         }

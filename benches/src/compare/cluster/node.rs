@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
+#[derive(serde::Serialize)]
 pub struct Node {
     pub id: u32,
     pub client_address: String,

@@ -9,6 +9,7 @@ use std::os::unix::process::{CommandExt, parent_id};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
 
 const LOG_TAIL_LINES: usize = 8;
 
@@ -30,6 +31,20 @@ pub fn exec_child(parent: u32, command: &[OsString]) -> Result<()> {
     ensure!(parent_id() == parent, "the harness has already exited");
     let error = Command::new(program).args(arguments).exec();
     bail!("cannot run {}: {error}", program.display())
+}
+
+/// Catches SIGINT, SIGTERM and SIGHUP from now on. The future gives the exit status for the first one.
+pub fn interruption() -> Result<impl Future<Output = u8>> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => 130,
+            _ = terminate.recv() => 143,
+            _ = hangup.recv() => 129,
+        }
+    })
 }
 
 /// The first line that `program --version` prints.
