@@ -232,7 +232,7 @@ impl Group<'_> {
         for id in first..first + count {
             self.tasks.spawn(member(
                 id,
-                self.topics.bootstrap.clone(),
+                self.topics.endpoint.bootstrap.clone(),
                 self.topics.names[0].clone(),
                 Arc::clone(&self.partitions),
                 self.live.subscribe(),

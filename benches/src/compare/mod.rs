@@ -4,6 +4,7 @@
 //! [`verifier`]. The [`report`] is a function of the saved [`results`] alone.
 
 pub mod cluster;
+mod endpoint;
 pub mod launch;
 mod load;
 mod machine;
@@ -29,7 +30,7 @@ use std::process::ExitCode;
 
 pub async fn run(options: &Options) -> Result<ExitCode> {
     let workloads = options.load_workloads()?;
-    let systems = options.configured_systems()?;
+    let systems = options.configured_systems(&workloads)?;
     if options.dry_run {
         println!("{}", serde_json::to_string_pretty(&workloads)?);
         return Ok(ExitCode::SUCCESS);

@@ -1,10 +1,10 @@
 //! The command line of `logd-bench compare`.
 
 use super::cluster::system::{SystemKind, SystemSpec};
-use super::workload::{self, Workload};
+use super::workload::{self, Traffic, Workload};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::HashSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -14,6 +14,9 @@ pub struct Options {
     /// queue-100-on-1, queue-100-on-12, queue-latency (these five together: queues), or all
     #[arg(value_name = "WORKLOAD", default_values = ["small-batches", "load-sweep"])]
     workloads: Vec<String>,
+    /// TLS and login for a remote system: a file with librdkafka's security.protocol, ssl.* and sasl.* properties
+    #[arg(long = "client-config", value_name = "NAME:FILE")]
+    client_configs: Vec<String>,
     /// Cluster size, instead of each workload's own. The replication factor is the same, up to 3
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=9))]
     brokers: Option<u32>,
@@ -75,8 +78,24 @@ impl Options {
         Ok(workloads)
     }
 
-    pub fn configured_systems(&self) -> Result<Vec<SystemSpec>> {
-        self.clusters.systems_or(&["logd", "kafka"])
+    pub fn configured_systems(&self, workloads: &[Workload]) -> Result<Vec<SystemSpec>> {
+        let mut systems = self.clusters.systems_or(&["logd", "kafka"])?;
+        let is_paced = |w: &Workload| matches!(w.traffic, Traffic::Paced { .. });
+        for argument in &self.client_configs {
+            let flag = format!("--client-config {argument}");
+            let (name, path) = argument
+                .split_once(':')
+                .with_context(|| format!("{flag}: expected NAME:FILE"))?;
+            let system = systems.iter_mut().find(|system| system.name == name);
+            let Some(SystemKind::Remote(endpoint)) = system.map(|system| &mut system.kind) else {
+                bail!("{flag}: no remote system is named {name:?}");
+            };
+            endpoint.secure(Path::new(path)).context(flag)?;
+            if workloads.iter().any(is_paced) {
+                endpoint.librdkafka()?;
+            }
+        }
+        Ok(systems)
     }
 }
 

@@ -1,12 +1,13 @@
 //! The topics of one trial. Their partitions are numbered consecutively, topic by topic.
 
-use super::wait::{self, TIMEOUT};
+use super::endpoint::Endpoint;
+use super::wait;
 use anyhow::{Context, Result, ensure};
-use logd_client::{Client, NewTopic, OffsetAt, PartitionInfo, RetryPolicy};
+use logd_client::{Client, NewTopic, OffsetAt, PartitionInfo};
 use std::collections::HashMap;
 
 pub struct Topics {
-    pub bootstrap: String,
+    pub endpoint: Endpoint,
     pub client: Client,
     pub names: Vec<String>,
     first_indexes: HashMap<String, usize>,
@@ -14,24 +15,28 @@ pub struct Topics {
 }
 
 pub fn client(bootstrap: &str) -> Client {
-    Client::builder(bootstrap.split(','))
-        .client_id("logd-bench")
-        .request_timeout(TIMEOUT)
-        .retry(RetryPolicy::until(TIMEOUT))
-        .build()
+    Endpoint::plaintext(bootstrap).client().build()
 }
 
 impl Topics {
     /// Chooses unique names without creating the topics.
     pub fn new(bootstrap: &str, topics: u32, partitions_per_topic: u32) -> Self {
+        Self::at(
+            &Endpoint::plaintext(bootstrap),
+            topics,
+            partitions_per_topic,
+        )
+    }
+
+    pub fn at(endpoint: &Endpoint, topics: u32, partitions_per_topic: u32) -> Self {
         let id: u32 = rand::random();
         let names: Vec<_> = (0..topics)
             .map(|n| format!("logd-bench-{id:08x}-{n}"))
             .collect();
         let partitions_per_topic = partitions_per_topic as usize;
         Self {
-            bootstrap: bootstrap.into(),
-            client: client(bootstrap),
+            endpoint: endpoint.clone(),
+            client: endpoint.client().build(),
             first_indexes: names
                 .iter()
                 .cloned()

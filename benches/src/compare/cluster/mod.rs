@@ -6,6 +6,7 @@ pub mod node;
 pub mod process;
 pub mod system;
 
+use super::endpoint::Endpoint;
 use super::machine::Machine;
 use super::topics::{self, Topics};
 use super::workload::Workload;
@@ -29,7 +30,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub struct Cluster {
     pub name: String,
-    bootstrap: String,
+    endpoint: Endpoint,
     pub nodes: Vec<Node>,
     // Declared before `directory`, so that the processes are gone when their data is removed.
     brokers: Vec<Process>,
@@ -49,10 +50,10 @@ impl Cluster {
         let (name, settings) = (system.info.name.clone(), &system.info.settings);
         let installation = match &system.backend {
             Backend::Local(installation) => installation,
-            Backend::Remote(address) => {
+            Backend::Remote(endpoint) => {
                 return Ok(Self {
                     name,
-                    bootstrap: address.clone(),
+                    endpoint: endpoint.clone(),
                     ..Self::default()
                 });
             }
@@ -79,7 +80,7 @@ impl Cluster {
             .collect();
         Ok(Self {
             name,
-            bootstrap: addresses.join(","),
+            endpoint: Endpoint::plaintext(&addresses.join(",")),
             nodes,
             brokers,
             directory: Some(directory),
@@ -127,7 +128,7 @@ impl Cluster {
     /// Waits until each local broker lists all of them as live.
     pub async fn wait_ready(&self) -> Result<()> {
         let expected = self.brokers.len();
-        for address in self.bootstrap.split(',').take(expected) {
+        for address in self.endpoint.bootstrap.split(',').take(expected) {
             wait::until("the cluster to form", async || {
                 let cluster = topics::client(address).admin().describe_cluster().await?;
                 let live = cluster.brokers.len();
@@ -158,8 +159,8 @@ impl Cluster {
     }
 
     pub async fn create_topics(&self, workload: &Workload) -> Result<Arc<Topics>> {
-        let topics = Arc::new(Topics::new(
-            &self.bootstrap,
+        let topics = Arc::new(Topics::at(
+            &self.endpoint,
             workload.topics,
             workload.partitions_per_topic,
         ));

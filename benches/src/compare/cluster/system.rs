@@ -2,9 +2,10 @@
 
 use super::kafka::{Kafka, KafkaOptions};
 use super::logd::Logd;
+use crate::compare::endpoint::Endpoint;
 use crate::compare::results::SystemInfo;
 use anyhow::{Context, Result, bail, ensure};
-use logd_client::{Client, RetryPolicy};
+use logd_client::RetryPolicy;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -21,7 +22,7 @@ pub struct SystemSpec {
 pub enum SystemKind {
     Logd(Option<PathBuf>),
     Kafka,
-    Remote(String),
+    Remote(Endpoint),
 }
 
 impl FromStr for SystemSpec {
@@ -45,7 +46,7 @@ impl FromStr for SystemSpec {
                 SystemKind::Kafka
             }
             ("remote", Some(address)) if address.contains(':') => {
-                SystemKind::Remote(address.into())
+                SystemKind::Remote(Endpoint::plaintext(address))
             }
             _ => bail!("KIND must be logd, logd:PATH, kafka, kafka-sync or remote:HOST:PORT"),
         };
@@ -64,7 +65,7 @@ pub struct System {
 
 pub(super) enum Backend {
     Local(Installation),
-    Remote(String),
+    Remote(Endpoint),
 }
 
 pub(super) enum Installation {
@@ -90,16 +91,20 @@ impl System {
                     Backend::Local(Installation::Kafka(kafka)),
                 )
             }
-            SystemKind::Remote(address) => {
+            SystemKind::Remote(endpoint) => {
+                let address = &endpoint.bootstrap;
                 let retry = RetryPolicy::until(Duration::from_secs(5));
-                let client = Client::builder(address.split(',')).retry(retry).build();
-                let cluster =
-                    client.admin().describe_cluster().await.with_context(|| {
-                        format!("no plaintext Kafka listener answers at {address}")
-                    })?;
+                let client = endpoint
+                    .client()
+                    .request_timeout(Duration::from_secs(30))
+                    .retry(retry)
+                    .build();
+                let cluster = client.admin().describe_cluster().await.with_context(|| {
+                    format!("cannot use {address}; TLS and a login come from --client-config")
+                })?;
                 (
                     format!("remote cluster of {} at {address}", cluster.brokers.len()),
-                    Backend::Remote(address.clone()),
+                    Backend::Remote(endpoint.clone()),
                 )
             }
         };

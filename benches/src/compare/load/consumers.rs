@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use parking_lot::Mutex;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::KafkaError;
-use rdkafka::{ClientConfig, ClientContext, Message};
+use rdkafka::{ClientContext, Message};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -82,8 +82,11 @@ impl Consumers {
     fn add_member(&mut self, topic: &str, group: usize) -> Result<Arc<Flag>> {
         let shared = self.shared.clone();
         let assigned = Arc::<Flag>::default();
-        let consumer: BaseConsumer<_> = ClientConfig::new()
-            .set("bootstrap.servers", &shared.context.topics.bootstrap)
+        let consumer: BaseConsumer<_> = shared
+            .context
+            .topics
+            .endpoint
+            .librdkafka()?
             .set("group.id", format!("{topic}-group-{group}"))
             .set("auto.offset.reset", "earliest")
             // By default a full prefetch queue stops fetching for a second, which would be charged to the broker.

@@ -6,6 +6,7 @@ mod paced;
 mod producers;
 mod queue;
 mod saturating;
+mod transport;
 mod worker;
 
 pub use paced::PacedLoad;

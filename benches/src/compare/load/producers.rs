@@ -10,10 +10,10 @@ use crate::compare::workload::{Clients, KeyDistributor};
 use anyhow::{Context, Result};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use rdkafka::ClientContext;
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{BaseRecord, ProducerContext, ThreadedProducer};
-use rdkafka::{ClientConfig, ClientContext};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,8 +59,8 @@ pub struct SendCounts {
 
 impl Producers {
     pub fn new(context: &Arc<LoadContext>, clients: &Clients) -> Result<Self> {
-        let mut config = ClientConfig::from_iter(clients.producer_config.clone());
-        config.set("bootstrap.servers", &context.topics.bootstrap);
+        let mut config = context.topics.endpoint.librdkafka()?;
+        config.extend(clients.producer_config.clone());
         // Without idempotence a retry may duplicate or reorder records, and verification would blame the broker.
         let is_idempotent = config
             .create_native_config()?

@@ -4,7 +4,6 @@ use super::LoadContext;
 use super::histogram::LatencyHistogram;
 use crate::compare::payload::Stamp;
 use crate::compare::results::Latency;
-use crate::compare::topics;
 use crate::compare::verifier::RecordSet;
 use crate::compare::wait;
 use crate::compare::workload::Queue;
@@ -66,7 +65,11 @@ impl QueueConsumers {
         });
         let mut members = JoinSet::new();
         for _ in 0..queue.consumers {
-            let builder = topics::client(&topics.bootstrap).share_consumer(&state.group);
+            let builder = topics
+                .endpoint
+                .client()
+                .build()
+                .share_consumer(&state.group);
             let consumer = builder.subscribe(&topics.names).max_records(FETCH_RECORDS);
             members.spawn(state.clone().run_member(consumer.build()?));
         }

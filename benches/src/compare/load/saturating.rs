@@ -4,24 +4,19 @@
 //! retried: a rejected batch counts as failed.
 
 use super::LoadContext;
+use super::transport::ProduceTransport;
 use crate::compare::payload::Stamp;
 use crate::compare::results::LoadStats;
 use crate::compare::wait::TIMEOUT;
 use crate::compare::workload::RequestShape;
 use anyhow::{Context, Result, ensure};
-use bytes::Bytes;
-use logd_proto::messages::ProduceRequest;
 use logd_proto::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use logd_proto::messages::{ProduceRequest, ProduceResponse};
 use logd_proto::record_batch::BatchBuilder;
-use logd_proto::{ErrorCode, StrBytes, api, frame, message};
+use logd_proto::{ErrorCode, StrBytes, message};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-
-/// Supported from Kafka 2.1 on.
-const PRODUCE_VERSION: i16 = 7;
 
 pub struct SaturatingLoad {
     context: Arc<LoadContext>,
@@ -61,10 +56,9 @@ impl SaturatingLoad {
             let targets: Arc<[_]> = targets.into();
             let count = usize::from(shape.connections_per_broker.get());
             for nth in 0..count {
-                let stream = TcpStream::connect(&broker.addr)
+                let transport = ProduceTransport::connect(topics, &broker)
                     .await
                     .with_context(|| format!("cannot connect to {}", broker.addr))?;
-                stream.set_nodelay(true)?;
                 // Connections start evenly spread over the partitions.
                 let start = Position {
                     request: nth * targets.len() / count,
@@ -75,7 +69,7 @@ impl SaturatingLoad {
                     context: context.clone(),
                     shape,
                     targets: targets.clone(),
-                    stream: BufReader::new(stream),
+                    transport,
                     sent: start,
                     answered: start,
                 });
@@ -123,7 +117,7 @@ struct Connection {
     shape: RequestShape,
     /// Requests cycle through these.
     targets: Arc<[RequestTarget]>,
-    stream: BufReader<TcpStream>,
+    transport: ProduceTransport,
     sent: Position,
     answered: Position,
 }
@@ -141,19 +135,20 @@ impl Connection {
             let in_flight = self.sent.request - self.answered.request;
             if in_flight < self.shape.requests_in_flight.get().into() && Instant::now() < until {
                 let request = self.next_request()?;
-                self.stream.write_all(&request).await?;
+                self.transport
+                    .send(self.sent.request as i32, request)
+                    .await?;
+                self.sent.request += 1;
             } else if in_flight > 0 {
-                let prefix = self.stream.read_i32().await?.to_be_bytes();
-                let mut response = vec![0; frame::check_size(prefix, frame::RESPONSE_BYTES_MAX)?];
-                self.stream.read_exact(&mut response).await?;
-                self.record_response(response.into())?;
+                let response = self.transport.receive(self.answered.request as i32).await?;
+                self.record_response(&response)?;
             } else {
                 return Ok(());
             }
         }
     }
 
-    fn next_request(&mut self) -> Result<Bytes> {
+    fn next_request(&mut self) -> Result<ProduceRequest> {
         let target = &self.targets[self.sent.request % self.targets.len()];
         let timestamp = jiff::Timestamp::now().as_millisecond();
         let mut value = Vec::new();
@@ -185,24 +180,11 @@ impl Connection {
             timeout_ms: 30_000,
             topic_data: vec![topic]
         });
-        let frame = api::encode_request(
-            &request,
-            PRODUCE_VERSION,
-            self.sent.request as i32,
-            Some("logd-bench"),
-        )?;
-        self.sent.request += 1;
-        Ok(frame.to_bytes())
+        Ok(request)
     }
 
-    fn record_response(&mut self, frame: Bytes) -> Result<()> {
+    fn record_response(&mut self, response: &ProduceResponse) -> Result<()> {
         let target = &self.targets[self.answered.request % self.targets.len()];
-        let (correlation_id, response) =
-            api::decode_response::<ProduceRequest>(frame, PRODUCE_VERSION)?;
-        ensure!(
-            correlation_id == self.answered.request as i32,
-            "a response arrived out of order"
-        );
         let mut outcomes: Vec<_> = response
             .responses
             .iter()

@@ -1,0 +1,77 @@
+//! One connection that pipelines Produce requests.
+
+use crate::compare::topics::Topics;
+use anyhow::{Context, Result, ensure};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesOrdered, StreamExt};
+use logd_client::BrokerInfo;
+use logd_client::error::RequestError;
+use logd_client::raw::RawConnection;
+use logd_proto::messages::{ProduceRequest, ProduceResponse};
+use logd_proto::{api, frame};
+use std::sync::Arc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+/// Supported from Kafka 2.1 on.
+const PRODUCE_VERSION: i16 = 7;
+
+pub enum ProduceTransport {
+    /// A bare socket takes the least CPU time from local brokers.
+    Plaintext(BufReader<TcpStream>),
+    Secured {
+        connection: Arc<RawConnection>,
+        calls: FuturesOrdered<BoxFuture<'static, Result<ProduceResponse, RequestError>>>,
+    },
+}
+
+impl ProduceTransport {
+    pub async fn connect(topics: &Topics, broker: &BrokerInfo) -> Result<Self> {
+        if topics.endpoint.is_secured() {
+            let connection = RawConnection::open(&topics.client, broker.id).await?;
+            return Ok(Self::Secured {
+                connection: Arc::new(connection),
+                calls: FuturesOrdered::new(),
+            });
+        }
+        let stream = TcpStream::connect(&broker.addr).await?;
+        stream.set_nodelay(true)?;
+        Ok(Self::Plaintext(BufReader::new(stream)))
+    }
+
+    /// The request is sent at the latest when [`Self::receive`] waits.
+    pub async fn send(&mut self, id: i32, request: ProduceRequest) -> Result<()> {
+        match self {
+            Self::Plaintext(stream) => {
+                let bytes = api::encode_request(&request, PRODUCE_VERSION, id, Some("logd-bench"))?
+                    .to_bytes();
+                stream.write_all(&bytes).await?;
+            }
+            Self::Secured { connection, calls } => {
+                let connection = connection.clone();
+                let call = async move { connection.call(&request, PRODUCE_VERSION).await };
+                // A forced yield before a call has queued its request would let the next one overtake it.
+                calls.push_back(Box::pin(tokio::task::unconstrained(call)));
+            }
+        }
+        Ok(())
+    }
+
+    /// The response to the oldest request, which has this `id`.
+    pub async fn receive(&mut self, id: i32) -> Result<ProduceResponse> {
+        match self {
+            Self::Plaintext(stream) => {
+                let prefix = stream.read_i32().await?.to_be_bytes();
+                let mut bytes = vec![0; frame::check_size(prefix, frame::RESPONSE_BYTES_MAX)?];
+                stream.read_exact(&mut bytes).await?;
+                let (received, response) =
+                    api::decode_response::<ProduceRequest>(bytes.into(), PRODUCE_VERSION)?;
+                ensure!(received == id, "a response arrived out of order");
+                Ok(response)
+            }
+            Self::Secured { calls, .. } => {
+                Ok(calls.next().await.context("no request is in flight")??)
+            }
+        }
+    }
+}
