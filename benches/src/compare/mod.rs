@@ -19,6 +19,7 @@ mod trial;
 pub mod usage;
 mod verifier;
 pub mod wait;
+mod warmup;
 mod workload;
 
 pub use cluster::process::exec_child;

@@ -29,9 +29,12 @@ pub struct Options {
     /// Unmeasured load on each new topic, instead of each workload's own
     #[arg(long, value_name = "SECONDS", value_parser = seconds(0.0))]
     warmup: Option<f64>,
-    /// Unmeasured load on each new cluster, repeated up to six times while Kafka's JIT compiler is busy. logd gets a tenth of this
+    /// Unmeasured load on each new cluster, repeated until the rate stops rising. logd gets a tenth of this, once
     #[arg(long, value_name = "SECONDS", default_value_t = 30.0, value_parser = seconds(0.0))]
     pub cluster_warmup: f64,
+    /// The most passes of --cluster-warmup. A system that still gets faster is then reported as not warm
+    #[arg(long, value_name = "N", default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
+    pub warmup_passes: u32,
     /// Validate the workloads and print them as JSON, without starting anything
     #[arg(long)]
     pub dry_run: bool,

@@ -5,7 +5,7 @@ use super::usage::Usage;
 use super::workload::Workload;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 #[derive(Serialize, Deserialize)]
@@ -36,6 +36,9 @@ pub struct Trial {
     pub measurements: Vec<Measurement>,
     /// Includes the warm-up.
     pub verified_records: u64,
+    /// What may have distorted the figures, in a few words each.
+    #[serde(default)]
+    pub caveats: Vec<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -105,6 +108,16 @@ impl Results {
             .iter()
             .filter(|trial| trial.workload == workload.name && trial.system == system.name)
             .collect()
+    }
+
+    /// The system's name with the caveats of its trials, if there are any.
+    pub fn caveats(&self, workloads: &[&Workload], system: &SystemInfo) -> Option<String> {
+        let trials = workloads
+            .iter()
+            .flat_map(|workload| self.trials_of(workload, system));
+        let caveats: BTreeSet<_> = trials.flat_map(|trial| trial.caveats.clone()).collect();
+        let text = Vec::from_iter(caveats).join(", ");
+        (!text.is_empty()).then(|| format!("{}: {text}", system.name))
     }
 
     /// Whether `other` ran different workloads on the same setup. Merging then keeps every ratio within one run.

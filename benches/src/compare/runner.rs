@@ -9,6 +9,7 @@ use super::machine::Machine;
 use super::options::Options;
 use super::results::Results;
 use super::trial;
+use super::warmup::WarmupProgress;
 use super::workload::Workload;
 use crate::broker::turns;
 use anyhow::{Context, Result};
@@ -16,15 +17,13 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// The warm-up repeats until a JVM spends at most this share of its CPU time on compiling.
-const WARM_JIT_SHARE: f64 = 0.05;
-const WARMUPS_MAX: usize = 6;
-
 pub struct Runner<'a> {
     options: &'a Options,
     workloads: &'a [Workload],
     /// The running clusters, by the index of their system.
     clusters: BTreeMap<usize, Cluster>,
+    /// By the index of the system and the name of the workload, for the systems that need a warm-up.
+    warmups: BTreeMap<(usize, String), WarmupProgress>,
     results: Results,
     started: Instant,
 }
@@ -55,6 +54,7 @@ impl<'a> Runner<'a> {
             options,
             workloads,
             clusters: BTreeMap::new(),
+            warmups: BTreeMap::new(),
             results,
             started: Instant::now(),
         })
@@ -128,34 +128,41 @@ impl<'a> Runner<'a> {
             .supervise(&self.results.machine, cluster.wait_ready())
             .await?;
 
-        let seconds = self.options.cluster_warmup * system.warmup_share();
+        let (mut seconds, mut passes) = (self.options.cluster_warmup, self.options.warmup_passes);
+        if system.needs_warmup() {
+            for workload in workloads {
+                self.warmups
+                    .insert((index, workload.name.clone()), WarmupProgress::default());
+            }
+        } else {
+            (seconds, passes) = (seconds / 10.0, 1);
+        }
         if seconds == 0.0 {
             return Ok(());
         }
-        for _ in 0..WARMUPS_MAX {
-            self.log(&format!("{name}: warming up for {seconds:.1} s"));
-            let (mut cpu, mut jit_cpu) = (0.0, 0.0);
+        for pass in 1..=passes {
             for workload in workloads {
+                let key = (index, workload.name.clone());
+                if self.warmups.get(&key).is_some_and(|warmup| warmup.is_warm) {
+                    continue;
+                }
                 let workload = workload.for_cluster_warmup(seconds / workloads.len() as f64);
+                let progress = |text: &str| {
+                    self.log(&format!(
+                        "{name}: warm-up {pass}, {}: {text}",
+                        workload.name
+                    ))
+                };
+                let trial = Box::pin(trial::run(cluster, &workload, &progress));
                 let trial = cluster
-                    .supervise(
-                        &self.results.machine,
-                        trial::run(cluster, &workload, &|_| {}),
-                    )
+                    .supervise(&self.results.machine, trial)
                     .await
                     .context("warm-up")?;
-                for broker in trial.measurements.iter().flat_map(|m| &m.usage.brokers) {
-                    cpu += broker.cpu_seconds;
-                    jit_cpu += broker.jit_cpu_seconds.unwrap_or(0.0);
+                if let Some(warmup) = self.warmups.get_mut(&key) {
+                    warmup.observe(&trial.measurements[0]);
                 }
             }
-            if jit_cpu <= cpu * WARM_JIT_SHARE {
-                return Ok(());
-            }
         }
-        self.log(&format!(
-            "{name}: warning: the JIT compiler is still busy; raise --cluster-warmup"
-        ));
         Ok(())
     }
 
@@ -180,13 +187,14 @@ impl<'a> Runner<'a> {
                 workload.name
             );
             let progress = |text: &str| self.log(&format!("{}: {label}: {text}", cluster.name));
-            let trial = cluster
-                .supervise(
-                    &self.results.machine,
-                    trial::run(cluster, workload, &progress),
-                )
-                .await;
-            self.results.trials.push(trial.context(label)?);
+            let trial = Box::pin(trial::run(cluster, workload, &progress));
+            let trial = cluster.supervise(&self.results.machine, trial).await;
+            let mut trial = trial.context(label)?;
+            let warmup = self.warmups.get(&(index, workload.name.clone()));
+            if warmup.is_some_and(|warmup| !warmup.is_warm) {
+                trial.caveats.push("not warm".into());
+            }
+            self.results.trials.push(trial);
             self.results.save(&self.options.clusters.out)?;
         }
         Ok(())

@@ -104,6 +104,7 @@ pub async fn run(cluster: &Cluster, workload: &Workload, progress: &dyn Fn(&str)
         workload: workload.name.clone(),
         measurements: meter.measurements,
         verified_records,
+        caveats: Vec::new(),
     })
 }
 

@@ -116,11 +116,8 @@ impl System {
         Ok(Self { info, backend })
     }
 
-    /// The share of `--cluster-warmup` that this system gets.
-    pub fn warmup_share(&self) -> f64 {
-        match self.backend {
-            Backend::Local(Installation::Logd(_)) => 0.1,
-            _ => 1.0,
-        }
+    /// A local logd has no JIT compiler. A remote cluster may have one.
+    pub fn needs_warmup(&self) -> bool {
+        !matches!(self.backend, Backend::Local(Installation::Logd(_)))
     }
 }

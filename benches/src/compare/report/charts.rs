@@ -118,7 +118,9 @@ fn medians(
             .iter()
             .map(|(&x, rounds)| (f64::from(x), rounds.median()));
         series.push(Series {
-            name: system.name.clone(),
+            name: results
+                .caveats(workloads, system)
+                .unwrap_or_else(|| system.name.clone()),
             // A logarithmic axis has no zero.
             points: points.filter(|&(x, y)| x > 0.0 && y > 0.0).collect(),
         });

@@ -35,10 +35,7 @@ pub fn details(results: &Results) -> Vec<Table> {
         title: workload.name.clone(),
         caption: describe(workload),
         columns: columns(results),
-        rows: metrics::of(workload)
-            .into_iter()
-            .filter_map(|metric| row(results, workload, metric))
-            .collect(),
+        rows: rows(results, workload),
     };
     results
         .workloads
@@ -72,6 +69,21 @@ fn columns(results: &Results) -> Vec<String> {
         .skip(1)
         .map(|other| format!("{} / {other}", results.systems[0].name));
     names.chain(ratios).collect()
+}
+
+/// The first row, which the summary repeats, carries the caveats.
+fn rows(results: &Results, workload: &Workload) -> Vec<Row> {
+    let metrics = metrics::of(workload).into_iter();
+    let mut rows: Vec<_> = metrics
+        .filter_map(|metric| row(results, workload, metric))
+        .collect();
+    if let Some(first) = rows.first_mut() {
+        let systems = results.systems.iter();
+        for caveats in systems.filter_map(|system| results.caveats(&[workload], system)) {
+            first.label += &format!(" ({caveats})");
+        }
+    }
+    rows
 }
 
 /// Returns `None` if no system has a value.
