@@ -42,8 +42,8 @@ use std::process::ExitCode;
     max_term_width = 100
 )]
 struct Args {
-    /// First measure the disk on which this folder lies, for ten seconds: what no broker there can exceed. Not a
-    /// broker's own folder
+    /// First time short bursts of synced overwrites in this directory, which must not be a broker's. For the disk's
+    /// sustained speed, use `compare --disk-baseline`
     #[arg(long, global = true, value_name = "DIR")]
     disk: Option<PathBuf>,
     #[command(subcommand)]

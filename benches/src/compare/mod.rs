@@ -4,6 +4,7 @@
 //! [`verifier`]. The [`report`] is a function of the saved [`results`] alone.
 
 pub mod cluster;
+mod disk;
 mod endpoint;
 pub mod launch;
 mod load;

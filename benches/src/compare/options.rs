@@ -35,6 +35,12 @@ pub struct Options {
     /// The most passes of --cluster-warmup. A system that still gets faster is then reported as not warm
     #[arg(long, value_name = "N", default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     pub warmup_passes: u32,
+    /// After each saturating trial of the first system, measure synced appends to the disk for as long
+    #[arg(long)]
+    pub disk_baseline: bool,
+    /// The longest wait for the disk to stop stalling, before latency or --disk-baseline is measured; 0 skips it
+    #[arg(long, value_name = "SECONDS", default_value_t = 60.0, value_parser = seconds(0.0))]
+    pub disk_settle: f64,
     /// Validate the workloads and print them as JSON, without starting anything
     #[arg(long)]
     pub dry_run: bool,
@@ -83,6 +89,12 @@ impl Options {
 
     pub fn configured_systems(&self, workloads: &[Workload]) -> Result<Vec<SystemSpec>> {
         let mut systems = self.clusters.systems_or(&["logd", "kafka"])?;
+        ensure!(
+            !self.disk_baseline
+                || (!matches!(systems[0].kind, SystemKind::Remote(_))
+                    && workloads.iter().any(Workload::measures_write_rate)),
+            "--disk-baseline needs a local first system, and a saturating workload such as large-batches"
+        );
         let is_paced = |w: &Workload| matches!(w.traffic, Traffic::Paced { .. });
         for argument in &self.client_configs {
             let flag = format!("--client-config {argument}");

@@ -51,6 +51,8 @@ pub struct Measurement {
     pub leader_changes: usize,
     /// How many partitions each broker led at the end.
     pub leader_counts: Vec<usize>,
+    /// Synced appends to the same disk, after the trial.
+    pub disk_bytes_per_second: Option<f64>,
 }
 
 /// What the clients observed.

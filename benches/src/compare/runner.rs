@@ -5,17 +5,18 @@
 
 use super::cluster::Cluster;
 use super::cluster::system::{System, SystemSpec};
+use super::disk::DiskChecks;
 use super::machine::Machine;
 use super::options::Options;
 use super::results::Results;
 use super::trial;
 use super::warmup::WarmupProgress;
-use super::workload::Workload;
+use super::workload::{Traffic, Workload};
 use crate::broker::turns;
 use anyhow::{Context, Result};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 pub struct Runner<'a> {
     options: &'a Options,
@@ -153,7 +154,12 @@ impl<'a> Runner<'a> {
                         workload.name
                     ))
                 };
-                let trial = Box::pin(trial::run(cluster, &workload, &progress));
+                let trial = Box::pin(trial::run(
+                    cluster,
+                    &workload,
+                    DiskChecks::default(),
+                    &progress,
+                ));
                 let trial = cluster
                     .supervise(&self.results.machine, trial)
                     .await
@@ -187,7 +193,15 @@ impl<'a> Runner<'a> {
                 workload.name
             );
             let progress = |text: &str| self.log(&format!("{}: {label}: {text}", cluster.name));
-            let trial = Box::pin(trial::run(cluster, workload, &progress));
+            let disk = DiskChecks {
+                settle_limit: Duration::from_secs_f64(self.options.disk_settle),
+                settle_first: self.options.disk_baseline
+                    || matches!(workload.traffic, Traffic::Paced { .. }),
+                baseline: self.options.disk_baseline
+                    && index == 0
+                    && workload.measures_write_rate(),
+            };
+            let trial = Box::pin(trial::run(cluster, workload, disk, &progress));
             let trial = cluster.supervise(&self.results.machine, trial).await;
             let mut trial = trial.context(label)?;
             let warmup = self.warmups.get(&(index, workload.name.clone()));

@@ -1,6 +1,7 @@
 //! One workload on one cluster: create topics, warm up, measure, verify, delete the topics.
 
 use super::cluster::Cluster;
+use super::disk::{self, DiskChecks};
 use super::load::{LoadContext, PacedLoad, QueueConsumers, SaturatingLoad};
 use super::results::{LoadStats, Measurement, Trial};
 use super::topics::Topics;
@@ -14,7 +15,12 @@ use std::time::{Duration, Instant};
 
 const QUEUE_WARMUP_BURST: Duration = Duration::from_millis(100);
 
-pub async fn run(cluster: &Cluster, workload: &Workload, progress: &dyn Fn(&str)) -> Result<Trial> {
+pub async fn run(
+    cluster: &Cluster,
+    workload: &Workload,
+    checks: DiskChecks,
+    progress: &dyn Fn(&str),
+) -> Result<Trial> {
     let topics = cluster.create_topics(workload).await?;
     let context = Arc::new(LoadContext::new(workload, topics.clone())?);
     let warmup = Duration::from_secs_f64(workload.warmup_seconds);
@@ -25,7 +31,12 @@ pub async fn run(cluster: &Cluster, workload: &Workload, progress: &dyn Fn(&str)
         topics,
         progress,
         measurements: Vec::new(),
+        settle_limit: checks.settle_limit,
+        caveats: Vec::new(),
     };
+    if checks.settle_first {
+        meter.settle_disk(cluster).await?;
+    }
     progress("running");
     let queue = match workload.queue {
         Some(queue) => Some(QueueConsumers::join(&context, queue).await?),
@@ -99,12 +110,18 @@ pub async fn run(cluster: &Cluster, workload: &Workload, progress: &dyn Fn(&str)
         }
     };
     cluster.delete_topics().await?;
+    if let (true, Some(directory)) = (checks.baseline, cluster.directory()) {
+        meter.settle_disk(cluster).await?;
+        let rate = disk::append_rate(directory, duration).await?;
+        progress(&format!("the disk appends {:.0} MB/s", rate / 1e6));
+        meter.measurements[0].disk_bytes_per_second = Some(rate);
+    }
     Ok(Trial {
         system: cluster.name.clone(),
         workload: workload.name.clone(),
         measurements: meter.measurements,
         verified_records,
-        caveats: Vec::new(),
+        caveats: meter.caveats,
     })
 }
 
@@ -115,9 +132,22 @@ struct Meter<'a> {
     leaders: Vec<PartitionInfo>,
     progress: &'a dyn Fn(&str),
     measurements: Vec<Measurement>,
+    settle_limit: Duration,
+    caveats: Vec<String>,
 }
 
 impl Meter<'_> {
+    /// Keeps the stalls that follow a deletion or an eviction out of the next measurement.
+    async fn settle_disk(&mut self, cluster: &Cluster) -> Result<()> {
+        if let Some(directory) = cluster.directory()
+            && !self.settle_limit.is_zero()
+            && !disk::settle(directory, self.settle_limit).await?
+        {
+            self.caveats.push("disk not settled".into());
+        }
+        Ok(())
+    }
+
     /// Measures `light` while `bulk` saturates the brokers, and makes that the trial's first measurement.
     async fn measure_beside(
         &mut self,
@@ -137,6 +167,7 @@ impl Meter<'_> {
         if bulk.cold_read {
             load.run(duration).await?;
             cluster.evict_page_cache().await?;
+            self.settle_disk(cluster).await?;
         }
         let heavy = async {
             if !bulk.cold_read {
@@ -186,6 +217,7 @@ impl Meter<'_> {
             usage,
             leader_changes,
             leader_counts: leader_counts.into_values().collect(),
+            ..Measurement::default()
         };
         (self.progress)(&summary(&measurement));
         self.measurements.push(measurement);

@@ -88,6 +88,11 @@ impl Cluster {
         })
     }
 
+    /// `None` for a remote cluster.
+    pub fn directory(&self) -> Option<&Path> {
+        self.directory.as_ref().map(TempDir::path)
+    }
+
     pub fn pids(&self) -> Vec<u32> {
         self.brokers.iter().map(Process::id).collect()
     }

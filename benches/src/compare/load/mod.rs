@@ -12,6 +12,7 @@ mod worker;
 pub use paced::PacedLoad;
 pub use queue::QueueConsumers;
 pub use saturating::SaturatingLoad;
+pub use worker::Worker;
 
 use super::payload::PayloadPool;
 use super::topics::Topics;

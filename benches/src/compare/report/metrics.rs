@@ -60,7 +60,14 @@ pub fn of(workload: &Workload) -> Vec<Metric> {
             Rate::Sweep(search) => sweep(search),
         },
     };
+    let stored_bytes = workload.message_size as f64 * f64::from(workload.replication_factor());
     metrics.extend([
+        Metric::single("synced appends to the disk, MB/s", |m| {
+            Some(m.disk_bytes_per_second? / 1e6)
+        }),
+        Metric::single("MB/s of all replicas / synced appends", move |m| {
+            Some(m.load.records_per_second * stored_bytes / m.disk_bytes_per_second?)
+        }),
         Metric::peak("peak threads per broker", |b| b.peak_threads.into()),
         Metric::peak("peak RSS per broker, MB", |b| b.peak_rss_mb),
         Metric::peak("peak anonymous RSS per broker, MB", |b| b.peak_anonymous_mb),

@@ -181,6 +181,10 @@ impl Workload {
         self.brokers.min(3)
     }
 
+    pub fn measures_write_rate(&self) -> bool {
+        matches!(self.traffic, Traffic::Saturating(_)) && self.queue.is_none()
+    }
+
     pub fn sweep(&self) -> Option<Sweep> {
         match self.traffic {
             Traffic::Paced {
