@@ -203,7 +203,7 @@ pub(crate) fn cpu_in(path: String) -> Result<Duration> {
     Ok(Duration::from_millis((user + system) * 10))
 }
 
-fn anonymous_mb_of(pid: u32) -> Result<f64> {
+pub(crate) fn anonymous_mb_of(pid: u32) -> Result<f64> {
     let path = format!("/proc/{pid}/status");
     let status = std::fs::read_to_string(&path).with_context(|| path.clone())?;
     let kib = status.lines().find_map(|l| {

@@ -9,6 +9,7 @@ mod endpoint;
 pub mod launch;
 mod load;
 mod machine;
+mod memory;
 mod options;
 mod payload;
 pub mod report;

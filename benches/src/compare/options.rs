@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 #[derive(clap::Args)]
 pub struct Options {
     /// YAML files or built-in workloads: sync-producers, partitions-100, partitions-1000, replicated-100,
-    /// replicated-1000 (these five together: small-batches), single-record, load-sweep, large-batches,
-    /// default-batches, beside-bulk, beside-cold-consumer, partitions-10000, queue-4-on-1, queue-4-on-12,
+    /// replicated-1000 (these five together: small-batches), default-batches-60s, load-sweep (these two:
+    /// headline), single-record, large-batches, default-batches, medium-batches, replica-memory, beside-bulk,
+    /// beside-cold-consumer, partitions-10000, queue-4-on-1, queue-4-on-12,
     /// queue-100-on-1, queue-100-on-12, queue-latency (these five together: queues), or all
     #[arg(value_name = "WORKLOAD", default_values = ["small-batches", "load-sweep"])]
     workloads: Vec<String>,
@@ -88,7 +89,11 @@ impl Options {
     }
 
     pub fn configured_systems(&self, workloads: &[Workload]) -> Result<Vec<SystemSpec>> {
-        let mut systems = self.clusters.systems_or(&["logd", "kafka"])?;
+        let defaults: &[&str] = match self.workloads.iter().any(|name| name == "headline") {
+            true => &["logd", "kafka", "kafka-sync"],
+            false => &["logd", "kafka"],
+        };
+        let mut systems = self.clusters.systems_or(defaults)?;
         ensure!(
             !self.disk_baseline
                 || (!matches!(systems[0].kind, SystemKind::Remote(_))

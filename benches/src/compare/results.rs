@@ -71,6 +71,7 @@ pub struct LoadStats {
     pub end_to_end_latency: Option<Latency>,
     pub backlog_drain_seconds: Option<f64>,
     pub bulk_bytes_per_second: Option<f64>,
+    pub anonymous_kb_per_replica: Option<f64>,
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use super::disk::{self, DiskChecks};
 use super::load::{LoadContext, PacedLoad, QueueConsumers, SaturatingLoad};
 use super::results::{LoadStats, Measurement, Trial};
 use super::topics::Topics;
-use super::usage;
 use super::workload::{BulkLoad, Rate, Traffic, Workload};
+use super::{memory, usage};
 use anyhow::{Result, bail};
 use logd_client::PartitionInfo;
 use std::collections::BTreeMap;
@@ -85,7 +85,13 @@ pub async fn run(
         (Traffic::Saturating(shape), _) => {
             let mut load = SaturatingLoad::connect(&context, *shape).await?;
             load.run(warmup).await?;
-            meter.measure(load.run(duration)).await?;
+            match workload.memory_after_batches {
+                Some(batches) => {
+                    let growth = memory::per_replica(cluster, workload, *shape, batches);
+                    meter.measure(Box::pin(growth)).await?;
+                }
+                None => meter.measure(load.run(duration)).await?,
+            }
             context.read_back().await?
         }
         (Traffic::Paced { clients, rate }, _) => {

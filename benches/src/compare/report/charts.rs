@@ -25,7 +25,9 @@ pub fn all(results: &Results) -> Vec<LineChart> {
 fn against_partitions(results: &Results) -> Vec<LineChart> {
     let mut families = BTreeMap::<_, Vec<&Workload>>::new();
     for workload in &results.workloads {
-        if let (&Traffic::Saturating(shape), None) = (&workload.traffic, workload.queue) {
+        if let (&Traffic::Saturating(shape), true) =
+            (&workload.traffic, workload.measures_write_rate())
+        {
             let subtitle = format!(
                 "{}, {} per batch, {}",
                 setup(workload),

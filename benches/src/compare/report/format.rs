@@ -70,6 +70,13 @@ pub fn describe(workload: &Workload) -> String {
         true => "beside a consumer that reads from disk what was written".into(),
         false => "beside a saturated topic".into(),
     }));
+    if let Some(batches) = workload.memory_after_batches {
+        return format!(
+            "{} for {} per partition.",
+            parts.join(", "),
+            count(batches, "append")
+        );
+    }
     let queue = workload.queue.map_or(String::new(), |queue| {
         let when = match workload.traffic {
             Traffic::Saturating(_) => "afterwards",

@@ -53,6 +53,11 @@ impl Metric {
 pub fn of(workload: &Workload) -> Vec<Metric> {
     let mut metrics = match workload.traffic {
         Traffic::Saturating(_) if workload.queue.is_some() => queue_backlog(),
+        Traffic::Saturating(_) if workload.memory_after_batches.is_some() => {
+            vec![Metric::single("anonymous RSS per replica, KB", |m| {
+                m.load.anonymous_kb_per_replica
+            })]
+        }
         Traffic::Saturating(shape) => saturating(shape, workload.message_size),
         Traffic::Paced { rate, .. } => match rate {
             Rate::Fixed { .. } if workload.bulk_load.is_some() => beside_bulk_load(),

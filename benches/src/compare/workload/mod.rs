@@ -32,9 +32,11 @@ const QUEUES: &[(&str, &str)] = embed![
     "queue-100-on-12",
     "queue-latency"
 ];
+const HEADLINE: &[(&str, &str)] = embed!["default-batches-60s", "load-sweep"];
 const OTHERS: &[(&str, &str)] = embed![
     "single-record",
-    "load-sweep",
+    "medium-batches",
+    "replica-memory",
     "large-batches",
     "default-batches",
     "beside-bulk",
@@ -57,6 +59,9 @@ pub struct Workload {
     pub bulk_load: Option<BulkLoad>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<Queue>,
+    /// Measures the memory of new replicas after this many batches each, instead of a rate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_after_batches: Option<u32>,
 }
 
 /// A share group. It consumes a fixed rate as it arrives, and saturating traffic afterwards, as a backlog.
@@ -182,7 +187,9 @@ impl Workload {
     }
 
     pub fn measures_write_rate(&self) -> bool {
-        matches!(self.traffic, Traffic::Saturating(_)) && self.queue.is_none()
+        matches!(self.traffic, Traffic::Saturating(_))
+            && self.queue.is_none()
+            && self.memory_after_batches.is_none()
     }
 
     pub fn sweep(&self) -> Option<Sweep> {
@@ -222,6 +229,7 @@ impl Workload {
             warmup_seconds: 0.0,
             duration_seconds: seconds,
             traffic,
+            memory_after_batches: None,
             ..self.clone()
         }
     }
@@ -229,10 +237,15 @@ impl Workload {
 
 /// Loads a built-in workload, a built-in set, or a file.
 pub fn load(argument: &str) -> Result<Vec<Workload>> {
-    let all = SMALL_BATCHES.iter().chain(OTHERS).chain(QUEUES);
+    let all = SMALL_BATCHES
+        .iter()
+        .chain(HEADLINE)
+        .chain(OTHERS)
+        .chain(QUEUES);
     let built_in: Vec<_> = match argument {
         "all" => all.collect(),
         "small-batches" => SMALL_BATCHES.iter().collect(),
+        "headline" => HEADLINE.iter().collect(),
         "queues" => QUEUES.iter().collect(),
         _ => all.filter(|(name, _)| *name == argument).collect(),
     };

@@ -51,6 +51,7 @@ struct WorkloadFile {
     saturate: Option<RequestShape>,
     bulk_load: Option<BulkLoad>,
     queue: Option<Queue>,
+    memory_after_batches: Option<u32>,
 }
 
 pub fn parse(bytes: &[u8], path: &Path) -> Result<Workload> {
@@ -79,6 +80,7 @@ pub fn parse(bytes: &[u8], path: &Path) -> Result<Workload> {
         traffic: file.traffic(topics)?,
         bulk_load: file.bulk_load()?,
         queue: file.queue()?,
+        memory_after_batches: file.memory_after_batches()?,
     })
 }
 
@@ -250,6 +252,17 @@ impl WorkloadFile {
         Ok(self.queue)
     }
 
+    fn memory_after_batches(&self) -> Result<Option<u32>> {
+        if let Some(batches) = self.memory_after_batches {
+            in_range("memoryAfterBatches", batches, 1..=1_000_000)?;
+            ensure!(
+                self.saturate.is_some() && self.queue.is_none(),
+                "memoryAfterBatches needs saturate, and no queue"
+            );
+        }
+        Ok(self.memory_after_batches)
+    }
+
     fn backlog(&self) -> Result<Option<Backlog>> {
         let gib = in_range(
             "consumerBacklogSizeGB",
@@ -355,7 +368,7 @@ mod tests {
 
     #[test]
     fn built_in_workloads_are_valid() {
-        assert_eq!(super::super::load("all").unwrap().len(), 17);
+        assert_eq!(super::super::load("all").unwrap().len(), 20);
     }
 
     #[test]
@@ -393,6 +406,7 @@ mod tests {
     fn errors_name_the_cause() {
         for (field, expected) in [
             ("topic: 1", "unknown field `topic`"),
+            ("memoryAfterBatches: 1", "needs saturate"),
             ("topics: 0", "topics must be from 1"),
             ("topics: many", "line 5"),
             ("topics: 600", "producers and consumers"),
