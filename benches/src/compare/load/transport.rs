@@ -51,7 +51,7 @@ impl ProduceTransport {
                 let connection = connection.clone();
                 let call = async move { connection.call(&request, PRODUCE_VERSION).await };
                 // A forced yield before a call has queued its request would let the next one overtake it.
-                calls.push_back(Box::pin(tokio::task::unconstrained(call)));
+                calls.push_back(Box::pin(tokio::task::coop::unconstrained(call)));
             }
         }
         Ok(())
