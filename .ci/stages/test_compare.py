@@ -15,6 +15,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from harness.broker import Logd
 from harness.disk import small_disk
 from harness.namespaces import enter_private_mounts
+from harness.ports import HOST, free_port
 from harness.report import until
 
 DEADLINE = 300
@@ -33,8 +34,11 @@ class CompareTest(unittest.TestCase):
         path.write_text(json.dumps(common | fields))
         return path
 
-    def start(self, *arguments, rounds=1, warmup=0, **environment):
+    def start(self, *arguments, rounds=1, warmup=0, settle=0, **environment):
         command = [args.bench, "compare", f"--data-dir={self.data}", f"--out={self.out}", f"--rounds={rounds}", f"--cluster-warmup={warmup}", *arguments]
+        self.spawn([*command, f"--disk-settle={settle}"], environment)
+
+    def spawn(self, command, environment):
         with self.log.open("w") as log:
             self.bench = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | environment)
         self.addCleanup(self.bench.wait)
@@ -96,6 +100,7 @@ class CompareTest(unittest.TestCase):
         self.start(self.logd, f"--system=other=logd:{args.logd}", self.workload(saturate=SATURATE, brokers=3), rounds=2, warmup=1)
         self.expect_exit(0, "logd / other")
         self.assertEqual([trial["system"] for trial in self.trials()], ["other", "logd", "logd", "other"])
+        self.assertNotIn("not warm", self.log.read_text())
 
     def test_kafka(self):
         if args.full:
@@ -103,6 +108,45 @@ class CompareTest(unittest.TestCase):
         else:
             self.start("--system=kafka-sync", f"--kafka-home={args.tools / 'java'}", self.workload(saturate=SATURATE))
         self.expect_exit(0, "Apache Kafka")
+        self.assertIn("(kafka-sync: not warm)", self.log.read_text())
+
+    def test_disk_and_memory(self):
+        cold = {"coldRead": True, "partitions": 1, "messageSize": 100, "saturate": SATURATE}
+        workloads = {"saturate": SATURATE}, {"saturate": SATURATE, "memoryAfterBatches": 50}, {"producerRate": 200, "bulkLoad": cold}
+        # No disk can prove in 10 ms that it has settled.
+        self.start(self.logd, "--disk-baseline", *(self.workload(**fields) for fields in workloads), settle=0.01)
+        self.expect_exit(0, "(logd: disk not settled)")
+        written, memory, beside = self.trials()
+        self.assertGreater(written["measurements"][0]["disk_bytes_per_second"], 0)
+        self.assertGreaterEqual(memory["measurements"][0]["acknowledged"], 4 * 50)
+        self.assertEqual(beside["caveats"], ["disk not settled"] * 2, "before the trial, and after the eviction")
+        for row in "all replicas / synced appends", "anonymous RSS per replica":
+            self.assertIn(row, self.log.read_text())
+
+    def test_launch_stops_restarted_brokers(self):
+        launch = [args.bench, "launch", self.logd, "--brokers=3", f"--data-dir={self.data}", f"--out={self.out}"]
+        self.spawn([*launch, "--", "scale", "--replicas=3", "--partitions=3", "--idle=0"], {})
+        self.expect_exit(0, "| 3 | logd |")
+
+    def test_remote_cluster_with_tls_and_a_login(self):
+        pki, users, config = self.home / "pki", self.home / "users", self.home / "client.properties"
+        for words in ["init", pki], ["issue", pki, "--broker", HOST]:
+            subprocess.run([args.logd.with_name("logctl"), "ca", *words], check=True, capture_output=True)
+        users.write_text("bench:the-right-password\n")
+        settings = {
+            "LOGD_TLS__CERT_FILE": f"{pki}/{HOST}/tls.crt", "LOGD_TLS__KEY_FILE": f"{pki}/{HOST}/tls.key",
+            "LOGD_AUTH__MECHANISMS": "SCRAM-SHA-512", "LOGD_AUTH__SUPER_USERS": "User:bench", "LOGD_AUTH__FIRST_USER_FILE": str(users),
+        }
+        broker = Logd(args.logd, self.home, settings, admin=free_port()).start(wait=False)
+        self.addCleanup(broker.discard)
+        probe = [args.logd, "healthcheck", "--admin-addr", broker.admin]
+        until(DEADLINE, "the broker is ready", lambda: broker.assert_alive() or subprocess.run(probe, capture_output=True).returncode == 0)
+        for password, status, message in ("the-right-password", 0, "batches/s"), ("a-wrong-password", 1, f"cannot use {broker.bootstrap}"):
+            login = f"sasl.mechanism=SCRAM-SHA-512\nsasl.username=bench\nsasl.password={password}\n"
+            config.write_text(f"security.protocol=SASL_SSL\nssl.ca.location={pki}/ca.crt\n{login}")
+            self.start(f"--system=remote:{broker.bootstrap}", f"--client-config=remote:{config}", self.workload(saturate=SATURATE | {"requestsInFlight": 200}))
+            self.expect_exit(status, message)
+            self.assertNotIn(password, self.log.read_text() + (self.out / "results.json").read_text())
 
     def test_malformed_workload(self):
         self.start(self.logd, self.workload(producerRat=1))

@@ -85,7 +85,7 @@ impl Processes {
 impl Drop for Processes {
     fn drop(&mut self) {
         for (nth, child) in std::mem::take(&mut self.children) {
-            eprintln!("broker {nth} runs on as process {}", child.id());
+            eprintln!("broker {nth} was restarted as process {}", child.id());
         }
     }
 }
