@@ -32,7 +32,7 @@ pub async fn append_rate(directory: &Path, duration: Duration) -> Result<f64> {
     for _ in 0..APPENDERS {
         let (mut file, block) = (tempfile::tempfile_in(directory)?, block.clone());
         appenders.push(Worker::spawn("appender", move |stop| -> io::Result<_> {
-            let mut bytes = 0;
+            let mut bytes: usize = 0;
             while bytes == 0 || !stop.get() {
                 file.write_all(&block)?;
                 file.sync_data()?;

@@ -2,26 +2,27 @@
 
 use crate::compare::topics::Topics;
 use anyhow::{Context, Result, ensure};
-use futures_util::future::BoxFuture;
-use futures_util::stream::{FuturesOrdered, StreamExt};
 use logd_client::BrokerInfo;
 use logd_client::error::RequestError;
 use logd_client::raw::RawConnection;
 use logd_proto::messages::{ProduceRequest, ProduceResponse};
 use logd_proto::{api, frame};
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::pin::Pin;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 /// Supported from Kafka 2.1 on.
 const PRODUCE_VERSION: i16 = 7;
 
+type PendingResponse = Pin<Box<dyn Future<Output = Result<ProduceResponse, RequestError>> + Send>>;
+
 pub enum ProduceTransport {
     /// A bare socket takes the least CPU time from local brokers.
     Plaintext(BufReader<TcpStream>),
     Secured {
-        connection: Arc<RawConnection>,
-        calls: FuturesOrdered<BoxFuture<'static, Result<ProduceResponse, RequestError>>>,
+        connection: Box<RawConnection>,
+        calls: VecDeque<PendingResponse>,
     },
 }
 
@@ -30,8 +31,8 @@ impl ProduceTransport {
         if topics.endpoint.is_secured() {
             let connection = RawConnection::open(&topics.client, broker.id).await?;
             return Ok(Self::Secured {
-                connection: Arc::new(connection),
-                calls: FuturesOrdered::new(),
+                connection: Box::new(connection),
+                calls: VecDeque::new(),
             });
         }
         let stream = TcpStream::connect(&broker.addr).await?;
@@ -39,7 +40,6 @@ impl ProduceTransport {
         Ok(Self::Plaintext(BufReader::new(stream)))
     }
 
-    /// The request is sent at the latest when [`Self::receive`] waits.
     pub async fn send(&mut self, id: i32, request: ProduceRequest) -> Result<()> {
         match self {
             Self::Plaintext(stream) => {
@@ -48,10 +48,8 @@ impl ProduceTransport {
                 stream.write_all(&bytes).await?;
             }
             Self::Secured { connection, calls } => {
-                let connection = connection.clone();
-                let call = async move { connection.call(&request, PRODUCE_VERSION).await };
-                // A forced yield before a call has queued its request would let the next one overtake it.
-                calls.push_back(Box::pin(tokio::task::coop::unconstrained(call)));
+                let response = connection.start(&request, PRODUCE_VERSION).await?;
+                calls.push_back(Box::pin(response));
             }
         }
         Ok(())
@@ -69,9 +67,10 @@ impl ProduceTransport {
                 ensure!(received == id, "a response arrived out of order");
                 Ok(response)
             }
-            Self::Secured { calls, .. } => {
-                Ok(calls.next().await.context("no request is in flight")??)
-            }
+            Self::Secured { calls, .. } => Ok(calls
+                .pop_front()
+                .context("no request is in flight")?
+                .await?),
         }
     }
 }
