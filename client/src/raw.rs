@@ -91,6 +91,20 @@ impl RawConnection {
             .is_ok_and(|common| common == version)
     }
 
+    /// Like [`call`](Self::call), but returns once the request is queued, so that requests can be pipelined in order.
+    ///
+    /// # Errors
+    /// If the connection is closed, or the broker does not serve the request.
+    pub async fn start<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        version_max: i16,
+    ) -> Result<impl Future<Output = Result<R::Response, RequestError>> + use<R>, RequestError>
+    {
+        let queued = self.connection.start(request, version_max, self.timeout);
+        Ok(queued.await?.wait())
+    }
+
     /// Uses the highest common version up to `version_max`.
     ///
     /// # Errors
