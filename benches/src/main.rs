@@ -80,7 +80,7 @@ enum Command {
     GroupIsolation(group_isolation::Options),
     /// Produce and consume with logd-client and with the rdkafka crate: throughput and client CPU
     Clients(clients::Options),
-    /// Start a logd on an empty directory and time its first answer
+    /// Start a logd on an empty directory and time its first answer, including a few milliseconds of the launcher
     Start(lifecycle::StartOptions),
     /// Fill partitions, SIGKILL the broker, and time its first answer with the right end offsets
     Recovery(lifecycle::RecoveryOptions),

@@ -33,10 +33,11 @@ pub struct Options {
     /// Unmeasured load on each new cluster, repeated until the rate stops rising. logd gets a tenth of this, once
     #[arg(long, value_name = "SECONDS", default_value_t = 30.0, value_parser = seconds(0.0))]
     pub cluster_warmup: f64,
-    /// The most passes of --cluster-warmup. A system that still gets faster is then reported as not warm
+    /// The most passes of --cluster-warmup. Kafka needs at least two to count as warm, and a remote cluster three
     #[arg(long, value_name = "N", default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     pub warmup_passes: u32,
-    /// After each saturating trial of the first system, measure synced appends to the disk for as long
+    /// After each saturating trial of the first system, measure synced appends to the disk for as long. The
+    /// disk must have space for them
     #[arg(long)]
     pub disk_baseline: bool,
     /// The longest wait for the disk to stop stalling, before latency or --disk-baseline is measured; 0 skips it

@@ -10,6 +10,7 @@ const JIT_SHARE_MAX: f64 = 0.05;
 #[derive(Default)]
 pub struct WarmupProgress {
     best_rate: f64,
+    was_flat: bool,
     pub is_warm: bool,
 }
 
@@ -24,7 +25,10 @@ impl WarmupProgress {
             (None, Some(_)) if cpu > 0.0 => pass.load.acknowledged as f64 / cpu,
             _ => pass.load.records_per_second,
         };
-        self.is_warm = rate < self.best_rate * RISE_MAX && jit_cpu <= cpu * JIT_SHARE_MAX;
+        let is_flat = rate < self.best_rate * RISE_MAX && jit_cpu <= cpu * JIT_SHARE_MAX;
+        // A remote cluster's compiler cannot be seen, so one slow pass proves too little.
+        self.is_warm = is_flat && (self.was_flat || !brokers.is_empty());
+        self.was_flat = is_flat;
         self.best_rate = self.best_rate.max(rate);
     }
 }
@@ -61,6 +65,18 @@ mod tests {
     #[test]
     fn a_slow_pass_is_not_warm_while_the_compiler_is_busy() {
         assert_eq!(warm_at(None, &[(100, 1.0, 0.4), (90, 1.0, 0.3)]), None);
+    }
+
+    #[test]
+    fn a_remote_cluster_needs_two_flat_passes_in_a_row() {
+        let mut progress = WarmupProgress::default();
+        let is_warm = [100.0, 90.0, 150.0, 151.0, 149.0].map(|rate| {
+            let mut pass = Measurement::default();
+            pass.load.records_per_second = rate;
+            progress.observe(&pass);
+            progress.is_warm
+        });
+        assert_eq!(is_warm, [false, false, false, false, true]);
     }
 
     #[test]
