@@ -6,7 +6,7 @@ use crate::partition::{Pairing, Partition, Registry};
 use logd_kafka::api::Services;
 use logd_network::SharedLimits;
 use logd_storage::Disk;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use tracing::warn;
 
@@ -75,6 +75,7 @@ pub(super) fn sample(
             leaderless: without_live_replica(cluster, &view, registry),
             ..metrics::Partitions::default()
         };
+        let mut sizes = HashMap::<&str, metrics::TopicSize>::new();
         for partition in registry.all() {
             let failed = partition.offline_reason().is_some();
             // A leader that has lost its majority keeps its Raft role, but commits nothing.
@@ -90,8 +91,15 @@ pub(super) fn sample(
             now.unpaired += usize::from(is_unpaired(&view, &partition));
             now.failed += usize::from(failed);
             now.producers += partition.producers();
-            now.log_bytes += partition.size_bytes();
+            let local_bytes = partition.size_bytes();
+            now.log_bytes += local_bytes;
+            if leading && let Some(topic) = view.topic_by_id(&partition.topic_id()) {
+                let size = sizes.entry(topic.name.as_str()).or_default();
+                size.local_bytes += local_bytes;
+                size.remote_bytes += partition.tier().manifest().map_or(0, |m| m.remote.bytes);
+            }
         }
+        metrics::set_topic_sizes(sizes);
         now.failed += registry.failures();
         metrics::set_partitions(now);
         metrics::set_controller_available(cluster.recovery.check_metadata_quorum().is_ok());

@@ -40,7 +40,7 @@ pub use share::{
     share_sessions_changed,
 };
 pub use table::{Kind, Metric, TABLE};
-pub use topics::TopicTraffic;
+pub use topics::{TopicSize, TopicTraffic};
 pub use transactions::{
     set_transaction_open, set_transactional_ids, transaction_ended, transaction_timed_out,
 };
@@ -58,13 +58,14 @@ use metrics::{Counter, Gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
 use parking_lot::Mutex;
 pub use process::{cpu_seconds, max_fds, open_fds};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 use table::*;
 use topics::Topics;
 
-/// How many topics have series of their own: three each, in two metrics.
+/// How many of the busiest topics have their own series, and how many of the largest.
 const TOPICS_SHOWN_MAX: usize = 100;
 
 /// Room for every key of the Kafka protocol so far, and some.
@@ -337,6 +338,10 @@ pub fn batch_repacked(waited: Duration, worked: Duration) {
 /// The traffic of a topic: keep the handle with the partition.
 pub fn topic_traffic(topic: &str) -> Arc<TopicTraffic> {
     CORE.topics.traffic(topic)
+}
+
+pub fn set_topic_sizes(sizes: HashMap<&str, TopicSize>) {
+    CORE.topics.set_sizes(sizes);
 }
 
 /// The record bytes produced to and fetched from all topics. The sums fall when a topic goes away.
@@ -626,7 +631,7 @@ pub fn render() -> String {
         process::cpu_seconds()
     ));
     core.histograms.render(&mut page);
-    core.topics.render(&mut page);
+    core.topics.render(&mut page, core.started.elapsed());
     core.lags.render(&mut page);
     page
 }

@@ -96,6 +96,8 @@ declare_metrics! {
     TOPIC_BYTES: Counter = "logd_topic_bytes_total", labels ["topic", "direction"];
     /// records produced to the busiest topics; all other topics are summed as _other
     TOPIC_RECORDS: Counter = "logd_topic_records_total", labels ["topic"];
+    /// size of the partitions that this broker leads, on its disk (local) and in the bucket (remote), for the largest and the busiest topics; all others are summed as _other
+    TOPIC_SIZE: Gauge = "logd_topic_size_bytes", labels ["topic", "tier"];
     /// topics in the cluster
     TOPICS: Gauge = "logd_topics";
     /// partitions in the cluster, including those of internal topics

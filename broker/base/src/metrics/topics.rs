@@ -1,14 +1,31 @@
-//! Traffic per topic, with a bound on how many topics are told apart.
+//! Traffic and size per topic, with a bound on the number of series.
 //!
-//! Promise: there are never more series than the limit allows, whatever topics clients create.
-//! `_other` never decreases. A deleted topic disappears.
-//! Not here: anything but counting.
+//! The recently busiest topics have their own series. Each byte counts once, either there or in `_other`, and no counter
+//! decreases when a topic gains or loses its series. A deleted topic disappears.
 
-use super::table::{Metric, TOPIC_BYTES, TOPIC_RECORDS};
+use super::table::{Metric, TOPIC_BYTES, TOPIC_RECORDS, TOPIC_SIZE};
 use parking_lot::Mutex;
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+const OTHER: &str = "_other";
+
+/// Traffic of this age counts half in the ranking of topics.
+const HALF_LIFE: Duration = Duration::from_secs(300);
+
+/// A topic takes over the series of another only if it is this much busier, so that similar topics do not alternate.
+const TAKEOVER_FACTOR: f64 = 2.0;
+
+/// The size of a topic's partitions that this broker leads. A record can be in both tiers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TopicSize {
+    pub local_bytes: u64,
+    pub remote_bytes: u64,
+}
 
 /// A topic's counters, held by its partitions. When the last holder is gone, the topic is
 /// forgotten.
@@ -65,11 +82,20 @@ impl Counts {
 struct Known {
     name: String,
     traffic: Weak<TopicTraffic>,
-    /// Has a series of its own; keeps it as long as it lives, since a series that moves in and out of
-    /// `_other` makes every rate wrong.
+    /// Has a series of its own.
     shown: bool,
-    /// What was counted in `_other` already.
-    in_other: Counts,
+    /// The traffic up to the last scrape.
+    sampled: Counts,
+    /// The part of `sampled` that is not in `_other`.
+    exported: Counts,
+    /// Bytes in and out, decayed by [`HALF_LIFE`].
+    recent_bytes: f64,
+}
+
+impl Known {
+    fn rank(&self) -> f64 {
+        self.recent_bytes * if self.shown { TAKEOVER_FACTOR } else { 1.0 }
+    }
 }
 
 #[derive(Debug)]
@@ -82,6 +108,9 @@ pub struct Topics {
 struct State {
     known: Vec<Known>,
     other: Counts,
+    sampled_at: Duration,
+    /// The largest first.
+    sizes: Vec<(String, TopicSize)>,
 }
 
 impl Topics {
@@ -114,14 +143,48 @@ impl Topics {
             name: name.to_owned(),
             traffic: Arc::downgrade(&traffic),
             shown: false,
-            in_other: Counts::default(),
+            sampled: Counts::default(),
+            exported: Counts::default(),
+            recent_bytes: 0.0,
         });
         traffic
     }
 
-    /// The series in Prometheus' text form.
-    pub fn render(&self, out: &mut String) {
-        let rows = self.sample();
+    pub fn set_sizes(&self, sizes: HashMap<&str, TopicSize>) {
+        let mut sizes = Vec::from_iter(sizes);
+        sizes.sort_by_key(|(name, size)| (Reverse(size.local_bytes.max(size.remote_bytes)), *name));
+        let sizes = sizes
+            .into_iter()
+            .map(|(name, size)| (name.to_owned(), size));
+        self.state.lock().sizes = sizes.collect();
+    }
+
+    /// Writes the sizes of the largest topics and of `busiest`.
+    fn render_sizes(&self, out: &mut String, busiest: &HashSet<&str>) {
+        let Metric { name, help, .. } = TOPIC_SIZE;
+        let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} gauge");
+        let mut write = |topic: &str, size: TopicSize| {
+            for (tier, bytes) in [("local", size.local_bytes), ("remote", size.remote_bytes)] {
+                let _ = writeln!(out, "{name}{{topic=\"{topic}\",tier=\"{tier}\"}} {bytes}");
+            }
+        };
+        let (state, mut other) = (self.state.lock(), TopicSize::default());
+        for (rank, (topic, size)) in state.sizes.iter().enumerate() {
+            if topic != OTHER && (rank < self.shown_max || busiest.contains(topic.as_str())) {
+                write(topic, *size);
+            } else {
+                other.local_bytes += size.local_bytes;
+                other.remote_bytes += size.remote_bytes;
+            }
+        }
+        write(OTHER, other);
+        out.push('\n');
+    }
+
+    /// The series in Prometheus' text form. `now` is monotonic.
+    pub fn render(&self, out: &mut String, now: Duration) {
+        let rows = self.sample(now);
+        self.render_sizes(out, &rows.iter().map(|row| row.0.as_str()).collect());
         let mut write = |metric: &Metric, lines: &dyn Fn(&mut String, &str, Counts)| {
             let _ = writeln!(out, "# HELP {} {}", metric.name, metric.help);
             let _ = writeln!(out, "# TYPE {} counter", metric.name);
@@ -154,43 +217,50 @@ impl Topics {
     }
 
     /// The topics that are shown, with their counts; the last row is `_other`.
-    fn sample(&self) -> Vec<(String, Counts)> {
+    fn sample(&self, now: Duration) -> Vec<(String, Counts)> {
         let mut state = self.state.lock();
-        let State { known, other } = &mut *state;
+        let State {
+            known,
+            other,
+            sampled_at,
+            ..
+        } = &mut *state;
+        let decay = 0.5_f64.powf(now.saturating_sub(*sampled_at).div_duration_f64(HALF_LIFE));
+        *sampled_at = now;
         known.retain(|k| k.traffic.strong_count() > 0);
-        let counts = |k: &Known| {
-            k.traffic
-                .upgrade()
-                .map(|t| t.counts())
-                .unwrap_or(k.in_other)
-        };
-        let shown = known.iter().filter(|k| k.shown).count();
-        let mut waiting: Vec<&mut Known> = known
-            .iter_mut()
-            .filter(|k| !k.shown && counts(k) != Counts::default())
-            .collect();
-        waiting.sort_by_key(|k| {
-            let c = counts(k);
-            std::cmp::Reverse(c.bytes_in + c.bytes_out)
-        });
-        for promoted in waiting
-            .into_iter()
-            .take(self.shown_max.saturating_sub(shown))
-        {
-            promoted.shown = true;
-        }
-        let mut rows = Vec::new();
+        let is_full = known.iter().filter(|k| k.shown).count() >= self.shown_max;
+        let mut active = Vec::new();
         for topic in known.iter_mut() {
-            let now = counts(topic);
+            let total = topic
+                .traffic
+                .upgrade()
+                .map_or(topic.sampled, |t| t.counts());
+            let added = total.since(topic.sampled);
+            topic.sampled = total;
+            topic.recent_bytes =
+                topic.recent_bytes * decay + (added.bytes_in + added.bytes_out) as f64;
+            if topic.name == OTHER {
+                other.add(added);
+            } else if total != Counts::default() {
+                active.push((topic, added));
+            }
+        }
+        active.sort_by(|(a, _), (b, _)| b.rank().total_cmp(&a.rank()).then(b.shown.cmp(&a.shown)));
+        let mut rows = Vec::new();
+        for (topic, added) in active {
+            // `rate()` misses a series' first sample, so the traffic that causes a takeover stays in `_other`.
+            let takes_over = is_full && !topic.shown;
+            topic.shown = rows.len() < self.shown_max;
+            match topic.shown && !takes_over {
+                true => topic.exported.add(added),
+                false => other.add(added),
+            }
             if topic.shown {
-                rows.push((topic.name.clone(), now.since(topic.in_other)));
-            } else {
-                other.add(now.since(topic.in_other));
-                topic.in_other = now;
+                rows.push((topic.name.clone(), topic.exported));
             }
         }
         rows.sort_by(|a, b| a.0.cmp(&b.0));
-        rows.push(("_other".to_owned(), *other));
+        rows.push((OTHER.to_owned(), *other));
         rows
     }
 }
@@ -215,12 +285,12 @@ mod tests {
                 t
             })
             .into();
-        let rows = topics.sample();
+        let rows = topics.sample(Duration::ZERO);
         assert_eq!(row(&rows, "b"), Some(30));
         assert_eq!(row(&rows, "c"), Some(20));
         assert_eq!((row(&rows, "a"), row(&rows, "_other")), (None, Some(10)));
         held[0].produced(1, 5);
-        assert_eq!(row(&topics.sample(), "_other"), Some(15));
+        assert_eq!(row(&topics.sample(Duration::ZERO), "_other"), Some(15));
     }
 
     #[test]
@@ -229,10 +299,10 @@ mod tests {
         let (a, b) = (topics.traffic("a"), topics.traffic("b"));
         a.produced(1, 100);
         b.produced(1, 7);
-        assert_eq!(row(&topics.sample(), "_other"), Some(7));
+        assert_eq!(row(&topics.sample(Duration::ZERO), "_other"), Some(7));
         drop(a);
         b.produced(1, 3);
-        let rows = topics.sample();
+        let rows = topics.sample(Duration::ZERO);
         assert_eq!(row(&rows, "a"), None);
         assert_eq!(
             row(&rows, "b"),
@@ -248,7 +318,7 @@ mod tests {
         let (one, two) = (topics.traffic("a"), topics.traffic("a"));
         one.produced(1, 1);
         two.produced(1, 1);
-        assert_eq!(row(&topics.sample(), "a"), Some(2));
+        assert_eq!(row(&topics.sample(Duration::ZERO), "a"), Some(2));
     }
 
     #[test]
@@ -258,9 +328,59 @@ mod tests {
         a.produced(2, 10);
         a.fetched(4);
         let mut text = String::new();
-        topics.render(&mut text);
+        topics.render(&mut text, Duration::ZERO);
         assert!(text.contains("logd_topic_bytes_total{topic=\"a.b-c\",direction=\"in\"} 10\n"));
         assert!(text.contains("logd_topic_bytes_total{topic=\"a.b-c\",direction=\"out\"} 4\n"));
         assert!(text.contains("logd_topic_records_total{topic=\"a.b-c\"} 2\n"));
+    }
+
+    #[test]
+    fn a_much_busier_topic_takes_over_a_series_and_no_byte_counts_twice() {
+        let topics = Topics::new(1);
+        let (a, b) = (topics.traffic("a"), topics.traffic("b"));
+        let step = |half_lives: u32, to_a, to_b| {
+            a.produced(1, to_a);
+            b.produced(1, to_b);
+            let rows = topics.sample(HALF_LIFE * half_lives);
+            ["a", "b", OTHER].map(|topic| row(&rows, topic))
+        };
+        assert_eq!(step(0, 1000, 0), [Some(1000), None, Some(0)]);
+        assert_eq!(step(0, 0, 1500), [Some(1000), None, Some(1500)]);
+        assert_eq!(step(20, 1, 10), [None, Some(0), Some(1511)]);
+        assert_eq!(step(20, 0, 10), [None, Some(10), Some(1511)]);
+        assert_eq!(step(20, 100, 0), [Some(1000), None, Some(1611)]);
+    }
+
+    #[test]
+    fn the_largest_and_the_busiest_topics_have_sizes() {
+        let topics = Topics::new(1);
+        let busy = topics.traffic("busy");
+        busy.produced(1, 1);
+        let sizes = [
+            ("busy", 1, 0),
+            ("tiered", 2, 90),
+            ("a", 10, 3),
+            ("b", 20, 4),
+        ];
+        let sizes = sizes.map(|(name, local_bytes, remote_bytes)| {
+            (
+                name,
+                TopicSize {
+                    local_bytes,
+                    remote_bytes,
+                },
+            )
+        });
+        topics.set_sizes(sizes.into());
+        let mut text = String::new();
+        topics.render(&mut text, Duration::ZERO);
+        for series in [
+            r#""busy",tier="local"} 1"#,
+            r#""tiered",tier="remote"} 90"#,
+            r#""_other",tier="local"} 30"#,
+            r#""_other",tier="remote"} 7"#,
+        ] {
+            assert!(text.contains(series), "{text}");
+        }
     }
 }

@@ -34,6 +34,10 @@ async fn the_topic_page_shows_both_tiers_and_why_uploads_fail() {
         until_seen(texts[0], || browser.get("/console/topics/tiered"), has_all).await;
     };
     shows([">current<", "Remote size"]).await;
+    for tier in ["local", "remote"] {
+        let series = format!(r#"logd_topic_size_bytes{{topic="tiered",tier="{tier}"}}"#);
+        assert!(broker.metric(&series) > 0.0, "{series}");
+    }
     let local = browser.get("/console/topics/local").await;
     assert!(
         local.status == 200 && !local.body.contains("Remote"),
