@@ -185,20 +185,33 @@ impl Coordinator {
     }
 
     /// Keeps the gauges of groups and members true to within ten seconds, until it is dropped.
-    pub async fn keep_counted(self: Arc<Self>) {
+    /// `share_groups` returns the number of members of each share group, or `None` while they load.
+    pub async fn keep_counted<F: Future<Output = Option<Vec<usize>>>>(
+        self: Arc<Self>,
+        share_groups: impl Fn() -> F,
+    ) {
+        let mut share = Vec::new();
         loop {
             tokio::time::sleep(COUNT_EVERY).await;
             // While groups are loaded, the last count stands.
+            share = share_groups().await.unwrap_or(share);
             if let Ok(counted) = self.service.query_all(Message::Count).await {
-                let of_state = |state| counted.values().filter_map(|c| c.by_state.get(state)).sum();
-                let by_state = Membership::STATE_NAMES.map(|state| (state, of_state(state)));
+                let empty = share.iter().filter(|members| **members == 0).count();
+                let by_state = Membership::STATE_NAMES.map(|state| {
+                    let groups: usize =
+                        counted.values().filter_map(|c| c.by_state.get(state)).sum();
+                    match state {
+                        "Empty" => (state, groups + empty),
+                        "Stable" => (state, groups + share.len() - empty),
+                        _ => (state, groups),
+                    }
+                });
                 let of_type = |name| counted.values().filter_map(|c| c.by_type.get(name)).sum();
-                let by_type = Membership::TYPE_NAMES.map(|name| (name, of_type(name)));
-                metrics::set_groups(
-                    &by_state,
-                    &by_type,
-                    counted.values().map(|c| c.members).sum(),
-                );
+                let mut by_type: Vec<(&str, usize)> =
+                    Vec::from(Membership::TYPE_NAMES.map(|name| (name, of_type(name))));
+                by_type.push(("share", share.len()));
+                let members = counted.values().map(|c| &c.members).chain(&share).sum();
+                metrics::set_groups(&by_state, &by_type, members);
             }
         }
     }

@@ -118,6 +118,10 @@ impl ShareGroup {
             || !self.partitions.is_empty()
     }
 
+    pub fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
     pub fn has_members(&self) -> bool {
         !self.members.is_empty()
     }

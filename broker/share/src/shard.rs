@@ -21,7 +21,7 @@ const WRITE_RETRY_MS: Millis = 100;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedGroup {
     pub id: Name,
-    pub has_members: bool,
+    pub members: usize,
 }
 
 /// A group's progress in one partition: its lag is the high watermark minus `offset`.
@@ -151,7 +151,7 @@ impl Shard for ShareShard {
             Message::List(responder) => {
                 let listed = self.groups.iter().map(|(id, group)| ListedGroup {
                     id: id.clone(),
-                    has_members: group.has_members(),
+                    members: group.member_count(),
                 });
                 drop(responder.send(listed.collect()));
             }

@@ -35,7 +35,12 @@ pub(super) fn spawn_group_tasks(
     Coordinators { groups, share, .. }: &Coordinators,
     tasks: &mut JoinSet<()>,
 ) {
-    tasks.spawn(groups.clone().keep_counted());
+    let counted = share.clone();
+    tasks.spawn(
+        groups
+            .clone()
+            .keep_counted(move || share_member_counts(counted.clone())),
+    );
     let shown = member.settings.clone();
     let (cluster, share_groups) = (member.cluster.clone(), share.clone());
     tasks.spawn(consumer_groups::keep_lags(
@@ -56,6 +61,11 @@ pub(super) fn spawn_group_tasks(
         groups.clone(),
         share.clone(),
     ));
+}
+
+async fn share_member_counts(share: Arc<ShareGroups>) -> Option<Vec<usize>> {
+    let groups = share.coordinator().list().await.ok()?;
+    Some(groups.iter().map(|group| group.members).collect())
 }
 
 async fn share_positions(

@@ -94,7 +94,7 @@ declare_metrics! {
     // Topics.
     /// record bytes in and out of the busiest topics; all other topics are summed as _other
     TOPIC_BYTES: Counter = "logd_topic_bytes_total", labels ["topic", "direction"];
-    /// records produced to the busiest topics; all other topics are summed as _other
+    /// records produced or mirrored to the busiest topics; all other topics are summed as _other
     TOPIC_RECORDS: Counter = "logd_topic_records_total", labels ["topic"];
     /// size of the partitions that this broker leads, on its disk (local) and in the bucket (remote), for the largest and the busiest topics; all others are summed as _other
     TOPIC_SIZE: Gauge = "logd_topic_size_bytes", labels ["topic", "tier"];
@@ -182,9 +182,9 @@ declare_metrics! {
     PREVIOUS_DISK_FAILURE: Gauge = "logd_storage_previous_run_failed";
 
     // Groups.
-    /// consumer groups coordinated by this broker
+    /// consumer and share groups coordinated by this broker
     GROUPS: Gauge = "logd_groups", labels ["state"];
-    /// consumer groups coordinated by this broker, by protocol: classic or consumer
+    /// groups coordinated by this broker, by type: classic, consumer or share
     GROUPS_BY_TYPE: Gauge = "logd_groups_by_type", labels ["type"];
     /// consumer lag: high watermark minus committed offset; the largest values, up to limits.group_lag_series
     GROUP_LAG: Gauge = "logd_group_lag_records", labels ["group", "topic", "partition"];
@@ -192,7 +192,7 @@ declare_metrics! {
     GROUP_LAG_SECONDS: Gauge = "logd_group_lag_seconds", labels ["group", "topic", "partition"];
     /// committed offsets without a lag series: over the series limit (limit), or leader unreachable and high watermark unknown (elsewhere)
     GROUP_LAG_HIDDEN: Gauge = "logd_group_lag_hidden", labels ["reason"];
-    /// members of the consumer groups coordinated by this broker
+    /// members of the consumer and share groups coordinated by this broker
     GROUP_MEMBERS: Gauge = "logd_group_members";
     /// consumer group rebalances (new generations and target assignments)
     GROUP_REBALANCES: Counter = "logd_group_rebalances_total";

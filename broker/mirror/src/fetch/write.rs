@@ -69,7 +69,12 @@ impl Write {
                 {
                     Box::pin(losses.record(MirrorLoss::Compacted { partition, end })).await?;
                 }
+                let data = batches.iter().filter(|(h, _)| !h.attributes.is_control());
+                let records: u64 = data
+                    .map(|(h, _)| u64::try_from(h.record_count).unwrap_or(0))
+                    .sum();
                 local.mirror().append(from, batches).await?;
+                local.traffic().produced(records, bytes as u64);
                 link.copied_bytes.fetch_add(bytes as u64, Relaxed);
                 mirror
                     .progress

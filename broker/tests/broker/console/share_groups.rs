@@ -33,6 +33,13 @@ async fn a_share_group_is_shown_with_its_lag_and_can_be_deleted() {
     }
     let series = r#"logd_group_lag_records{group="workers",topic="jobs",partition="0"}"#;
     until_seen("the lag", async || broker.metric(series), |lag| *lag == 2.0).await;
+    for series in [
+        r#"logd_groups_by_type{type="share"}"#,
+        r#"logd_groups{state="Stable"}"#,
+        "logd_group_members",
+    ] {
+        until_seen(series, async || broker.metric(series), |n| *n == 1.0).await;
+    }
 
     consumer.close().await.unwrap();
     let deleted = browser
