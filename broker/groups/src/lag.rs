@@ -22,8 +22,15 @@ const STALE_ROUNDS_MAX: u32 = 3;
 /// Committed offsets that are read at a time: some megabytes.
 pub(super) const LOOKED_AT_MAX: usize = 50_000;
 
-/// High watermarks by topic and partition; `None` if unknown. Deleted partitions have no entry.
-pub type HighWatermarks = HashMap<(Name, i32), Option<i64>>;
+/// A partition's high watermark and log start offset. The later of two observations compares greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Watermarks {
+    pub high: i64,
+    pub low: i64,
+}
+
+/// Watermarks by topic and partition; `None` if unknown. Deleted partitions have no entry.
+pub type HighWatermarks = HashMap<(Name, i32), Option<Watermarks>>;
 
 /// Finds high watermarks anywhere in the cluster.
 pub trait HighWatermarkSource: Send {
@@ -64,12 +71,20 @@ pub struct Looked {
 }
 
 impl Committed {
+    /// How many offsets left the log before the group committed them.
+    fn deleted(&self, watermarks: &HighWatermarks) -> u64 {
+        match watermarks.get(&(self.topic.clone(), self.partition)) {
+            Some(Some(log)) if (0..log.low).contains(&self.offset) => log.low.abs_diff(self.offset),
+            _ => 0,
+        }
+    }
+
     fn position(&self) -> (Name, i32, i64) {
         (self.topic.clone(), self.partition, self.offset)
     }
 }
 
-/// The `shown_max` largest lags in records, in descending order.
+/// The `shown_max` largest lags in records, in descending order. Those with deleted records come first.
 fn lags(
     looked: Looked,
     watermarks: &HighWatermarks,
@@ -91,10 +106,16 @@ fn lags(
             continue;
         };
         // A group may commit an offset beyond the high watermark.
-        let records = u64::try_from(end.saturating_sub(c.offset)).unwrap_or(0);
+        let records = u64::try_from(end.high.saturating_sub(c.offset)).unwrap_or(0);
         lags.push((c, records));
     }
-    lags.sort_by_cached_key(|(c, records)| (Reverse(*records), c.group.clone(), c.position()));
+    lags.sort_by_cached_key(|(c, records)| {
+        (
+            Reverse((c.deleted(watermarks), *records)),
+            c.group.clone(),
+            c.position(),
+        )
+    });
     hidden.over_limit += lags.len().saturating_sub(shown_max);
     lags.truncate(shown_max);
     (lags, hidden)
@@ -113,6 +134,7 @@ fn lagging_positions(lags: &[(Committed, u64)]) -> Vec<(Name, i32, i64)> {
 /// `now` is the time since the Unix epoch.
 fn with_ages(
     lags: Vec<(Committed, u64)>,
+    watermarks: &HighWatermarks,
     timestamps: &RecordTimestamps,
     now: Duration,
 ) -> Vec<GroupLag> {
@@ -130,6 +152,7 @@ fn with_ages(
             topic: c.topic.to_string(),
             partition: c.partition,
             records,
+            deleted: c.deleted(watermarks),
             age,
         }
     });
@@ -147,14 +170,14 @@ pub async fn keep(
     let mut stale_rounds = 0;
     loop {
         tokio::time::sleep(REFRESH_INTERVAL).await;
-        let read = async {
+        let read = || async {
             let mut offsets = coordinator.committed(LOOKED_AT_MAX).await?;
             offsets
                 .committed
                 .extend(share_positions(LOOKED_AT_MAX).await);
             Ok::<_, Refusal>(offsets)
         };
-        let offsets = match tokio::time::timeout(REFRESH_INTERVAL, read).await {
+        let mut offsets = match tokio::time::timeout(REFRESH_INTERVAL, read()).await {
             Ok(Ok(offsets)) => offsets,
             error => {
                 tracing::debug!(?error, "cannot read committed offsets for consumer lag");
@@ -169,11 +192,18 @@ pub async fn keep(
         let committed = offsets.committed.iter();
         let partitions = committed.map(|c| (c.topic.clone(), c.partition)).collect();
         let watermarks = source.fetch(partitions).await;
+        // Kafka Streams deletes records right after it commits them. Only a commit read after the log start proves a loss.
+        if offsets.committed.iter().any(|c| c.deleted(&watermarks) > 0) {
+            match tokio::time::timeout(REFRESH_INTERVAL, read()).await {
+                Ok(Ok(current)) => offsets = current,
+                _ => continue,
+            }
+        }
         let limit = shown_max();
         let (lags, hidden) = lags(offsets, &watermarks, limit);
         let timestamps = timestamp_source.fetch(lagging_positions(&lags)).await;
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let lags = with_ages(lags, &timestamps, now.unwrap_or_default());
+        let lags = with_ages(lags, &watermarks, &timestamps, now.unwrap_or_default());
         metrics::set_group_lags(lags, hidden, limit);
     }
 }
@@ -201,7 +231,8 @@ mod tests {
             more: 3,
         };
         // Partition 1 is offline, and partition 4 does not exist.
-        let watermarks = (0..4).map(|p| (("t".into(), p), (p != 1).then_some(100)));
+        let log = Watermarks { high: 100, low: 0 };
+        let watermarks = (0..4).map(|p| (("t".into(), p), (p != 1).then_some(log)));
         let (lags, hidden) = lags(looked, &watermarks.collect(), 10);
         let records: Vec<_> = lags.iter().map(|(c, lag)| (c.partition, *lag)).collect();
         assert_eq!(records, [(0, 60), (2, 0)]);
@@ -235,9 +266,37 @@ mod tests {
             (4, Some(-1)),
         ];
         let found = found.map(|(offset, ms)| (("t".into(), 0, offset), ms));
-        let lags = with_ages(lags, &found.into(), Duration::from_secs(10));
+        let lags = with_ages(
+            lags,
+            &HighWatermarks::new(),
+            &found.into(),
+            Duration::from_secs(10),
+        );
         let seconds: Vec<_> = lags.iter().map(|l| l.age.map(|a| a.as_secs())).collect();
         let expected = [Some(6), Some(6), Some(0), Some(0), None, None, Some(0)];
         assert_eq!(seconds, expected);
+    }
+
+    #[test]
+    fn deleted_records_are_counted_and_exported_before_larger_lags() {
+        let committed = [(0, 10), (0, 90), (0, -1), (1, 0)].map(|(partition, offset)| Committed {
+            group: "g".into(),
+            topic: "t".into(),
+            partition,
+            offset,
+        });
+        let watermarks = HighWatermarks::from(
+            [(0, 90, 100), (1, 0, 5000)]
+                .map(|(p, low, high)| (("t".into(), p), Some(Watermarks { high, low }))),
+        );
+        assert_eq!(
+            committed.each_ref().map(|c| c.deleted(&watermarks)),
+            [80, 0, 0, 0]
+        );
+        let looked = Looked {
+            committed: committed.to_vec(),
+            more: 0,
+        };
+        assert_eq!(lags(looked, &watermarks, 1).0, [(committed[0].clone(), 90)]);
     }
 }

@@ -34,7 +34,7 @@ pub use coordinator::{Answer, Coordinator};
 pub use event::*;
 pub use groups::{Listed, Staged};
 pub use lag::{
-    Committed, HighWatermarkSource, HighWatermarks, RecordTimestamps, TimestampSource,
+    Committed, HighWatermarkSource, HighWatermarks, RecordTimestamps, TimestampSource, Watermarks,
     keep as keep_lags,
 };
 pub use limits::Limits;

@@ -1,10 +1,9 @@
-//! Collects high watermarks from partition leaders, for the consumer lag metric.
+//! Collects high watermarks and log start offsets from partition leaders, for the consumer lag metrics.
 //!
-//! Remote leaders are queried with the admin service's ListPartitions call, which every release
-//! serves and which brokers may call on each other in a secured cluster.
+//! Remote leaders are queried through the admin service, which brokers may call on each other in a secured cluster.
 
 use crate::cluster::{Cluster, ClusterState};
-use crate::consumer_groups::{HighWatermarkSource, HighWatermarks, Name};
+use crate::consumer_groups::{HighWatermarkSource, HighWatermarks, Name, Watermarks};
 use crate::partition::Registry;
 use futures_util::future::join_all;
 use logd_proto::Uuid;
@@ -17,7 +16,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// By topic id, so that a recreated topic inherits nothing.
-type ByPartitionId = HashMap<(Uuid, i32), i64>;
+type ByPartitionId = HashMap<(Uuid, i32), Watermarks>;
 
 pub(super) struct HighWatermarkCollector {
     cluster: Arc<Cluster>,
@@ -64,25 +63,49 @@ impl HighWatermarkCollector {
         // If a deposed leader responds too, the highest leader epoch wins.
         led.sort_by_key(|p| p.epoch);
         led.iter()
-            .filter_map(|p| Some(((view.topic(&p.topic)?.id, p.partition), p.high_watermark?)))
+            .filter_map(|p| {
+                let (low, high) = (p.log_start, p.high_watermark);
+                Some((
+                    (view.topic(&p.topic)?.id, p.partition),
+                    Watermarks { high, low },
+                ))
+            })
             .collect()
     }
 
     /// Returns nothing if the broker does not respond in time.
-    async fn partitions_led_by(&self, address: &str, topic: &str) -> Vec<api::Partition> {
-        let request = api::ListPartitionsRequest {
-            topic: topic.to_owned(),
-            led_here: true,
-        };
+    async fn partitions_led_by(&self, address: &str, topic: &str) -> Vec<api::LogOffsets> {
         let call = async {
             let channel = self.cluster.peers.connector().open(address).await?;
             let mut client =
                 AdminClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
-            anyhow::Ok(client.list_partitions(request).await?.into_inner())
+            let request = api::ListLogOffsetsRequest {
+                topic: topic.to_owned(),
+            };
+            match client.list_log_offsets(request).await {
+                Err(status) if status.code() == tonic::Code::Unimplemented => {}
+                response => return anyhow::Ok(response?.into_inner().partitions),
+            }
+            // An older release reports no log start, so no record counts as deleted.
+            let request = api::ListPartitionsRequest {
+                topic: topic.to_owned(),
+                led_here: true,
+            };
+            let led = client.list_partitions(request).await?.into_inner();
+            let led = led.partitions.into_iter().filter_map(|p| {
+                Some(api::LogOffsets {
+                    high_watermark: p.high_watermark?,
+                    log_start: 0,
+                    topic: p.topic,
+                    partition: p.partition,
+                    epoch: p.epoch,
+                })
+            });
+            Ok(led.collect())
         };
         let response = tokio::time::timeout(REQUEST_TIMEOUT, call).await;
         match response.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok(response) => response.partitions,
+            Ok(partitions) => partitions,
             Err(error) => {
                 tracing::debug!(address, %error, "cannot fetch high watermarks for consumer lag");
                 Vec::new()
@@ -103,7 +126,13 @@ impl HighWatermarkSource for HighWatermarkCollector {
             };
             let id = (topic.id, index);
             let replica = self.registry.get(&topic.id, index);
-            let local = replica.as_ref().map(|r| r.offsets().high_watermark);
+            let local = replica
+                .as_ref()
+                .map(|r| r.offsets())
+                .map(|offsets| Watermarks {
+                    high: offsets.high_watermark,
+                    low: offsets.log_start,
+                });
             let from_leader = match replica.is_some_and(|r| r.lease().is_active()) {
                 true => local,
                 false => remote.get(&id).copied(),

@@ -227,6 +227,16 @@ impl Admin for OperatorService {
         Ok(Response::new(listed))
     }
 
+    async fn list_log_offsets(
+        &self,
+        request: Request<api::ListLogOffsetsRequest>,
+    ) -> Answer<api::ListLogOffsetsResponse> {
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
+        Ok(Response::new(
+            ready.list_log_offsets(&request.get_ref().topic),
+        ))
+    }
+
     async fn list_failovers(
         &self,
         request: Request<api::ListFailoversRequest>,

@@ -69,6 +69,27 @@ impl Ready {
         })
     }
 
+    pub(super) fn list_log_offsets(&self, wanted: &str) -> api::ListLogOffsetsResponse {
+        let (view, mut partitions) = (self.cluster.view(), Vec::new());
+        for replica in self.registry.all() {
+            let leadership = replica.leadership();
+            if leadership.serving
+                && let Some(topic) = view.topic_by_id(&replica.topic_id())
+                && (wanted.is_empty() || topic.name == wanted)
+            {
+                let offsets = replica.offsets();
+                partitions.push(api::LogOffsets {
+                    topic: topic.name.clone(),
+                    partition: replica.index(),
+                    epoch: leadership.epoch.into(),
+                    log_start: offsets.log_start,
+                    high_watermark: offsets.high_watermark,
+                });
+            }
+        }
+        api::ListLogOffsetsResponse { partitions }
+    }
+
     pub(super) async fn list_record_timestamps(
         &self,
         request: api::ListRecordTimestampsRequest,

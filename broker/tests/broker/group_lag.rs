@@ -1,8 +1,9 @@
-//! Consumer lag in seconds, where the coordinator has no replica of the partition.
+//! Consumer lag in seconds and records deleted unread, where the coordinator has no replica of the partition.
 
 use crate::common::members::{Member, until_seen};
 use crate::common::metric;
 use crate::common::requests::*;
+use logd_client::Client;
 use logd_proto::message;
 use logd_proto::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -29,10 +30,16 @@ async fn lag_in_seconds_comes_from_each_partitions_leader() {
         until_seen("the records are stored", send, |code| *code == 0).await;
     }
 
+    let admin = Client::builder([brokers[0].kafka.to_string()])
+        .build()
+        .admin();
+    let starts = [(0, 1), (1, 2), (2, 2)].into();
+    admin.delete_records("t", &starts).await.expect("deleted");
+
     let partitions = (0..3).map(|partition_index| {
         message!(OffsetCommitRequestPartition {
             partition_index,
-            committed_offset: i64::from(partition_index) + 1,
+            committed_offset: [0, 0, 3][partition_index as usize],
         })
     });
     let commit = message!(OffsetCommitRequest {
@@ -67,4 +74,11 @@ async fn lag_in_seconds_comes_from_each_partitions_leader() {
         })
     };
     until_seen("the lag in days", days, |days| *days == [3, 2, 1]).await;
+    let deleted = [0, 1, 2].map(|n| {
+        let series =
+            format!(r#"logd_group_deleted_records{{group="g",topic="t",partition="{n}"}}"#);
+        let values = brokers.iter().map(|broker| metric(broker.admin, &series));
+        values.fold(0.0, f64::max) as i64
+    });
+    assert_eq!(deleted, [1, 2, 0]);
 }

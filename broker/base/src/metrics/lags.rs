@@ -4,7 +4,7 @@
 //! behind are shown, and the others are counted. A group that is deleted disappears.
 //! Not here: finding out the lags (`consumer_groups`).
 
-use super::table::{GROUP_LAG, GROUP_LAG_HIDDEN, GROUP_LAG_SECONDS};
+use super::table::{GROUP_DELETED, GROUP_LAG, GROUP_LAG_HIDDEN, GROUP_LAG_SECONDS};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::fmt::Write;
@@ -17,6 +17,8 @@ pub struct GroupLag {
     pub topic: String,
     pub partition: i32,
     pub records: u64,
+    /// The part of `records` that is below the log start offset.
+    pub deleted: u64,
     /// The age of the first uncommitted record; `None` if unknown.
     pub age: Option<Duration>,
 }
@@ -37,7 +39,7 @@ fn furthest(mut lags: Vec<GroupLag>, shown_max: usize) -> (Vec<GroupLag>, usize)
     let name = |l: &GroupLag| (l.group.clone(), l.topic.clone(), l.partition);
     let over = lags.len().saturating_sub(shown_max);
     if over > 0 {
-        lags.sort_by_cached_key(|l| (Reverse(l.records), name(l)));
+        lags.sort_by_cached_key(|l| (Reverse((l.deleted, l.records)), name(l)));
         lags.truncate(shown_max);
     }
     lags.sort_by_cached_key(name);
@@ -62,7 +64,12 @@ impl Lags {
     pub fn render(&self, out: &mut String) {
         let state = self.0.lock();
         let (shown, hidden) = &*state;
-        for metric in [GROUP_LAG, GROUP_LAG_SECONDS, GROUP_LAG_HIDDEN] {
+        for metric in [
+            GROUP_LAG,
+            GROUP_DELETED,
+            GROUP_LAG_SECONDS,
+            GROUP_LAG_HIDDEN,
+        ] {
             let name = metric.name;
             let _ = writeln!(out, "# HELP {name} {}", metric.help);
             let _ = writeln!(out, "# TYPE {name} gauge");
@@ -70,6 +77,7 @@ impl Lags {
                 for l in shown {
                     let value = match l.age {
                         _ if name == GROUP_LAG.name => l.records.to_string(),
+                        _ if name == GROUP_DELETED.name => l.deleted.to_string(),
                         Some(age) => format!("{:.3}", age.as_secs_f64()),
                         None => continue,
                     };
@@ -100,6 +108,7 @@ mod tests {
             topic: "t".into(),
             partition,
             records,
+            deleted: 0,
             age: (records == 5).then_some(Duration::from_millis(1500)),
         }
     }

@@ -190,6 +190,8 @@ declare_metrics! {
     GROUP_LAG: Gauge = "logd_group_lag_records", labels ["group", "topic", "partition"];
     /// age of the first record that the group has not committed; 0 without lag, absent if unknown
     GROUP_LAG_SECONDS: Gauge = "logd_group_lag_seconds", labels ["group", "topic", "partition"];
+    /// offsets that were deleted before the group committed them: log start offset minus committed offset, or 0
+    GROUP_DELETED: Gauge = "logd_group_deleted_records", labels ["group", "topic", "partition"];
     /// committed offsets without a lag series: over the series limit (limit), or leader unreachable and high watermark unknown (elsewhere)
     GROUP_LAG_HIDDEN: Gauge = "logd_group_lag_hidden", labels ["reason"];
     /// members of the consumer and share groups coordinated by this broker

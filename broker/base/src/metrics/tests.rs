@@ -39,6 +39,7 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
         topic: "orders".into(),
         partition: 0,
         records: 5,
+        deleted: 0,
         age: Some(Duration::from_secs(1)),
     };
     set_group_lags(vec![lag], HiddenLags::default(), 1);

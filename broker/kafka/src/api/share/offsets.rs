@@ -96,7 +96,7 @@ async fn offsets_of(
                 leader_epoch: snapshot.and_then(|s| s.leader_epoch).unwrap_or(0),
                 lag: snapshot
                     .zip(end)
-                    .map_or(-1, |(s, end)| (end - s.position()).max(0)),
+                    .map_or(-1, |(s, end)| (end.high - s.position()).max(0)),
                 error_code,
                 error_message,
             })
