@@ -95,6 +95,8 @@ pub trait Backend: Send + Sync + 'static {
         positions: Vec<admin::LogPosition>,
     ) -> Reply<'_, admin::ListRecordTimestampsResponse>;
 
+    fn share_records(&self, group: String) -> Reply<'_, admin::CountShareRecordsResponse>;
+
     fn backup_status(&self, topic: String) -> Reply<'_, backup::StatusResponse>;
 
     fn mirror_status(&self) -> Reply<'_, mirror::StatusResponse>;

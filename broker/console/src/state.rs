@@ -19,6 +19,7 @@ pub(crate) struct Caches {
     pub failovers: Cache<admin::ListFailoversResponse>,
     pub security: Cache<admin::DescribeSecurityResponse>,
     pub partitions: Cache<admin::ListPartitionsResponse>,
+    pub share_records: Cache<admin::CountShareRecordsResponse>,
     pub backup_status: Cache<backup::StatusResponse>,
     pub mirror_status: Cache<mirror::StatusResponse>,
     pub buckets: Cache<Vec<s3::Bucket>>,
@@ -71,6 +72,7 @@ impl ConsoleState {
             self.connections.prune(Instant::now());
             // The other caches hold one small answer each.
             self.caches.partitions.prune();
+            self.caches.share_records.prune();
             self.caches.backup_status.prune();
             self.caches.mirror_status.prune();
         }

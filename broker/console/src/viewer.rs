@@ -127,6 +127,12 @@ impl Viewer {
             .await
     }
 
+    pub async fn share_records(&self, group: &str) -> Answer<admin::CountShareRecordsResponse> {
+        let (cache, id) = (&self.state.caches.share_records, group.to_owned());
+        self.shared("CountShareRecords", cache, group, |b| b.share_records(id))
+            .await
+    }
+
     pub async fn backup_status(&self, topic: &str) -> Answer<backup::StatusResponse> {
         let (cache, name) = (&self.state.caches.backup_status, topic.to_owned());
         self.shared("BackupStatus", cache, topic, |b| b.backup_status(name))

@@ -328,6 +328,12 @@ impl DeliveryState {
         })
     }
 
+    pub fn locked(&self) -> i64 {
+        let all = self.ranges.iter();
+        let locked = all.filter(|(_, range)| matches!(range.state, RecordState::Acquired { .. }));
+        locked.map(|(first, range)| range.end - first).sum()
+    }
+
     pub fn holds_locks(&self, owner: Owner) -> bool {
         self.ranges.values().any(|range| range.is_held_by(owner))
     }

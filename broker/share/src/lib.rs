@@ -18,6 +18,7 @@ mod shard;
 // No I/O.
 mod batches;
 mod delivery;
+mod discards;
 mod error;
 mod format;
 mod group;

@@ -3,6 +3,7 @@
 use crate::context::ShareHost;
 use crate::coordinator::ShareCoordinator;
 use crate::dead_letters::DeadLetterSink;
+use crate::discards::DiscardCounts;
 use crate::error::ShareError;
 use crate::partition::{PartitionConsumer, PartitionServices, SharePartition};
 use crate::sessions::{Session, SessionTable};
@@ -46,6 +47,7 @@ impl ShareGroups {
             coordinator: ShareCoordinator::register(runtime, broker.clone())?,
             dead_letters,
             broker,
+            discards: DiscardCounts::default(),
         };
         Ok(Self {
             services: Arc::new(services),
@@ -72,6 +74,20 @@ impl ShareGroups {
 
     pub fn settings(&self, group: &str) -> ShareSettings {
         self.services.broker.settings(group)
+    }
+
+    /// The group's locked records in the partitions that this broker leads.
+    pub fn locked_records(&self, group: &str) -> i64 {
+        let open = self.partitions.lock();
+        let of_group = open.by_id.iter().filter(|((id, _), _)| &**id == group);
+        of_group
+            .filter_map(|(_, partition)| Some(partition.upgrade()?.locked_records()))
+            .sum()
+    }
+
+    /// The records that the group has discarded on this broker since it started, if known.
+    pub fn discarded_records(&self, group: &str) -> Option<i64> {
+        self.services.discards.get(group)
     }
 
     /// The session of a request. After [`crate::FINAL_EPOCH`], the result is the last reference to it.

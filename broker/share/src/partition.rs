@@ -11,6 +11,7 @@ use crate::context::ShareHost;
 use crate::coordinator::ShareCoordinator;
 use crate::dead_letters::DeadLetterSink;
 use crate::delivery::{AcknowledgeType, Acknowledgement, AcquiredRange, DeliveryState, Owner};
+use crate::discards::DiscardCounts;
 use crate::error::ShareError;
 use crate::format::PartitionValue;
 use crate::{Name, PartitionId};
@@ -52,6 +53,7 @@ pub struct PartitionServices {
     pub broker: Arc<dyn ShareHost>,
     pub coordinator: ShareCoordinator,
     pub dead_letters: Arc<dyn DeadLetterSink>,
+    pub discards: DiscardCounts,
 }
 
 #[derive(Default)]
@@ -134,6 +136,11 @@ impl SharePartition {
         is_same && self.is_open()
     }
 
+    pub fn locked_records(&self) -> i64 {
+        self.update(|records| records.locked())
+            .map_or(0, |(locked, _)| locked)
+    }
+
     pub fn is_open(&self) -> bool {
         self.state.lock().closed.is_none()
     }
@@ -189,6 +196,8 @@ impl SharePartition {
     fn report_discarded(&self, discarded: DiscardedRecords, logged_at: &mut Option<Instant>) {
         metrics::share_records_discarded(discarded);
         let (at_delivery_limit, deleted) = (discarded.delivery_limit, discarded.deleted);
+        let total = discarded.rejected + at_delivery_limit + deleted;
+        self.services.discards.add(&self.group, total);
         let is_due = logged_at.is_none_or(|at| at.elapsed() >= DISCARD_LOG_INTERVAL);
         if at_delivery_limit + deleted > 0 && is_due {
             *logged_at = Some(Instant::now());

@@ -63,6 +63,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let sampling = gauges::sample(&api, &limits, &member.disk);
     let reporter = security_reporter(&api, &limits, &ports.bound);
     ports.operator.set_security_reporter(reporter);
+    ports.operator.set_share_groups(&coordinators.share);
     let updater = ConfigUpdater::new(
         current,
         member.links.throttle.clone(),

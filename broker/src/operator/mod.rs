@@ -12,6 +12,7 @@ mod load;
 mod partitions;
 mod recover;
 mod security;
+mod share_records;
 mod status;
 
 pub use security::SecurityReporter;
@@ -21,8 +22,9 @@ use crate::partition::Registry;
 use logd_proto::rpc::admin::admin_server::Admin;
 use logd_proto::rpc::admin::{self as api};
 use logd_service::{OperatorApi, OperatorAuthorizer, OperatorPermission};
+use logd_share::ShareGroups;
 use logd_storage::Disk;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
@@ -36,6 +38,7 @@ pub struct OperatorService {
     ready: Arc<OnceLock<Ready>>,
     search: Arc<watch::Sender<api::Search>>,
     security_reporter: Arc<OnceLock<SecurityReporter>>,
+    share_groups: Arc<OnceLock<Weak<ShareGroups>>>,
 }
 
 /// How the broker looks up what it knows of its machine.
@@ -82,6 +85,10 @@ impl OperatorService {
     pub fn set_security_reporter(&self, security_reporter: SecurityReporter) {
         // As above.
         let _ = self.security_reporter.set(security_reporter);
+    }
+
+    pub fn set_share_groups(&self, share: &Arc<ShareGroups>) {
+        self.share_groups.get_or_init(|| Arc::downgrade(share));
     }
 
     /// Where the search for a cluster says how it goes.
@@ -235,6 +242,18 @@ impl Admin for OperatorService {
         Ok(Response::new(
             ready.list_log_offsets(&request.get_ref().topic),
         ))
+    }
+
+    async fn count_share_records(
+        &self,
+        request: Request<api::CountShareRecordsRequest>,
+    ) -> Answer<api::CountShareRecordsResponse> {
+        let ready = self.ready_for(&request, OperatorPermission::Describe)?;
+        let share = self.share_groups.get().and_then(Weak::upgrade);
+        let share =
+            share.ok_or_else(|| Status::unavailable("this broker is starting or stopping"))?;
+        let counts = ready.count_share_records(&share, request.get_ref()).await?;
+        Ok(Response::new(counts))
     }
 
     async fn list_failovers(

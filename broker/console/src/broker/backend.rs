@@ -134,6 +134,14 @@ impl Backend for BrokerBackend {
         reply(self.parts.operator.collect_record_timestamps(positions))
     }
 
+    fn share_records(&self, group: String) -> Reply<'_, admin::CountShareRecordsResponse> {
+        let request = Request::new(admin::CountShareRecordsRequest {
+            group,
+            local: false,
+        });
+        reply(self.parts.operator.count_share_records(request))
+    }
+
     fn backup_status(&self, topic: String) -> Reply<'_, backup::StatusResponse> {
         let request = Request::new(backup::StatusRequest {
             topic,

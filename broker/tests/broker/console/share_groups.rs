@@ -20,7 +20,8 @@ async fn a_share_group_is_shown_with_its_lag_and_can_be_deleted() {
     let client = Client::builder([broker.bootstrap()]).build();
     let consumer = client.share_consumer("workers").subscribe(["jobs"]);
     let mut consumer = consumer.build().unwrap();
-    consumer.next().await.unwrap().accept().await.unwrap();
+    consumer.next().await.unwrap().reject().await.unwrap();
+    let held = consumer.next().await.unwrap();
 
     let browser = Browser::of(broker.admin).await;
     for (path, expected) in [
@@ -41,7 +42,25 @@ async fn a_share_group_is_shown_with_its_lag_and_can_be_deleted() {
         until_seen(series, async || broker.metric(series), |n| *n == 1.0).await;
     }
 
+    let stat = |name: &str, value: &str| format!(r#"<dt>{name}</dt><dd class="value">{value}<"#);
+    let queue = || browser.get("/console/groups?id=workers");
+    let page = queue().await;
+    assert!(!page.body.contains(&stat("Locked", "0")), "{page:?}");
+    assert!(
+        page.body.contains(&stat("Dead-letter topic", "none")),
+        "{page:?}"
+    );
+    drop(held);
     consumer.close().await.unwrap();
+    until_seen(
+        "the counts without consumers",
+        queue,
+        |page: &super::browser::Page| {
+            let has = |name, value| page.body.contains(&stat(name, value));
+            has("Locked", "0") && has("Discarded", "1") && !has("Retried", "0")
+        },
+    )
+    .await;
     let deleted = browser
         .submit("/console/groups/delete?id=workers", "")
         .await;

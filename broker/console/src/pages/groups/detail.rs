@@ -10,6 +10,7 @@ use logd_client::{
 use serde::Serialize;
 
 use super::lag::{self, PartitionLag};
+use super::queue;
 use crate::Viewer;
 use crate::format::Command;
 use crate::listing::{Column, ListQuery};
@@ -125,6 +126,11 @@ pub(super) async fn page(viewer: &Viewer, id: &str, query: &ListQuery) -> Respon
         lag::add_ages(viewer, &notices, topics, partitions.iter_mut().collect()).await;
     }
     let lag = is_known.then(|| lag::total(&partitions));
+    let deleted: i64 = partitions.iter().map(|at| at.deleted).sum();
+    let queue = match details.as_ref().is_some_and(|g| g.protocol_type == "share") {
+        true => Some(queue::load(viewer, &notices, id).await),
+        false => None,
+    };
     let shows_members = query.get("view") == Some("members");
     let list = if shows_members {
         let members = details
@@ -150,7 +156,7 @@ pub(super) async fn page(viewer: &Viewer, id: &str, query: &ListQuery) -> Respon
         }
     });
     let context = values! {
-        id, group, notices, lag, shows_members,
+        id, group, notices, lag, deleted, queue, shows_members,
         may_reset => viewer.permits(Operation::Read, ResourceKind::Group, id),
         may_delete => viewer.permits(Operation::Delete, ResourceKind::Group, id),
         command => Command::new("group describe").arg(id),

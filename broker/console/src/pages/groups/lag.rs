@@ -29,6 +29,8 @@ pub(super) struct PartitionLag {
     pub committed: Option<i64>,
     pub end: Option<i64>,
     pub lag: Option<i64>,
+    /// The part of the lag that is known to be below the log start offset.
+    pub deleted: i64,
     /// The timestamp of the oldest unread record, and its age.
     pub since: Option<i64>,
     pub lag_ms: Option<i64>,
@@ -84,6 +86,9 @@ impl PartitionLag {
         self.end = known(ends);
         let position = self.committed.or_else(|| known(starts));
         self.lag = self.end.zip(position).map(|(end, at)| (end - at).max(0));
+        self.deleted = known(starts)
+            .zip(position)
+            .map_or(0, |(start, at)| (start - at).max(0));
         self.lag_ms = self.lag.filter(|lag| *lag == 0);
         ends.contains_key(&key)
     }
@@ -116,22 +121,14 @@ pub(super) async fn count_records(
     topics: &[TopicInfo],
     mut groups: Vec<&mut Vec<PartitionLag>>,
 ) {
-    let (mut all, mut uncommitted) = (BTreeSet::new(), BTreeSet::new());
-    for at in groups.iter().flat_map(|group| group.iter()) {
-        uncommitted.extend(at.committed.is_none().then(|| at.key()));
-        all.insert(at.key());
+    let mut all = BTreeSet::new();
+    for group in &groups {
+        all.extend(group.iter().map(PartitionLag::key));
     }
-    let (all, uncommitted) = (Vec::from_iter(all), Vec::from_iter(uncommitted));
+    let all = Vec::from_iter(all);
     let admin = viewer.client().admin();
     let (starts, ends) = tokio::join!(
-        survey::offsets(
-            &admin,
-            topics,
-            &uncommitted,
-            OffsetAt::Start,
-            false,
-            SOURCE_TIMEOUT
-        ),
+        survey::offsets(&admin, topics, &all, OffsetAt::Start, false, SOURCE_TIMEOUT),
         survey::offsets(&admin, topics, &all, OffsetAt::End, false, SOURCE_TIMEOUT),
     );
     let mut errors = all.iter().filter_map(|key| ends.get(key)?.as_ref().err());

@@ -4,6 +4,7 @@ mod delete;
 mod detail;
 mod lag;
 mod list;
+mod queue;
 mod reset;
 
 use axum::Router;
