@@ -74,7 +74,7 @@ async fn overview(
         };
         return render::page(&viewer, "overview.html", context);
     }
-    let (health, (cluster, brokers), (lagging, lag_pending), ()) = tokio::join!(
+    let (health, (cluster, brokers), (lagging, lag_pending), copies_warn) = tokio::join!(
         findings::load(&viewer, &notices),
         brokers::load(&viewer, &notices),
         lagging,
@@ -93,7 +93,7 @@ async fn overview(
     let update_seconds = steady.map_or(UPDATE_SECONDS_MIN, |c| update_seconds(c.partitions));
     let context = values! {
         notices, command, health, cluster, lagging, lag_pending, busiest, update_seconds,
-        permitted => true,
+        copies_warn, permitted => true,
         totals => brokers::Totals::of(&brokers),
         brokers => most_notable(&brokers),
     };

@@ -61,7 +61,9 @@ async fn the_page_shows_links_blockers_and_why_a_mirror_fails() {
         );
     }
 
-    let warns = |page: &Page| page.body.contains("Mirroring is failing");
+    let warns = |page: &Page| {
+        page.body.contains("Mirroring is failing") && !page.body.contains("The cluster is healthy")
+    };
     assert!(!warns(&browser.get("/console/").await));
     drop(source);
     shows("topics", &["Partition 0: ", "warn\">mirroring<"]).await;

@@ -48,6 +48,9 @@ async fn the_topic_page_shows_both_tiers_and_why_uploads_fail() {
     fs::write(&bucket, "").unwrap();
     produced(&mut socket, &request).await;
     shows([">failing<", "Remote storage fails for partition 0: "]).await;
-    let warns = |page: &Page| page.body.contains("Remote storage needs attention");
+    let warns = |page: &Page| {
+        page.body.contains("Remote storage needs attention")
+            && page.body.contains("card health warn")
+    };
     until_seen("the overview's warning", || browser.get("/console/"), warns).await;
 }

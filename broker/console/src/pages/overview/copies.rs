@@ -4,9 +4,13 @@ use crate::Viewer;
 use crate::render::Notices;
 use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
 
-pub(super) async fn warn(viewer: &Viewer, notices: &Notices) {
-    let (upload, mirror) =
-        tokio::join!(upload_error(viewer, notices), mirror_error(viewer, notices));
+/// Returns whether there is a warning, which includes a status that is unknown.
+pub(super) async fn warn(viewer: &Viewer, page: &Notices) -> bool {
+    let notices = Notices::default();
+    let (upload, mirror) = tokio::join!(
+        upload_error(viewer, &notices),
+        mirror_error(viewer, &notices)
+    );
     for (subject, error) in [
         ("Remote storage needs attention", upload),
         ("Mirroring is failing", mirror),
@@ -15,6 +19,9 @@ pub(super) async fn warn(viewer: &Viewer, notices: &Notices) {
             notices.warn(format!("{subject}: {error}"));
         }
     }
+    let has_warnings = !notices.is_empty();
+    page.append(notices);
+    has_warnings
 }
 
 async fn upload_error(viewer: &Viewer, notices: &Notices) -> Option<String> {

@@ -14,7 +14,7 @@ pub struct RemoteHealth {
     remote_bytes: u64,
     lag_bytes: u64,
     lag_ms: i64,
-    warnings: Vec<String>,
+    pub warnings: Vec<String>,
     pub restoring_topics: Vec<String>,
 }
 

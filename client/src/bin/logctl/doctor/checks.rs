@@ -31,6 +31,8 @@ const DISK_SHARE_MIN: f64 = 0.1;
 #[serde(rename_all = "snake_case")]
 pub enum State {
     Ok,
+    /// Does not change the exit code.
+    Warn,
     Bad,
     /// Nobody told.
     Unknown,
@@ -40,6 +42,7 @@ impl State {
     pub fn name(self) -> &'static str {
         match self {
             State::Ok => "ok",
+            State::Warn => "warn",
             State::Bad => "bad",
             State::Unknown => "unknown",
         }

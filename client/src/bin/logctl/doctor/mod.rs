@@ -13,8 +13,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::backup::{self, health::RemoteHealth};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
+use crate::mirror::health::MirrorHealth;
 use crate::operator::{Operator, Rpc};
 use crate::output::{Shown, Table};
 use checks::{Finding, State};
@@ -52,10 +54,30 @@ impl Shown for Diagnosis {
     }
 }
 
+/// The first problem of the backup, and that of the mirrors.
+async fn copy_warnings(operator: &mut Operator) -> Vec<Finding> {
+    let remote = backup::optional_status(operator, None).await;
+    let remote = remote.map(|status| RemoteHealth::from(status).warnings);
+    let mirrors = MirrorHealth::fetch(operator).await.map(|m| m.warnings);
+    let all = [("remote", "backup", remote), ("mirrors", "mirror", mirrors)];
+    let findings = all.into_iter().filter_map(|(check, command, warnings)| {
+        Some(Finding {
+            check,
+            state: State::Warn,
+            detail: warnings?.into_iter().next()?,
+            advice: Some(format!("`logctl {command} status` shows all problems")),
+        })
+    });
+    findings.collect()
+}
+
 pub async fn run(context: &Context, rpc: Rpc) -> Result<Exit, Failure> {
     let within = context.timeout_or(PATIENCE);
-    let facts = facts::gather(context, Operator::new(context, rpc), within).await;
-    let checks = checks::all(&facts);
+    let facts = facts::gather(context, Operator::new(context, rpc.clone()), within).await;
+    let mut checks = checks::all(&facts);
+    if facts.cluster.is_ok() {
+        checks.extend(copy_warnings(&mut Operator::new(context, rpc)).await);
+    }
     let healthy = checks.iter().all(|found| found.state != State::Bad);
     context.out.show(&Diagnosis { healthy, checks })?;
     Ok(match healthy {

@@ -11,7 +11,7 @@ use crate::operator::{OPTIONAL_STATUS_TIMEOUT, Operator};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MirrorHealth {
-    warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 impl MirrorHealth {
