@@ -155,6 +155,19 @@ impl TopicRestore {
 }
 
 impl StatusResponse {
+    /// The bytes in the bucket of each uploaded topic; `None` if the leader of one of its partitions did not respond.
+    pub fn remote_sizes(&self) -> std::collections::HashMap<String, Option<u64>> {
+        let mut sizes = std::collections::HashMap::new();
+        for p in &self.partitions {
+            let sum = sizes.entry(p.topic.clone()).or_insert(Some(0_u64));
+            *sum = p
+                .leader
+                .and(*sum)
+                .map(|sum| sum.saturating_add(p.remote_bytes));
+        }
+        sizes
+    }
+
     /// The most urgent first.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();

@@ -1,5 +1,7 @@
 //! Mirror links, with the state and lag of their topics and groups. Read-only.
 
+use std::collections::HashSet;
+
 use axum::Router;
 use axum::response::Response;
 use axum::routing::get;
@@ -109,6 +111,20 @@ fn rows<'a>(status: &'a LinkStatus, tab: &str) -> Vec<Row<'a>> {
             .map(|topic| with_obstacle("topic", topic_row(topic)))
             .collect(),
     }
+}
+
+/// The names of the topics that are read-only mirrors.
+pub(super) async fn read_only_topics(
+    viewer: &Viewer,
+    notices: &Notices,
+) -> Option<HashSet<String>> {
+    if !viewer.features().mirrors || !super::may_describe_cluster(viewer) {
+        return None;
+    }
+    let status = notices.fetch("the links", viewer.mirror_status()).await?;
+    let topics = status.links.iter().flat_map(|link| &link.topics);
+    let mirrors = topics.filter(|topic| topic.state() != TopicState::Promoted);
+    Some(mirrors.map(|topic| topic.name.clone()).collect())
 }
 
 /// The link and the state of a topic that is a read-only mirror.

@@ -20,7 +20,7 @@ use logd_client::{ErrorCode, PartitionInfo, TopicInfo};
 use logd_proto::rpc::admin::PartitionName;
 use serde::Serialize;
 
-use super::{health_without_controller, may_describe_cluster};
+use super::{health_without_controller, may_describe_cluster, mirrors};
 use crate::Viewer;
 use crate::format::Command;
 use crate::listing::ListQuery;
@@ -189,6 +189,8 @@ struct TopicRow<'a> {
     /// In thousandths of a record per second.
     rate: Option<u64>,
     size: Option<u64>,
+    remote_size: Option<u64>,
+    is_mirror: bool,
 }
 
 impl TopicRow<'_> {
@@ -206,6 +208,8 @@ impl TopicRow<'_> {
             partitions_in_state: states().filter(|other| *other == state).count(),
             rate: None,
             size: None,
+            remote_size: None,
+            is_mirror: false,
         }
     }
 }
@@ -232,11 +236,17 @@ async fn list(viewer: Viewer, State(rates): State<Arc<TopicRates>>, query: ListQ
     let Some(topics) = load_all(&viewer, &notices).await else {
         return render::page(&viewer, "topics.html", values! { notices, command });
     };
+    let (remote_sizes, mirrors) = tokio::join!(
+        remote::sizes(&viewer, &notices),
+        mirrors::read_only_topics(&viewer, &notices)
+    );
     let rates = rates.current(&viewer);
     let shown = topics.iter().filter(|topic| internal || !topic.internal);
     let mut rows: Vec<TopicRow<'_>> = shown.map(TopicRow::new).collect();
     for row in &mut rows {
         row.rate = rates.as_ref().and_then(|r| r.get(row.name).copied());
+        row.remote_size = remote_sizes.get(row.name).copied().unwrap_or(Some(0));
+        row.is_mirror = mirrors.as_ref().is_some_and(|all| all.contains(row.name));
     }
 
     // Only the order by size needs the sizes of more than one page.
@@ -254,6 +264,7 @@ async fn list(viewer: Viewer, State(rates): State<Arc<TopicRates>>, query: ListQ
             ("replicas", |topic| topic.replicas.into()),
             ("rate", |topic| topic.rate.into()),
             ("size", |topic| topic.size.into()),
+            ("remote", |topic| topic.remote_size.into()),
         ],
     );
     if !by_size {
@@ -261,6 +272,7 @@ async fn list(viewer: Viewer, State(rates): State<Arc<TopicRates>>, query: ListQ
     }
     let context = values! {
         notices, command, list, internal,
+        has_remote => !remote_sizes.is_empty(),
         measuring => rates.is_none() && may_describe_cluster(&viewer),
     };
     render::page(&viewer, "topics.html", context)

@@ -59,7 +59,14 @@ async fn the_page_shows_links_blockers_and_why_a_mirror_fails() {
             is_mirror,
             "{page:?}"
         );
+        assert_eq!(page.body.contains("Add partitions"), !is_mirror);
     }
+    let list = browser.get("/console/topics").await;
+    assert_eq!(
+        list.body.matches(">read-only mirror<").count(),
+        1,
+        "{list:?}"
+    );
 
     let warns = |page: &Page| {
         page.body.contains("Mirroring is failing") && !page.body.contains("The cluster is healthy")

@@ -38,6 +38,8 @@ async fn the_topic_page_shows_both_tiers_and_why_uploads_fail() {
         let series = format!(r#"logd_topic_size_bytes{{topic="tiered",tier="{tier}"}}"#);
         assert!(broker.metric(&series) > 0.0, "{series}");
     }
+    let list = browser.get("/console/topics").await;
+    assert!(list.body.contains("Remote size"), "{list:?}");
     let local = browser.get("/console/topics/local").await;
     assert!(
         local.status == 200 && !local.body.contains("Remote"),

@@ -195,7 +195,7 @@ pub(super) async fn show(
         upload_lag => remote.values().map(|p| p.lag_bytes).sum::<Option<u64>>(),
         moving => moving().count(),
         reassignments => reassignments.collect::<Vec<_>>(),
-        may_add_partitions => viewer.permits(Operation::Alter, ResourceKind::Topic, &name),
+        may_add_partitions => mirror.is_none() && viewer.permits(Operation::Alter, ResourceKind::Topic, &name),
         may_delete => viewer.permits(Operation::Delete, ResourceKind::Topic, &name),
     };
     render::page(&viewer, "topic.html", context)

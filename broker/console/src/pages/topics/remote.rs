@@ -49,6 +49,15 @@ impl RemoteRow {
     }
 }
 
+/// The bytes in the bucket, by uploaded topic.
+pub(super) async fn sizes(viewer: &Viewer, notices: &Notices) -> HashMap<String, Option<u64>> {
+    if !viewer.features().remote_storage || !may_describe_cluster(viewer) {
+        return HashMap::new();
+    }
+    let status = notices.fetch("the remote sizes", viewer.backup_status(""));
+    status.await.map(|s| s.remote_sizes()).unwrap_or_default()
+}
+
 /// By partition; empty unless the topic is uploaded. The first error of each kind becomes a notice.
 pub(super) async fn load(
     viewer: &Viewer,

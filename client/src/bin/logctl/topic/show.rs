@@ -12,6 +12,7 @@ use logd_client::{Admin, OffsetAt, PartitionInfo, TopicInfo, TopicSetting};
 use serde::Serialize;
 
 use super::offsets::{led, of_partitions};
+use super::readable;
 use super::settings::{self, Setting};
 use super::sizes::{Size, Sizes};
 use crate::backup::{
@@ -61,6 +62,9 @@ struct Listed {
     /// With `--sizes` only.
     #[serde(flatten)]
     size: Option<Size>,
+    /// With `--sizes`, if the cluster uploads any topic. Null if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote_bytes: Option<Option<u64>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -70,9 +74,14 @@ struct List(Vec<Listed>);
 impl Shown for List {
     fn table(&self) -> String {
         let has_sizes = self.0.iter().any(|topic| topic.size.is_some());
-        let headers = [&["TOPIC", ">PARTITIONS", ">REPLICAS"], &Size::HEADERS[..]].concat();
-        let columns = if has_sizes { headers.len() } else { 3 };
-        let mut table = Table::new(&headers[..columns]);
+        let mut headers = vec!["TOPIC", ">PARTITIONS", ">REPLICAS"];
+        if has_sizes {
+            headers.extend(Size::HEADERS);
+        }
+        if self.0.iter().any(|topic| topic.remote_bytes.is_some()) {
+            headers.push(">REMOTE");
+        }
+        let mut table = Table::new(&headers);
         for topic in &self.0 {
             let cells = [
                 topic.topic.clone(),
@@ -80,7 +89,15 @@ impl Shown for List {
                 topic.replicas.to_string(),
             ];
             let sizes = topic.size.map(Size::cells);
-            table.row(cells.into_iter().chain(sizes.into_iter().flatten()));
+            let remote = topic
+                .remote_bytes
+                .map(|bytes| or_dash(bytes.map(readable::bytes)));
+            table.row(
+                cells
+                    .into_iter()
+                    .chain(sizes.into_iter().flatten())
+                    .chain(remote),
+            );
         }
         table.render()
     }
@@ -94,7 +111,14 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit
         true => Some(Sizes::ask(&admin, &topics, context.timeout()).await),
         false => None,
     };
+    let remote = match options.sizes {
+        true => backup::optional_status(&mut Operator::new(context, Rpc::default()), None).await,
+        false => None,
+    };
+    let remote = remote.map(|s| s.remote_sizes()).unwrap_or_default();
     let listed = topics.into_iter().map(|topic| Listed {
+        remote_bytes: (!remote.is_empty())
+            .then(|| remote.get(&topic.name).copied().unwrap_or(Some(0))),
         partitions: topic.partitions.len(),
         replicas: replicas(&topic),
         internal: topic.internal,
@@ -467,6 +491,7 @@ orders        all         -         -
             replicas: 1,
             internal: false,
             size: None,
+            remote_bytes: None,
         }]);
         assert_eq!(
             list.table(),
@@ -492,6 +517,7 @@ orders        all         -         -
             replicas: 3,
             internal: false,
             size: None,
+            remote_bytes: None,
         };
         let table = List((0..100_000).map(topic).collect()).table();
         assert_eq!(table.lines().count(), 100_001);
