@@ -122,6 +122,11 @@ class Tab:
             if screenshot:
                 self.page.screenshot(path=f"{screenshot}-{scheme}.png", caret="initial")
         size = self.page.viewport_size
+        self.page.set_viewport_size({"width": 1200, "height": 700})
+        overflowing = self.page.locator(".table").evaluate_all(
+            "tables => tables.filter(t => t.scrollWidth > t.clientWidth).map(t => t.ariaLabel)"
+        )
+        assert not overflowing, f"{self.page.url}: the tables {overflowing} do not fit into 1,200 pixels"
         self.page.set_viewport_size({"width": 375, "height": 700})
         width = self.page.evaluate("document.documentElement.scrollWidth")
         if screenshot:
