@@ -35,7 +35,7 @@ fn lag_in_seconds_is_the_age_of_the_first_uncommitted_record() {
     };
     let days = |command, pointer: &str| {
         let shown = broker.run(&["group", command, "g", "-o", "json"]);
-        let seconds = shown.code(0).err("").json().pointer(pointer)?.as_u64()?;
+        let seconds = shown.code(0).json().pointer(pointer)?.as_u64()?;
         Some(seconds / DAY_SECONDS)
     };
     let of_partitions =
@@ -45,6 +45,9 @@ fn lag_in_seconds_is_the_age_of_the_first_uncommitted_record() {
     assert_eq!(of_partitions(), [Some(3), Some(2), Some(0)]);
     assert_eq!(days("describe", "/0/lag_seconds"), Some(3));
     assert_eq!(days("lag", "/0/lag_seconds"), Some(3));
+    for command in ["describe", "lag"] {
+        broker.run(&["group", command, "g"]).code(0).err("");
+    }
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
@@ -68,4 +71,9 @@ fn lag_in_seconds_is_the_age_of_the_first_uncommitted_record() {
     });
     commit("t,2,5\n");
     assert_eq!(of_partitions(), [Some(1), Some(2), Some(0)]);
+    for (command, at) in [("describe", "/0/partitions/0"), ("lag", "/0")] {
+        let shown = broker.run(&["group", command, "g", "-o", "json"]);
+        let shown = shown.code(0).says("includes 2 records deleted").json();
+        assert_eq!(shown.pointer(at).expect("a row")["deleted_unread"], 2);
+    }
 }

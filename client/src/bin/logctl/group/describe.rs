@@ -79,6 +79,8 @@ pub(super) struct Partition {
     pub lag: Option<i64>,
     pub lag_seconds: TimeLag,
     pub member: Option<String>,
+    /// The part of `lag` that is below the log start offset.
+    pub deleted_unread: Option<i64>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -113,12 +115,18 @@ impl Described {
         ))
     }
 
+    pub fn deleted_unread(&self) -> u64 {
+        let known = self.partitions.iter().filter_map(|at| at.deleted_unread);
+        known.map(i64::unsigned_abs).sum()
+    }
+
     /// The group, its members, its partitions; a section nobody is in is left out.
     fn sections(&self) -> String {
         let group = table_of(&[self.columns()]).wide_only(&["ASSIGNMENT-EPOCH"]);
         let members: Vec<_> = self.members.iter().map(Member::columns).collect();
         let members = table_of(&members);
-        let headers = [
+        let has_deleted = self.deleted_unread() > 0;
+        let mut headers = vec![
             "TOPIC",
             ">PARTITION",
             ">COMMITTED",
@@ -127,9 +135,10 @@ impl Described {
             "MEMBER",
             ">LAG-SECONDS",
         ];
+        headers.extend(has_deleted.then_some(">DELETED"));
         let mut partitions = Table::new(&headers).wide_only(&["MEMBER"]);
         for partition in &self.partitions {
-            partitions.row([
+            let cells = [
                 partition.topic.clone(),
                 partition.partition.to_string(),
                 or_dash(partition.committed_offset),
@@ -137,7 +146,9 @@ impl Described {
                 or_dash(partition.lag),
                 or_dash(partition.member.as_ref()),
                 partition.lag_seconds.to_string(),
-            ]);
+            ];
+            let deleted = has_deleted.then(|| or_dash(partition.deleted_unread));
+            partitions.row(cells.into_iter().chain(deleted));
         }
         let tables = [group, members, partitions].into_iter();
         let filled = tables.filter(|table| !table.is_empty());
@@ -263,6 +274,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
                 if let Some(warning) = described.lag_warning() {
                     context.out.warn(&warning);
                 }
+                warn_of_deleted(context, id, described.deleted_unread());
                 if let Some(reason) = &described.timestamp_error {
                     context.out.warn(&time_lag::warning(id, reason));
                 }
@@ -276,6 +288,25 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
         context.out.show(&AllDescribed(all))?;
     }
     Ok(tally.exit())
+}
+
+pub(super) fn warn_of_deleted(context: &Context, group: &str, records: u64) {
+    if records > 0 {
+        let records = count(records, "record");
+        context.out.warn(&format!(
+            "the lag of group {group:?} includes {records} deleted before the group committed them"
+        ));
+    }
+}
+
+async fn committed_offsets(
+    admin: &Admin,
+    id: &str,
+) -> Result<BTreeMap<(String, i32), i64>, Failure> {
+    let all = admin.group_offsets(id).await?.into_iter();
+    Ok(all
+        .map(|at| ((at.topic, at.partition), at.offset))
+        .collect())
 }
 
 async fn watch(context: &Context, admin: &Admin, groups: &[String]) -> Result<Exit, Failure> {
@@ -299,14 +330,10 @@ async fn all(admin: &Admin, groups: &[String]) -> Result<AllDescribed, Failure> 
 
 pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<Described, Failure> {
     let group = admin.describe_group_details(id).await?;
-    let committed = admin.group_offsets(id).await?;
+    let mut committed = committed_offsets(admin, id).await?;
     if group.state == "Dead" && group.members.is_empty() && committed.is_empty() {
         return Err(unknown(admin, id).await);
     }
-    let committed: BTreeMap<(String, i32), i64> = committed
-        .into_iter()
-        .map(|at| ((at.topic, at.partition), at.offset))
-        .collect();
     let wanted: BTreeSet<(String, i32)> = group
         .members
         .iter()
@@ -314,13 +341,18 @@ pub(super) async fn describe_one(admin: &Admin, id: &str) -> Result<Described, F
         .chain(committed.keys().cloned())
         .collect();
     let topics = admin.list_topics().await?;
-    let ends = ends(admin, &topics, &wanted).await?;
+    let starts = offsets(admin, &topics, &wanted, OffsetAt::Start).await?;
+    // Kafka Streams deletes records right after it commits them. Only a commit read after the log start proves a loss.
+    if committed.iter().any(|(key, at)| Some(at) < starts.get(key)) {
+        committed = committed_offsets(admin, id).await?;
+    }
+    let ends = offsets(admin, &topics, &wanted, OffsetAt::End).await?;
     let mut offline = BTreeSet::new();
     for topic in &topics {
         let leaderless = topic.partitions.iter().filter(|p| p.leader.is_none());
         offline.extend(leaderless.map(|p| (topic.name.clone(), p.index)));
     }
-    let mut described = described(group, &committed, &wanted, &ends);
+    let mut described = described(group, &committed, &wanted, &starts, &ends);
     described.add_time_lags(admin, &offline).await;
     Ok(described)
 }
@@ -335,11 +367,12 @@ pub(super) async fn unknown(admin: &Admin, id: &str) -> Failure {
     }
 }
 
-/// Where partitions end. Topics may have been deleted since they were committed, and have none.
-async fn ends(
+/// Where partitions start or end. Topics may have been deleted since they were committed, and have none.
+async fn offsets(
     admin: &Admin,
     topics: &[TopicInfo],
     wanted: &BTreeSet<(String, i32)>,
+    at: OffsetAt,
 ) -> Result<BTreeMap<(String, i32), i64>, Failure> {
     let there: BTreeSet<(&str, i32)> = topics
         .iter()
@@ -351,7 +384,7 @@ async fn ends(
     let wanted = wanted.iter();
     let wanted = wanted.filter(|(topic, partition)| there.contains(&(topic.as_str(), *partition)));
     let wanted: Vec<(String, i32)> = wanted.cloned().collect();
-    let found = match admin.offsets(&wanted, OffsetAt::End).await {
+    let found = match admin.offsets(&wanted, at).await {
         // Deleted between the two questions.
         Err(ConsumeError::Metadata(MetadataError::UnknownTopic { .. })) => Vec::new(),
         result => result?,
@@ -367,6 +400,7 @@ fn described(
     group: GroupDetails,
     committed: &BTreeMap<(String, i32), i64>,
     wanted: &BTreeSet<(String, i32)>,
+    starts: &BTreeMap<(String, i32), i64>,
     ends: &BTreeMap<(String, i32), i64>,
 ) -> Described {
     let owner = |key: &(String, i32)| {
@@ -391,6 +425,9 @@ fn described(
                 _ => TimeLag::Unknown,
             },
             member: owner(key),
+            deleted_unread: committed
+                .zip(starts.get(key))
+                .map(|(committed, start)| (start - committed).max(0)),
         }
     });
     let partitions: Vec<Partition> = partitions.collect();
@@ -438,7 +475,7 @@ mod tests {
         let committed = BTreeMap::from([(at("orders", 0), 40), (at("gone", 0), 7)]);
         let wanted = BTreeSet::from([at("orders", 0), at("orders", 1), at("gone", 0)]);
         let ends = BTreeMap::from([(at("orders", 0), 42), (at("orders", 1), 5)]);
-        described(group, &committed, &wanted, &ends)
+        described(group, &committed, &wanted, &BTreeMap::new(), &ends)
     }
 
     #[test]

@@ -39,6 +39,8 @@ struct Lag {
     lag: u64,
     /// Of these, what is in partitions without a committed offset.
     uncommitted_lag: u64,
+    /// The part of `lag` that the topics no longer have.
+    deleted_unread: u64,
     /// The partition with the most.
     furthest: Option<Furthest>,
     /// Partitions without a leader, whose lag nobody knows and which are not counted.
@@ -110,6 +112,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     }
     let mut above = false;
     for lag in &all.0 {
+        describe::warn_of_deleted(context, &lag.group, lag.deleted_unread);
         if let Some(reason) = &lag.timestamp_error {
             context.out.warn(&time_lag::warning(&lag.group, reason));
         }
@@ -187,6 +190,7 @@ impl Lag {
     /// `starts`: where partitions without a commit begin.
     fn new(group: Described, starts: &BTreeMap<(String, i32), i64>, unknown: usize) -> Lag {
         let (mut committed_lag, mut uncommitted_lag) = (0, 0);
+        let deleted_unread = group.deleted_unread();
         let mut furthest: Option<Furthest> = None;
         let online = group.partitions.iter().filter(|at| at.end_offset.is_some());
         let lag_seconds = match unknown {
@@ -218,6 +222,7 @@ impl Lag {
             lag: committed_lag + uncommitted_lag,
             uncommitted_lag,
             furthest,
+            deleted_unread,
             unknown_partitions: unknown,
             lag_seconds,
             timestamp_error: group.timestamp_error,
@@ -255,6 +260,7 @@ mod tests {
             lag: committed.zip(end).map(|(committed, end)| end - committed),
             lag_seconds: TimeLag::since(i64::from(index) * 1000, 60_000),
             member: None,
+            deleted_unread: None,
         }
     }
 
