@@ -29,6 +29,7 @@ fn a_queue_is_consumed_described_reset_and_deleted() {
         "g"
     );
 
+    assert_eq!(run("group lag -o json").code(0).json()[0]["lag"], 1);
     run("group seek g --to 1 --execute").code(0);
     run("consume jobs --share-group g -n 2")
         .code(0)
@@ -37,4 +38,5 @@ fn a_queue_is_consumed_described_reset_and_deleted() {
     run("consume jobs --share-group g -n 1").code(0).out("a\n");
     run("group delete g --yes").code(0);
     assert_eq!(run("group list -o json").json(), json!([]));
+    assert_eq!(run("group lag -o json").code(0).json(), json!([]));
 }

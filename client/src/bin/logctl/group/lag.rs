@@ -21,8 +21,8 @@ use crate::output::{Format, Shown, Table, count, or_dash};
 
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Consumer group ids
-    #[arg(required = true, value_name = "GROUP")]
+    /// Consumer group ids [default: all groups]
+    #[arg(value_name = "GROUP")]
     groups: Vec<String>,
     /// Exit with 6 if a group's lag exceeds this many records. An assigned partition without a committed offset
     /// counts with all its records
@@ -100,9 +100,18 @@ impl Furthest {
 pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
     let admin = context.connect().await?.admin();
     let (mut all, mut tally) = (Vec::new(), Tally::default());
-    for id in &options.groups {
+    let (lists_all, mut groups) = (options.groups.is_empty(), options.groups);
+    if lists_all {
+        groups.extend(admin.list_groups().await?.into_iter().map(|group| group.id));
+        if groups.is_empty() {
+            context.out.note("no groups");
+        }
+    }
+    for id in &groups {
         match look(&admin, id).await {
             Ok(lag) => all.push(lag),
+            // Deleted since it was listed.
+            Err(failure) if lists_all && failure.exit() == Exit::NotFound => {}
             Err(failure) => tally.failed(context.out.fail(&failure)),
         }
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use logd_client::error::ConsumeError;
 use logd_client::{Admin, OffsetAt, PartitionInfo, TopicInfo, TopicSetting};
+use regex::Regex;
 use serde::Serialize;
 
 use super::offsets::{led, of_partitions};
@@ -35,12 +36,22 @@ const FAILOVERS_WAIT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub struct ListOptions {
+    /// Only topics that match one of these; * is any text and ? is one character
+    #[arg(value_name = "PATTERN", value_parser = glob)]
+    patterns: Vec<Regex>,
     /// Include internal topics
     #[arg(long)]
     internal: bool,
     /// Include disk usage; this queries every broker
     #[arg(long)]
     sizes: bool,
+}
+
+fn glob(pattern: &str) -> Result<Regex, regex::Error> {
+    let pattern = regex::escape(pattern)
+        .replace(r"\*", ".*")
+        .replace(r"\?", ".");
+    Regex::new(&format!("^{pattern}$"))
 }
 
 #[derive(Debug, Args)]
@@ -107,6 +118,9 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit
     let admin = context.for_one_question().admin();
     let mut topics = admin.list_topics().await?;
     topics.retain(|topic| options.internal || !topic.internal);
+    if !options.patterns.is_empty() {
+        topics.retain(|topic| options.patterns.iter().any(|p| p.is_match(&topic.name)));
+    }
     let sizes = match options.sizes {
         true => Some(Sizes::ask(&admin, &topics, context.timeout()).await),
         false => None,
@@ -134,9 +148,10 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit
         sizes.note_silent(context.out);
     }
     if list.0.is_empty() {
-        context
-            .out
-            .note("no topics; `logctl topic create NAME` makes one");
+        context.out.note(match options.patterns.is_empty() {
+            true => "no topics; `logctl topic create NAME` makes one",
+            false => "no matching topics",
+        });
     }
     Ok(Exit::Done)
 }
@@ -522,5 +537,12 @@ orders        all         -         -
         let table = List((0..100_000).map(topic).collect()).table();
         assert_eq!(table.lines().count(), 100_001);
         assert!(table.ends_with("topic-099999           3         3\n"));
+    }
+
+    #[test]
+    fn a_pattern_matches_whole_names_and_only_wildcards_are_special() {
+        let matches = |pattern| glob(pattern).unwrap().is_match("orders.eu");
+        assert_eq!(["ord*", "*.e?", "orders.eu"].map(matches), [true; 3]);
+        assert_eq!(["ord", "rders*", "ord.*", "["].map(matches), [false; 4]);
     }
 }
