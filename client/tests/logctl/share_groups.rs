@@ -30,6 +30,9 @@ fn a_queue_is_consumed_described_reset_and_deleted() {
     );
 
     assert_eq!(run("group lag -o json").code(0).json()[0]["lag"], 1);
+    run("consume jobs -g g -n 1")
+        .code(1)
+        .says("use --share-group");
     run("group seek g --to 1 --execute").code(0);
     run("consume jobs --share-group g -n 2")
         .code(0)

@@ -31,8 +31,23 @@ pub fn parsed(command: Command, line: impl Iterator<Item = OsString>) -> Result<
             let brief = command.mut_subcommands(with_brief_help);
             brief.try_get_matches_from(&line).err().unwrap_or(error)
         }
-        _ => without_aliases(typed_alone(error, command, &line)),
+        _ => with_top_level_tip(without_aliases(typed_alone(error, command, &line))),
     })
+}
+
+/// Other tools have these commands below `topic`.
+fn with_top_level_tip(mut error: Error) -> Error {
+    if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand)
+        && matches!(name.as_str(), "consume" | "produce" | "tail")
+    {
+        let tip = format!("use `logctl {name} TOPIC`");
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![tip.into()]),
+        );
+    }
+    error
 }
 
 /// Lists a subcommand's own options, then those of its family, and only refers to the global ones.
@@ -119,5 +134,11 @@ mod tests {
     fn only_the_help_command_repeats_the_global_options() {
         assert!(!said(&["logctl", "topic", "list", "--help"]).contains("--keystore"));
         assert!(said(&["logctl", "help", "topic", "list"]).contains("--keystore"));
+    }
+
+    #[test]
+    fn topic_consume_points_to_consume() {
+        let error = said(&["logctl", "topic", "consume", "orders"]);
+        assert!(error.contains("use `logctl consume TOPIC`"), "{error}");
     }
 }

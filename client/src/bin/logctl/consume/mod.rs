@@ -154,6 +154,14 @@ pub async fn run(context: &Context, mut options: Options) -> Result<Exit, Failur
     if arrived {
         out.note(&format!("read {}", count(reading.records, "record")));
     }
+    if let (Err(failure), Some(group)) = (&end, &options.group)
+        && failure.has_code(logd_client::ErrorCode::InconsistentGroupProtocol)
+        && let Ok(details) = client.admin().describe_group_details(group).await
+        && details.protocol_type == "share"
+    {
+        let wrong_type = Failure::new(failure.exit(), format!("group {group:?} is a share group"));
+        return Err(wrong_type.hint("use --share-group instead of --group"));
+    }
     let exit = end?;
     closed.map_err(|error| Failure::from(error).hint("the last records may be delivered again"))?;
     led::not_read(&leaderless)?;
