@@ -3,6 +3,7 @@
 //! The sender follows a schedule; one collector per partition takes the time of every acknowledgement,
 //! since within a partition they come in the order of the records.
 
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use super::disk::Disk;
 use super::payload;
 use super::report::{Latency, Report, histogram, rate};
 use crate::args::{self, Codec};
+use crate::confirm;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::lookup;
@@ -69,6 +71,9 @@ pub struct Options {
     /// a broker's data directory
     #[arg(long, value_name = "DIR")]
     disk: Option<PathBuf>,
+    /// At a terminal, do not ask before writing to an existing topic
+    #[arg(short, long)]
+    yes: bool,
 }
 
 /// When records are due.
@@ -164,20 +169,35 @@ fn patience(limit: Duration, ended: &Result<Exit, Failure>) -> Duration {
     }
 }
 
-/// The topic, made if that was asked for.
+/// The topic, created if that was asked for. A user at a terminal must confirm an existing one.
 async fn prepare(admin: &Admin, options: &Options) -> Result<TopicInfo, Failure> {
+    let mut existed = true;
     if let Some(partitions) = options.partitions {
         let topic = NewTopic::new(&options.topic).partitions(partitions);
         match admin.create_topic(&topic).await {
             Err(error) if error.kafka_code() == Some(ErrorCode::TopicAlreadyExists) => {}
-            result => drop(result?),
+            result => {
+                result?;
+                existed = false;
+            }
         }
     }
     let found = lookup::topic(admin, &options.topic).await;
-    found.map_err(|failure| match failure.exit() {
+    let topic = found.map_err(|failure| match failure.exit() {
         Exit::NotFound => failure.hint("pass --partitions N to create the topic"),
         _ => failure,
-    })
+    })?;
+    if existed && !options.yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
+        let warning = format!(
+            "Topic {:?} exists, and its consumers would get random records.\n",
+            topic.name
+        );
+        if !confirm::agreed(&warning, "Write to it?")? {
+            return Err(Failure::new(Exit::Failed, "nothing was written")
+                .hint("name a new topic, with --partitions N"));
+        }
+    }
+    Ok(topic)
 }
 
 fn producer(context: &Context, client: &Client, options: &Options) -> Producer {
