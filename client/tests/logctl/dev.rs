@@ -225,9 +225,20 @@ fn what_keeps_a_broker_from_starting_is_said() {
         .says("did you mean `LOGD_KAFKA__ADDR`?")
         .says("dev logs 1");
     assert_eq!(cluster.states(), ["down"]);
-    cluster.settings.clear();
+    cluster.settings = vec![("LOGD_NODE__RACK", "east")];
     let again = cluster.up(&["-n", "1", "-o", "json"]);
     assert_eq!(again.code(0).json()["nodes"][0]["state"], "up");
+
+    // Only the settings of the successful start are kept.
+    cluster.settings.clear();
+    cluster.dev(&["kill", "1"]).code(0);
+    cluster
+        .dev(&["start", "1"])
+        .code(0)
+        .says("using LOGD_NODE__RACK from");
+    let environment = std::fs::read(format!("/proc/{}/environ", cluster.nodes()[0]["pid"]))
+        .expect("the broker runs");
+    assert!(String::from_utf8_lossy(&environment).contains("LOGD_NODE__RACK=east"));
 }
 
 /// A broker that never gets ready.

@@ -178,6 +178,7 @@ fn remove(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
         home.client_properties(),
         home.s3_key_file(),
         home.s3_environment(),
+        home.settings(),
         home.state(),
     ] {
         gone(fs::remove_file(&file))

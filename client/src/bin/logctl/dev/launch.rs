@@ -18,6 +18,7 @@ use clap::Args;
 use super::layout::{Home, local};
 use super::process::Process;
 use super::secure;
+use super::settings;
 use super::state::{Cluster, Node};
 use crate::failure::{Exit, Failure};
 
@@ -184,6 +185,7 @@ pub fn spawn(
         .args(["dev", "detached", "--"])
         .arg(logd)
         .args(arguments(&data, cluster, node, bootstrap));
+    settings::apply(home, &mut command)?;
     if cluster.secure {
         command.envs(secure::settings(home, number)?);
     }

@@ -120,6 +120,10 @@ impl Home {
         self.0.join("cluster.json")
     }
 
+    pub fn settings(&self) -> PathBuf {
+        self.0.join("settings.json")
+    }
+
     /// A closed cluster's authority, with everybody's certificates.
     pub fn pki(&self) -> PathBuf {
         self.0.join("pki")

@@ -13,6 +13,7 @@ mod launch;
 mod probe;
 mod s3;
 mod secure;
+mod settings;
 mod status;
 
 mod add;

@@ -17,6 +17,7 @@ use super::launch::{self, Binary, Started};
 use super::layout::{BASE_PORT_MAX, Home, KAFKA_PORT, NODES_MAX};
 use super::probe::{Readiness, readiness};
 use super::secure;
+use super::settings;
 use super::state::{self, Cluster, Node};
 use super::status::{self, Status};
 use crate::context::Context;
@@ -169,7 +170,16 @@ pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Fai
     if is_new && cluster.secure {
         secure::make(&home, &cluster)?;
     }
-    bring_up(context, &home, &logd, &mut cluster, &down).await?;
+    let started = bring_up(context, &home, &logd, &mut cluster, &down).await;
+    // Slow brokers keep running. Any other failure may be due to the settings.
+    if started
+        .as_ref()
+        .err()
+        .is_none_or(|failure| failure.exit() == Exit::Unreachable)
+    {
+        settings::save(&home)?;
+    }
+    started?;
     let mut up = came_up(&home, &cluster).await?;
     let within = context.timeout_or(READY_WITHIN);
     if let Some(export) = super::s3::environment(&home, &cluster, within).await? {
@@ -239,6 +249,7 @@ pub(super) async fn bring_up(
     cluster: &mut Cluster,
     nodes: &[u16],
 ) -> Result<(), Failure> {
+    settings::announce(home, context.out)?;
     let mut signals = Signals::new();
     let mut started = Vec::new();
     let came = async {
