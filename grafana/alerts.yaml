@@ -1,5 +1,8 @@
 # Prometheus alert rules. The scrape job is called logd, as in docker/prometheus.yml.
 # alerts_test.yaml tests them: promtool test rules grafana/alerts_test.yaml
+#
+# increase() misses a counter's first sample, and a restart after which the counter is as high as before. Rules for single
+# events therefore also fire for a counter above zero whose series or process is new.
 groups:
   - name: logd
     rules:
@@ -151,7 +154,7 @@ groups:
       - alert: LogdElectionStorm
         expr: >-
           sum by (job) (increase(logd_raft_elections_total{job="logd"}[10m]))
-          > 5 * sum by (job) (logd_partitions_leading{job="logd"}) + 10
+          > 5 * max by (job) (max_over_time(logd_cluster_partitions{job="logd"}[10m])) + 10
         labels: { severity: warning }
         annotations:
           summary: "{{ $value | humanize }} leader elections in 10 minutes"
@@ -193,12 +196,13 @@ groups:
           description: "Failed records stay unfinished, and their partition stops at its lock limit. The broker's log names the group, the topic and the cause."
           runbook: "docs/alerts.md#logddeadlettersfail"
 
-      # increase() misses a counter whose first sample is above zero.
       - alert: LogdQueueDiscardsRecords
         expr: >-
           increase(logd_share_discarded_records_total{job="logd",reason!="rejected"}[1h]) > 0
           or (logd_share_discarded_records_total{job="logd",reason!="rejected"} > 0
           unless last_over_time(logd_share_discarded_records_total{job="logd"}[1h] offset 1h))
+          or (logd_share_discarded_records_total{job="logd",reason!="rejected"} > 0
+          and on (job, instance) logd_uptime_seconds{job="logd"} < 3600)
         labels: { severity: warning }
         annotations:
           summary: "A share group on {{ $labels.instance }} has discarded records ({{ $labels.reason }})"
@@ -206,14 +210,18 @@ groups:
           runbook: "docs/alerts.md#logdqueuediscardsrecords"
 
       # Per partition: the lag has not fallen for 30 minutes, and is over ten times its minimum of the last 24 hours.
-      # The second condition resolves the alert for an abandoned group within a day.
+      # The second condition resolves the alert for an abandoned group within a day. A younger series has the minimum 0.
       - alert: LogdGroupFallsBehind
         expr: >-
           sum by (job, group) (
             min_over_time((max without (instance) (logd_group_lag_records{job="logd"}))[15m:1m])
             >= max_over_time((max without (instance) (logd_group_lag_records{job="logd"}))[15m:1m] offset 15m)
             > 1000
-            > 10 * min_over_time((max without (instance) (logd_group_lag_records{job="logd"}))[1d:10m])
+            > (
+              10 * min_over_time((max without (instance) (logd_group_lag_records{job="logd"}))[1d:10m])
+              and max without (instance) (last_over_time(logd_group_lag_records{job="logd"}[1h] offset 1d))
+              or 0 * max without (instance) (last_over_time(logd_group_lag_records{job="logd"}[15m]))
+            )
           )
         for: 15m
         labels: { severity: warning }
@@ -245,7 +253,13 @@ groups:
           runbook: "docs/alerts.md#logdzookeepermemoryhigh"
 
       - alert: LogdZooKeeperWritesRefused
-        expr: sum by (job) (increase(logd_zookeeper_writes_refused_total{job="logd"}[5m])) > 0
+        expr: >-
+          sum by (job) (
+            increase(logd_zookeeper_writes_refused_total{job="logd"}[5m]) > 0
+            or (logd_zookeeper_writes_refused_total{job="logd"} > 0
+            unless last_over_time(logd_zookeeper_writes_refused_total{job="logd"}[5m] offset 5m))
+            or (logd_zookeeper_writes_refused_total{job="logd"} > 0 and logd_uptime_seconds{job="logd"} < 300)
+          )
         labels: { severity: critical }
         annotations:
           summary: "Writes to the ZooKeeper tree are refused"
@@ -308,7 +322,6 @@ groups:
           runbook: "docs/alerts.md#logdremotedataloss"
 
       - alert: LogdRemoteObjectDamaged
-        # increase() misses a counter whose first sample is above zero, also after a restart.
         expr: >-
           increase(logd_remote_damaged_objects_total{job="logd"}[1h]) > 0
           or (logd_remote_damaged_objects_total{job="logd"} > 0
@@ -348,6 +361,8 @@ groups:
           sum by (job, link) (increase(logd_mirror_missed_records_total{job="logd"}[1h])) > 0
           or
           sum by (job, link) (logd_mirror_missed_records_total{job="logd"} unless last_over_time(logd_mirror_missed_records_total{job="logd"}[1h] offset 1h)) > 0
+          or
+          sum by (job, link) (logd_mirror_missed_records_total{job="logd"} and on (job, instance) logd_uptime_seconds{job="logd"} < 3600) > 0
         labels: { severity: critical }
         annotations:
           summary: "The source of link {{ $labels.link }} deleted records before they were copied"

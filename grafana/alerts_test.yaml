@@ -221,7 +221,7 @@ tests:
   - name: leaders that change
     interval: 1m
     input_series:
-      - { series: 'logd_partitions_leading{job="logd",instance="a"}', values: "10x40" }
+      - { series: 'logd_cluster_partitions{job="logd",instance="a"}', values: "10x40" }
       # A start, then quiet, then ten elections a minute.
       - { series: 'logd_raft_elections_total{job="logd",instance="a"}', values: "0 11x19 21+10x19" }
       - { series: 'logd_partitions_failed{job="logd",instance="a"}', values: "0x34 1x5" }
@@ -591,3 +591,50 @@ tests:
               runbook: docs/alerts.md#logdmirrorrefusedwrites
       - { alertname: LogdMirrorMissedRecords, eval_time: 125m }
       - { alertname: LogdMirrorRefusedWrites, eval_time: 125m }
+
+  - name: elections are compared with all partitions, also offline ones
+    interval: 1m
+    input_series:
+      - { series: 'logd_cluster_partitions{job="logd",instance="a"}', values: "38x10" }
+      - { series: 'logd_partitions_leading{job="logd",instance="a"}', values: "38x4 0x5" }
+      - { series: 'logd_raft_elections_total{job="logd",instance="a"}', values: "0 0 31x8" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="LogdElectionStorm",alertstate="firing"})
+        eval_time: 9m
+        exp_samples: []
+
+  - name: series that start above zero
+    interval: 1m
+    input_series:
+      - { series: 'logd_zookeeper_writes_refused_total{job="logd",instance="a"}', values: "3x50" }
+      - { series: 'logd_group_lag_records{job="logd",instance="a",group="g",topic="t",partition="0"}', values: "5000+10x50" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="LogdZooKeeperWritesRefused",alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - { labels: '{job="logd"}', value: 1 }
+      - expr: count by (job) (ALERTS{alertname="LogdZooKeeperWritesRefused",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (group) (ALERTS{alertname="LogdGroupFallsBehind",alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - { labels: '{group="g"}', value: 1 }
+
+  - name: counters that are as high after a restart as before
+    interval: 1m
+    input_series:
+      - { series: 'logd_uptime_seconds{job="logd",instance="a"}', values: "9000+60x64 30+60x2" }
+      - { series: 'logd_share_discarded_records_total{job="logd",instance="a",reason="deleted"}', values: "1x67" }
+      - { series: 'logd_mirror_missed_records_total{job="logd",instance="a",link="old"}', values: "1x67" }
+      - { series: 'logd_zookeeper_writes_refused_total{job="logd",instance="a"}', values: "1x67" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertname=~"LogdQueueDiscardsRecords|LogdMirrorMissedRecords|LogdZooKeeperWritesRefused",alertstate="firing"})
+        eval_time: 63m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertname=~"LogdQueueDiscardsRecords|LogdMirrorMissedRecords|LogdZooKeeperWritesRefused",alertstate="firing"})
+        eval_time: 66m
+        exp_samples:
+          - { labels: '{alertname="LogdQueueDiscardsRecords"}', value: 1 }
+          - { labels: '{alertname="LogdMirrorMissedRecords"}', value: 1 }
+          - { labels: '{alertname="LogdZooKeeperWritesRefused"}', value: 1 }
