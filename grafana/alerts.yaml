@@ -230,6 +230,49 @@ groups:
           description: "Its consumers are down, stuck or too slow, and will miss records that retention deletes first. `logctl group describe` shows its members and partitions."
           runbook: "docs/alerts.md#logdgroupfallsbehind"
 
+      # Progress is a lag that falls, or an oldest record that ages less than the clock. The range bridges a coordinator change.
+      - alert: LogdGroupStalled
+        expr: >-
+          sum by (job, group, topic) (
+            max without (instance) (last_over_time(logd_group_lag_records{job="logd"}[5m])) > 0
+            unless max without (instance) (logd_group_lag_records{job="logd"})
+              < max without (instance) (logd_group_lag_records{job="logd"} offset 10m)
+            unless max without (instance) (logd_group_lag_seconds{job="logd"})
+              < max without (instance) (logd_group_lag_seconds{job="logd"} offset 10m) + 480
+          )
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} has stopped reading {{ $labels.topic }}, with {{ $value | humanize }} records left"
+          description: "Its consumers are down or stuck. `logctl group describe` shows its members and partitions."
+          runbook: "docs/alerts.md#logdgroupstalled"
+
+      # The gauge returns to 0 when the group commits past the gap.
+      - alert: LogdGroupMissedRecords
+        expr: >-
+          sum by (job, group, topic) (max without (instance) (max_over_time(logd_group_deleted_records{job="logd"}[1h]))) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value | humanize }} records of {{ $labels.topic }} were deleted before group {{ $labels.group }} read them"
+          description: "Retention or DeleteRecords passed its committed offset. `logctl group describe` names the partitions."
+          runbook: "docs/alerts.md#logdgroupmissedrecords"
+
+      # A running consumer can skip deleted records and commit between two measurements of its lag.
+      - alert: LogdOffsetOutOfRange
+        expr: >-
+          sum by (job) (
+            increase(logd_kafka_errors_total{job="logd",code="OFFSET_OUT_OF_RANGE"}[1h]) > 0
+            or (logd_kafka_errors_total{job="logd",code="OFFSET_OUT_OF_RANGE"} > 0
+            unless last_over_time(logd_kafka_errors_total{job="logd",code="OFFSET_OUT_OF_RANGE"}[1h] offset 1h))
+            or (logd_kafka_errors_total{job="logd",code="OFFSET_OUT_OF_RANGE"} > 0
+            and on (job, instance) logd_uptime_seconds{job="logd"} < 3600)
+          )
+        labels: { severity: warning }
+        annotations:
+          summary: "A client asked for an offset that its partition does not have"
+          description: "A consumer may have skipped deleted records. Look for an offset reset in the consumers' logs."
+          runbook: "docs/alerts.md#logdoffsetoutofrange"
+
       # A failover closes connections once, which stays in the range for two minutes.
       - alert: LogdZooKeeperUnavailable
         expr: sum by (job) (rate(logd_zookeeper_connections_closed_total{job="logd",reason="no_leader"}[2m])) > 0
@@ -368,6 +411,16 @@ groups:
           summary: "The source of link {{ $labels.link }} deleted records before they were copied"
           description: "Neither cluster has them now. `logctl mirror status --partitions` names the partitions."
           runbook: "docs/alerts.md#logdmirrormissedrecords"
+
+      - alert: LogdMirrorIncomplete
+        expr: >-
+          max by (job, link, kind) (logd_mirror_obstacles{job="logd",kind=~"blocked|loss"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Link {{ $labels.link }} lacks data of its source ({{ $labels.kind }})"
+          description: "The link cannot catch up by itself. `logctl mirror status` names the topics and the reasons."
+          runbook: "docs/alerts.md#logdmirrorincomplete"
 
       - alert: LogdMirrorRefusedWrites
         expr: max by (job, link) (logd_mirror_obstacles{job="logd",kind="refused"}) > 0

@@ -638,3 +638,86 @@ tests:
           - { labels: '{alertname="LogdQueueDiscardsRecords"}', value: 1 }
           - { labels: '{alertname="LogdMirrorMissedRecords"}', value: 1 }
           - { labels: '{alertname="LogdZooKeeperWritesRefused"}', value: 1 }
+
+  - name: groups on quiet topics
+    interval: 1m
+    input_series:
+      - { series: 'logd_group_lag_records{job="logd",instance="a",group="stopped",topic="t",partition="0"}', values: "0x10 1x49 0x9" }
+      - { series: 'logd_group_lag_seconds{job="logd",instance="a",group="stopped",topic="t",partition="0"}', values: "0x10 30+60x49 0x9" }
+      - { series: 'logd_group_lag_records{job="logd",instance="a",group="stopped-before",topic="t",partition="0"}', values: "3x70" }
+      - { series: 'logd_group_lag_seconds{job="logd",instance="a",group="stopped-before",topic="t",partition="0"}', values: "9000+60x70" }
+      - { series: 'logd_group_lag_records{job="logd",instance="a",group="steady",topic="t",partition="0"}', values: "5x70" }
+      - { series: 'logd_group_lag_seconds{job="logd",instance="a",group="steady",topic="t",partition="0"}', values: "2x70" }
+      - { series: 'logd_group_lag_records{job="logd",instance="a",group="marker",topic="t",partition="0"}', values: "1x70" }
+      - { series: 'logd_group_lag_seconds{job="logd",instance="a",group="marker",topic="t",partition="0"}', values: "0x70" }
+      - { series: 'logd_group_lag_records{job="logd",instance="a",group="backfill",topic="t",partition="0"}', values: "900-10x70" }
+      - { series: 'logd_group_lag_seconds{job="logd",instance="a",group="backfill",topic="t",partition="0"}', values: "9000+60x70" }
+      - { series: 'logd_group_lag_records{job="logd",instance="a",group="replay",topic="t",partition="0"}', values: "100+1x70" }
+      - { series: 'logd_group_lag_seconds{job="logd",instance="a",group="replay",topic="t",partition="0"}', values: "90000-600x70" }
+      - { series: 'logd_group_lag_records{job="logd",instance="a",group="moved",topic="t",partition="0"}', values: "1x30 stale" }
+      - { series: 'logd_group_lag_seconds{job="logd",instance="a",group="moved",topic="t",partition="0"}', values: "0+60x30 stale" }
+      - { series: 'logd_group_lag_records{job="logd",instance="b",group="moved",topic="t",partition="0"}', values: "_x33 1x37" }
+      - { series: 'logd_group_lag_seconds{job="logd",instance="b",group="moved",topic="t",partition="0"}', values: "_x33 1980+60x37" }
+      - { series: 'logd_group_lag_records{job="logd",instance="a",group="no-timestamps",topic="t",partition="0"}', values: "0+1x70" }
+    promql_expr_test:
+      - expr: count by (group) (ALERTS{alertname="LogdGroupStalled",alertstate="firing"})
+        eval_time: 25m
+        exp_samples: []
+      - expr: count by (group) (ALERTS{alertname="LogdGroupStalled",alertstate="firing"})
+        eval_time: 55m
+        exp_samples:
+          - { labels: '{group="stopped"}', value: 1 }
+          - { labels: '{group="stopped-before"}', value: 1 }
+          - { labels: '{group="moved"}', value: 1 }
+          - { labels: '{group="no-timestamps"}', value: 1 }
+      - expr: count by (group) (ALERTS{alertname="LogdGroupStalled",alertstate="firing"})
+        eval_time: 63m
+        exp_samples:
+          - { labels: '{group="stopped-before"}', value: 1 }
+          - { labels: '{group="moved"}', value: 1 }
+          - { labels: '{group="no-timestamps"}', value: 1 }
+
+  - name: records are deleted before they are read
+    interval: 1m
+    input_series:
+      - { series: 'logd_group_deleted_records{job="logd",instance="a",group="resumed",topic="t",partition="0"}', values: "0 80 0x68" }
+      - { series: 'logd_group_deleted_records{job="logd",instance="a",group="stopped",topic="t",partition="0"}', values: "80x70" }
+      - { series: 'logd_group_deleted_records{job="logd",instance="a",group="current",topic="t",partition="0"}', values: "0x70" }
+      - { series: 'logd_kafka_errors_total{job="logd",instance="a",code="OFFSET_OUT_OF_RANGE"}', values: "_ _ 1x65 2x2" }
+    promql_expr_test:
+      - expr: count by (group) (ALERTS{alertname="LogdGroupMissedRecords",alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{group="resumed"}', value: 1 }
+          - { labels: '{group="stopped"}', value: 1 }
+      - expr: count by (group) (ALERTS{alertname="LogdGroupMissedRecords",alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{group="stopped"}', value: 1 }
+      - expr: count by (job) (ALERTS{alertname="LogdOffsetOutOfRange",alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{job="logd"}', value: 1 }
+      - expr: count by (job) (ALERTS{alertname="LogdOffsetOutOfRange",alertstate="firing"})
+        eval_time: 65m
+        exp_samples: []
+      - expr: count by (job) (ALERTS{alertname="LogdOffsetOutOfRange",alertstate="firing"})
+        eval_time: 69m
+        exp_samples:
+          - { labels: '{job="logd"}', value: 1 }
+
+  - name: a link cannot catch up by itself
+    interval: 1m
+    input_series:
+      - { series: 'logd_mirror_obstacles{job="logd",instance="a",link="old",kind="loss"}', values: "1x6" }
+      - { series: 'logd_mirror_obstacles{job="logd",instance="a",link="old",kind="blocked"}', values: "1x6" }
+      - { series: 'logd_mirror_obstacles{job="logd",instance="a",link="old",kind="waiting"}', values: "1x6" }
+    promql_expr_test:
+      - expr: count by (kind) (ALERTS{alertname="LogdMirrorIncomplete",alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (kind) (ALERTS{alertname="LogdMirrorIncomplete",alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{kind="loss"}', value: 1 }
+          - { labels: '{kind="blocked"}', value: 1 }
