@@ -253,7 +253,26 @@ def check_alerts(report, prometheus, exposed):
             assert rule["health"] == "ok", rule["lastError"]
             # Whatever the broker does: disks of test machines may be fuller than anybody would like.
             if not rule["name"].startswith("LogdDisk"):
-                assert rule["alerts"] == [], f"it is about to fire on a healthy broker: {rule['alerts']}"
+                # Any new lag is pending in LogdGroupStalled, and the traffic's groups do not read on.
+                alerts = [a for a in rule["alerts"] if (rule["name"], a["state"]) != ("LogdGroupStalled", "pending")]
+                assert not alerts, f"it is about to fire on a healthy broker: {alerts}"
+
+
+def check_services(report, prometheus, source):
+    """The panels count mirrors, share groups and the bucket. Stops the mirror's source."""
+    panels = dict(queries())
+    [health] = (expression for where, expression in panels.items() if where.endswith(": Health A"))
+
+    def expect(expression):
+        until(30, expression, lambda: prometheus.query(expression), pause=0.5)
+
+    with report.test("dashboards/services"):
+        expect('logd_topic_records_total{topic="mirrored"} == 1')
+        expect('logd_groups_by_type{type="share"} == 1')
+        expect('logd_topic_size_bytes{topic="seen",tier="remote"} > 0')
+        expect(f"({health}) == 0")
+        source.stop()
+        expect(f"({health}) == 1")
 
 
 def check_files(report, binaries):
@@ -305,6 +324,7 @@ def check_one_broker(report, binaries, options):
                     check_names(where, expression, exposed)
             check_answers(report, prometheus)
             check_alerts(report, prometheus, exposed)
+            check_services(report, prometheus, source)
     finally:
         broker.stop()
         source.stop()
