@@ -55,7 +55,7 @@ async fn all_groups(
             .map(|group| Listed {
                 id: group.id,
                 protocol_type: "share".into(),
-                state: share::state_name(group.has_members),
+                state: share::state_name(group.members > 0),
                 group_type: "share",
             }),
     );
