@@ -148,6 +148,7 @@ fn a_failing_bucket_fails_the_backup_but_not_the_health_check() {
     });
     Ended::showing("remote    warn", || run(&broker, "cluster health"));
     run(&broker, "cluster health --wait healthy").code(0);
+    Ended::showing("remote: `logctl backup status`", || run(&broker, "doctor"));
 
     fs::remove_file(&bucket).expect("it is removed");
     fs::rename(&moved, &bucket).expect("it moves");

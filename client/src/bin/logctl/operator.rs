@@ -45,7 +45,7 @@ const WATCHED_WITHIN: Duration = Duration::from_secs(10);
 pub const OPTIONAL_STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Whom to ask.
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct Rpc {
     /// Inter-broker addresses, where the admin API is served. Normally discovered through the bootstrap servers; for
     /// older brokers logctl falls back to [default: 127.0.0.1:9645]
