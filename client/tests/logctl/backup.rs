@@ -73,6 +73,9 @@ fn a_topic_is_backed_up_restored_and_verified() {
     let (folder, broker) = backed_up_broker();
     let object = data_object(folder.path()).expect("an object");
     run(&broker, "topic create scratch").code(0);
+    let sizes = run(&broker, "topic list --sizes -o json").code(0).json();
+    assert!(sizes[0]["remote_bytes"].as_u64() > Some(0), "{sizes}");
+    assert_eq!(sizes[1]["remote_bytes"], 0);
     let status = run(&broker, "backup status -o json").code(0).json();
     assert_eq!(status["partitions"][0]["remote_end"], 3, "{status}");
     assert_eq!(status["partitions"][0]["state"], "current");

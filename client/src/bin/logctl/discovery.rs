@@ -126,6 +126,12 @@ impl Discovery {
     }
 }
 
+/// False for Apache Kafka, where a search would only guess an address.
+pub async fn has_admin_api(kafka: &Kafka, limit: Duration) -> bool {
+    let addresses = tokio::time::timeout(limit, broker_configs(kafka, SETTING)).await;
+    matches!(addresses, Ok(Ok(found)) if !found.is_empty())
+}
+
 /// What a broker says; `None` from one that is older than the setting.
 async fn address_of(
     kafka: &Kafka,

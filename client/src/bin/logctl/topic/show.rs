@@ -21,6 +21,7 @@ use crate::backup::{
     partition::{RemotePartition, table_by_partition},
 };
 use crate::context::Context;
+use crate::discovery::has_admin_api;
 use crate::failover::{self, FailoverReplica};
 use crate::failure::{Exit, Failure, Tally};
 use crate::lookup;
@@ -115,7 +116,8 @@ impl Shown for List {
 }
 
 pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit, Failure> {
-    let admin = context.for_one_question().admin();
+    let client = context.for_one_question();
+    let admin = client.admin();
     let mut topics = admin.list_topics().await?;
     topics.retain(|topic| options.internal || !topic.internal);
     if !options.patterns.is_empty() {
@@ -125,7 +127,7 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit
         true => Some(Sizes::ask(&admin, &topics, context.timeout()).await),
         false => None,
     };
-    let remote = match options.sizes {
+    let remote = match options.sizes && has_admin_api(&client, SIZES_WAIT).await {
         true => backup::optional_status(&mut Operator::new(context, Rpc::default()), None).await,
         false => None,
     };
