@@ -1,5 +1,5 @@
 # Prometheus alert rules. The scrape job is called logd, as in docker/prometheus.yml.
-# alerts_test.yaml tests them: promtool test rules grafana/alerts_test.yaml
+# To test them: promtool test rules grafana/*_test.yaml
 #
 # increase() misses a counter's first sample, and a restart after which the counter is as high as before. Rules for single
 # events therefore also fire for a counter above zero whose series or process is new.

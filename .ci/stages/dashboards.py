@@ -278,7 +278,7 @@ def check_services(report, prometheus, source):
 def check_files(report, binaries):
     with report.test("dashboards/promtool"):
         promtool(binaries, "check", "rules", ALERTS)
-        promtool(binaries, "test", "rules", GRAFANA / "alerts_test.yaml")
+        promtool(binaries, "test", "rules", *GRAFANA.glob("*_test.yaml"))
         promtool(binaries, "check", "config", "--syntax-only", ROOT / "docker/prometheus.yml")
     for file, dashboard in dashboards().items():
         with report.test(f"dashboards/layout/{file}"):
