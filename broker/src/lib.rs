@@ -11,9 +11,10 @@ mod internal;
 mod operator;
 
 pub use logd_base::{access, config, login, metrics, tls};
+pub use logd_cluster as cluster;
 pub use logd_coordinator as coordinators;
 pub use logd_groups as consumer_groups;
-pub use logd_replication::{cluster, partition, peers, raft};
+pub use logd_replication::{partition, peers, raft};
 #[cfg(feature = "s3")]
 pub use logd_s3::objects;
 pub use logd_transactions as transactions;

@@ -2,7 +2,7 @@
 
 use crate::broker::{ConsoleParts, ConsoleSite};
 use logd_base::config::start::Config;
-use logd_replication::cluster::was_created_at_level_10;
+use logd_cluster::was_created_at_level_10;
 use logd_service::{OptionalService, ServiceError, StartContext, find_service};
 use logd_zookeeper::ZooKeeperService;
 use std::net::Ipv4Addr;

@@ -1,7 +1,7 @@
 //! What a service declares when it registers: its topic, policies and limits.
 
 use logd_base::config::start::Config;
-use logd_replication::cluster::{FeatureLevel, NewTopic};
+use logd_cluster::{FeatureLevel, NewTopic};
 
 /// What an unreadable record does to a load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

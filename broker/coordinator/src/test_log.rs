@@ -3,10 +3,10 @@
 use crate::*;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use logd_cluster::{BUILD, FeatureLevel};
 use logd_proto::Uuid;
 use logd_proto::record_batch::{BatchHeader, patch};
 use logd_proto::rpc::peer::envelope::Body;
-use logd_replication::cluster::{BUILD, FeatureLevel};
 use logd_replication::partition::{Partition, RecordBatches, Registry, ReplayCursors};
 use logd_replication::raft::{CallError, DiskId};
 use parking_lot::Mutex;

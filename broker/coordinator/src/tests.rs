@@ -4,7 +4,7 @@ use crate::test_log::{LogFault, MemoryLog, runtime_over};
 use crate::*;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use logd_replication::cluster::{BUILD, FeatureLevel};
+use logd_cluster::{BUILD, FeatureLevel};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;

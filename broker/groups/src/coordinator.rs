@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logd_base::metrics;
+use logd_cluster::FeatureLevel;
 use logd_coordinator::{
     ClientAccess, CoordinatorError, CorruptionPolicy, PendingResponse, RefusalPolicy,
     RegistrationError, Runtime, Service, ServiceSpec, StandbyPolicy, TopicInfo,
 };
-use logd_replication::cluster::FeatureLevel;
 use logd_replication::partition::MarkerRequest;
 
 use crate::background::BackgroundPool;

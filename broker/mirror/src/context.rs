@@ -4,12 +4,12 @@ use crate::error::{MirrorError, Result};
 use crate::link::Link;
 use crate::source::Source;
 use logd_base::config::start::MirrorConfig;
-use logd_proto::Uuid;
-use logd_proto::rpc::mirror::mirror_client::MirrorClient;
-use logd_replication::cluster::{
+use logd_cluster::{
     Answer, Cluster, ClusterState, Command, FeatureLevel, MirrorCommand, MirrorLink, MirrorState,
     TopicId,
 };
+use logd_proto::Uuid;
+use logd_proto::rpc::mirror::mirror_client::MirrorClient;
 use logd_replication::partition::Registry;
 use logd_storage::Disk;
 use parking_lot::Mutex;

@@ -1,6 +1,6 @@
 //! Which topics and groups a link selects.
 
-use logd_replication::cluster::LinkOptions;
+use logd_cluster::LinkOptions;
 use regex::Regex;
 use tonic::Status;
 

@@ -4,9 +4,9 @@ use crate::error::{MirrorError, Result};
 use crate::source::{FetchLimits, FetchPosition, PartitionName, Source, SourceConnection};
 use bytes::Bytes;
 use logd_client::OffsetAt;
+use logd_cluster::Topic;
 use logd_proto::Uuid;
 use logd_proto::record_batch::{BatchHeader, batches};
-use logd_replication::cluster::Topic;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

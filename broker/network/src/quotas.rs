@@ -2,7 +2,7 @@
 
 use logd_base::access::{Meter, Principal, Quotas, Sharers};
 use logd_base::metrics;
-use logd_replication::cluster::View;
+use logd_cluster::View;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::BuildHasher;

@@ -6,9 +6,9 @@ use logd_base::access::{
     AUDIT, AccessKey, AccessKeyChange, AccessKeyError, MasterSecret, Principal, shortened,
 };
 use logd_base::config::live::DynamicConfig;
+use logd_cluster::AlterAccessError;
 use logd_proto::rpc::s3 as api;
 use logd_proto::rpc::s3::s3_admin_server::S3Admin;
-use logd_replication::cluster::AlterAccessError;
 use logd_replication::peers::Caller;
 use logd_service::{OperatorAuthorizer, OperatorPermission, now_ms};
 use std::fmt;

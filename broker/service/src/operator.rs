@@ -5,10 +5,10 @@
 
 use logd_base::access::{AUDIT, Asker, Operation, Resource};
 use logd_base::config::live::DynamicConfig;
+use logd_cluster::Cluster;
 use logd_network::authorizer::Authorizer;
 use logd_proto::rpc::admin::admin_server::Admin;
 use logd_proto::rpc::admin::{ListRecordTimestampsResponse, LogPosition};
-use logd_replication::cluster::Cluster;
 use logd_replication::peers::{Caller, Certified};
 use std::fmt::Debug;
 use std::net::IpAddr;

@@ -1,6 +1,6 @@
 //! Calls to the same service on the other brokers.
 
-use logd_replication::cluster::{BrokerInfo, Cluster};
+use logd_cluster::{BrokerInfo, Cluster};
 use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};

@@ -3,9 +3,9 @@
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::ShareSettings;
+use logd_cluster::Cluster;
 use logd_coordinator::Millis;
 use logd_proto::Uuid;
-use logd_replication::cluster::Cluster;
 use logd_replication::partition::Clock;
 use std::sync::Arc;
 

@@ -9,12 +9,12 @@ use crate::format::{
 };
 use crate::shard::{GroupPosition, ListedGroup, Message, ShareShardFactory};
 use logd_base::config::replication::SHARE_STATE_TOPIC;
+use logd_cluster::FeatureLevel;
 use logd_coordinator::{
     ClientAccess, CoordinatorError, CorruptionPolicy, ProtobufCodec, RefusalPolicy,
     RegistrationError, Responder, RoutedRequest, Runtime, Service, ServiceSpec, StandbyPolicy,
 };
 use logd_proto::{ErrorCode, Uuid};
-use logd_replication::cluster::FeatureLevel;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

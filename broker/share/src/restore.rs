@@ -6,7 +6,7 @@
 use crate::PartitionId;
 use crate::format::{self, Key, PartitionValue};
 use bytes::Bytes;
-use logd_replication::cluster::ClusterState;
+use logd_cluster::ClusterState;
 use prost::Message;
 use std::collections::BTreeMap;
 

@@ -59,28 +59,28 @@ const TARGETS: &[(&str, &str)] = &[
     ("access", "logd_base::access"),
     ("api", "logd_kafka::api"),
     ("authorizer", "logd_network::authorizer"),
-    ("cluster", "logd_replication::cluster"),
-    ("cluster::balance::balancer", "logd_replication::cluster::controller"),
-    ("cluster::changes", "logd_replication::cluster::admin"),
-    ("cluster::handle", "logd_replication::cluster::metadata_client"),
-    ("cluster::leaders::slow_disk", "logd_replication::cluster::leaders::disk_monitor"),
-    ("cluster::leaders::stalled_disk", "logd_replication::cluster::leaders::disk_monitor"),
-    ("cluster::leaders::takeover", "logd_replication::cluster::leaders::election"),
-    ("cluster::membership::certificates", "logd_replication::cluster::controller"),
-    ("cluster::membership::introductions", "logd_replication::cluster::membership::discovery"),
-    ("cluster::membership::keep", "logd_replication::cluster::controller"),
-    ("cluster::membership::keep", "logd_replication::cluster::leaders::preferred"),
-    ("cluster::membership::keep", "logd_replication::cluster::leaders::transfer"),
-    ("cluster::membership::keep", "logd_replication::cluster::membership::lifecycle"),
-    ("cluster::membership::start", "logd_replication::cluster::controller"),
-    ("cluster::membership::start", "logd_replication::cluster::membership::registration"),
-    ("cluster::membership::start", "logd_replication::cluster::start"),
-    ("cluster::moving", "logd_replication::cluster::reassignment"),
-    ("cluster::moving::preferred", "logd_replication::cluster::leaders::preferred"),
-    ("cluster::moving::preferred", "logd_replication::cluster::leaders::transfer"),
-    ("cluster::moving::retire", "logd_replication::cluster::admin::brokers"),
-    ("cluster::moving::retire", "logd_replication::cluster::controller"),
-    ("cluster::replicas::vetting", "logd_replication::cluster::replicas::stale_disk"),
+    ("cluster", "logd_cluster"),
+    ("cluster::balance::balancer", "logd_cluster::controller"),
+    ("cluster::changes", "logd_cluster::admin"),
+    ("cluster::handle", "logd_cluster::metadata_client"),
+    ("cluster::leaders::slow_disk", "logd_cluster::leaders::disk_monitor"),
+    ("cluster::leaders::stalled_disk", "logd_cluster::leaders::disk_monitor"),
+    ("cluster::leaders::takeover", "logd_cluster::leaders::election"),
+    ("cluster::membership::certificates", "logd_cluster::controller"),
+    ("cluster::membership::introductions", "logd_cluster::membership::discovery"),
+    ("cluster::membership::keep", "logd_cluster::controller"),
+    ("cluster::membership::keep", "logd_cluster::leaders::preferred"),
+    ("cluster::membership::keep", "logd_cluster::leaders::transfer"),
+    ("cluster::membership::keep", "logd_cluster::membership::lifecycle"),
+    ("cluster::membership::start", "logd_cluster::controller"),
+    ("cluster::membership::start", "logd_cluster::membership::registration"),
+    ("cluster::membership::start", "logd_cluster::start"),
+    ("cluster::moving", "logd_cluster::reassignment"),
+    ("cluster::moving::preferred", "logd_cluster::leaders::preferred"),
+    ("cluster::moving::preferred", "logd_cluster::leaders::transfer"),
+    ("cluster::moving::retire", "logd_cluster::admin::brokers"),
+    ("cluster::moving::retire", "logd_cluster::controller"),
+    ("cluster::replicas::vetting", "logd_cluster::replicas::stale_disk"),
     ("config", "logd_base::config"),
     ("config::live::now", "logd_base::config::live::snapshot"),
     ("console", "logd_console::broker"),
@@ -135,9 +135,15 @@ fn split_target(directive: &str) -> (&str, &str) {
 /// Repeats a directive for the targets of the modules that it matches. Targets match by prefix.
 fn in_all_crates((prefix, rest): (&str, &str)) -> Vec<String> {
     let repeated = TARGETS.iter().filter_map(|(module, target)| {
-        // A module that moved within its crate was also known by that crate's name.
-        let (in_crate, name) = prefix.split_once("::")?;
-        if in_crate != "logd" && Some(in_crate) != target.split("::").next() {
+        // A module was also known by the name of the crate that it was released in.
+        let released_crate = match target.split("::").next()? {
+            "logd_cluster" => "logd_replication",
+            unchanged => unchanged,
+        };
+        let whole_crate = prefix.starts_with("logd_") && released_crate.starts_with(prefix);
+        let whole_crate = whole_crate.then_some((released_crate, ""));
+        let (in_crate, name) = prefix.split_once("::").or(whole_crate)?;
+        if in_crate != "logd" && in_crate != released_crate {
             return None;
         }
         let inner = match module.starts_with(name) {
@@ -192,7 +198,7 @@ mod tests {
         for target in [
             "logd_groups::lag",
             "logd_coordinator::worker",
-            "logd_replication::cluster::membership::rejoin",
+            "logd_cluster::membership::rejoin",
         ] {
             assert!(enables(filter, target), "{target}");
         }
@@ -233,11 +239,13 @@ mod tests {
 
     #[test]
     fn a_module_that_moved_within_its_crate_keeps_all_its_names() {
-        let target = "logd_replication::cluster::leaders::election";
+        let target = "logd_cluster::leaders::election";
         for filter in [
             "logd::cluster::takeover",
             "logd::cluster::leaders::takeover",
             "logd_replication::cluster::leaders::takeover",
+            "logd_replication::cluster",
+            "logd_replication",
         ] {
             assert!(enables(filter, target), "{filter}");
         }

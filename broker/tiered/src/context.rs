@@ -8,11 +8,9 @@ use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::replication::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use logd_base::config::topic::TopicConfig;
+use logd_cluster::{Answer, BrokerInfo, Cluster, Command, FeatureLevel, RemoteCommand, Topic};
 use logd_proto::rpc::backup::backup_client::BackupClient;
 use logd_proto::rpc::backup::{MetadataStatus, UploadMode};
-use logd_replication::cluster::{
-    Answer, BrokerInfo, Cluster, Command, FeatureLevel, RemoteCommand, Topic,
-};
 use logd_replication::partition::Registry;
 use logd_replication::raft::Throttle;
 use logd_storage::{Disk, LogKey};

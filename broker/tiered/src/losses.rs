@@ -2,11 +2,9 @@
 
 use crate::context::TieredContext;
 use crate::error::Result;
+use logd_cluster::{ClusterState, FeatureLevel, LossCause, RemoteCommand, RemoteLoss, TopicId};
 use logd_proto::Uuid;
 use logd_proto::rpc::backup_completeness::DATA_LOSS;
-use logd_replication::cluster::{
-    ClusterState, FeatureLevel, LossCause, RemoteCommand, RemoteLoss, TopicId,
-};
 use logd_storage::LogKey;
 use std::ops::Range;
 
@@ -108,7 +106,7 @@ pub fn describe(state: &ClusterState, name: &str) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::remote_partition::log_key;
-    use logd_replication::cluster::{Command, TopicRecord};
+    use logd_cluster::{Command, TopicRecord};
 
     #[test]
     fn losses_are_merged_bounded_and_stored_until_they_are_forgotten() {

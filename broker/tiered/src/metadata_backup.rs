@@ -4,7 +4,7 @@ use crate::bucket::{Directory, ListedObject};
 use crate::error::{RemoteError, Result};
 use crate::format::{ObjectBuilder, Section, new_object_id, object_name};
 use crate::remote_partition::{download, list_objects};
-use logd_replication::cluster::ClusterState;
+use logd_cluster::ClusterState;
 use logd_replication::partition::ObjectId;
 
 pub const DIRECTORY: &str = "metadata";

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::format::object_name;
 use crate::remote_partition::list_objects;
 use bytes::Bytes;
-use logd_replication::cluster::RemoteCommand;
+use logd_cluster::RemoteCommand;
 use logd_replication::partition::ObjectId;
 
 #[derive(Default)]

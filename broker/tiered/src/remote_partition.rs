@@ -7,8 +7,8 @@ use crate::format::{
     summarize,
 };
 use bytes::Bytes;
+use logd_cluster::TopicId;
 use logd_proto::Uuid;
-use logd_replication::cluster::TopicId;
 use logd_replication::partition::{Manifest, ObjectId, RangeSummary};
 use logd_storage::LogKey;
 use prost::Message;

@@ -3,10 +3,10 @@
 use crate::context::{TaskId, TaskState, TieredContext, upload_mode};
 use crate::losses;
 use logd_base::metrics::{self, RemoteGauges};
+use logd_cluster::{Topic, TopicId, TopicRestore};
 use logd_proto::Uuid;
 use logd_proto::rpc::backup::{self as api, UploadMode};
 use logd_proto::rpc::backup_completeness::{ProblemKind, UNDER_REPLICATED};
-use logd_replication::cluster::{Topic, TopicId, TopicRestore};
 use logd_replication::partition::Partition;
 use logd_service::now_ms;
 use std::collections::{BTreeMap, BTreeSet};

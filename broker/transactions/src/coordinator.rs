@@ -11,6 +11,7 @@ use crate::shard::{Message, Request, Settings, TransactionShard, TxnResponder};
 use crate::verification::{VerifyPartition, verdict};
 use futures_util::future::{BoxFuture, FutureExt};
 use logd_base::metrics;
+use logd_cluster::FeatureLevel;
 use logd_coordinator::{
     ClientAccess, CoordinatorError, CorruptionPolicy, Lease, Producer, RefusalPolicy,
     RegistrationError, Route, Runtime, Service, ServiceSpec, ShardFactory, StandbyPolicy,
@@ -18,7 +19,6 @@ use logd_coordinator::{
 };
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
-use logd_replication::cluster::FeatureLevel;
 use logd_replication::partition::VerificationError;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

@@ -1,6 +1,6 @@
 //! The addresses that clients are told. Internal listeners have no sockets, so their addresses only name a broker.
 
-use logd_replication::cluster::BrokerInfo;
+use logd_cluster::BrokerInfo;
 
 const INTERNAL_LISTENER_PREFIX: &str = "logd:";
 const INTERNAL_HOST_PREFIX: &str = "broker-";

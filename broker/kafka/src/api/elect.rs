@@ -6,10 +6,10 @@
 use super::{Context, Services, errors};
 use futures_util::StreamExt;
 use logd_base::access::{Operation, Resource};
+use logd_cluster::ElectError;
 use logd_proto::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use logd_proto::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use logd_proto::{ErrorCode, StrBytes, message};
-use logd_replication::cluster::ElectError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,13 +4,13 @@
 use super::configs::{AlterConfigsError, DescribeConfigsError};
 use logd_base::access::{Kind, Operation};
 use logd_base::metrics;
-use logd_proto::api::served::ApiKey;
-use logd_proto::{ErrorCode, StrBytes};
-use logd_replication::cluster::{
+use logd_cluster::{
     AlterAccessError, AlterBrokerError, AlterGroupError, AlterTopicError, CreatePartitionsError,
     CreateTopicError, DeleteTopicError, DutyError, ElectError, MoveError, MoveRefusal,
     UnregisterError,
 };
+use logd_proto::api::served::ApiKey;
+use logd_proto::{ErrorCode, StrBytes};
 use logd_replication::partition::{AppendError, DeleteRecordsError, ReadError, VerificationError};
 
 /// Versions from which clients of an API know a code.
@@ -286,7 +286,7 @@ pub fn unregister(error: &UnregisterError) -> ErrorCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_replication::cluster::{AboveLevel, BUILD, FeatureLevel};
+    use logd_cluster::{AboveLevel, BUILD, FeatureLevel};
     use std::collections::BTreeMap;
 
     #[test]

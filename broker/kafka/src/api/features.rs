@@ -7,14 +7,14 @@
 
 use super::{Context, Services, errors};
 use logd_base::access::{Operation, Resource};
+use logd_cluster::{
+    AboveLevel, Alteration, BUILD, Cluster, ClusterState, ConfigChange, FeatureLevel,
+};
 use logd_proto::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 use logd_proto::messages::update_features_request::FeatureUpdateKey;
 use logd_proto::messages::update_features_response::UpdatableFeatureResult;
 use logd_proto::messages::{ApiVersionsResponse, UpdateFeaturesRequest, UpdateFeaturesResponse};
 use logd_proto::{ErrorCode, StrBytes, message};
-use logd_replication::cluster::{
-    AboveLevel, Alteration, BUILD, Cluster, ClusterState, ConfigChange, FeatureLevel,
-};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

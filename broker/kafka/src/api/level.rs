@@ -3,8 +3,8 @@
 //! Not here: the level itself (`features`), and commands of the metadata, which wait for it by themselves.
 
 use super::Services;
+use logd_cluster::FeatureLevel;
 use logd_proto::ErrorCode;
-use logd_replication::cluster::FeatureLevel;
 
 /// Whether there may be transactions yet.
 ///

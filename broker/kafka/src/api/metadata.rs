@@ -3,13 +3,13 @@
 
 use super::{Context, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
+use logd_cluster::{ClusterState, CreateTopicError, NewTopic, Topic};
 use logd_proto::messages::metadata_request::MetadataRequestTopic;
 use logd_proto::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use logd_proto::messages::{MetadataRequest, MetadataResponse};
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
-use logd_replication::cluster::{ClusterState, CreateTopicError, NewTopic, Topic};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -349,7 +349,7 @@ mod tests {
         assert_eq!(view(Some(1), Some(1), 4).announced(1), (Some(1), 4));
         assert_eq!(view(None, Some(2), 5).announced(3), (Some(2), 5));
     }
-    use logd_replication::cluster::BrokerInfo;
+    use logd_cluster::BrokerInfo;
     use std::collections::BTreeMap;
 
     #[test]
@@ -370,7 +370,7 @@ mod tests {
                 rack: None,
                 listeners: BTreeMap::from_iter(listeners),
                 rpc: "a:9".into(),
-                features: logd_replication::cluster::FeatureLevel::FIRST,
+                features: logd_cluster::FeatureLevel::FIRST,
             };
             state.brokers.insert(id, broker);
         }

@@ -2,11 +2,11 @@
 
 use super::{Context, Services, errors};
 use logd_base::access::{Kind, Operation};
+use logd_cluster::{CreatePartitionsError, NewPartitions};
 use logd_proto::messages::create_partitions_request::CreatePartitionsTopic;
 use logd_proto::messages::create_partitions_response::CreatePartitionsTopicResult;
 use logd_proto::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use logd_proto::{ErrorCode, StrBytes, message};
-use logd_replication::cluster::{CreatePartitionsError, NewPartitions};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,8 +5,8 @@
 
 use super::{Context, Services};
 use logd_base::access::{Operation, Resource};
+use logd_cluster::Topic;
 use logd_coordinator::{ClientAccess, ServiceSpec};
-use logd_replication::cluster::Topic;
 
 /// The settings of a private topic that may change. None of them can lose a record or limit the size of one.
 const TUNABLE_SETTINGS: [&str; 8] = [

@@ -13,6 +13,7 @@ use commits::{PendingBatch, PendingCommits};
 use error::ProduceError;
 use logd_base::access::{Kind, Operation, Resource};
 use logd_base::metrics::{self, Stage};
+use logd_cluster::{ClusterState, Topic};
 use logd_coordinator::Producer;
 use logd_proto::produce::{
     ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopic,
@@ -20,7 +21,6 @@ use logd_proto::produce::{
 };
 use logd_proto::record_batch::BatchHeader;
 use logd_proto::{ErrorCode, StrBytes};
-use logd_replication::cluster::{ClusterState, Topic};
 use logd_replication::partition::{AppendError, Partition, PartitionVerifier, ProducerConnection};
 use logd_transactions::VerifyPartition;
 use std::sync::Arc;

@@ -2,13 +2,13 @@
 
 use super::{Context, Services, errors};
 use logd_base::access::{Operation, Resource};
+use logd_cluster::{ClusterState, MemberState, QuorumState};
 use logd_proto::messages::describe_quorum_request::TopicData as Wanted;
 use logd_proto::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use logd_proto::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
-use logd_replication::cluster::{ClusterState, MemberState, QuorumState};
 use std::sync::Arc;
 
 /// KRaft's name for its metadata log, whose partition is 0.

@@ -8,6 +8,7 @@ use logd_base::access::{
     CONNECTION_RATE, CONSUMED, Entity, MUTATION_RATE, Operation, PRODUCED, QuotaChange,
     REQUEST_PERCENTAGE, Resource, Who,
 };
+use logd_cluster::{ClusterState, Command, FeatureLevel};
 use logd_proto::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use logd_proto::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
@@ -15,7 +16,6 @@ use logd_proto::messages::{
     describe_client_quotas_request as asked, describe_client_quotas_response as described,
 };
 use logd_proto::{ErrorCode, StrBytes, message};
-use logd_replication::cluster::{ClusterState, Command, FeatureLevel};
 use std::sync::Arc;
 
 const USER: &str = "user";

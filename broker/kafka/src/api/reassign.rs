@@ -4,6 +4,7 @@
 
 use super::{Context, Services, errors};
 use logd_base::access::{Operation, Resource};
+use logd_cluster::{Move, MoveError, MoveRefusal, Topic, TopicId};
 use logd_proto::messages::alter_partition_reassignments_request::ReassignableTopic;
 use logd_proto::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -16,7 +17,6 @@ use logd_proto::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
-use logd_replication::cluster::{Move, MoveError, MoveRefusal, Topic, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

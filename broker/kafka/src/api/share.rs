@@ -11,8 +11,8 @@ pub(super) use offsets::{alter_offsets, delete_offsets, describe_offsets};
 use super::errors::{self, told};
 use super::{Context, Services, groups, level};
 use logd_base::access::{Kind, Operation, Resource};
+use logd_cluster::FeatureLevel;
 use logd_proto::{ErrorCode, StrBytes};
-use logd_replication::cluster::FeatureLevel;
 use logd_share::ShareError;
 
 /// Ids are part of records and of sessions.

@@ -5,6 +5,7 @@
 use super::metadata::{self, is_legal};
 use super::{Context, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
+use logd_cluster::{ClusterState, Topic};
 use logd_proto::messages::describe_topic_partitions_request::Cursor;
 use logd_proto::messages::describe_topic_partitions_response::{
     Cursor as NextCursor, DescribeTopicPartitionsResponsePartition,
@@ -12,7 +13,6 @@ use logd_proto::messages::describe_topic_partitions_response::{
 };
 use logd_proto::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 use logd_proto::{ErrorCode, StrBytes, message};
-use logd_replication::cluster::{ClusterState, Topic};
 use std::collections::BTreeSet;
 use std::ops::Range;
 

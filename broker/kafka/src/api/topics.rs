@@ -5,6 +5,7 @@ use super::throttle::MutationQuota;
 use super::{Context, Services, configs, errors};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_base::config::topic::TopicDefaults;
+use logd_cluster::{CreatedTopic, MutationQuotaExceeded, NewTopic, Topic};
 use logd_proto::messages::create_topics_request::CreatableTopic;
 use logd_proto::messages::create_topics_response::CreatableTopicResult;
 use logd_proto::messages::delete_topics_request::DeleteTopicState;
@@ -13,7 +14,6 @@ use logd_proto::messages::{
     CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
-use logd_replication::cluster::{CreatedTopic, MutationQuotaExceeded, NewTopic, Topic};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;

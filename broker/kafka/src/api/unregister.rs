@@ -5,9 +5,9 @@
 
 use super::{Context, Services, errors};
 use logd_base::access::{Operation, Resource};
+use logd_cluster::UnregisterError;
 use logd_proto::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use logd_proto::{StrBytes, message};
-use logd_replication::cluster::UnregisterError;
 use std::sync::Arc;
 
 pub async fn unregister(

@@ -1,10 +1,10 @@
 //! ApiVersions: what we serve (KIP-35, KIP-511), and whether the client has reached the broker that it wanted (KIP-1242).
 
 use super::{errors, features};
+use logd_cluster::ClusterState;
 use logd_proto::api::served::advertised_versions;
 use logd_proto::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use logd_proto::{ErrorCode, message};
-use logd_replication::cluster::ClusterState;
 
 /// From this version on a client names its software.
 const NAMES_SOFTWARE: i16 = 3;
@@ -49,7 +49,7 @@ fn is_name(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_replication::cluster::FeatureLevel;
+    use logd_cluster::FeatureLevel;
 
     const BROKER: (&str, i32) = ("cluster", 0);
 

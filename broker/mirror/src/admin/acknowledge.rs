@@ -3,8 +3,8 @@
 use super::change::wait_for_leaders;
 use crate::context::{MirrorContext, peer_client};
 use crate::losses::{TopicLosses, describe_loss};
+use logd_cluster::{MirrorLoss, MirrorState};
 use logd_proto::rpc::mirror::{AcknowledgeLossesRequest, Finding, TopicSelection};
-use logd_replication::cluster::{MirrorLoss, MirrorState};
 use logd_service::{call_peer, live_peers};
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -6,11 +6,11 @@ use crate::error::Result;
 use crate::status::link_status;
 use crate::sync::local_positions;
 use logd_base::text::plural;
+use logd_cluster::{MirrorCommand, MirrorState, TopicId};
 use logd_proto::rpc::mirror::{
     Action, ChangeRequest, ChangeResponse, LinkStatus, TopicState, TopicStatus,
 };
 use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles};
-use logd_replication::cluster::{MirrorCommand, MirrorState, TopicId};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Status;

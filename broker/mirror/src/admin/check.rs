@@ -10,10 +10,10 @@ use crate::sync::{TopicSync, finding, is_share_group};
 use logd_base::config::topic::TopicConfig;
 use logd_client::error::AdminError;
 use logd_client::{Admin, ErrorCode, OffsetAt, raw};
+use logd_cluster::LinkOptions;
 use logd_proto::record_batch::batches;
 use logd_proto::rpc::mirror::{CheckResponse, Finding};
 use logd_proto::rpc::mirror_completeness::{ObstacleKind, obstacles};
-use logd_replication::cluster::LinkOptions;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 

@@ -11,9 +11,9 @@ use crate::sync::{
     stranded_records,
 };
 use futures_util::future::join_all;
+use logd_cluster::MirrorState;
 use logd_proto::rpc::mirror::{LinkStatus, PartitionStatus, TopicState, TopicStatus};
 use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles, topic_obstacles};
-use logd_replication::cluster::MirrorState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -10,7 +10,7 @@ use crate::link::Link;
 use crate::losses::TopicLosses;
 use crate::reader::{ReaderPair, end_of};
 use logd_client::OffsetAt;
-use logd_replication::cluster::{MirrorLoss, Topic};
+use logd_cluster::{MirrorLoss, Topic};
 use logd_replication::raft::Throttle;
 use stale::{KeyShard, StaleRecords, record_offsets};
 use std::collections::BTreeSet;

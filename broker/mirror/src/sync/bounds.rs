@@ -3,9 +3,9 @@
 use crate::error::Result;
 use crate::source::{Source, SourceTopic, SourceTopics};
 use logd_client::OffsetAt;
+use logd_cluster::{ClusterState, LinkOptions};
 use logd_proto::rpc::mirror::{Finding, TopicState, TopicStatus};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;
-use logd_replication::cluster::{ClusterState, LinkOptions};
 use std::collections::BTreeMap;
 
 /// `None` if the source has deleted or recreated the topic.

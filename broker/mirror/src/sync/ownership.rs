@@ -1,6 +1,6 @@
 //! Whether a link may overwrite a group's offset. Pure.
 
-use logd_replication::cluster::COPIED_OFFSET_EPOCH;
+use logd_cluster::COPIED_OFFSET_EPOCH;
 
 /// Who committed an offset in this cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use crate::error::{MirrorError, Result};
 use logd_base::config::topic::TopicConfig;
 use logd_client::TopicSetting;
-use logd_replication::cluster::Topic;
+use logd_cluster::Topic;
 use std::collections::BTreeMap;
 
 /// Copied even if they are the source's defaults: with this cluster's, records could be deleted, refused or timed differently.

@@ -10,12 +10,12 @@ use crate::source::{Source, SourceTopic, SourceTopics};
 use crate::status::link_status;
 use logd_base::config::topic::TopicConfig;
 use logd_client::OffsetAt;
-use logd_proto::rpc::mirror::Finding;
-use logd_proto::rpc::mirror_completeness::ObstacleKind;
-use logd_replication::cluster::{
+use logd_cluster::{
     ClusterState, LinkOptions, MirrorCommand, MirrorLink, MirrorState, MirrorTopic, NewPartitions,
     NewTopic, Topic, TopicId, TopicRecord,
 };
+use logd_proto::rpc::mirror::Finding;
+use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use logd_service::now_ms;
 use std::time::Duration;
 use tracing::info;

@@ -17,7 +17,7 @@ use logd_base::access::{
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::Acls;
 use logd_base::metrics;
-use logd_replication::cluster::View;
+use logd_cluster::View;
 use std::net::SocketAddr;
 use std::time::Instant;
 use tracing::info;

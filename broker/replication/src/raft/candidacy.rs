@@ -5,7 +5,7 @@
 //! a replica that is being refilled after damage, nor one that begins anew after a forced recovery:
 //! the survivor's log names such replicas as voters, up to the entry that makes the survivor the
 //! only one.
-//! Not here: how that is found out (`cluster::replicas::stale_disk`, `cluster::replicas::heal`).
+//! Not here: how that is found out (`logd_cluster::replicas::stale_disk`, `logd_cluster::replicas::heal`).
 
 use super::role::RoleCell;
 use logd_storage::Log;

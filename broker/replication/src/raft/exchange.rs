@@ -440,9 +440,9 @@ impl GroupEndpoint {
 
 #[cfg(test)]
 mod tests {
-    use super::super::test_entries::{follower, records, to_follower};
+    use super::super::test_entries::{follower, to_follower};
     use super::*;
-    use crate::test_support::disk_options;
+    use crate::test_support::{disk_options, records};
     use logd_storage::vfs::SimFs;
     use logd_storage::{Disk, DiskOptions, LogOptions, Pump};
 

@@ -8,7 +8,7 @@
 //! again: first the vote, as if this replica had been elected alone, then the entry that says so.
 //! Not here: whether it may be done. It breaks Raft's promises for what only the other replicas
 //! had. So the metadata decides it once, and counts a new generation from then on
-//! (`cluster::replicas::generations`).
+//! (`logd_cluster::replicas::generations`).
 
 use super::codec::{
     CodecError, Image, decode_image, decode_membership, decode_vote, encode_image,
@@ -179,12 +179,12 @@ mod tests {
     use super::super::exchange::Exchange;
     use super::super::group::{Group, GroupSpec, Links};
     use super::super::network::Alone;
-    use super::super::test_entries::{Deaf, records};
+    use super::super::test_entries::Deaf;
     use super::super::throttle::Throttle;
     use super::super::types::Timers;
     use super::super::types::unstamped;
     use super::*;
-    use crate::test_support::disk_options;
+    use crate::test_support::{disk_options, records};
     use logd_storage::vfs::{Fault, RealFs, SimFs};
     use logd_storage::{Disk, DiskOptions, LogKey, LogOptions, Pump};
     use std::future::Future;

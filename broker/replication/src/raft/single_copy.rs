@@ -3,7 +3,7 @@
 //! The controller acts as a Raft leader that has no replica. The survivor votes for it ([`Group::fence`]), and
 //! later appends one membership entry in its name ([`Group::continue_alone`]). The group stays open, and the
 //! removed voter returns as any learner does.
-//! Not here: when this is safe (`cluster::failover`).
+//! Not here: when this is safe (`logd_cluster::failover`).
 
 use super::group::Group;
 use super::proposal::ProposeError;

@@ -1,4 +1,4 @@
-//! For tests that need a log: something in it, and an owner for groups that need any.
+//! A follower and a state machine for the tests of Raft groups.
 
 use super::exchange::Exchange;
 use super::group::{Group, GroupSpec, Links};
@@ -8,9 +8,8 @@ use super::throttle::Throttle;
 use super::types::{DiskId, Timers, unstamped};
 use bytes::Bytes;
 use logd_proto::rpc::v1::{GroupMessage, group_message};
-use logd_storage::{Entry, EntryId, Kind, Log};
+use logd_storage::{EntryId, Log};
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 
 const FOLLOWER: DiskId = 5;
@@ -49,20 +48,6 @@ pub(super) fn to_follower(kind: group_message::Kind) -> GroupMessage {
         kind: Some(kind),
         ..GroupMessage::default()
     }
-}
-
-/// One record each, at the offset that is the entry's index.
-pub(crate) fn records(term: u64, indexes: Range<u64>) -> Vec<Entry> {
-    let record = |index| Entry {
-        id: EntryId { term, index },
-        kind: Kind::Data,
-        base_offset: index as i64,
-        records: 1,
-        max_timestamp: -1,
-        head: Bytes::new(),
-        body: Bytes::from_static(b"record"),
-    };
-    indexes.map(record).collect()
 }
 
 /// Ignores everything.

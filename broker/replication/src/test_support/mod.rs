@@ -7,15 +7,31 @@ pub mod trio;
 use crate::config::topic::TopicConfig;
 use crate::partition::{Clock, Partition, PartitionSpec};
 use crate::raft::{Links, Timers};
+use bytes::Bytes;
 use logd_proto::Uuid;
 use logd_storage::vfs::{RealFs, SimFs};
-use logd_storage::{Disk, DiskOptions, LogKey, Pump};
+use logd_storage::{Disk, DiskOptions, Entry, EntryId, Kind, LogKey, Pump};
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// One record each, at the offset that is the entry's index.
+pub fn records(term: u64, indexes: Range<u64>) -> Vec<Entry> {
+    let record = |index| Entry {
+        id: EntryId { term, index },
+        kind: Kind::Data,
+        base_offset: index as i64,
+        records: 1,
+        max_timestamp: -1,
+        head: Bytes::new(),
+        body: Bytes::from_static(b"record"),
+    };
+    indexes.map(record).collect()
+}
 
 /// A disk with a small write-ahead log: some tests leave theirs open, and it keeps its space until all of them have run.
 pub fn disk_options() -> DiskOptions {

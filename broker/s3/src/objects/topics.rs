@@ -1,10 +1,10 @@
 //! The store's two internal topics.
 
 use crate::store::{StoreError, StoreResult};
+use logd_cluster::{Cluster, FeatureLevel};
 use logd_coordinator::{
     ClientAccess, CorruptionPolicy, Host, RefusalPolicy, ServiceSpec, StandbyPolicy, TopicInfo,
 };
-use logd_replication::cluster::{Cluster, FeatureLevel};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};

@@ -8,10 +8,10 @@ use logd_base::access::{
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::ListenerSecurity;
 use logd_base::metrics::S3Metrics;
+use logd_cluster::View;
 use logd_network::authorizer::{self, Authorizer};
 use logd_network::http::Client;
 use logd_network::{ClientRegistration, ConnectionPermit, ProtocolQuotas, SharedLimits};
-use logd_replication::cluster::View;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;

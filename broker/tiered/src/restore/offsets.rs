@@ -5,9 +5,9 @@
 use crate::format::StoredBatch;
 use bytes::Bytes;
 use logd_base::config::replication::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use logd_cluster::ClusterState;
 use logd_proto::offsets_topic::{Key, OffsetValue};
 use logd_proto::record_batch::{BatchBuilder, BuildError, Records};
-use logd_replication::cluster::ClusterState;
 use logd_share::RestoredPartitions;
 use std::collections::BTreeMap;
 

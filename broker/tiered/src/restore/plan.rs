@@ -9,11 +9,11 @@ use crate::remote_partition::{RemotePartition, log_key};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use logd_base::config::start::Acls;
 use logd_base::config::topic::{Overlay, Source, TopicConfig, TopicDefaults};
-use logd_proto::rpc::backup as api;
-use logd_replication::cluster::{
+use logd_cluster::{
     ClusterBackup, ClusterState, Command, CreateTopicError, FeatureLevel, LossCause, RemoteCommand,
     RemoteLoss, ReplacedResources, TopicDefinition, TopicRecord, TopicRestore,
 };
+use logd_proto::rpc::backup as api;
 use logd_replication::partition::Manifest;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -4,8 +4,8 @@ use crate::bucket::{BucketUrl, Directory};
 use crate::context::{GROUP_TOPICS, TieredContext};
 use crate::error::{RemoteError, Result};
 use crate::metadata_backup;
+use logd_cluster::{BUILD, ClusterState, TopicDefinition, TopicId};
 use logd_proto::Uuid;
-use logd_replication::cluster::{BUILD, ClusterState, TopicDefinition, TopicId};
 use std::sync::Arc;
 use tonic::Status;
 
@@ -277,7 +277,7 @@ pub async fn find_topic(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use logd_replication::cluster::{Command, TopicRecord};
+    use logd_cluster::{Command, TopicRecord};
 
     #[tokio::test]
     async fn topics_that_a_forced_recovery_forgot_are_found_after_the_delete_delay() {

@@ -4,8 +4,8 @@ use super::source::cluster_topics;
 use crate::context::TieredContext;
 use logd_base::access::Principal;
 use logd_base::config::start::Acls;
+use logd_cluster::{FeatureLevel, ReplacedResources, TopicId};
 use logd_proto::rpc::backup as api;
-use logd_replication::cluster::{FeatureLevel, ReplacedResources, TopicId};
 use std::collections::HashMap;
 use tonic::Status;
 

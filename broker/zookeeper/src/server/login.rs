@@ -10,8 +10,8 @@ use logd_base::config::start::{ClientCertificates, ListenerSecurity, SaslMechani
 use logd_base::login::{Admission, Failures, PasswordError};
 use logd_base::metrics;
 use logd_base::tls::{Stream, subject};
+use logd_cluster::View;
 use logd_network::{ClientRegistration, ClientRegistry, HandshakeError, Handshaker, log_rejected};
-use logd_replication::cluster::View;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

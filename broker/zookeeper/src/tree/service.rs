@@ -7,12 +7,12 @@ use super::outbox::{Outbox, UnreadBytes};
 use super::report::{Report, ReportKind, TreeStats};
 use super::settings::TreeSettings;
 use super::shard::TreeFactory;
+use logd_cluster::FeatureLevel;
 use logd_coordinator::{
     ClientAccess, CoordinatorError, CorruptionPolicy, PartitionLeader, RefusalPolicy,
     RegistrationError, Runtime, Service, ServiceSpec, StandbyPolicy, TopicInfo,
 };
 use logd_proto::zookeeper::ConnectRequest;
-use logd_replication::cluster::FeatureLevel;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

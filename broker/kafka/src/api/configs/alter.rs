@@ -7,6 +7,7 @@ use super::{BROKER, GROUP, TOPIC, broker_named, guarded};
 use logd_base::access::{Kind, Operation, Resource};
 use logd_base::config::group;
 use logd_base::config::live::name_of;
+use logd_cluster::{AlterBrokerError, AlterGroupError, AlterTopicError, Alteration, ConfigChange};
 use logd_proto::messages::incremental_alter_configs_request::AlterableConfig;
 use logd_proto::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -14,9 +15,6 @@ use logd_proto::messages::{
 };
 use logd_proto::messages::{alter_configs_response, incremental_alter_configs_response};
 use logd_proto::{StrBytes, message};
-use logd_replication::cluster::{
-    AlterBrokerError, AlterGroupError, AlterTopicError, Alteration, ConfigChange,
-};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

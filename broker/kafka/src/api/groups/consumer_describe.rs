@@ -4,6 +4,7 @@ use super::super::errors::told;
 use super::super::{Context, Services, operations};
 use super::{code, outcome, wire};
 use logd_base::access::{Kind, Operation, Resource};
+use logd_cluster::ClusterState;
 use logd_groups::consumer::MemberState;
 use logd_groups::{Event, Name};
 use logd_proto::consumer_group_records::{PartitionId, by_topic};
@@ -12,7 +13,6 @@ use logd_proto::messages::consumer_group_describe_response::{
 };
 use logd_proto::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 use logd_proto::{ErrorCode, message};
-use logd_replication::cluster::ClusterState;
 use std::collections::HashSet;
 use std::sync::Arc;
 

@@ -4,6 +4,7 @@ use super::super::errors::told;
 use super::super::{Context, Services, level};
 use super::{code, name, outcome, wire};
 use logd_base::access::{Kind, Operation};
+use logd_cluster::FeatureLevel;
 use logd_groups::consumer::{
     Assignor, ConsumerHeartbeat, HeartbeatResponse, JOIN_EPOCH, STATIC_LEAVE_EPOCH,
 };
@@ -12,7 +13,6 @@ use logd_proto::consumer_group_records::{Partitions, by_topic};
 use logd_proto::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use logd_proto::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use logd_proto::{ErrorCode, StrBytes, message};
-use logd_replication::cluster::FeatureLevel;
 use std::sync::Arc;
 
 /// From this version on, clients generate their member id (KIP-1082).

@@ -9,6 +9,7 @@ use super::super::{Context, Services};
 use super::{code, instance, name, outcome, settled, verdict, wire};
 use futures_util::future::join_all;
 use logd_base::access::{Kind, Operation, Resource};
+use logd_cluster::{COPIED_OFFSET_EPOCH, ClusterState, MIRROR_CLIENT_ID};
 use logd_groups::{
     Answer, Commit, CommittedOffset, Event, Fetched, FetchedOffset, Name, OffsetToCommit, Refusal,
     Verdicts, Wanted,
@@ -31,7 +32,6 @@ use logd_proto::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
-use logd_replication::cluster::{COPIED_OFFSET_EPOCH, ClusterState, MIRROR_CLIENT_ID};
 use std::future::Future;
 use std::sync::Arc;
 

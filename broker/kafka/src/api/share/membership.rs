@@ -3,6 +3,7 @@
 use super::super::{Context, Services, operations};
 use super::{admit, check_id, check_member_id, creating_group, status};
 use logd_base::access::{Kind, Operation, Resource};
+use logd_cluster::ClusterState;
 use logd_proto::messages::share_group_describe_response as described;
 use logd_proto::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use logd_proto::messages::{
@@ -10,7 +11,6 @@ use logd_proto::messages::{
     ShareGroupHeartbeatResponse,
 };
 use logd_proto::{ErrorCode, StrBytes, Uuid, message};
-use logd_replication::cluster::ClusterState;
 use logd_share::{Heartbeat, MemberDescription, MemberValue, ShareError};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 use super::super::{Context, Services};
 use super::{admit, check_id, creating_group, status};
 use logd_base::access::{Kind, Operation, Resource, shortened};
+use logd_cluster::{ClusterState, Topic};
 use logd_groups::Name;
 use logd_proto::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
@@ -19,7 +20,6 @@ use logd_proto::messages::{
     DescribeShareGroupOffsetsResponse,
 };
 use logd_proto::{ErrorCode, Uuid, message};
-use logd_replication::cluster::{ClusterState, Topic};
 use logd_share::ShareError;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;

@@ -1,0 +1,422 @@
+//! Adds partitions to an existing topic. Where they go is a pure function of the state and the
+//! request.
+//!
+//! Promise: partitions that exist stay as they are. Each new one is founded by the disk that its preferred
+//! leader has when it is added, whatever that broker's disk was when the topic was created.
+//! Not here: the rule by which replicas are spread (`placement`).
+
+use super::topics::{
+    MutationQuotaExceeded, PARTITIONS_PER_REQUEST_MAX, PARTITIONS_PER_TOPIC_MAX, PartitionQuota,
+    TopicAdmin, disks,
+};
+use crate::metadata::add_partitions::accepts_assignment;
+use crate::metadata::command::{Addition, Answer, Command, Refusal, TopicId};
+use crate::metadata::headroom::Headroom;
+use crate::metadata::mirror_state::MirrorState;
+use crate::metadata::placement::{PlacementError, place};
+use crate::metadata::state::{ClusterState, Topic};
+use futures_util::future::BoxFuture;
+use logd_base::text::plural;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tracing::info;
+
+/// A request for more partitions.
+#[derive(Debug, Clone, Default)]
+pub struct NewPartitions {
+    pub topic: String,
+    /// The topic's number of partitions afterwards.
+    pub count: i32,
+    /// Replicas of each new one; `None`: wherever there is room.
+    pub assignments: Option<Vec<Vec<i32>>>,
+    /// The topic is a mirror, and its source has that many.
+    pub follows_source: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CreatePartitionsError {
+    #[error("there is no such topic")]
+    UnknownTopic,
+    #[error("{0}")]
+    InvalidPartitions(String),
+    #[error("{0}")]
+    InvalidAssignment(String),
+    #[error("{0}")]
+    InvalidReplication(String),
+    #[error("topic '{0}' is named twice in the request")]
+    Twice(String),
+    #[error("Excessively large number of partitions per request: at most {0}. Split the request.")]
+    TooMuchAtOnce(i32),
+    #[error(transparent)]
+    Quota(#[from] MutationQuotaExceeded),
+    #[error("the partitions were added, but are not online yet")]
+    TimedOut,
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+fn plan(
+    state: &ClusterState,
+    wanted: &NewPartitions,
+    alive: &dyn Fn(i32) -> bool,
+    headroom: &Headroom,
+) -> Result<Addition, CreatePartitionsError> {
+    let topic = state.topic(&wanted.topic);
+    let topic = topic.ok_or(CreatePartitionsError::UnknownTopic)?;
+    let is_mirror = topic
+        .mirror
+        .as_ref()
+        .is_some_and(|m| m.state != MirrorState::Promoted);
+    if is_mirror != wanted.follows_source {
+        return Err(CreatePartitionsError::InvalidPartitions(
+            "A mirror topic has its source's partitions until it is promoted: add them there."
+                .into(),
+        ));
+    }
+    let more = check_count(topic, wanted.count)?;
+    let width = topic.partitions.first().map_or(1, Vec::len);
+    let partitions = match &wanted.assignments {
+        Some(assignments) => assigned(state, assignments, more, width)?,
+        None => place(state, Some(topic), more, width, alive, headroom).map_err(
+            |PlacementError::TooFewBrokers { wanted, brokers }| {
+                CreatePartitionsError::InvalidReplication(format!(
+                    "The topic's replication factor, {wanted}, is larger than the number of brokers that accept \
+                     replicas, {brokers}."
+                ))
+            },
+        )?,
+    };
+    Ok(Addition {
+        topic: TopicId(topic.id),
+        first: topic.partitions.len() as i32,
+        disks: disks(state, &partitions),
+        partitions,
+    })
+}
+
+/// How many are to be added.
+fn check_count(topic: &Topic, count: i32) -> Result<usize, CreatePartitionsError> {
+    let invalid = |why: String| Err(CreatePartitionsError::InvalidPartitions(why));
+    let now = topic.partitions.len();
+    if topic.internal {
+        return invalid(format!(
+            "Topic {} is internal: its partition count must not change, because it determines the coordinator of \
+             each key.",
+            topic.name
+        ));
+    }
+    if count > PARTITIONS_PER_TOPIC_MAX {
+        return invalid(format!(
+            "A topic has at most {PARTITIONS_PER_TOPIC_MAX} partitions, but {count} were requested."
+        ));
+    }
+    match usize::try_from(count).unwrap_or(0).checked_sub(now) {
+        Some(more) if more > 0 => Ok(more),
+        Some(_) => invalid(format!(
+            "The topic has {} already.",
+            plural(now, "partition")
+        )),
+        None => invalid(format!(
+            "The topic has {}; the partition count cannot be reduced to {count}.",
+            plural(now, "partition")
+        )),
+    }
+}
+
+fn assigned(
+    state: &ClusterState,
+    assignments: &[Vec<i32>],
+    more: usize,
+    width: usize,
+) -> Result<Vec<Vec<i32>>, CreatePartitionsError> {
+    let wrong = |why: String| Err(CreatePartitionsError::InvalidAssignment(why));
+    if assignments.len() != more {
+        return wrong(format!(
+            "The request adds {}, but assigns replicas for {}.",
+            plural(more, "partition"),
+            assignments.len()
+        ));
+    }
+    for replicas in assignments {
+        if replicas.len() != width {
+            return wrong(format!(
+                "The assignment {replicas:?} has {}, but the topic's replication factor is {width}.",
+                plural(replicas.len(), "replica")
+            ));
+        }
+        if let Some(node) = replicas.iter().find(|n| !accepts_assignment(state, **n)) {
+            return wrong(format!(
+                "Broker {node} is not registered, or is being decommissioned."
+            ));
+        }
+        if let Some(node) = state.witness_among(replicas) {
+            return wrong(format!(
+                "Broker {node} is a witness, which holds no partitions."
+            ));
+        }
+        if replicas.iter().collect::<BTreeSet<_>>().len() != width {
+            return wrong(format!("{replicas:?} names a broker twice."));
+        }
+    }
+    Ok(assignments.to_vec())
+}
+
+impl TopicAdmin {
+    /// Adds partitions to topics; an answer comes once they serve, or at the deadline.
+    pub fn create_partitions<'a>(
+        &'a self,
+        quota: PartitionQuota<'a>,
+        wanted: Vec<NewPartitions>,
+        validate_only: bool,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Vec<Result<(), CreatePartitionsError>>> {
+        Box::pin(async move {
+            let mut seen = BTreeSet::new();
+            let twice: BTreeSet<String> = wanted
+                .iter()
+                .filter(|w| !seen.insert(&w.topic))
+                .map(|w| w.topic.clone())
+                .collect();
+            let deadline = tokio::time::Instant::now() + deadline;
+            let mut budget = PARTITIONS_PER_REQUEST_MAX;
+            let mut answers = Vec::with_capacity(wanted.len());
+            for one in wanted {
+                answers.push(if twice.contains(&one.topic) {
+                    Err(CreatePartitionsError::Twice(one.topic))
+                } else {
+                    self.grow(&one, validate_only, &mut budget, quota).await
+                });
+            }
+            let mut served = Vec::with_capacity(answers.len());
+            for answer in answers {
+                served.push(match answer {
+                    Ok(Some(added)) => self.grown(&added, deadline).await,
+                    Ok(None) => Ok(()),
+                    Err(error) => Err(error),
+                });
+            }
+            served
+        })
+    }
+
+    /// What was added; nothing if it was only to be validated.
+    async fn grow(
+        &self,
+        wanted: &NewPartitions,
+        validate_only: bool,
+        budget: &mut i32,
+        quota: PartitionQuota<'_>,
+    ) -> Result<Option<Addition>, CreatePartitionsError> {
+        let state = self.metadata.view();
+        let added = plan(
+            &state,
+            wanted,
+            &|node| self.liveness.is_healthy(node),
+            &self.load.headroom(&state),
+        )?;
+        let more = added.end() - added.first;
+        if more > *budget {
+            return Err(CreatePartitionsError::TooMuchAtOnce(
+                PARTITIONS_PER_REQUEST_MAX,
+            ));
+        }
+        if !validate_only && !quota(more) {
+            return Err(MutationQuotaExceeded.into());
+        }
+        *budget -= more;
+        if validate_only {
+            return Ok(None);
+        }
+        match self
+            .metadata
+            .propose(Command::AddPartitions(added.clone()))
+            .await
+        {
+            Ok(Answer::Done) => {
+                info!(
+                    topic = wanted.topic,
+                    partitions = wanted.count,
+                    "partitions added"
+                );
+                Ok(Some(added))
+            }
+            Ok(Answer::Refused(Refusal::UnknownTopic)) => Err(CreatePartitionsError::UnknownTopic),
+            Ok(Answer::Refused(why @ (Refusal::UnknownBroker(_) | Refusal::Witness(_)))) => {
+                Err(CreatePartitionsError::InvalidAssignment(why.to_string()))
+            }
+            Ok(Answer::Refused(why)) => {
+                Err(CreatePartitionsError::InvalidPartitions(why.to_string()))
+            }
+            Ok(other) => Err(CreatePartitionsError::Unavailable(format!(
+                "unexpected answer {other:?}"
+            ))),
+            Err(error) => Err(CreatePartitionsError::Unavailable(error.to_string())),
+        }
+    }
+
+    async fn grown(
+        &self,
+        added: &Addition,
+        deadline: tokio::time::Instant,
+    ) -> Result<(), CreatePartitionsError> {
+        let serving = self.partitions_serve(&added.topic.0, added.first..added.end());
+        match tokio::time::timeout_at(deadline, serving).await {
+            Ok(()) => Ok(()),
+            Err(_) => Err(CreatePartitionsError::TimedOut),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::command::BrokerInfo;
+    use crate::metadata::command::Duty;
+    use crate::metadata::targets::tests::{ask, cluster};
+
+    fn wish(count: i32, assignments: Option<&[&[i32]]>) -> NewPartitions {
+        NewPartitions {
+            follows_source: false,
+            topic: "t".into(),
+            count,
+            assignments: assignments.map(|a| a.iter().map(|r| r.to_vec()).collect()),
+        }
+    }
+
+    fn planned(s: &ClusterState, wish: &NewPartitions) -> Result<Addition, CreatePartitionsError> {
+        plan(s, wish, &|_| true, &Headroom::default())
+    }
+
+    fn grow(s: &mut ClusterState, wish: &NewPartitions) -> Answer {
+        let added = planned(s, wish).unwrap();
+        s.apply(Command::AddPartitions(added))
+    }
+
+    fn topic(s: &ClusterState) -> &Topic {
+        s.topic("t").unwrap()
+    }
+
+    #[test]
+    fn new_partitions_are_as_wide_as_the_first_and_go_where_there_is_room() {
+        let mut s = cluster(&[1, 2]);
+        assert_eq!(grow(&mut s, &wish(3, None)), Answer::Done);
+        assert_eq!(topic(&s).partitions[0], [1, 2], "stays as it is");
+        assert!(topic(&s).partitions[1..].iter().all(|p| p.len() == 2));
+        assert_eq!(topic(&s).partitions[1], [3, 4], "the emptiest");
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+    }
+
+    #[test]
+    fn partitions_are_never_taken_away() {
+        let s = cluster(&[1]);
+        for count in [-1, 0, 1, 10_001] {
+            let refused = planned(&s, &wish(count, None));
+            assert!(
+                matches!(refused, Err(CreatePartitionsError::InvalidPartitions(_))),
+                "{count}: {refused:?}"
+            );
+        }
+        let unknown = NewPartitions {
+            topic: "other".into(),
+            ..wish(2, None)
+        };
+        let unknown = planned(&s, &unknown);
+        assert_eq!(unknown, Err(CreatePartitionsError::UnknownTopic));
+    }
+
+    #[test]
+    fn an_assignment_must_be_whole_and_possible() {
+        let mut s = cluster(&[1, 2]);
+        assert!(planned(&s, &wish(3, Some(&[&[3, 4], &[4, 3]]))).is_ok());
+        let (node, duty) = (4, Duty::Leaving);
+        s.apply(Command::SetDuty { node, duty });
+        for bad in [
+            &[][..],
+            &[&[3, 1][..]],
+            &[&[3, 1], &[3]],
+            &[&[3, 1], &[3, 3]],
+            &[&[3, 1], &[3, 9]],
+            &[&[3, 1], &[3, 4]],
+        ] {
+            let refused = planned(&s, &wish(3, Some(bad)));
+            assert!(
+                matches!(refused, Err(CreatePartitionsError::InvalidAssignment(_))),
+                "{bad:?}: {refused:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn more_replicas_than_brokers_take_cannot_be_placed() {
+        let mut s = cluster(&[1, 2, 3, 4]);
+        let (node, duty) = (4, Duty::Draining);
+        s.apply(Command::SetDuty { node, duty });
+        let refused = planned(&s, &wish(2, None));
+        assert!(
+            matches!(refused, Err(CreatePartitionsError::InvalidReplication(_))),
+            "{refused:?}"
+        );
+    }
+
+    #[test]
+    fn who_loses_a_race_is_told_and_a_repeated_command_is_no_race() {
+        let mut s = cluster(&[1]);
+        let added = planned(&s, &wish(2, Some(&[&[1]]))).unwrap();
+        let other = planned(&s, &wish(3, None)).unwrap();
+        for _ in 0..2 {
+            let done = s.apply(Command::AddPartitions(added.clone()));
+            assert_eq!(done, Answer::Done);
+        }
+        let refused = s.apply(Command::AddPartitions(other));
+        let raced = Refusal::OtherPartitions { now: 2 };
+        assert_eq!(refused, Answer::Refused(raced));
+        assert_eq!(topic(&s).partitions.len(), 2);
+    }
+
+    #[test]
+    fn a_broker_with_another_disk_founds_what_is_new_and_not_what_was_before() {
+        let mut s = cluster(&[1]);
+        let wiped = BrokerInfo {
+            replica: 11,
+            start: 1,
+            ..s.brokers[&1].clone()
+        };
+        s.apply(Command::RegisterBroker(wiped));
+        grow(&mut s, &wish(2, Some(&[&[1]])));
+        let t = topic(&s);
+        assert_eq!((t.founder(&s, 0), t.founder(&s, 1)), (Some(10), Some(11)));
+        assert_eq!(t.founders(&s, 1), BTreeSet::from([11]));
+        // A disk that is replaced later changes neither founder.
+        let wiped = BrokerInfo {
+            replica: 12,
+            ..s.brokers[&1].clone()
+        };
+        s.apply(Command::RegisterBroker(wiped));
+        grow(&mut s, &wish(3, Some(&[&[1]])));
+        let t = topic(&s);
+        let founders: Vec<_> = (0..3).map(|i| t.founder(&s, i)).collect();
+        assert_eq!(founders, [Some(10), Some(11), Some(12)]);
+    }
+
+    #[test]
+    fn a_topic_grows_while_its_first_partition_moves() {
+        let mut s = cluster(&[1]);
+        ask(&mut s, Some(&[2]));
+        assert_eq!(grow(&mut s, &wish(2, None)), Answer::Done);
+        assert!(topic(&s).moving(0).is_some() && topic(&s).moving(1).is_none());
+    }
+
+    #[test]
+    fn states_of_before_there_were_additions_are_read() {
+        let mut s = cluster(&[1]);
+        let before = s.encode().unwrap();
+        let text = String::from_utf8(before.clone()).unwrap();
+        assert!(
+            !text.contains("grown"),
+            "nothing is written where nothing grew"
+        );
+        assert_eq!(ClusterState::decode(&before).unwrap(), s);
+        grow(&mut s, &wish(2, None));
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+    }
+}

@@ -1,0 +1,163 @@
+//! Operators' requests about brokers: drain, resume, decommission, unregister, and trust a certificate.
+//!
+//! They only record the intent. The controller moves the replicas and unregisters the broker.
+
+use crate::metadata::command::{Answer, Command, Duty, Refusal};
+use crate::metadata::state::ClusterState;
+use crate::metadata_client::MetadataClient;
+use futures_util::future::BoxFuture;
+use logd_base::text::plural;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::info;
+
+/// How long an answer waits until a broker that holds nothing is forgotten.
+const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DutyError {
+    #[error("there is no broker {0}")]
+    Unknown(i32),
+    #[error(
+        "broker {node} cannot be decommissioned: topic {topic:?} has {}, and {} can accept replicas; add a \
+         broker first, or lower the topic's replication factor",
+        plural(.replicas, "replica"),
+        plural(.left, "other broker")
+    )]
+    NoRoom {
+        node: i32,
+        topic: String,
+        replicas: usize,
+        left: usize,
+    },
+    #[error("broker {0} is the only one that accepts replicas; add a broker first")]
+    Last(i32),
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum UnregisterError {
+    #[error("there is no broker {0}")]
+    Unknown(i32),
+    #[error(
+        "broker {node} is assigned {}, which unregistering would not move; decommission it \
+         instead (logctl node decommission {node})",
+        plural(.partitions, "partition")
+    )]
+    StillNeeded { node: i32, partitions: usize },
+    #[error(transparent)]
+    Duty(#[from] DutyError),
+    #[error(
+        "broker {0} is being decommissioned, and is unregistered once it has left all Raft groups"
+    )]
+    NotYet(i32),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TrustError {
+    #[error("there is no broker {0}")]
+    Unknown(i32),
+    #[error("{0}")]
+    NotNow(String),
+}
+
+fn check_remaining_capacity(state: &ClusterState, node: i32) -> Result<(), DutyError> {
+    let left = state
+        .brokers
+        .keys()
+        .filter(|n| **n != node && state.takes_more(**n));
+    let left = left.count();
+    if left == 0 {
+        return Err(DutyError::Last(node));
+    }
+    for topic in state.topics.values() {
+        let mut on = topic.partitions.iter().filter(|r| r.contains(&node));
+        if let Some(replicas) = on.find(|r| r.len() > left) {
+            return Err(DutyError::NoRoom {
+                node,
+                topic: topic.name.clone(),
+                replicas: replicas.len(),
+                left,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Changes brokers' lifecycle states and certificate identities.
+pub struct BrokerAdmin {
+    pub(crate) metadata: Arc<MetadataClient>,
+}
+
+impl BrokerAdmin {
+    /// Sets a broker's duty.
+    ///
+    /// # Errors
+    /// If there is no such broker, or nowhere to go with what it holds.
+    pub async fn set_duty(&self, node: i32, duty: Duty) -> Result<(), DutyError> {
+        let view = self.metadata.view();
+        if !view.brokers.contains_key(&node) {
+            return Err(DutyError::Unknown(node));
+        }
+        if duty == Duty::Leaving && !view.is_witness(node) {
+            check_remaining_capacity(&view, node)?;
+        }
+        match self.metadata.propose(Command::SetDuty { node, duty }).await {
+            Ok(Answer::Done) => {
+                info!(node, duty = duty.name(), "broker lifecycle state changed");
+                Ok(())
+            }
+            Ok(Answer::Refused(_)) => Err(DutyError::Unknown(node)),
+            Ok(other) => Err(DutyError::Unavailable(format!(
+                "unexpected answer {other:?}"
+            ))),
+            Err(error) => Err(DutyError::Unavailable(error.to_string())),
+        }
+    }
+
+    /// Forgets a broker that holds nothing; an answer comes when it is forgotten.
+    ///
+    /// # Errors
+    /// If there is no such broker, partitions should be on it, it is the last one, or it takes
+    /// longer.
+    pub fn unregister(&self, node: i32) -> BoxFuture<'_, Result<(), UnregisterError>> {
+        Box::pin(async move {
+            let state = self.metadata.view();
+            if !state.brokers.contains_key(&node) {
+                return Err(UnregisterError::Unknown(node));
+            }
+            let partitions = state.partitions_on(node);
+            if partitions > 0 {
+                return Err(UnregisterError::StillNeeded { node, partitions });
+            }
+            self.set_duty(node, Duty::Leaving).await?;
+            let mut view = self.metadata.watch();
+            let forgotten = view.wait_for(|s| !s.brokers.contains_key(&node));
+            match tokio::time::timeout(UNREGISTER_TIMEOUT, forgotten).await {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(_)) | Err(_) => Err(UnregisterError::NotYet(node)),
+            }
+        })
+    }
+
+    /// Says that a broker is who shows a certificate with this name; without one it is bound to the next that it shows.
+    ///
+    /// # Errors
+    /// If there is no such broker, or the metadata group does not accept the command.
+    pub async fn trust(&self, node: i32, identity: Option<String>) -> Result<(), TrustError> {
+        let first = false;
+        let command = Command::TrustBroker {
+            node,
+            identity,
+            first,
+        };
+        match self.metadata.propose(command).await {
+            Ok(Answer::Done) => Ok(()),
+            Ok(Answer::Refused(Refusal::UnknownBroker(node))) => Err(TrustError::Unknown(node)),
+            Ok(Answer::Refused(why)) => Err(TrustError::NotNow(why.to_string())),
+            Ok(other) => Err(TrustError::NotNow(format!("unexpected answer {other:?}"))),
+            Err(error) => Err(TrustError::NotNow(error.to_string())),
+        }
+    }
+}

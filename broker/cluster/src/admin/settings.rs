@@ -1,0 +1,335 @@
+//! Settings of brokers that are changed at runtime. They are kept in the metadata, for all brokers
+//! or for one.
+//!
+//! Promise: a change is made as a whole or not at all, and is applied here before it is answered.
+//! Concurrent changes of different keys all take effect.
+//! Invariant: the resulting state depends on the commands alone, not on which settings this
+//! broker's version knows. Settings are checked before they are proposed, and again by each broker
+//! that uses them.
+//! Not here: what settings there are, and what uses them (`config::live`, `node`).
+
+use super::topic_configs::{APPLY_TIMEOUT, ConfigAdmin};
+use crate::metadata::command::{
+    Alteration, Answer, BrokerAlteration, Command, ConfigChange, Refusal,
+};
+use crate::metadata::configs::altered_broker_config;
+use crate::metadata::features::MIN_INSYNC;
+use crate::metadata::level::AboveLevel;
+use crate::metadata::state::ClusterState;
+use crate::metadata_client::QUORUM_TIMEOUT;
+use futures_util::future::BoxFuture;
+use logd_base::config::live::{self as settings, ConfigOverrides, SettingError};
+use logd_base::text::plural;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tracing::{info, warn};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AlterBrokerError {
+    #[error("there is no broker {0}")]
+    UnknownBroker(i32),
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    #[error(
+        "min.insync.replicas cannot be set per broker: set it for the whole cluster, or for topics"
+    )]
+    OfAllOnly,
+    #[error(
+        "{0}: with logd.rpc.tls=on it would be locked out. Give each broker a certificate, start it with rpc.tls = \
+         \"optional\", and try again"
+    )]
+    LockedOut(String),
+    #[error(transparent)]
+    AboveLevel(#[from] AboveLevel),
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// Whether brokers speak TLS to each other.
+const RPC_TLS: &str = "logd.rpc.tls";
+
+/// The same change, with the names that settings are stored under, and the values that its lists
+/// start from.
+fn named(
+    said: &Arc<ConfigOverrides>,
+    broker: Option<i32>,
+    wanted: Alteration,
+) -> Result<BrokerAlteration, SettingError> {
+    let changes = wanted.changes.into_iter();
+    let changes: BTreeMap<String, ConfigChange> = changes
+        .map(|(key, change)| (settings::name_of(&key).to_owned(), change))
+        .collect();
+    let mut lists = BTreeMap::new();
+    for (key, change) in &changes {
+        if matches!(change, ConfigChange::Append(_) | ConfigChange::Subtract(_)) {
+            lists.insert(key.clone(), settings::list_here(said, broker, key)?);
+        }
+    }
+    Ok(BrokerAlteration {
+        broker,
+        alteration: Alteration {
+            replace: wanted.replace,
+            changes,
+        },
+        lists,
+    })
+}
+
+/// Logs settings that have no effect, for whoever wonders later why they do nothing.
+fn warn_of_unused(set: &[String]) {
+    for unused in set.iter().filter_map(|name| settings::unused_of(name)) {
+        let (name, why) = (unused.name, unused.meaning);
+        warn!(
+            name,
+            why, "a setting was stored for compatibility, but has no effect in logd"
+        );
+    }
+}
+
+impl ConfigAdmin {
+    /// Sets and deletes settings of one broker, or of all. This broker uses them when the answer
+    /// comes, the others a moment later. `validate_only`: only checks whether that is possible.
+    ///
+    /// # Errors
+    /// If there is no such broker, a setting is not valid, or the metadata group does not accept
+    /// the command.
+    pub fn alter_brokers(
+        &self,
+        broker: Option<i32>,
+        wanted: Alteration,
+        validate_only: bool,
+    ) -> BoxFuture<'_, Result<(), AlterBrokerError>> {
+        Box::pin(async move {
+            let view = self.metadata.view();
+            if let Some(id) = broker.filter(|id| !view.brokers.contains_key(id)) {
+                return Err(AlterBrokerError::UnknownBroker(id));
+            }
+            let mut wanted = named(&view.settings, broker, wanted)?;
+            let kept = self.check_setting(&view, &wanted)?;
+            for (name, change) in &mut wanted.alteration.changes {
+                if let (ConfigChange::Set(value), Some(kept)) = (change, kept.get(name)) {
+                    value.clone_from(kept);
+                }
+            }
+            // `auto` is `on` for each broker that has a certificate.
+            if let Some(ConfigChange::Set(mode)) = wanted.alteration.changes.get(RPC_TLS)
+                && matches!(mode.as_str(), "on" | "auto")
+            {
+                let reached = self.all_reach_all_over_tls().await;
+                reached.map_err(AlterBrokerError::LockedOut)?;
+            }
+            let keys: Vec<String> = wanted.alteration.changes.keys().cloned().collect();
+            let set: Vec<String> = kept.into_keys().collect();
+            let command = Command::AlterBrokers(wanted);
+            if validate_only {
+                return Ok(view.could_admit(&command)?);
+            }
+            match self.metadata.propose(command).await {
+                Ok(Answer::Done) => {
+                    info!(?broker, ?keys, "settings of brokers changed");
+                    warn_of_unused(&set);
+                    self.await_broker_config().await;
+                    Ok(())
+                }
+                Ok(Answer::Refused(Refusal::UnknownBroker(id))) => {
+                    Err(AlterBrokerError::UnknownBroker(id))
+                }
+                Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
+                Ok(other) => Err(AlterBrokerError::Unavailable(format!(
+                    "unexpected answer {other:?}"
+                ))),
+                Err(error) => Err(AlterBrokerError::Unavailable(error.to_string())),
+            }
+        })
+    }
+
+    /// Checks what is to be set, and returns it in the form in which it is stored.
+    fn check_setting(
+        &self,
+        view: &ClusterState,
+        wanted: &BrokerAlteration,
+    ) -> Result<BTreeMap<String, String>, AlterBrokerError> {
+        let mut after = (*view.settings).clone();
+        after.set(wanted.broker, altered_broker_config(&view.settings, wanted));
+        let keys = wanted.alteration.changes.keys();
+        let named: BTreeSet<String> = keys.cloned().collect();
+        let kept = settings::check(&self.settings.snapshot(), wanted.broker, &named, &after)?;
+        // All brokers must have the same value of this one.
+        match wanted.broker.is_some() && kept.contains_key(MIN_INSYNC) {
+            true => Err(AlterBrokerError::OfAllOnly),
+            false => Ok(kept),
+        }
+    }
+
+    /// Waits until this broker's replicas use the new settings, but no longer than
+    /// `APPLY_TIMEOUT`.
+    async fn await_broker_config(&self) {
+        let mut rounds = self.reconciled.clone();
+        let mut next = self.settings.watch();
+        let applied = async {
+            loop {
+                rounds.mark_unchanged();
+                next.mark_unchanged();
+                if self.is_broker_config_applied() {
+                    return;
+                }
+                let gone = tokio::select! {
+                    changed = rounds.changed() => changed.is_err(),
+                    changed = next.changed() => changed.is_err(),
+                };
+                if gone {
+                    return;
+                }
+            }
+        };
+        // The change is made already, so the client does not wait for a busy broker.
+        drop(tokio::time::timeout(APPLY_TIMEOUT, applied).await);
+    }
+
+    fn is_broker_config_applied(&self) -> bool {
+        let now = self.settings.snapshot();
+        let mut here = self.registry.all().into_iter();
+        *now.overrides == *self.metadata.view().settings
+            && here.all(|p| *p.config().defaults() == now.topics)
+    }
+
+    /// Brokers that speak only TLS lock out those that cannot.
+    ///
+    /// # Errors
+    /// Which broker does not reach all others over TLS yet.
+    async fn all_reach_all_over_tls(&self) -> Result<(), String> {
+        let view = self.metadata.view();
+        let others = view.brokers.len().saturating_sub(1) as u32;
+        for broker in view.brokers.values() {
+            let reached = match broker.replica == self.metadata.disk() {
+                true => self.metadata.encrypted_links(),
+                false => {
+                    let quorum = self
+                        .metadata
+                        .quorum_at(broker.replica, QUORUM_TIMEOUT)
+                        .await;
+                    quorum
+                        .ok_or_else(|| format!("broker {} does not answer", broker.id))?
+                        .encrypted_links
+                }
+            };
+            if reached < others {
+                let id = broker.id;
+                return Err(format!(
+                    "broker {id} reaches {reached} of {} over TLS",
+                    plural(others, "other")
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::targets::tests::cluster;
+
+    fn alter(s: &mut ClusterState, broker: Option<i32>, pairs: &[(&str, ConfigChange)]) -> Answer {
+        let pairs = pairs.iter();
+        let changes = pairs.map(|(k, c)| ((*k).to_owned(), c.clone())).collect();
+        let alteration = Alteration {
+            replace: false,
+            changes,
+        };
+        s.apply(Command::AlterBrokers(BrokerAlteration {
+            broker,
+            alteration,
+            lists: BTreeMap::from([("log.cleanup.policy".to_owned(), "delete".to_owned())]),
+        }))
+    }
+
+    fn set(value: &str) -> ConfigChange {
+        ConfigChange::Set(value.into())
+    }
+
+    #[test]
+    fn what_is_set_for_one_and_for_all_is_kept_apart_and_in_the_snapshot() {
+        let mut s = cluster(&[1, 2]);
+        assert_eq!(
+            alter(&mut s, None, &[("a", set("1")), ("b", set("2"))]),
+            Answer::Done
+        );
+        assert_eq!(alter(&mut s, Some(2), &[("a", set("3"))]), Answer::Done);
+        assert_eq!(s.settings.all["a"], "1");
+        assert_eq!(s.settings.each[&2]["a"], "3");
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+        alter(&mut s, Some(2), &[("a", ConfigChange::Delete)]);
+        alter(&mut s, None, &[("a", ConfigChange::Delete)]);
+        assert_eq!(s.settings.all.len(), 1);
+        assert!(s.settings.each.is_empty(), "{:?}", s.settings);
+    }
+
+    #[test]
+    fn lists_grow_from_what_they_are_and_shrink() {
+        let mut s = cluster(&[1]);
+        let key = "log.cleanup.policy";
+        alter(
+            &mut s,
+            None,
+            &[(key, ConfigChange::Append("compact".into()))],
+        );
+        assert_eq!(s.settings.all[key], "delete,compact");
+        alter(
+            &mut s,
+            None,
+            &[(key, ConfigChange::Subtract("delete".into()))],
+        );
+        assert_eq!(s.settings.all[key], "compact");
+    }
+
+    #[test]
+    fn a_broker_there_is_not_has_no_settings_and_one_that_left_has_none_any_more() {
+        let mut s = cluster(&[1]);
+        let refused = alter(&mut s, Some(9), &[("a", set("1"))]);
+        assert_eq!(refused, Answer::Refused(Refusal::UnknownBroker(9)));
+        assert!(s.settings.is_empty());
+    }
+
+    #[test]
+    fn replacing_forgets_what_is_not_named() {
+        let mut s = cluster(&[1]);
+        alter(&mut s, None, &[("a", set("1"))]);
+        s.apply(Command::AlterBrokers(BrokerAlteration {
+            broker: None,
+            alteration: Alteration {
+                replace: true,
+                changes: BTreeMap::from([("b".to_owned(), set("2"))]),
+            },
+            lists: BTreeMap::new(),
+        }));
+        assert_eq!(s.settings.all.keys().collect::<Vec<_>>(), ["b"]);
+    }
+
+    #[test]
+    fn the_command_keeps_its_written_form_and_older_snapshots_decode() {
+        let command = Command::AlterBrokers(BrokerAlteration {
+            broker: Some(2),
+            alteration: Alteration {
+                replace: false,
+                changes: BTreeMap::from([("a".to_owned(), set("1"))]),
+            },
+            lists: BTreeMap::new(),
+        });
+        let text = serde_json::to_string(&command).unwrap();
+        assert_eq!(
+            text,
+            r#"{"alter_brokers":{"broker":2,"alteration":{"replace":false,"changes":{"a":{"set":"1"}}}}}"#
+        );
+        assert_eq!(serde_json::from_str::<Command>(&text).unwrap(), command);
+        let older =
+            r#"{"cluster":null,"brokers":[],"topics":[],"tombstones":[],"next_producer_id":0}"#;
+        let decoded = ClusterState::decode(older.as_bytes()).unwrap();
+        assert!(decoded.settings.is_empty());
+        let again = String::from_utf8(decoded.encode().unwrap()).unwrap();
+        assert!(
+            !again.contains("settings"),
+            "nothing is written where nothing is set: {again}"
+        );
+    }
+}

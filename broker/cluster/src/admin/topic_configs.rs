@@ -1,0 +1,295 @@
+//! Changes topics' configurations. The result is a pure function of the topic and the change.
+//!
+//! Promise: a change is made as a whole or not at all, and only if `config::topic` accepts the
+//! result. Concurrent changes of different keys all take effect, because a command holds the
+//! change, not its result.
+//! Not here: who may ask, and what open partitions do about it (`reconcile`).
+
+use crate::metadata::command::{Alteration, Answer, Command, Refusal, TopicId};
+use crate::metadata::configs::{AlterTopicError, altered_topic_config};
+use crate::metadata_client::MetadataClient;
+use futures_util::future::BoxFuture;
+use logd_base::config::live::DynamicConfig;
+use logd_base::config::topic as topic_config;
+use logd_proto::Uuid;
+use logd_replication::partition::Registry;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tracing::info;
+
+/// How long an answer waits for this broker's own replicas to use the change, which is made either
+/// way.
+pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Logs configurations that have no effect, for whoever wonders later why they do nothing.
+pub(super) fn tell_unused<'a>(topic: &str, names: impl IntoIterator<Item = &'a String>) {
+    for (name, why) in topic_config::without_effect(names) {
+        info!(
+            topic,
+            name,
+            why,
+            "a topic configuration was stored for compatibility, but has no effect in logd"
+        );
+    }
+}
+
+/// Changes the configuration of topics, brokers and consumer groups.
+pub struct ConfigAdmin {
+    pub(crate) metadata: Arc<MetadataClient>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) settings: DynamicConfig,
+    /// Counts the reconciler's rounds.
+    pub(crate) reconciled: watch::Receiver<u64>,
+}
+
+impl ConfigAdmin {
+    /// Changes a topic's configuration in the whole cluster. This broker's replicas use it when the
+    /// answer comes, the others' a moment later. `validate_only`: only checks whether that is
+    /// possible.
+    ///
+    /// # Errors
+    /// If there is no such topic, the change is not valid, or the metadata group does not accept
+    /// the command.
+    pub fn alter_topic<'a>(
+        &'a self,
+        name: &'a str,
+        wanted: Alteration,
+        validate_only: bool,
+    ) -> BoxFuture<'a, Result<(), AlterTopicError>> {
+        Box::pin(async move {
+            let view = self.metadata.view();
+            let topic = view.topic(name).ok_or(AlterTopicError::UnknownTopic)?;
+            let keys: Vec<String> = wanted.changes.keys().cloned().collect();
+            let (overrides, config) = altered_topic_config(topic, &wanted, self.metadata.build())?;
+            // Values that contradicted each other before do not block other changes.
+            if topic
+                .config
+                .over(&self.settings.snapshot().topics)
+                .check_together()
+                .is_ok()
+            {
+                config
+                    .over(&self.settings.snapshot().topics)
+                    .check_together()?;
+            }
+            let settings = self.settings.snapshot();
+            let has_bucket = settings.config.remote.url.is_some();
+            config.over(&settings.topics).check_remote(
+                &topic.config,
+                has_bucket,
+                topic.internal,
+            )?;
+            let command = Command::AlterConfig {
+                topic: TopicId(topic.id),
+                alteration: wanted,
+            };
+            if validate_only {
+                return Ok(view.could_admit(&command)?);
+            }
+            match self.metadata.propose(command).await {
+                Ok(Answer::Done) => {
+                    // Tools that copy topics from another cluster send the same configuration every few
+                    // minutes.
+                    if overrides != topic.overrides {
+                        info!(topic = name, ?keys, "topic configuration changed");
+                        tell_unused(name, keys.iter().filter(|key| overrides.contains_key(*key)));
+                    }
+                    self.await_topic_config(&topic.id).await;
+                    Ok(())
+                }
+                Ok(Answer::Refused(Refusal::UnknownTopic)) => Err(AlterTopicError::UnknownTopic),
+                Ok(Answer::Refused(Refusal::AboveLevel(why))) => Err(why.into()),
+                Ok(Answer::Refused(why)) => Err(AlterTopicError::InvalidConfig(why.to_string())),
+                Ok(other) => Err(AlterTopicError::Unavailable(format!(
+                    "unexpected answer {other:?}"
+                ))),
+                Err(error) => Err(AlterTopicError::Unavailable(error.to_string())),
+            }
+        })
+    }
+
+    /// Waits until the topic's replicas here use the configuration in the metadata, but no longer
+    /// than `APPLY_TIMEOUT`.
+    async fn await_topic_config(&self, id: &Uuid) {
+        let mut rounds = self.reconciled.clone();
+        let applied = async {
+            loop {
+                rounds.mark_unchanged();
+                if self.is_topic_config_applied(id) || rounds.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        // The change is made already, so the client does not wait for a busy broker.
+        drop(tokio::time::timeout(APPLY_TIMEOUT, applied).await);
+    }
+
+    fn is_topic_config_applied(&self, id: &Uuid) -> bool {
+        let view = self.metadata.view();
+        let Some(topic) = view.topic_by_id(id) else {
+            return true;
+        };
+        let indexes = 0..topic.partitions.len() as i32;
+        let mut here = indexes.filter_map(|index| self.registry.get(id, index));
+        here.all(|p| p.config().asks_as(&topic.config))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::command::ConfigChange;
+    use crate::metadata::state::ClusterState;
+    use crate::metadata::targets::tests::cluster;
+    use std::collections::BTreeMap;
+
+    fn id() -> Uuid {
+        Uuid::from_bytes([1; 16])
+    }
+
+    fn changes(pairs: &[(&str, ConfigChange)]) -> BTreeMap<String, ConfigChange> {
+        let pairs = pairs.iter();
+        pairs.map(|(k, c)| ((*k).to_owned(), c.clone())).collect()
+    }
+
+    fn alter(s: &mut ClusterState, replace: bool, pairs: &[(&str, ConfigChange)]) -> Answer {
+        s.apply(Command::AlterConfig {
+            topic: TopicId(id()),
+            alteration: Alteration {
+                replace,
+                changes: changes(pairs),
+            },
+        })
+    }
+
+    fn set(value: &str) -> ConfigChange {
+        ConfigChange::Set(value.into())
+    }
+
+    fn overrides(s: &ClusterState) -> Vec<(&str, &str)> {
+        let all = &s.topic("t").unwrap().overrides;
+        all.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect()
+    }
+
+    #[test]
+    fn changes_of_different_keys_all_hold_and_one_can_be_taken_back() {
+        let mut s = cluster(&[1]);
+        assert_eq!(
+            alter(&mut s, false, &[("retention.ms", set("5"))]),
+            Answer::Done
+        );
+        assert_eq!(
+            alter(&mut s, false, &[("segment.ms", set("7"))]),
+            Answer::Done
+        );
+        assert_eq!(overrides(&s), [("retention.ms", "5"), ("segment.ms", "7")]);
+        alter(&mut s, false, &[("retention.ms", ConfigChange::Delete)]);
+        assert_eq!(overrides(&s), [("segment.ms", "7")]);
+        let policy = s.topic("t").unwrap().config.retention_policy().unwrap();
+        assert_eq!(policy.max_age_ms, Some(604_800_000), "the default again");
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+    }
+
+    #[test]
+    fn replacing_forgets_what_is_not_named() {
+        let mut s = cluster(&[1]);
+        alter(&mut s, false, &[("retention.ms", set("5"))]);
+        alter(&mut s, true, &[("segment.ms", set("7"))]);
+        assert_eq!(overrides(&s), [("segment.ms", "7")]);
+    }
+
+    #[test]
+    fn lists_grow_from_their_default_and_shrink() {
+        let mut s = cluster(&[1]);
+        let key = "cleanup.policy";
+        alter(
+            &mut s,
+            false,
+            &[(key, ConfigChange::Append("compact,delete".into()))],
+        );
+        assert_eq!(overrides(&s), [(key, "delete,compact")]);
+        alter(
+            &mut s,
+            false,
+            &[(key, ConfigChange::Subtract("delete".into()))],
+        );
+        assert_eq!(overrides(&s), [(key, "compact")]);
+        assert!(s.topic("t").unwrap().config.is_compacted());
+    }
+
+    #[test]
+    fn trap_35_appending_to_what_is_no_list_is_refused_and_changes_nothing() {
+        let mut s = cluster(&[1]);
+        for change in [
+            ConfigChange::Append("1".into()),
+            ConfigChange::Subtract("1".into()),
+        ] {
+            let refused = alter(
+                &mut s,
+                false,
+                &[("retention.ms", change), ("segment.ms", set("7"))],
+            );
+            assert!(matches!(refused, Answer::Refused(Refusal::Config(_))));
+        }
+        assert_eq!(overrides(&s), []);
+    }
+
+    #[test]
+    fn a_change_is_made_as_a_whole_or_not_at_all() {
+        let mut s = cluster(&[1]);
+        for bad in [
+            ("retention.ms", "soon"),
+            ("no.such.key", "1"),
+            ("min.insync.replicas", "2"),
+            ("compression.type", "lzma"),
+        ] {
+            let pairs = [("segment.ms", set("7")), (bad.0, set(bad.1))];
+            let refused = alter(&mut s, false, &pairs);
+            assert!(
+                matches!(&refused, Answer::Refused(Refusal::Config(why)) if why.contains(bad.0)),
+                "{refused:?}"
+            );
+        }
+        assert_eq!(overrides(&s), []);
+    }
+
+    #[test]
+    fn what_is_not_there_can_be_deleted() {
+        let mut s = cluster(&[1]);
+        let deleted = alter(&mut s, false, &[("no.such.key", ConfigChange::Delete)]);
+        assert_eq!(deleted, Answer::Done);
+    }
+
+    #[test]
+    fn a_topic_that_is_gone_is_not_changed() {
+        let mut s = cluster(&[1]);
+        s.apply(Command::DeleteTopic {
+            id: TopicId(id()),
+            epoch: 0,
+        });
+        let refused = alter(&mut s, false, &[("segment.ms", set("7"))]);
+        assert_eq!(refused, Answer::Refused(Refusal::UnknownTopic));
+    }
+
+    #[test]
+    fn the_command_keeps_its_written_form() {
+        let command = Command::AlterConfig {
+            topic: TopicId(id()),
+            alteration: Alteration {
+                replace: false,
+                changes: changes(&[
+                    ("a", set("1")),
+                    ("b", ConfigChange::Delete),
+                    ("c", ConfigChange::Append("x".into())),
+                ]),
+            },
+        };
+        let text = serde_json::to_string(&command).unwrap();
+        assert_eq!(
+            text,
+            r#"{"alter_config":{"topic":"01010101010101010101010101010101","alteration":{"replace":false,"changes":{"a":{"set":"1"},"b":"delete","c":{"append":"x"}}}}}"#
+        );
+        assert_eq!(serde_json::from_str::<Command>(&text).unwrap(), command);
+    }
+}

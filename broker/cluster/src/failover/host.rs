@@ -1,0 +1,150 @@
+//! What failover needs from its broker, so that the simulation can supply it too.
+
+use super::flapping::FlapHistory;
+use crate::leaders::manager::LeadershipManager;
+use crate::leaders::table::LeaderTable;
+use crate::metadata::command::{Answer, Command};
+use crate::metadata::machine::{Metadata, View};
+use crate::metadata_client::MetadataClient;
+use futures_util::future::BoxFuture;
+use logd_proto::rpc::peer::envelope::Body;
+use logd_replication::peers::{FailureDetector, PeerState, PeerStates, Peers};
+use logd_replication::raft::{CallError, DiskId, Group, ProposeError};
+use logd_storage::Disk;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+pub trait FailoverHost: Send + Sync + 'static {
+    fn disk(&self) -> DiskId;
+
+    /// The start counter that this process has registered.
+    fn start(&self) -> u64;
+
+    fn metadata(&self) -> View;
+
+    fn metadata_group(&self) -> &Group<Metadata>;
+
+    fn detector(&self) -> &FailureDetector;
+
+    fn peer_states(&self) -> watch::Receiver<PeerStates>;
+
+    /// Notifies when a partition's leader or members change.
+    fn leader_changes(&self) -> watch::Receiver<()>;
+
+    /// Returns once the command is committed, and applied to [`FailoverHost::metadata`].
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Answer, ProposeError>>;
+
+    fn call(
+        &self,
+        peer: DiskId,
+        request: Body,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Body, CallError>>;
+
+    /// Reports that partitions have continued without `partner`.
+    fn on_failover(&self, partner: DiskId);
+}
+
+/// Whether a controller and a majority of the metadata's voters are reachable.
+pub(super) fn has_controller(host: &dyn FailoverHost) -> bool {
+    let peer_states = host.peer_states();
+    let is_reachable =
+        |disk| disk == host.disk() || is_connected(disk, &peer_states.borrow(), host.detector());
+    let group = host.metadata_group();
+    group.outlook().leader.is_some_and(is_reachable) && group.has_majority(is_reachable)
+}
+
+/// Recent heartbeats are not enough: they outlast a peer whose connections are reset instead of refused.
+fn is_connected(peer: DiskId, peer_states: &PeerStates, detector: &FailureDetector) -> bool {
+    let is_alive = peer_states.get(&peer).is_some_and(PeerState::is_alive);
+    is_alive && detector.has_heartbeat_from(peer) && detector.has_lease_from(peer)
+}
+
+/// A real broker's [`FailoverHost`].
+pub struct TwoReplicaFailover {
+    pub(crate) metadata: Arc<MetadataClient>,
+    pub(crate) leadership: Arc<LeadershipManager>,
+    pub(crate) leaders: Arc<LeaderTable>,
+    pub(crate) peers: Peers,
+    pub(crate) detector: FailureDetector,
+    pub(crate) storage: Disk,
+    pub(crate) flapping: Mutex<FlapHistory>,
+}
+
+impl TwoReplicaFailover {
+    /// Whether a replica that a failover left behind may vote again, or has failed too often lately.
+    pub(crate) fn may_promote(&self, disk: DiskId) -> bool {
+        self.flapping.lock().may_promote(disk, Instant::now())
+    }
+}
+
+impl FailoverHost for TwoReplicaFailover {
+    fn disk(&self) -> DiskId {
+        self.metadata.disk()
+    }
+
+    fn start(&self) -> u64 {
+        self.storage.identity().start
+    }
+
+    fn metadata(&self) -> View {
+        self.metadata.watch()
+    }
+
+    fn metadata_group(&self) -> &Group<Metadata> {
+        &self.metadata.group
+    }
+
+    fn detector(&self) -> &FailureDetector {
+        &self.detector
+    }
+
+    fn peer_states(&self) -> watch::Receiver<PeerStates> {
+        self.detector.subscribe()
+    }
+
+    fn leader_changes(&self) -> watch::Receiver<()> {
+        self.leaders.watch()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Answer, ProposeError>> {
+        Box::pin(self.metadata.propose(command))
+    }
+
+    fn call(
+        &self,
+        peer: DiskId,
+        request: Body,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Body, CallError>> {
+        Box::pin(self.peers.request(peer, request, timeout))
+    }
+
+    fn on_failover(&self, partner: DiskId) {
+        self.flapping.lock().record(partner, Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dead_peer_is_no_part_of_a_quorum_although_its_heartbeats_are_recent() {
+        let detector = FailureDetector::default();
+        detector.record_heartbeat(3, false, &[]);
+        detector.record_ack(3, Instant::now());
+        let counts = |peer_state| is_connected(3, &[(3, peer_state)].into(), &detector);
+        assert!(counts(PeerState::Alive {
+            connection: 1,
+            start: 1,
+            features: 1,
+            encrypted: false,
+        }));
+        let why = "connection reset".to_owned();
+        assert!(!counts(PeerState::Dead { why }));
+    }
+}

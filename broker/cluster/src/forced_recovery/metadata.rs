@@ -1,0 +1,522 @@
+//! Recovers the metadata group by force when most of its voters are gone for good. It works on the
+//! disk of a stopped broker, and goes on from the metadata there.
+//!
+//! Promise: nothing is changed that an operator has not accepted, and nothing while the group may
+//! have a majority, as far as the brokers that answer can tell. Afterwards this disk is the group's
+//! only voter, of a new lineage.
+//! Invariant: until the recovery is done, the card says that it has begun, and who voted before.
+//! The broker refuses to start in between; running the recovery again finishes it. Each run asks
+//! the other brokers again.
+//! New members start from a snapshot of what was recovered (`controller`), never from earlier entries.
+//! Not here: what happens to the other brokers (`rejoin`), and to partitions, which are groups of
+//! their own (`partition`).
+
+use crate::lineage::Lineage;
+use crate::membership::bootstrap::SeedIdentity;
+use crate::membership::discovery::identify;
+use crate::membership::file::{MembershipFile, MembershipFileError, PendingMetadataChange};
+use crate::metadata::command::Command;
+use crate::metadata::machine::{METADATA_LOG, encode};
+use crate::replicas::generations::FORCE_PATIENCE;
+use futures_util::future::BoxFuture;
+use logd_replication::peers::{Connector, disk_id};
+use logd_replication::raft::{DiskId, Proposal, electorates, force_alone_saying};
+use logd_storage::{Disk, EntryId, Log, LogOptions};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+
+/// How far the new term is above every term known here: what is left of the old group may still
+/// hold some elections.
+const TERMS_APART: u64 = 1_000;
+
+#[derive(Debug, thiserror::Error)]
+pub enum RescueError {
+    #[error("{0} is not the data directory of a cluster member: there is no metadata to recover")]
+    NoCard(String),
+    #[error(transparent)]
+    Card(#[from] MembershipFileError),
+    #[error(
+        "this broker's metadata log is empty: there is nothing to recover; run this on another \
+         broker"
+    )]
+    Empty,
+    #[error("this broker's metadata log is corrupt ({0}); run this on another broker")]
+    Damaged(String),
+    #[error("nothing was changed: {0}")]
+    Refused(#[from] RescueRefusal),
+    #[error(
+        "the recovery is not finished, and this broker cannot start until it is; run the recovery again: {0}"
+    )]
+    Interrupted(String),
+}
+
+/// Why the metadata group is not to be recovered by force from this disk.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RescueRefusal {
+    #[error(
+        "the broker at {address} has metadata of generation {theirs}, this one of generation \
+         {ours}: the metadata was recovered already. Start this broker: it joins the cluster \
+         again"
+    )]
+    MetadataSuperseded {
+        address: String,
+        theirs: u32,
+        ours: u32,
+    },
+    #[error(
+        "the metadata quorum has a leader, according to the broker at {0}. Start this broker instead"
+    )]
+    Led(String),
+    #[error(
+        "this broker and the reachable voters ({0}) are a majority: start this broker and they will elect a \
+         controller; no recovery is needed"
+    )]
+    Majority(String),
+    #[error(
+        "this broker is the metadata quorum's only voter: start it and it becomes the controller"
+    )]
+    Alone,
+}
+
+/// A broker of our cluster that answers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Voice {
+    pub disk: DiskId,
+    pub address: String,
+    pub lineage: Lineage,
+    pub led: bool,
+}
+
+/// The generation that a recovery from this disk would begin. `voters`: who votes in its group; two
+/// sets while the voters are being changed.
+fn decide(
+    me: DiskId,
+    ours: Lineage,
+    voters: &[BTreeSet<DiskId>],
+    heard: &[Voice],
+) -> Result<u32, RescueRefusal> {
+    let later = |v: &&Voice| v.lineage.generation > ours.generation;
+    if let Some(later) = heard.iter().find(later) {
+        return Err(RescueRefusal::MetadataSuperseded {
+            address: later.address.clone(),
+            theirs: later.lineage.generation,
+            ours: ours.generation,
+        });
+    }
+    let next = ours.generation + 1;
+    let apart = |v: &Voice| v.lineage.generation == ours.generation && v.lineage != ours;
+    if heard.iter().any(apart) {
+        // Two groups were recovered apart from each other. One of them needs a later generation
+        // than the other.
+        return Ok(next);
+    }
+    let like_us = || heard.iter().filter(|v| v.lineage == ours);
+    if let Some(led) = like_us().find(|v| v.led) {
+        return Err(RescueRefusal::Led(led.address.clone()));
+    }
+    let able = |disk: &DiskId| *disk == me || like_us().any(|v| v.disk == *disk);
+    let carried = |electorate: &BTreeSet<DiskId>| {
+        let there = electorate.iter().filter(|v| able(v)).count();
+        2 * there > electorate.len()
+    };
+    if !voters.iter().all(carried) {
+        return Ok(next);
+    }
+    let voting = |v: &&Voice| voters.iter().any(|e| e.contains(&v.disk));
+    let others: Vec<&str> = like_us()
+        .filter(voting)
+        .map(|v| v.address.as_str())
+        .collect();
+    match others.is_empty() {
+        true => Err(RescueRefusal::Alone),
+        false => Err(RescueRefusal::Majority(others.join(", "))),
+    }
+}
+
+/// What was found, and what would be done.
+#[derive(Debug)]
+pub struct Plan {
+    card: MembershipFile,
+    me: DiskId,
+    last: EntryId,
+    voters: Vec<BTreeSet<DiskId>>,
+    /// What each address said.
+    answers: BTreeMap<String, Result<SeedIdentity, String>>,
+    verdict: Result<u32, RescueRefusal>,
+}
+
+/// A stopped broker whose metadata is to be recovered.
+#[derive(Debug)]
+pub struct Rescue {
+    plan: Plan,
+    log: Log,
+}
+
+impl Rescue {
+    /// Reads what the disk has, and asks at every known address who is there. Changes nothing.
+    ///
+    /// # Errors
+    /// If there is no metadata here to recover from.
+    pub fn plan<'a>(
+        data_dir: &'a Path,
+        disk: &'a Disk,
+        seeds: &'a [String],
+        by: &'a Connector,
+    ) -> BoxFuture<'a, Result<Self, RescueError>> {
+        Box::pin(async move {
+            let card = MembershipFile::read(data_dir)?;
+            let card = card.ok_or_else(|| RescueError::NoCard(data_dir.display().to_string()))?;
+            if disk.log(METADATA_LOG).is_none()
+                || card.unfinished == Some(PendingMetadataChange::Adoption)
+            {
+                return Err(RescueError::Empty);
+            }
+            let damaged = |why: String| RescueError::Damaged(why);
+            let log = disk.open_log(METADATA_LOG, LogOptions::default());
+            let log = log.map_err(|e| damaged(e.to_string()))?;
+            if let Some(damage) = log.fenced() {
+                return Err(damaged(damage.to_string()));
+            }
+            let last = log.bounds().last.ok_or(RescueError::Empty)?;
+            let named = electorates(&log).map_err(|e| damaged(e.to_string()))?;
+            let voters = match &card.unfinished {
+                // The log may name only this disk by now.
+                Some(PendingMetadataChange::Recovery { voters }) => voters.clone(),
+                _ => named,
+            };
+            if voters.iter().all(BTreeSet::is_empty) {
+                return Err(damaged("it names no voters".into()));
+            }
+            let me = disk_id(disk.identity().id);
+            let answers = ask(&card, seeds, by).await;
+            let verdict = decide(me, card.lineage, &voters, &voices(&card, me, &answers));
+            let plan = Plan {
+                card,
+                me,
+                last,
+                voters,
+                answers,
+                verdict,
+            };
+            Ok(Self { plan, log })
+        })
+    }
+
+    pub fn show(&self) -> &Plan {
+        &self.plan
+    }
+
+    /// Makes this disk the metadata group's only voter. The disk must be closed afterwards.
+    ///
+    /// # Errors
+    /// If it is refused, or the disk fails.
+    pub fn carry_out(self, data_dir: &Path) -> BoxFuture<'_, Result<Lineage, RescueError>> {
+        Box::pin(async move {
+            let Plan {
+                mut card,
+                me,
+                last,
+                voters,
+                verdict,
+                ..
+            } = self.plan;
+            let generation = verdict?;
+            let first = encode(&Command::MetadataRecovered { generation });
+            let first = first.map_err(|e| RescueError::Damaged(e.to_string()))?;
+            card.unfinished = Some(PendingMetadataChange::Recovery { voters });
+            card.write(data_dir)?;
+            let least = last.term.saturating_add(TERMS_APART);
+            let forced =
+                force_alone_saying(&self.log, me, least, Some(Proposal::data(first, 1, -1)));
+            let forced = tokio::time::timeout(FORCE_PATIENCE, forced).await;
+            let forced = forced.map_err(|_| {
+                RescueError::Interrupted(format!("the disk took more than {FORCE_PATIENCE:?}"))
+            })?;
+            let term = forced.map_err(|e| RescueError::Interrupted(e.to_string()))?;
+            card.lineage = Lineage {
+                generation,
+                survivor: me,
+                term,
+            };
+            card.unfinished = None;
+            let written = card.write(data_dir);
+            written.map_err(|e| RescueError::Interrupted(e.to_string()))?;
+            Ok(card.lineage)
+        })
+    }
+}
+
+async fn ask(
+    card: &MembershipFile,
+    seeds: &[String],
+    by: &Connector,
+) -> BTreeMap<String, Result<SeedIdentity, String>> {
+    let peers = card.peers.values().map(|(_, address)| address);
+    let addresses: BTreeSet<&String> = peers.chain(seeds).collect();
+    let asked = addresses.into_iter().map(|address| async {
+        let answer = identify(address, by, None).await;
+        (address.clone(), answer)
+    });
+    let answers = futures_util::future::join_all(asked).await;
+    answers.into_iter().collect()
+}
+
+fn voices(
+    card: &MembershipFile,
+    me: DiskId,
+    answers: &BTreeMap<String, Result<SeedIdentity, String>>,
+) -> Vec<Voice> {
+    let heard = answers.iter().filter_map(|(address, answer)| {
+        let h = answer.as_ref().ok()?;
+        (h.cluster_id == card.cluster_id && h.disk != me).then(|| Voice {
+            disk: h.disk,
+            address: address.clone(),
+            lineage: h.lineage,
+            led: h.metadata_led,
+        })
+    });
+    heard.collect()
+}
+
+impl Plan {
+    /// Why it would be refused, if it would be.
+    pub fn refusal(&self) -> Option<&RescueRefusal> {
+        self.verdict.as_ref().err()
+    }
+
+    fn said_at(&self, disk: DiskId, address: &str) -> String {
+        match self.answers.get(address) {
+            Some(Ok(h)) if h.disk != disk => {
+                "reachable, but has a different data directory".to_owned()
+            }
+            Some(Ok(h)) if h.cluster_id != self.card.cluster_id => {
+                "reachable, but not a member of this cluster".to_owned()
+            }
+            Some(Ok(h)) if h.lineage != self.card.lineage => {
+                let generation = h.lineage.generation;
+                format!(
+                    "reachable, but has metadata from another recovery (generation {generation})"
+                )
+            }
+            Some(Ok(_)) => "reachable".to_owned(),
+            Some(Err(why)) => format!("unreachable: {why}"),
+            None => "not contacted".to_owned(),
+        }
+    }
+
+    fn member(&self, disk: DiskId) -> String {
+        if disk == self.me {
+            let node = self.card.node_id;
+            return format!("broker {node} (disk {disk}): this one");
+        }
+        match self.card.peers.get(&disk) {
+            Some((node, address)) => {
+                let said = self.said_at(disk, address);
+                format!("broker {node} (disk {disk}) at {address}: {said}")
+            }
+            None => format!("disk {disk}: broker id and address unknown"),
+        }
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let MembershipFile {
+            cluster_id,
+            node_id,
+            lineage,
+            peers,
+            unfinished,
+            ..
+        } = &self.card;
+        let EntryId { term, index } = self.last;
+        let generation = lineage.generation;
+        writeln!(
+            f,
+            "cluster {cluster_id}, metadata generation {generation}, as stored on broker {node_id}"
+        )?;
+        writeln!(f, "last entry: term {term}, index {index}")?;
+        if matches!(unfinished, Some(PendingMetadataChange::Recovery { .. })) {
+            writeln!(f, "a recovery from this disk has begun and is not finished")?;
+        }
+        let voters: BTreeSet<DiskId> = self.voters.iter().flatten().copied().collect();
+        writeln!(f, "voters:")?;
+        for disk in &voters {
+            writeln!(f, "  {}", self.member(*disk))?;
+        }
+        let others = peers.keys().filter(|disk| !voters.contains(disk));
+        for (nth, disk) in others.enumerate() {
+            if nth == 0 {
+                writeln!(f, "other brokers:")?;
+            }
+            writeln!(f, "  {}", self.member(*disk))?;
+        }
+        writeln!(
+            f,
+            "data loss: recovery discards all later metadata changes that only other brokers have: topics \
+             created or deleted, reassignments, forced partition recoveries, configuration, users, ACLs, quotas, \
+             and brokers added or removed. To minimize the loss, recover from the broker whose last entry has \
+             the highest term and, among those, the highest index"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_replication::test_support::{disk_options, records};
+    use logd_storage::vfs::RealFs;
+    use std::sync::Arc;
+
+    const ME: DiskId = 1;
+
+    fn lineage(generation: u32, survivor: DiskId) -> Lineage {
+        Lineage {
+            generation,
+            survivor,
+            term: 1_000,
+        }
+    }
+
+    fn voice(disk: DiskId, lineage: Lineage) -> Voice {
+        Voice {
+            disk,
+            address: format!("{disk}:1"),
+            lineage,
+            led: false,
+        }
+    }
+
+    fn set(of: &[DiskId]) -> BTreeSet<DiskId> {
+        of.iter().copied().collect()
+    }
+
+    const FIRST: Lineage = Lineage {
+        generation: 0,
+        survivor: 0,
+        term: 0,
+    };
+
+    #[test]
+    fn nothing_is_recovered_that_can_have_a_majority() {
+        let decide = |voters: &[&[DiskId]], heard: &[DiskId]| {
+            let voters: Vec<_> = voters.iter().map(|v| set(v)).collect();
+            let heard: Vec<_> = heard.iter().map(|disk| voice(*disk, FIRST)).collect();
+            decide(ME, FIRST, &voters, &heard)
+        };
+        assert_eq!(decide(&[&[1, 2, 3]], &[]), Ok(1));
+        let both = RescueRefusal::Majority("2:1".into());
+        assert_eq!(decide(&[&[1, 2, 3]], &[2]), Err(both));
+        assert_eq!(decide(&[&[1, 2, 3]], &[9]), Ok(1), "it does not vote");
+        assert_eq!(decide(&[&[1, 2, 3, 4, 5]], &[2]), Ok(1));
+        let three = RescueRefusal::Majority("2:1, 3:1".into());
+        assert_eq!(decide(&[&[1, 2, 3, 4, 5]], &[2, 3]), Err(three));
+        // This disk is a learner: whether the others can elect a leader does not depend on it.
+        assert_eq!(decide(&[&[2, 3, 4]], &[2]), Ok(1));
+        assert!(decide(&[&[2, 3, 4]], &[2, 3]).is_err());
+        // During a change both sets of voters need a majority.
+        assert_eq!(decide(&[&[1, 2, 3], &[3, 4, 5]], &[2]), Ok(1));
+        assert!(decide(&[&[1, 2, 3], &[1, 2, 4]], &[2]).is_err());
+        assert_eq!(decide(&[&[1]], &[]), Err(RescueRefusal::Alone));
+    }
+
+    #[test]
+    fn a_leader_that_anybody_hears_is_enough_to_leave_it_alone() {
+        let led = Voice {
+            led: true,
+            ..voice(9, FIRST)
+        };
+        let refused = decide(ME, FIRST, &[set(&[1, 2, 3, 4, 5])], &[led]);
+        assert_eq!(refused, Err(RescueRefusal::Led("9:1".into())));
+    }
+
+    #[test]
+    fn only_those_of_the_same_past_count_and_nobody_goes_behind_a_later_one() {
+        let voters = [set(&[1, 2, 3])];
+        let decide = |ours, heard: &[Voice]| decide(ME, ours, &voters, heard);
+        let (once, other) = (lineage(1, 1), lineage(1, 2));
+        // Brokers of the earlier lineage do not count.
+        let before = [voice(2, FIRST), voice(3, FIRST)];
+        assert_eq!(decide(once, &before), Ok(2));
+        let later = RescueRefusal::MetadataSuperseded {
+            address: "2:1".into(),
+            theirs: 1,
+            ours: 0,
+        };
+        assert_eq!(decide(FIRST, &[voice(2, other)]), Err(later));
+    }
+
+    /// A disk with a metadata log, and a card in which a recovery has begun of a group of three.
+    async fn interrupted(dir: &Path) -> Disk {
+        let options = disk_options();
+        let disk = Disk::open(Arc::new(RealFs), dir, options, &|_| {}).unwrap();
+        let log = disk.open_log(METADATA_LOG, LogOptions::default()).unwrap();
+        let (tell, told) = tokio::sync::oneshot::channel();
+        let done = Box::new(move |result: std::io::Result<()>| tell.send(result).unwrap());
+        log.append(records(3, 0..10), done).unwrap();
+        told.await.unwrap().unwrap();
+        let me = disk_id(disk.identity().id);
+        let card = MembershipFile {
+            cluster_id: "c".into(),
+            node_id: 2,
+            peers: BTreeMap::new(),
+            lineage: FIRST,
+            unfinished: Some(PendingMetadataChange::Recovery {
+                voters: vec![set(&[me, 7, 8])],
+            }),
+        };
+        card.write(dir).unwrap();
+        disk
+    }
+
+    #[tokio::test]
+    async fn what_was_interrupted_is_done_again_and_then_over() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = interrupted(dir.path()).await;
+        let rescue = Rescue::plan(dir.path(), &disk, &[], &Connector::default())
+            .await
+            .unwrap();
+        let shown = rescue.show().to_string();
+        for part in ["not finished", "term 3, index 9", "disk 7", "broker 2"] {
+            assert!(shown.contains(part), "{shown}");
+        }
+        let lineage = rescue.carry_out(dir.path()).await.unwrap();
+        let me = disk_id(disk.identity().id);
+        assert_eq!((lineage.generation, lineage.survivor), (1, me));
+        assert!(lineage.term >= 3 + TERMS_APART);
+        let card = MembershipFile::read(dir.path()).unwrap().unwrap();
+        assert_eq!((card.lineage, card.unfinished), (lineage, None));
+        let over = Rescue::plan(dir.path(), &disk, &[], &Connector::default())
+            .await
+            .unwrap();
+        assert_eq!(over.show().refusal(), Some(&RescueRefusal::Alone));
+        let refused = over.carry_out(dir.path()).await;
+        assert!(matches!(
+            refused,
+            Err(RescueError::Refused(RescueRefusal::Alone))
+        ));
+    }
+
+    #[tokio::test]
+    async fn there_must_be_something_to_go_on_with() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = interrupted(dir.path()).await;
+        disk.delete_log(METADATA_LOG).unwrap();
+        let empty = Rescue::plan(dir.path(), &disk, &[], &Connector::default()).await;
+        assert!(matches!(empty, Err(RescueError::Empty)));
+        std::fs::remove_file(dir.path().join("cluster.json")).unwrap();
+        let stranger = Rescue::plan(dir.path(), &disk, &[], &Connector::default()).await;
+        assert!(matches!(stranger, Err(RescueError::NoCard(_))));
+    }
+
+    #[test]
+    fn one_of_two_that_were_recovered_apart_can_be_put_before_the_other() {
+        let (ours, theirs) = (lineage(1, 1), lineage(1, 2));
+        let led = Voice {
+            led: true,
+            ..voice(2, theirs)
+        };
+        assert_eq!(decide(ME, ours, &[set(&[1])], &[led]), Ok(2));
+    }
+}

@@ -1,0 +1,333 @@
+//! The composition root: builds the parts of this module, and starts their tasks.
+
+use super::admin::access::AccessAdmin;
+use super::admin::brokers::BrokerAdmin;
+use super::admin::reassignments::ReassignmentAdmin;
+use super::admin::topic_configs::ConfigAdmin;
+use super::admin::topics::TopicAdmin;
+use super::balance::measure::LoadBalancer;
+use super::controller::Controller;
+use super::failover::host::TwoReplicaFailover;
+use super::failover::{TwoReplicaFailoverTask, monitor_controller};
+use super::forced_recovery::partition::PartitionRecovery;
+use super::leaders::claims::ClaimQueue;
+use super::leaders::disk_monitor::{SyncLatencies, monitor_slow_disk, monitor_stalled_disk};
+use super::leaders::election::ElectionTask;
+use super::leaders::manager::LeadershipManager;
+use super::leaders::policy::transfer::TransferReason;
+use super::leaders::stalled_writes::monitor_stalled_writes;
+use super::leaders::table::{LeaderTable, publish_claims};
+use super::liveness::BrokerLiveness;
+use super::load::monitor::LoadMonitor;
+use super::membership::context::BrokerContext;
+use super::membership::lifecycle::BrokerLifecycle;
+use super::metadata::machine::View;
+use super::metadata::state::ClusterState;
+use super::metadata_client::MetadataClient;
+use super::producer_ids::ProducerIdAllocator;
+use super::reassignment::moves::ReassignmentTask;
+use super::replicas::acknowledged::AcknowledgedPositions;
+use super::replicas::reconcile::{ReplicaReconciler, SpecOf};
+use logd_base::config::live::DynamicConfig;
+use logd_replication::partition::Registry;
+use logd_replication::peers::Peers;
+use logd_replication::raft::DiskId;
+use logd_storage::Disk;
+use parking_lot::Mutex;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+
+/// The cluster as one broker takes part in it. Each part holds only what it uses, and none refers back to this.
+pub struct Cluster {
+    pub metadata: Arc<MetadataClient>,
+    pub peers: Peers,
+    pub leaders: Arc<LeaderTable>,
+    pub liveness: Arc<BrokerLiveness>,
+    pub leadership: Arc<LeadershipManager>,
+    pub load: Arc<LoadMonitor>,
+    pub reassignments: Arc<ReassignmentAdmin>,
+    pub balancer: Arc<LoadBalancer>,
+    pub controller: Arc<Controller>,
+    pub lifecycle: Arc<BrokerLifecycle>,
+    pub failover: Arc<TwoReplicaFailover>,
+    pub recovery: Arc<PartitionRecovery>,
+    pub producer_ids: Arc<ProducerIdAllocator>,
+    pub topics: Arc<TopicAdmin>,
+    pub configs: Arc<ConfigAdmin>,
+    pub access: Arc<AccessAdmin>,
+    pub brokers: Arc<BrokerAdmin>,
+    pub(super) acknowledged: Arc<AcknowledgedPositions>,
+    pub(super) registry: Arc<Registry>,
+    settings: DynamicConfig,
+}
+
+impl std::fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Cluster")
+            .field("id", &self.cluster_id())
+            .field("node", &self.node_id())
+            .finish()
+    }
+}
+
+impl Cluster {
+    pub(super) fn new(metadata: Arc<MetadataClient>, context: &BrokerContext) -> Self {
+        let BrokerContext {
+            disk: storage,
+            data_dir,
+            registry,
+            reconciled,
+            leaders,
+            peers,
+            settings,
+            ..
+        } = context;
+        let (detector, stale_disk_check) = (peers.detector(), context.stale_disk_check.clone());
+        let planning = Arc::new(tokio::sync::Mutex::new(()));
+        let liveness = Arc::new(BrokerLiveness {
+            metadata: metadata.clone(),
+            detector: detector.clone(),
+        });
+        let leadership = Arc::new(LeadershipManager {
+            metadata: metadata.clone(),
+            liveness: liveness.clone(),
+            leaders: leaders.clone(),
+            peers: peers.clone(),
+            detector: detector.clone(),
+            registry: registry.clone(),
+            may_vote: Arc::new(move || stale_disk_check.is_done()),
+            leaderless_reported: Notify::default(),
+        });
+        let load = Arc::new(LoadMonitor {
+            metadata: metadata.clone(),
+            liveness: liveness.clone(),
+            peers: peers.clone(),
+            table: Arc::default(),
+            gossip_inbox: Arc::default(),
+            baseline: Mutex::default(),
+        });
+        let reassignments = Arc::new(ReassignmentAdmin {
+            metadata: metadata.clone(),
+            liveness: liveness.clone(),
+            leadership: leadership.clone(),
+            leaders: leaders.clone(),
+            registry: registry.clone(),
+            settings: settings.clone(),
+            planning: planning.clone(),
+        });
+        let balancer = Arc::new(LoadBalancer {
+            metadata: metadata.clone(),
+            liveness: liveness.clone(),
+            reassignments: reassignments.clone(),
+            leaders: leaders.clone(),
+            peers: peers.clone(),
+            registry: registry.clone(),
+            storage: storage.clone(),
+            settings: settings.clone(),
+            planning: planning.clone(),
+        });
+        Self {
+            controller: Arc::new(Controller {
+                metadata: metadata.clone(),
+                liveness: liveness.clone(),
+                load: load.clone(),
+                balancer: balancer.clone(),
+                leaders: leaders.clone(),
+                detector: detector.clone(),
+                registry: registry.clone(),
+                settings: settings.clone(),
+                balancer_status: Mutex::default(),
+                unbound_certificates: Mutex::default(),
+            }),
+            lifecycle: Arc::new(BrokerLifecycle {
+                metadata: metadata.clone(),
+                leaders: leaders.clone(),
+                peers: peers.clone(),
+                detector: detector.clone(),
+                data_dir: data_dir.clone(),
+                dismissed: watch::Sender::default(),
+            }),
+            failover: Arc::new(TwoReplicaFailover {
+                metadata: metadata.clone(),
+                leadership: leadership.clone(),
+                leaders: leaders.clone(),
+                peers: peers.clone(),
+                detector: detector.clone(),
+                storage: storage.clone(),
+                flapping: Mutex::default(),
+            }),
+            recovery: Arc::new(PartitionRecovery {
+                metadata: metadata.clone(),
+                liveness: liveness.clone(),
+                leaders: leaders.clone(),
+                registry: registry.clone(),
+                storage: storage.clone(),
+                data_dir: data_dir.clone(),
+                settings: settings.clone(),
+            }),
+            producer_ids: Arc::new(ProducerIdAllocator {
+                metadata: metadata.clone(),
+                block: Mutex::default(),
+                refill: Arc::default(),
+            }),
+            topics: Arc::new(TopicAdmin {
+                metadata: metadata.clone(),
+                liveness: liveness.clone(),
+                load: load.clone(),
+                leaders: leaders.clone(),
+                registry: registry.clone(),
+                settings: settings.clone(),
+                reconciled: reconciled.clone(),
+            }),
+            configs: Arc::new(ConfigAdmin {
+                metadata: metadata.clone(),
+                registry: registry.clone(),
+                settings: settings.clone(),
+                reconciled: reconciled.clone(),
+            }),
+            access: Arc::new(AccessAdmin {
+                metadata: metadata.clone(),
+                detector: detector.clone(),
+            }),
+            brokers: Arc::new(BrokerAdmin {
+                metadata: metadata.clone(),
+            }),
+            acknowledged: Arc::new(AcknowledgedPositions {
+                metadata: metadata.clone(),
+                peers: peers.clone(),
+                detector: detector.clone(),
+                registry: registry.clone(),
+            }),
+            metadata,
+            liveness,
+            leadership,
+            load,
+            reassignments,
+            balancer,
+            peers: peers.clone(),
+            leaders: leaders.clone(),
+            registry: registry.clone(),
+            settings: settings.clone(),
+        }
+    }
+
+    /// The latest committed metadata that this broker has applied.
+    pub fn view(&self) -> Arc<ClusterState> {
+        self.metadata.view()
+    }
+
+    pub fn watch(&self) -> View {
+        self.metadata.watch()
+    }
+
+    pub fn cluster_id(&self) -> &str {
+        self.metadata.cluster_id()
+    }
+
+    pub fn node_id(&self) -> i32 {
+        self.metadata.node_id()
+    }
+
+    pub fn disk(&self) -> DiskId {
+        self.metadata.disk()
+    }
+
+    /// The reconciler of the replicas on `storage`. It counts its rounds in `done`.
+    pub fn reconciler(
+        &self,
+        storage: Disk,
+        data_dir: PathBuf,
+        spec: SpecOf,
+        claims: Arc<ClaimQueue>,
+        done: watch::Sender<u64>,
+    ) -> ReplicaReconciler {
+        ReplicaReconciler {
+            metadata: self.metadata.clone(),
+            leadership: self.leadership.clone(),
+            leaders: self.leaders.clone(),
+            detector: self.peers.detector().clone(),
+            registry: self.registry.clone(),
+            storage,
+            data_dir,
+            settings: self.settings.clone(),
+            spec,
+            claims,
+            done,
+        }
+    }
+
+    /// Starts the tasks of a member of the metadata group. The controller's run everywhere, and wait for leadership.
+    pub fn spawn_metadata_tasks(&self, tasks: &mut JoinSet<()>) {
+        tasks.spawn(self.lifecycle.clone().follow_brokers());
+        tasks.spawn(self.lifecycle.clone().poll_for_removal());
+        tasks.spawn(self.controller.clone().maintain_quorum());
+        tasks.spawn(self.acknowledged.clone().report_to_peers());
+        tasks.spawn(self.metadata.clone().compact_periodically());
+    }
+
+    /// Starts the tasks that announce, fail over, reassign and balance partitions.
+    pub fn spawn_partition_tasks(&self, claims: Arc<ClaimQueue>, tasks: &mut JoinSet<()>) {
+        let (leadership, registry) = (&self.leadership, &self.registry);
+        tasks.spawn(publish_claims(
+            self.leaders.clone(),
+            self.node_id(),
+            self.peers.clone(),
+        ));
+        tasks.spawn(leadership.clone().claim_leaderships(claims.clone()));
+        tasks.spawn(leadership.clone().fetch_relayed_claims());
+        tasks.spawn(leadership.clone().restore_preferred_leaders());
+        tasks.spawn(monitor_stalled_writes(leadership.clone(), registry.clone()));
+        tasks.spawn(TwoReplicaFailoverTask::new(self.failover.clone(), registry.clone()).run());
+        tasks.spawn(monitor_controller(self.failover.clone()));
+        let reassignments = ReassignmentTask {
+            metadata: self.metadata.clone(),
+            failover: self.failover.clone(),
+            leadership: self.leadership.clone(),
+            detector: self.peers.detector().clone(),
+            registry: self.registry.clone(),
+            claims,
+        };
+        tasks.spawn(reassignments.run());
+        tasks.spawn(self.balancer.clone().sample_write_rates());
+        tasks.spawn(self.controller.clone().decommission_brokers());
+        tasks.spawn(self.controller.clone().balance_continuously());
+    }
+
+    /// Starts the tasks that move leadership away while `disk` is slow, full or stalled.
+    pub fn spawn_disk_monitors(
+        &self,
+        disk: Disk,
+        syncs: Arc<SyncLatencies>,
+        tasks: &mut JoinSet<()>,
+    ) {
+        let leadership = self.leadership.clone();
+        tasks.spawn(monitor_slow_disk(
+            leadership.clone(),
+            self.registry.clone(),
+            syncs.clone(),
+            disk.clone(),
+        ));
+        let on_suspend = move || {
+            let leadership = leadership.clone();
+            tokio::spawn(async move {
+                leadership
+                    .transfer_controller(TransferReason::Degraded)
+                    .await
+            });
+        };
+        tasks.spawn(monitor_stalled_disk(
+            self.leadership.clone(),
+            syncs,
+            disk,
+            on_suspend,
+        ));
+    }
+
+    /// Starts holding elections. Call it after the reconciler's first round, which opens the replicas.
+    pub fn spawn_elections(&self, tasks: &mut JoinSet<()>) {
+        let (host, registry) = (self.leadership.clone(), self.registry.clone());
+        tasks.spawn(ElectionTask { host, registry }.run());
+    }
+}

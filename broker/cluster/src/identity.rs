@@ -1,0 +1,147 @@
+//! This broker's identity in handshakes, and what handshakes reveal about it: a stale disk, or outdated
+//! metadata.
+//!
+//! The start counter that a peer knows for our disk is compared before the peer accepts anything from us.
+
+use super::lineage::{Lineage, MetadataSuperseded};
+use super::metadata::level::FeatureLevel;
+use bytes::Bytes;
+use logd_proto::rpc::{PROTOCOL_OF_LINEAGES, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, v1 as rpc};
+use logd_replication::peers::disk_id;
+use logd_replication::raft::DiskId;
+use parking_lot::RwLock;
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::watch;
+
+pub struct BrokerIdentity {
+    wire: RwLock<rpc::Identity>,
+    /// This start is being registered: from now on others may know of it from us.
+    registering: AtomicBool,
+    /// A start of our disk that others know of and that is not this one: our disk is an older copy.
+    stale_disk_detected: watch::Sender<Option<u64>>,
+    /// The latest metadata generation that a peer has reported.
+    newest_generation: watch::Sender<u32>,
+}
+
+impl std::fmt::Debug for BrokerIdentity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Identity").field(&*self.wire.read()).finish()
+    }
+}
+
+impl BrokerIdentity {
+    /// `build`: what this broker's build understands.
+    pub fn new(build: FeatureLevel, disk: u128, start: u64, seeds: Vec<String>) -> Arc<Self> {
+        let wire = rpc::Identity {
+            cluster_id: String::new(),
+            node_id: None,
+            disk_incarnation: Bytes::copy_from_slice(&disk.to_be_bytes()),
+            protocol_version: PROTOCOL_VERSION,
+            protocol_version_min: PROTOCOL_VERSION_MIN,
+            feature_version: build.number(),
+            seeds,
+            start,
+            // Filled in each time that the identity is asked for.
+            feature_level: 0,
+            lineage: None,
+            metadata_led: false,
+        };
+        Arc::new(Self {
+            wire: RwLock::new(wire),
+            registering: AtomicBool::new(false),
+            stale_disk_detected: watch::channel(None).0,
+            newest_generation: watch::channel(0).0,
+        })
+    }
+
+    /// The handshake's identity, without the fields that only a member can fill in.
+    pub(super) fn to_wire(&self) -> rpc::Identity {
+        self.wire.read().clone()
+    }
+
+    /// The id with which this broker's disk votes.
+    pub fn disk(&self) -> DiskId {
+        let wire = self.wire.read();
+        let bytes = <[u8; 16]>::try_from(&wire.disk_incarnation[..]).unwrap_or_default();
+        disk_id(u128::from_be_bytes(bytes))
+    }
+
+    /// What this broker's build understands.
+    pub(super) fn build(&self) -> FeatureLevel {
+        FeatureLevel::new(self.wire.read().feature_version)
+    }
+
+    pub(super) fn set_cluster(&self, cluster_id: &str, node_id: Option<i32>) {
+        let mut wire = self.wire.write();
+        cluster_id.clone_into(&mut wire.cluster_id);
+        wire.node_id = node_id;
+    }
+
+    /// Where this broker's metadata comes from. Builds that do not know of recoveries cannot take part from then on.
+    pub(super) fn set_lineage(&self, lineage: Lineage) {
+        let mut wire = self.wire.write();
+        wire.lineage = lineage.to_wire();
+        if !lineage.is_first() {
+            wire.protocol_version_min = PROTOCOL_OF_LINEAGES;
+        }
+    }
+
+    pub(super) fn lineage(&self) -> Lineage {
+        Lineage::from_wire(self.wire.read().lineage)
+    }
+
+    /// Resolves when a peer has metadata of a later generation.
+    pub(super) fn superseded(&self) -> impl Future<Output = MetadataSuperseded> + use<> {
+        let (mut newest, ours) = (
+            self.newest_generation.subscribe(),
+            self.lineage().generation,
+        );
+        async move {
+            match newest
+                .wait_for(|theirs| *theirs > ours)
+                .await
+                .map(|theirs| *theirs)
+            {
+                Ok(theirs) => MetadataSuperseded { ours, theirs },
+                Err(_) => std::future::pending().await,
+            }
+        }
+    }
+
+    /// A peer has metadata of this generation.
+    pub(super) fn on_newer_generation(&self, generation: u32) {
+        self.newest_generation.send_if_modified(|latest| {
+            let later = generation > *latest;
+            *latest = generation.max(*latest);
+            later
+        });
+    }
+
+    pub(super) fn begin_registration(&self) {
+        self.registering.store(true, Ordering::Release);
+    }
+
+    /// A peer knows of this start of our disk.
+    pub(super) fn on_known_start(&self, start: u64) {
+        let ours = self.wire.read().start;
+        let registering = self.registering.load(Ordering::Acquire);
+        if start > ours || (start == ours && !registering) {
+            self.stale_disk_detected.send_replace(Some(start));
+        }
+    }
+
+    /// Resolves when a peer knows of a later start of our disk, with that start.
+    pub(super) async fn stale_disk_detected(&self) -> u64 {
+        let mut stale_disk_detected = self.stale_disk_detected.subscribe();
+        match stale_disk_detected
+            .wait_for(Option::is_some)
+            .await
+            .map(|start| *start)
+        {
+            Ok(start) => start.unwrap_or(0),
+            Err(_) => std::future::pending().await,
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The state that this module's tasks share, and the lookup of a partition's leader.
+
+use super::election::ElectionHost;
+use super::table::{Claim, LeaderTable};
+use crate::liveness::BrokerLiveness;
+use crate::metadata_client::MetadataClient;
+use futures_util::future::BoxFuture;
+use logd_proto::Uuid;
+use logd_proto::rpc::peer::envelope::Body;
+use logd_proto::rpc::v1 as rpc;
+use logd_replication::partition::{Partition, Registry};
+use logd_replication::peers::{FailureDetector, PeerStates, Peers};
+use logd_replication::raft::{CallError, DiskId};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+use tokio::sync::{Notify, watch};
+
+/// Long enough for a client to reach the broker that it was told of.
+const SUCCESSOR_ROTATION: Duration = Duration::from_secs(3);
+
+/// How long a transfer waits for the winner of an election to announce itself.
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Looks up, announces and transfers the leadership of partitions.
+pub struct LeadershipManager {
+    pub(crate) metadata: Arc<MetadataClient>,
+    pub(crate) liveness: Arc<BrokerLiveness>,
+    pub(crate) leaders: Arc<LeaderTable>,
+    pub(crate) peers: Peers,
+    pub(crate) detector: FailureDetector,
+    pub(crate) registry: Arc<Registry>,
+    /// Whether the stale-disk check has ended.
+    pub(crate) may_vote: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Wakes the scan for leaderless partitions.
+    pub(crate) leaderless_reported: Notify,
+}
+
+impl LeadershipManager {
+    /// Another voter that may have been elected without this broker's knowledge. The choice rotates, because the
+    /// voter may be down.
+    pub fn possible_successor(&self, partition: &Partition, now: SystemTime) -> Option<i32> {
+        let (view, voters) = (self.metadata.view(), partition.raft().members().voters);
+        let others = voters
+            .into_iter()
+            .filter(|disk| *disk != self.metadata.disk());
+        let running = others.filter(|disk| self.detector.may_be_running(*disk));
+        let nodes: Vec<i32> = running.filter_map(|disk| view.node_of(disk)).collect();
+        let now = now
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default();
+        let turn = (now.as_secs() / SUCCESSOR_ROTATION.as_secs()) as usize;
+        Some(nodes[turn.checked_rem(nodes.len())?])
+    }
+
+    /// The last claim of a partition's leader, if that leader and a majority of the voters are alive. Only then
+    /// do its in-sync replicas count.
+    pub fn live_claim(&self, topic: &Uuid, index: i32) -> Option<Claim> {
+        let view = self.metadata.view();
+        let is_alive = |node| self.liveness.is_alive(node);
+        let claim = self.leaders.get(topic, index);
+        let claim = claim.filter(|claim| !claim.is_superseded(&view, topic, index));
+        claim.filter(|claim| is_alive(claim.node) && claim.may_be_led(&view, is_alive))
+    }
+
+    /// The local replica can know of an election before its winner has announced itself. Only then does this wait: a
+    /// request for all partitions must not be held up by those that are offline.
+    pub(super) async fn current_leader(&self, topic: &Uuid, index: i32) -> Option<Claim> {
+        let claim = self.leaders.get(topic, index);
+        let Some(replica) = self.registry.get(topic, index) else {
+            return claim;
+        };
+        let local = replica.leadership();
+        let is_current = |c: &Claim| (c.generation, c.term) >= (replica.generation(), local.term);
+        // After a restart the stored vote still names this broker.
+        let is_former = |node: i32| node == self.metadata.node_id() && !replica.outlook().leads;
+        let winner = local.leader.filter(|n| !is_former(*n)).or(local.expected);
+        match winner.is_some_and(|node| self.liveness.is_alive(node)) {
+            true => self.announced_leader(topic, index, is_current).await,
+            false => claim.filter(is_current),
+        }
+    }
+
+    /// Waits for a leader's claim that `is_wanted`.
+    pub(super) async fn announced_leader(
+        &self,
+        topic: &Uuid,
+        index: i32,
+        is_wanted: impl Fn(&Claim) -> bool,
+    ) -> Option<Claim> {
+        let mut claims = self.leaders.watch();
+        let announced = async {
+            loop {
+                let claim = self.leaders.get(topic, index);
+                if let Some(claim) = claim.filter(&is_wanted) {
+                    return Some(claim);
+                }
+                claims.changed().await.ok()?;
+            }
+        };
+        let announced = tokio::time::timeout(ANNOUNCEMENT_TIMEOUT, announced);
+        announced.await.ok().flatten()
+    }
+}
+
+impl ElectionHost for LeadershipManager {
+    fn disk(&self) -> DiskId {
+        self.metadata.disk()
+    }
+
+    fn may_vote(&self) -> bool {
+        (self.may_vote)()
+    }
+
+    fn peer_states(&self) -> watch::Receiver<PeerStates> {
+        self.detector.subscribe()
+    }
+
+    fn detector(&self) -> &FailureDetector {
+        &self.detector
+    }
+
+    fn leaderless_reported(&self) -> &Notify {
+        &self.leaderless_reported
+    }
+
+    fn pre_vote(
+        &self,
+        peer: DiskId,
+        request: rpc::Orphans,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<rpc::Outlooks, CallError>> {
+        let peers = self.peers.clone();
+        Box::pin(async move {
+            match peers.request(peer, Body::Orphans(request), timeout).await? {
+                Body::Outlooks(response) => Ok(response),
+                _ => Err(CallError::Refused {
+                    to: peer,
+                    why: "it answers something else".into(),
+                }),
+            }
+        })
+    }
+
+    fn preference(&self, partition: &Partition) -> Vec<DiskId> {
+        let view = self.metadata.view();
+        let topic = view.topic_by_id(&partition.topic_id());
+        let replicas = topic.and_then(|t| t.partitions.get(partition.index() as usize));
+        let disk = |node: &i32| view.brokers.get(node).map(|b| b.replica);
+        replicas.into_iter().flatten().filter_map(disk).collect()
+    }
+}

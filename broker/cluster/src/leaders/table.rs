@@ -1,0 +1,543 @@
+//! Every partition's leader as this broker knows it, and the publication of its own claims.
+//!
+//! Of two claims, the later generation wins, and within a generation the higher term. Each peer is sent changes
+//! as they occur, and all claims when it reconnects.
+
+use crate::metadata::state::ClusterState;
+use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use logd_proto::Uuid;
+use logd_proto::rpc::peer::envelope::Body;
+use logd_proto::rpc::v1 as rpc;
+use logd_replication::peers::{PeerStates, Peers};
+use logd_replication::raft::DiskId;
+use parking_lot::RwLock;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// Claims in one message: some hundred kilobytes.
+const CLAIMS_PER_REQUEST_MAX: usize = 4_096;
+
+/// How long a peer may take to note claims; then it is told everything again.
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A message that a peer did not accept is sent again after this.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+
+/// How long the claims of a topic wait for its metadata.
+const UNKNOWN_TOPIC_RETENTION: Duration = Duration::from_secs(3_600);
+
+type Key = (Uuid, i32);
+
+/// Who leads a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Claim {
+    /// How often the partition was recovered by force.
+    pub generation: u32,
+    pub term: u64,
+    pub node: i32,
+    /// The disks that vote in the group, and those of them that keep up.
+    pub voters: Vec<DiskId>,
+    pub in_sync: Vec<DiskId>,
+    /// Learners: disks that receive the log and do not vote.
+    pub learners: Vec<DiskId>,
+    /// One more than the index of the committed entry that names the members; 0 while they are
+    /// being changed.
+    pub settled_at: u64,
+}
+
+impl Claim {
+    /// The later of two claims is greater by this. What is left of a group that was recovered by
+    /// force does not count, however high its terms are.
+    fn epoch(&self) -> (u32, u64) {
+        (self.generation, self.term)
+    }
+
+    /// Whether a majority of the voters are alive. Otherwise the group has no leader, whatever the last claim
+    /// says. An unregistered disk does not count.
+    pub fn may_be_led(&self, view: &ClusterState, live: impl Fn(i32) -> bool) -> bool {
+        let voting = |disk: &&DiskId| view.node_of(**disk).is_some_and(&live);
+        self.voters.iter().filter(voting).count() * 2 > self.voters.len()
+    }
+
+    /// Whether a two-replica failover has ended this leadership.
+    pub fn is_superseded(&self, view: &ClusterState, topic: &Uuid, index: i32) -> bool {
+        view.failovers.supersedes(topic, index, self.epoch())
+    }
+
+    /// True if each of the brokers that should hold the partition keeps up with its leader.
+    pub fn is_kept_by(&self, view: &ClusterState, nodes: &[i32]) -> bool {
+        nodes.iter().all(|node| {
+            let disk = view.brokers.get(node).map(|b| b.replica);
+            disk.is_some_and(|d| self.in_sync.contains(&d))
+        })
+    }
+}
+
+/// The number before the first change: 0 stands for "nothing told yet".
+const NO_CHANGE: u64 = 1;
+
+#[derive(Debug)]
+struct ClaimMap {
+    claims: HashMap<Key, Claim>,
+    /// The topics of the last metadata, and since when other topics have had claims.
+    topics: HashSet<Uuid>,
+    unknown_since: HashMap<Uuid, Instant>,
+    /// Own claims that have changed, with the number of the change.
+    changes: BTreeMap<u64, Key>,
+    last_change: u64,
+}
+
+impl Default for ClaimMap {
+    fn default() -> Self {
+        Self {
+            claims: HashMap::new(),
+            topics: HashSet::new(),
+            unknown_since: HashMap::new(),
+            changes: BTreeMap::new(),
+            last_change: NO_CHANGE,
+        }
+    }
+}
+
+/// The table. Each claim has one writer: the leader itself, or the messages that it sends.
+#[derive(Debug)]
+pub struct LeaderTable {
+    table: RwLock<ClaimMap>,
+    changed: watch::Sender<u64>,
+    /// Wakes those who wait for a leader, whoever it is.
+    updated: watch::Sender<()>,
+}
+
+impl Default for LeaderTable {
+    fn default() -> Self {
+        Self {
+            table: RwLock::default(),
+            changed: watch::channel(0).0,
+            updated: watch::channel(()).0,
+        }
+    }
+}
+
+impl LeaderTable {
+    pub fn get(&self, topic: &Uuid, index: i32) -> Option<Claim> {
+        self.table.read().claims.get(&(*topic, index)).cloned()
+    }
+
+    /// Disks that are being written to somewhere and do not vote there yet.
+    pub fn learners(&self) -> BTreeSet<DiskId> {
+        let table = self.table.read();
+        let current = table
+            .claims
+            .iter()
+            .filter(|((topic, _), _)| table.topics.contains(topic));
+        let learners = current.flat_map(|(_, claim)| &claim.learners);
+        learners.copied().collect()
+    }
+
+    /// Wakes whenever a claim was noted.
+    pub fn watch(&self) -> watch::Receiver<()> {
+        self.updated.subscribe()
+    }
+
+    /// This broker leads.
+    pub fn claim(&self, topic: Uuid, index: i32, claim: Claim) {
+        let number = {
+            let mut table = self.table.write();
+            let known = table.claims.get(&(topic, index));
+            if known.is_some_and(|k| k.epoch() > claim.epoch() || *k == claim) {
+                return;
+            }
+            table.claims.insert((topic, index), claim);
+            table.last_change += 1;
+            let number = table.last_change;
+            table.changes.insert(number, (topic, index));
+            number
+        };
+        self.changed.send_replace(number);
+        self.updated.send_replace(());
+    }
+
+    /// Notes what another broker says that it leads.
+    pub fn note(&self, leaders: rpc::Leaders) {
+        self.merge(leaders, |known, claim| known.epoch() <= claim.epoch());
+    }
+
+    /// Notes claims that a third broker passes on. Within one term they may be older than the known ones.
+    pub fn note_relayed(&self, leaders: rpc::Leaders) {
+        self.merge(leaders, |known, claim| known.epoch() < claim.epoch());
+    }
+
+    /// All known claims of a broker.
+    pub fn claims_of(&self, node: i32) -> rpc::Leaders {
+        let (leaders, _) = self.claims_since(node, 0);
+        rpc::Leaders { leaders }
+    }
+
+    fn merge(&self, leaders: rpc::Leaders, replaces: impl Fn(&Claim, &Claim) -> bool) {
+        {
+            let mut table = self.table.write();
+            for leader in leaders.leaders {
+                let Ok(id) = <[u8; 16]>::try_from(&leader.topic_id[..]) else {
+                    continue;
+                };
+                let key = (Uuid::from_bytes(id), leader.partition as i32);
+                let claim = Claim {
+                    generation: leader.generation,
+                    term: leader.term,
+                    node: leader.node_id,
+                    voters: leader.voters,
+                    in_sync: leader.in_sync,
+                    learners: leader.learners,
+                    settled_at: leader.settled_at,
+                };
+                let known = table.claims.get(&key);
+                if known.is_none_or(|known| replaces(known, &claim)) {
+                    table.claims.insert(key, claim);
+                }
+            }
+        }
+        self.updated.send_replace(());
+    }
+
+    /// Forgets the claims of deleted topics. `topics` are those of this broker's metadata.
+    ///
+    /// A claim can arrive before the metadata of its topic, and is not sent again. So the claims of
+    /// a topic that the metadata has never had are kept for a while.
+    pub fn retain_topics<T>(&self, topics: &BTreeMap<Uuid, T>, now: Instant) {
+        let table = &mut *self.table.write();
+        let previous = std::mem::replace(&mut table.topics, topics.keys().copied().collect());
+        let mut unknown_since = HashMap::new();
+        table.claims.retain(|(topic, _), _| {
+            if topics.contains_key(topic) || previous.contains(topic) {
+                return topics.contains_key(topic);
+            }
+            let since = table.unknown_since.get(topic).copied().unwrap_or(now);
+            let is_recent = now.duration_since(since) < UNKNOWN_TOPIC_RETENTION;
+            unknown_since.extend(is_recent.then_some((*topic, since)));
+            is_recent
+        });
+        table.unknown_since = unknown_since;
+    }
+
+    /// Own claims that changed after `since`, and the number to go on from.
+    fn claims_since(&self, me: i32, since: u64) -> (Vec<rpc::Leader>, u64) {
+        let table = self.table.read();
+        let keys: BTreeSet<&Key> = if since == 0 {
+            table.claims.keys().collect()
+        } else {
+            table
+                .changes
+                .range(since + 1..)
+                .map(|(_, key)| key)
+                .collect()
+        };
+        let ours = keys.into_iter().filter_map(|key| {
+            let claim = table.claims.get(key).filter(|c| c.node == me)?;
+            Some(rpc::Leader {
+                topic_id: Bytes::copy_from_slice(key.0.as_bytes()),
+                partition: key.1 as u32,
+                generation: claim.generation,
+                term: claim.term,
+                node_id: claim.node,
+                voters: claim.voters.clone(),
+                in_sync: claim.in_sync.clone(),
+                learners: claim.learners.clone(),
+                settled_at: claim.settled_at,
+            })
+        });
+        (ours.collect(), table.last_change)
+    }
+
+    fn last_change(&self) -> u64 {
+        self.table.read().last_change
+    }
+
+    /// Drops the record of changes that every peer has.
+    fn forget_changes(&self, upto: u64) {
+        let mut table = self.table.write();
+        let upto = upto.min(table.last_change);
+        table.changes = table.changes.split_off(&(upto + 1));
+    }
+}
+
+/// How far a peer has received this broker's claims.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Delivery {
+    /// It has everything up to this change, or is being sent it.
+    Upto(u64),
+    /// It did not accept a message, and is told everything from `retry_at` on.
+    Failed { retry_at: Instant },
+}
+
+/// What this broker has told each peer, and over which connection. Each peer is sent one message at
+/// a time, and no peer waits for another.
+#[derive(Debug, Default)]
+struct ClaimDeliveries {
+    sent: BTreeMap<DiskId, (u64, Delivery)>,
+    busy: BTreeSet<DiskId>,
+}
+
+impl ClaimDeliveries {
+    /// The peers that are to be told something now, with their connections and the last change that
+    /// each has. A peer that was away starts from nothing.
+    fn due(
+        &mut self,
+        peer_states: &PeerStates,
+        last: u64,
+        now: Instant,
+    ) -> Vec<(DiskId, u64, u64)> {
+        let alive = peer_states
+            .iter()
+            .filter_map(|(disk, s)| Some((*disk, s.connection()?)));
+        let alive: BTreeMap<DiskId, u64> = alive.collect();
+        self.sent
+            .retain(|disk, (connection, _)| alive.get(disk) == Some(connection));
+        let free = alive.into_iter().filter(|(d, _)| !self.busy.contains(d));
+        let due = free.filter_map(|(disk, connection)| {
+            let since = match self.sent.get(&disk).map(|(_, sent)| *sent) {
+                Some(Delivery::Upto(change)) => Some(change).filter(|c| *c < last),
+                Some(Delivery::Failed { retry_at }) => (retry_at <= now).then_some(0),
+                None => Some(0),
+            };
+            Some((disk, connection, since?))
+        });
+        due.collect()
+    }
+
+    fn begin(&mut self, disk: DiskId, connection: u64, change: u64) {
+        self.busy.insert(disk);
+        self.sent.insert(disk, (connection, Delivery::Upto(change)));
+    }
+
+    fn end(&mut self, disk: DiskId, accepted: bool, now: Instant) {
+        self.busy.remove(&disk);
+        if let Some((_, sent)) = self.sent.get_mut(&disk).filter(|_| !accepted) {
+            *sent = Delivery::Failed {
+                retry_at: now + RETRY_BACKOFF,
+            };
+        }
+    }
+
+    /// The last change that all peers have that are told single changes.
+    fn oldest_sent(&self) -> Option<u64> {
+        let changes = self.sent.values().filter_map(|(_, sent)| match sent {
+            Delivery::Upto(change) => Some(*change),
+            Delivery::Failed { .. } => None,
+        });
+        changes.min()
+    }
+
+    /// When the next peer that did not accept a message is told again.
+    fn retry_at(&self) -> Option<Instant> {
+        let retries = self.sent.values().filter_map(|(_, sent)| match sent {
+            Delivery::Failed { retry_at } => Some(*retry_at),
+            Delivery::Upto(_) => None,
+        });
+        retries.min()
+    }
+}
+
+/// Tells every peer what this broker leads, until the peers are gone.
+pub async fn publish_claims(leaders: Arc<LeaderTable>, me: i32, peers: Peers) {
+    let send = |disk, body| {
+        let peers = peers.clone();
+        async move { peers.request(disk, body, PUBLISH_TIMEOUT).await.is_ok() }
+    };
+    publish_with(&leaders, me, peers.detector().subscribe(), send).await;
+}
+
+/// `send` sends a peer a message; true if it was accepted.
+async fn publish_with<F: Future<Output = bool>>(
+    leaders: &LeaderTable,
+    me: i32,
+    mut peer_states: watch::Receiver<PeerStates>,
+    send: impl Fn(DiskId, Body) -> F,
+) {
+    let mut changed = leaders.changed.subscribe();
+    let (mut deliveries, mut sending) = (ClaimDeliveries::default(), FuturesUnordered::new());
+    loop {
+        let live = peer_states.borrow_and_update().clone();
+        changed.borrow_and_update();
+        let last = leaders.last_change();
+        for (disk, connection, since) in deliveries.due(&live, last, Instant::now()) {
+            let (claims, change) = leaders.claims_since(me, since);
+            deliveries.begin(disk, connection, change);
+            let send = &send;
+            sending.push(async move {
+                for part in claims.chunks(CLAIMS_PER_REQUEST_MAX) {
+                    let leaders = part.to_vec();
+                    if !send(disk, Body::Leaders(rpc::Leaders { leaders })).await {
+                        return (disk, false);
+                    }
+                }
+                (disk, true)
+            });
+        }
+        // A peer that is away is told everything when it is back.
+        leaders.forget_changes(deliveries.oldest_sent().unwrap_or(u64::MAX - 1));
+        let retry_at = deliveries.retry_at();
+        tokio::select! {
+            gone = peer_states.changed() => if gone.is_err() { return },
+            gone = changed.changed() => if gone.is_err() { return },
+            Some((disk, accepted)) = sending.next() => deliveries.end(disk, accepted, Instant::now()),
+            () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_replication::peers::PeerState;
+
+    fn claim(term: u64, node: i32) -> Claim {
+        Claim {
+            generation: 0,
+            term,
+            node,
+            voters: vec![1, 2, 3],
+            in_sync: vec![1, 2, 3],
+            learners: vec![],
+            settled_at: 1,
+        }
+    }
+
+    fn topic() -> Uuid {
+        Uuid::from_bytes([7; 16])
+    }
+
+    fn said(term: u64, node: i32) -> rpc::Leaders {
+        rpc::Leaders {
+            leaders: vec![rpc::Leader {
+                topic_id: Bytes::copy_from_slice(topic().as_bytes()),
+                partition: 0,
+                term,
+                node_id: node,
+                ..rpc::Leader::default()
+            }],
+        }
+    }
+
+    #[test]
+    fn the_higher_term_wins_in_any_order() {
+        let leaders = LeaderTable::default();
+        leaders.note(said(5, 2));
+        leaders.note(said(4, 3));
+        leaders.claim(topic(), 0, claim(3, 1));
+        assert_eq!(
+            leaders.get(&topic(), 0).map(|c| (c.term, c.node)),
+            Some((5, 2))
+        );
+        leaders.claim(topic(), 0, claim(6, 1));
+        assert_eq!(leaders.get(&topic(), 0).map(|c| c.node), Some(1));
+    }
+
+    #[test]
+    fn what_is_left_of_a_group_that_was_recovered_by_force_leads_nothing() {
+        let leaders = LeaderTable::default();
+        let recovered = Claim {
+            generation: 1,
+            ..claim(7, 1)
+        };
+        leaders.claim(topic(), 0, recovered);
+        leaders.note(said(9_000, 2));
+        assert_eq!(leaders.get(&topic(), 0).map(|c| c.node), Some(1));
+    }
+
+    #[test]
+    fn a_peer_is_told_everything_once_and_then_what_changed() {
+        let leaders = LeaderTable::default();
+        leaders.claim(topic(), 0, claim(1, 1));
+        leaders.claim(topic(), 1, claim(1, 1));
+        leaders.note(rpc::Leaders::default());
+        let (claims, at) = leaders.claims_since(1, 0);
+        assert_eq!(claims.len(), 2);
+        leaders.claim(topic(), 1, claim(2, 1));
+        let (claims, _) = leaders.claims_since(1, at);
+        assert_eq!(
+            claims
+                .iter()
+                .map(|l| (l.partition, l.term))
+                .collect::<Vec<_>>(),
+            [(1, 2)]
+        );
+    }
+
+    /// One peer hangs, one refuses at first.
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_peer_delays_no_other() {
+        const SLOW: DiskId = 2;
+        const DEAF: DiskId = 3;
+        const QUICK: DiskId = 4;
+        let alive = PeerState::Alive {
+            connection: 1,
+            start: 1,
+            features: 1,
+            encrypted: false,
+        };
+        let all = [SLOW, DEAF, QUICK].map(|disk| (disk, alive.clone()));
+        let (_standings, peer_states) = watch::channel(PeerStates::from(all));
+        let (updated, mut hears) = tokio::sync::mpsc::unbounded_channel();
+        let refused = std::sync::atomic::AtomicBool::new(false);
+        let (updated, refused) = (&updated, &refused);
+        let send = |disk: DiskId, body: Body| async move {
+            let Body::Leaders(said) = body else {
+                return false;
+            };
+            if disk == SLOW {
+                std::future::pending::<()>().await;
+            }
+            if disk == DEAF && !refused.swap(true, std::sync::atomic::Ordering::Relaxed) {
+                return false;
+            }
+            updated.send((disk, said.leaders.len())).is_ok()
+        };
+        let leaders = LeaderTable::default();
+        leaders.claim(topic(), 0, claim(1, 1));
+        let sent = async {
+            assert_eq!(hears.recv().await, Some((QUICK, 1)));
+            leaders.claim(topic(), 1, claim(1, 1));
+            assert_eq!(hears.recv().await, Some((QUICK, 1)), "only what is new");
+            assert_eq!(hears.recv().await, Some((DEAF, 2)), "everything");
+            leaders.claim(topic(), 2, claim(1, 1));
+            let last = BTreeSet::from([hears.recv().await, hears.recv().await]);
+            assert_eq!(last, BTreeSet::from([Some((DEAF, 1)), Some((QUICK, 1))]));
+        };
+        tokio::select! {
+            () = publish_with(&leaders, 1, peer_states, send) => panic!("it ends with the peers"),
+            () = sent => {}
+        }
+    }
+
+    #[test]
+    fn a_claim_waits_for_its_topics_metadata_and_goes_with_the_topic() {
+        let (leaders, start) = (LeaderTable::default(), Instant::now());
+        let (without, with) = (BTreeMap::new(), BTreeMap::from([(topic(), ())]));
+        let is_kept = |topics, now| {
+            leaders.retain_topics(topics, now);
+            leaders.get(&topic(), 0).is_some()
+        };
+        leaders.note(said(5, 2));
+        assert!(is_kept(&without, start) && is_kept(&without, start) && is_kept(&with, start));
+        assert!(!is_kept(&without, start), "the topic is deleted");
+
+        leaders.note(said(6, 2));
+        assert!(
+            is_kept(&without, start),
+            "a late claim looks like an early one"
+        );
+        assert!(!is_kept(&without, start + UNKNOWN_TOPIC_RETENTION));
+    }
+
+    #[test]
+    fn only_own_claims_are_published() {
+        let leaders = LeaderTable::default();
+        leaders.note(said(5, 2));
+        assert!(leaders.claims_since(1, 0).0.is_empty());
+    }
+}

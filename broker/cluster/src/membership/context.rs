@@ -1,0 +1,41 @@
+//! The inputs of a broker's start.
+
+use crate::identity::BrokerIdentity;
+use crate::leaders::table::LeaderTable;
+use crate::replicas::stale_disk::StaleDiskCheck;
+use logd_base::config::live::DynamicConfig;
+use logd_replication::partition::Registry;
+use logd_replication::peers::Peers;
+use logd_replication::raft::Links;
+use logd_storage::Disk;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// What this broker registers, and where it looks for its cluster.
+#[derive(Debug, Clone)]
+pub struct BrokerSpec {
+    pub start: u64,
+    pub rack: Option<String>,
+    pub witness: bool,
+    /// Where other brokers reach this one.
+    pub rpc_addr: String,
+    /// Broker-to-broker addresses of the cluster's first members.
+    pub seeds: Vec<String>,
+    pub listeners: BTreeMap<String, (String, u16)>,
+}
+
+/// The parts of a broker that exist before it is a member.
+pub struct BrokerContext {
+    pub disk: Disk,
+    pub data_dir: PathBuf,
+    pub registry: Arc<Registry>,
+    pub reconciled: watch::Receiver<u64>,
+    pub identity: Arc<BrokerIdentity>,
+    pub leaders: Arc<LeaderTable>,
+    pub stale_disk_check: Arc<StaleDiskCheck>,
+    pub peers: Peers,
+    pub links: Links,
+    pub settings: DynamicConfig,
+}

@@ -1,0 +1,98 @@
+//! Keeps a member's connections and membership file current, and notices its decommissioning.
+
+use super::file::MembershipFile;
+use crate::leaders::table::LeaderTable;
+use crate::metadata::command::Duty;
+use crate::metadata_client::MetadataClient;
+use futures_util::future::join_all;
+use logd_replication::peers::{FailureDetector, Peers};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tracing::warn;
+
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// This broker's membership, from its registration to its removal.
+pub struct BrokerLifecycle {
+    pub(crate) metadata: Arc<MetadataClient>,
+    pub(crate) leaders: Arc<LeaderTable>,
+    pub(crate) peers: Peers,
+    pub(crate) detector: FailureDetector,
+    pub(crate) data_dir: PathBuf,
+    /// A peer has reported that this broker was decommissioned.
+    pub(crate) dismissed: watch::Sender<bool>,
+}
+
+impl BrokerLifecycle {
+    /// Keeps a connection to every registered broker, and their addresses in the membership file.
+    pub(crate) async fn follow_brokers(self: Arc<Self>) {
+        let mut view = self.metadata.watch();
+        let mut written: Option<MembershipFile> = None;
+        loop {
+            view.borrow_and_update();
+            let wanted = self.metadata.peer_addresses();
+            self.peers.set(&wanted);
+            let now = tokio::time::Instant::now();
+            self.leaders
+                .retain_topics(&self.metadata.view().topics, now);
+            let peers = wanted
+                .into_iter()
+                .map(|(disk, a)| (disk, (a.node_id, a.rpc)));
+            let membership = MembershipFile {
+                cluster_id: self.metadata.cluster_id().to_owned(),
+                node_id: self.metadata.node_id(),
+                peers: peers.collect::<BTreeMap<_, _>>(),
+                lineage: self.metadata.lineage(),
+                unfinished: None,
+            };
+            if written.as_ref() != Some(&membership) {
+                let (to, new) = (self.data_dir.clone(), membership.clone());
+                match tokio::task::spawn_blocking(move || new.write(&to)).await {
+                    Ok(Ok(())) => written = Some(membership),
+                    Ok(Err(error)) => {
+                        warn!(%error, "cannot update cluster.json; keeping the previous version")
+                    }
+                    Err(_) => return,
+                }
+            }
+            if view.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Resolves when this broker is no member of the cluster any more.
+    pub async fn removed(&self) {
+        let (mut view, mut dismissed) = (self.metadata.watch(), self.dismissed.subscribe());
+        let me = self.metadata.disk();
+        let is_closed = tokio::select! {
+            is_closed = view.wait_for(|s| s.removed.contains(&me)) => is_closed.is_err(),
+            is_closed = dismissed.wait_for(|is_removed| *is_removed) => is_closed.is_err(),
+        };
+        if is_closed {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// A removed broker receives no more metadata, so one that is leaving polls its peers.
+    pub(crate) async fn poll_for_removal(self: Arc<Self>) {
+        let (mut view, node) = (self.metadata.watch(), self.metadata.node_id());
+        while view
+            .wait_for(|s| s.duty(node) == Duty::Leaving)
+            .await
+            .is_ok()
+        {
+            let peers = self.detector.live_peers().into_iter();
+            let quorums =
+                join_all(peers.map(|peer| self.metadata.quorum_at(peer, REMOVAL_POLL_INTERVAL)))
+                    .await;
+            if quorums.iter().flatten().any(|quorum| quorum.dismissed) {
+                self.dismissed.send_replace(true);
+            }
+            tokio::time::sleep(REMOVAL_POLL_INTERVAL).await;
+        }
+    }
+}

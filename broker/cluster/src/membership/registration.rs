@@ -1,0 +1,208 @@
+//! Opens this broker's replica of the metadata, and registers the broker with the controller.
+
+use super::cluster_id;
+use super::context::{BrokerContext, BrokerSpec};
+use super::discovery::{
+    ClusterStartError, SEED_POLL_INTERVAL, StartMode, WAIT_LOG_INTERVAL, log_waiting, open_log,
+};
+use super::file::MembershipFile;
+use crate::lineage::Lineage;
+use crate::metadata::command::{Answer, BrokerInfo, Command, Refusal, UNASSIGNED};
+use crate::metadata::level::FeatureLevel;
+use crate::metadata::machine::{Metadata, View};
+use crate::metadata_client::{MetadataClient, PROPOSAL_TIMEOUT, propose_locally};
+use logd_replication::peers::{PeerAddress, PeerState};
+use logd_replication::raft::{
+    DiskId, Group, GroupSpec, Links, ProposeError, Throttle, Timers, unstamped,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use tracing::info;
+
+/// How long a former member waits for a handshake before it registers.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Connects to the last known peers and opens the metadata group, creating the cluster if `mode` says so.
+pub(crate) async fn open_metadata(
+    context: &BrokerContext,
+    mode: &StartMode,
+) -> Result<MetadataClient, ClusterStartError> {
+    let (me, older) = (context.identity.disk(), mode.older_seeds());
+    if let Some(membership) = mode.membership_file() {
+        // First the lineage, then the cluster: others must not think that this broker is still of
+        // the old lineage.
+        context.identity.set_lineage(membership.lineage);
+        context
+            .identity
+            .set_cluster(&membership.cluster_id, Some(membership.node_id));
+        context.peers.set(&addresses(membership));
+    }
+    let (log, lineage) = (open_log(context)?, context.identity.lineage());
+    if !lineage.is_first() {
+        let Lineage {
+            generation,
+            survivor,
+            ..
+        } = lineage;
+        info!(
+            generation,
+            survivor, "opening metadata that was recovered by force"
+        );
+    }
+    context
+        .stale_disk_check
+        .watch_peers(context.peers.detector());
+    let (machine, view) = Metadata::new(context.identity.build());
+    let group = GroupSpec {
+        name: "metadata".into(),
+        replica: me,
+        founders: older.is_some().then(|| BTreeSet::from([me])),
+        stamp: Arc::new(unstamped),
+        timers: Timers::Own,
+        floor: 0,
+        generation: lineage.generation,
+        begins: lineage.term,
+        client_data: false,
+        // Has no limit: a new voter on metadata does not wait for partitions that are being filled.
+        links: Links {
+            throttle: Throttle::new(0),
+            ..context.links.clone()
+        },
+        on_role: Arc::new(|_| {}),
+    };
+    let group = Group::open(group, log, machine).await?;
+    let id = match mode.membership_file() {
+        Some(membership) => membership.cluster_id.clone(),
+        None => {
+            let held_at = context.settings.snapshot().config.node.feature_level_max;
+            let is_held = (1..FeatureLevel::CLIENT_RELAY.number()).contains(&held_at);
+            let is_current = !is_held && older.is_some_and(BTreeSet::is_empty);
+            ensure_cluster_id(&group, &view, cluster_id::generate(is_current)).await?
+        }
+    };
+    context.identity.set_cluster(&id, None);
+    Ok(MetadataClient::new(
+        id,
+        context.identity.clone(),
+        group,
+        view,
+        context.peers.clone(),
+    ))
+}
+
+fn addresses(membership: &MembershipFile) -> BTreeMap<DiskId, PeerAddress> {
+    let address = |(disk, (node, rpc)): (&DiskId, &(i32, String))| {
+        let (node_id, rpc) = (*node, rpc.clone());
+        (*disk, PeerAddress { node_id, rpc })
+    };
+    membership.peers.iter().map(address).collect()
+}
+
+/// The cluster's id; it becomes `id` unless there is one.
+async fn ensure_cluster_id(
+    group: &Group<Metadata>,
+    view: &View,
+    id: String,
+) -> Result<String, ClusterStartError> {
+    group.serving(PROPOSAL_TIMEOUT).await?;
+    let state = view.borrow().clone();
+    if let Some(id) = &state.cluster {
+        return Ok(id.clone());
+    }
+    let cluster = id.clone();
+    match propose_locally(group, &Command::Found { cluster }).await?.0 {
+        Answer::Refused(Refusal::Founded(existing)) => Ok(existing),
+        Answer::Refused(other) => Err(ClusterStartError::Refused(other)),
+        _ => {
+            info!(cluster_id = id, "cluster bootstrapped");
+            Ok(id)
+        }
+    }
+}
+
+/// Registers this start and its addresses, and waits until that is applied locally. Returns the broker ID.
+pub(crate) async fn register(
+    metadata: &MetadataClient,
+    spec: &BrokerSpec,
+    context: &BrokerContext,
+    mode: &StartMode,
+) -> Result<i32, ClusterStartError> {
+    let info = BrokerInfo {
+        id: UNASSIGNED,
+        replica: context.identity.disk(),
+        start: spec.start,
+        rack: spec.rack.clone(),
+        listeners: spec.listeners.clone(),
+        rpc: spec.rpc_addr.clone(),
+        features: context.identity.build(),
+    };
+    let mut logged_at = None;
+    let index = if let StartMode::Joined { index, .. } = *mode {
+        index
+    } else {
+        await_handshake(context).await;
+        context.identity.begin_registration();
+        loop {
+            match metadata
+                .propose_indexed(&Command::registration(info.clone(), spec.witness))
+                .await
+            {
+                Ok((Answer::Registered { .. }, index)) => break index,
+                // Not final: the refusal may come from local metadata that is still being replayed.
+                Ok((Answer::Refused(Refusal::AboveLevel(why)), _)) => log_waiting(
+                    &mut logged_at,
+                    &format!(
+                        "the feature level of witnesses, or a start without --witness ({why})"
+                    ),
+                ),
+                Ok((Answer::Refused(why), _)) => return Err(ClusterStartError::Refused(why)),
+                Ok((other, _)) => return Err(ClusterStartError::Answer(other)),
+                Err(ProposeError::Stopped(why)) => return Err(ProposeError::Stopped(why).into()),
+                Err(error) => log_waiting(
+                    &mut logged_at,
+                    &format!("a majority of the metadata quorum ({error})"),
+                ),
+            }
+            connect_registered(metadata, context);
+            sleep(SEED_POLL_INTERVAL).await;
+        }
+    };
+    let mut view = metadata.watch();
+    loop {
+        connect_registered(metadata, context);
+        let state = view.borrow_and_update().clone();
+        let ours = state.brokers.values().find(|b| b.replica == info.replica);
+        if let Some(ours) = ours.filter(|b| state.applied >= index && b.start >= info.start) {
+            return Ok(ours.id);
+        }
+        let changed = tokio::time::timeout(WAIT_LOG_INTERVAL, view.changed()).await;
+        if let Ok(Err(_)) = changed {
+            return Err(ProposeError::Stopped("the metadata Raft group has stopped".into()).into());
+        }
+        if changed.is_err() {
+            info!(
+                applied = state.applied,
+                index, "waiting for the metadata to be up to date"
+            );
+        }
+    }
+}
+
+/// Waits for one handshake, which reveals whether our disk is a stale copy. Without any peer, nobody can vote
+/// either.
+async fn await_handshake(context: &BrokerContext) {
+    let mut peer_states = context.peers.detector().subscribe();
+    let met = peer_states.wait_for(|all| all.is_empty() || all.values().any(PeerState::is_alive));
+    // If the disk is an older copy, the registration itself is refused too.
+    let _ = tokio::time::timeout(HANDSHAKE_TIMEOUT, met).await;
+}
+
+/// Connects to the registered brokers. Until the metadata names any, those of the membership file stay.
+fn connect_registered(metadata: &MetadataClient, context: &BrokerContext) {
+    let wanted = metadata.peer_addresses();
+    if !wanted.is_empty() {
+        context.peers.set(&wanted);
+    }
+}

@@ -1,0 +1,204 @@
+//! Applies changes of ACLs, users, access keys and quotas, each as a whole or not at all.
+
+use super::command::{Answer, Refusal};
+use super::state::ClusterState;
+use logd_base::access::{AccessKeyChange, Acl, QuotaChange, UserChange};
+use std::sync::Arc;
+
+/// Limits on ACLs, users and quotas, which every metadata snapshot contains. They are part of the format:
+/// brokers with different limits would reach different states.
+pub const ACLS_MAX: usize = 50_000;
+pub const USERS_MAX: usize = 50_000;
+pub const QUOTAS_MAX: usize = 50_000;
+
+pub(super) fn alter_acls(state: &mut ClusterState, add: Vec<Acl>, remove: &[Acl]) -> Answer {
+    let new = add.iter().filter(|acl| !state.acls.contains(acl)).count();
+    if new > 0 && state.acls.len() + new > ACLS_MAX {
+        return Answer::Refused(Refusal::TooManyAcls);
+    }
+    let acls = Arc::make_mut(&mut state.acls);
+    for acl in remove {
+        acls.remove(acl);
+    }
+    for acl in add {
+        acls.insert(acl);
+    }
+    Answer::Done
+}
+
+pub(super) fn alter_users(
+    state: &mut ClusterState,
+    changes: Vec<UserChange>,
+    secret: &str,
+) -> Answer {
+    let new = changes.iter().filter(|c| !state.users.has(&c.user)).count();
+    if new > 0 && state.users.len() + new > USERS_MAX {
+        return Answer::Refused(Refusal::TooManyUsers);
+    }
+    let users = Arc::make_mut(&mut state.users);
+    let mut lost_password = Vec::new();
+    for change in changes {
+        if change.keys.is_none() && users.has(&change.user) {
+            lost_password.push(change.user.clone());
+        }
+        users.change(change, secret);
+    }
+    // A user is deleted by removing the last password.
+    for user in lost_password.iter().filter(|user| !users.has(user)) {
+        Arc::make_mut(&mut state.access_keys).delete_keys_of(user);
+    }
+    Answer::Done
+}
+
+pub(super) fn create_first_users(
+    state: &mut ClusterState,
+    changes: Vec<UserChange>,
+    secret: &str,
+) -> Answer {
+    match state.takes_first_users() {
+        true => alter_users(state, changes, secret),
+        false => Answer::Refused(Refusal::Founded(state.cluster.clone().unwrap_or_default())),
+    }
+}
+
+pub(super) fn alter_access_keys(state: &mut ClusterState, change: AccessKeyChange) -> Answer {
+    match Arc::make_mut(&mut state.access_keys).apply(change) {
+        Ok(()) => Answer::Done,
+        Err(error) => Answer::Refused(Refusal::AccessKey(error)),
+    }
+}
+
+pub(super) fn alter_quotas(state: &mut ClusterState, changes: Vec<QuotaChange>) -> Answer {
+    let new = changes.iter().filter(|c| !state.quotas.has(&c.entity));
+    let new = new.filter(|c| c.limit.is_some()).count();
+    if new > 0 && state.quotas.len() + new > QUOTAS_MAX {
+        return Answer::Refused(Refusal::TooManyQuotas);
+    }
+    let quotas = Arc::make_mut(&mut state.quotas);
+    for change in changes {
+        quotas.change(change);
+    }
+    Answer::Done
+}
+
+impl ClusterState {
+    /// Whether the cluster is new: it has never had a user, and has no topics but internal ones.
+    pub fn takes_first_users(&self) -> bool {
+        self.users.is_untouched() && self.topics.values().all(|topic| topic.internal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::command::Command;
+    use logd_base::access::{AccessKey, Kind, Operation, Pattern, Permission};
+
+    fn acl(name: &str) -> Acl {
+        Acl {
+            kind: Kind::Topic,
+            name: name.into(),
+            pattern: Pattern::Literal,
+            principal: "User:ann".into(),
+            host: "*".into(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        }
+    }
+
+    fn alter(s: &mut ClusterState, add: &[&str], remove: &[&str]) -> Answer {
+        let [add, remove] = [add, remove].map(|names| names.iter().map(|n| acl(n)).collect());
+        s.apply(Command::AlterAcls { add, remove })
+    }
+
+    #[test]
+    fn acls_come_and_go_and_a_snapshot_has_them_all() {
+        let mut s = ClusterState::default();
+        assert_eq!(alter(&mut s, &["a", "b"], &[]), Answer::Done);
+        assert_eq!(alter(&mut s, &["a", "c"], &["b", "x"]), Answer::Done);
+        let names: Vec<&str> = s.acls.iter().map(|acl| acl.name.as_str()).collect();
+        assert_eq!(names, ["a", "c"]);
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+    }
+
+    #[test]
+    fn their_number_is_limited_and_what_is_there_can_always_be_said_again() {
+        let mut s = ClusterState::default();
+        let all = (0..ACLS_MAX).map(|n| acl(&n.to_string()));
+        s.acls = Arc::new(all.collect());
+        let full = Answer::Refused(Refusal::TooManyAcls);
+        assert_eq!(alter(&mut s, &["a"], &["0"]), full);
+        assert_eq!(alter(&mut s, &["1"], &["0"]), Answer::Done);
+        assert_eq!(alter(&mut s, &["a"], &[]), Answer::Done);
+    }
+
+    #[test]
+    fn access_keys_are_in_snapshots_and_go_with_the_last_password_of_their_user() {
+        let mut s = ClusterState::default();
+        let keys = r#"{"salt":"","iterations":1,"stored":"","server":""}"#;
+        let password = |user: &str, mechanism: &str, set: bool| Command::AlterUsers {
+            changes: vec![UserChange {
+                user: user.into(),
+                mechanism: mechanism.into(),
+                keys: set.then(|| serde_json::from_str(keys).unwrap()),
+            }],
+            secret: "s".into(),
+        };
+        for user in ["ann", "CN=bob"] {
+            s.apply(Command::AlterAccessKeys(AccessKeyChange::Create {
+                id: user.to_uppercase(),
+                key: AccessKey {
+                    user: user.into(),
+                    created_ms: 1,
+                },
+                fingerprint: "f".into(),
+            }));
+        }
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+        s.apply(password("ann", "SCRAM-SHA-256", true));
+        s.apply(password("ann", "SCRAM-SHA-512", true));
+        s.apply(password("ann", "SCRAM-SHA-256", false));
+        s.apply(password("CN=bob", "SCRAM-SHA-256", false));
+        assert_eq!(s.access_keys.iter().count(), 2);
+        s.apply(password("ann", "SCRAM-SHA-512", false));
+        let ids: Vec<_> = s.access_keys.iter().map(|(id, _)| id).collect();
+        assert_eq!(ids, ["CN=BOB"]);
+    }
+
+    #[test]
+    fn first_users_are_created_once_and_never_again_after_their_deletion() {
+        let keys = r#"{"salt":"","iterations":1,"stored":"","server":""}"#;
+        let changes = |user: &str, set: bool| {
+            vec![UserChange {
+                user: user.into(),
+                mechanism: "SCRAM-SHA-256".into(),
+                keys: set.then(|| serde_json::from_str(keys).unwrap()),
+            }]
+        };
+        let first = |user: &str| Command::CreateFirstUsers {
+            changes: changes(user, true),
+            secret: "s".into(),
+        };
+        let mut s = ClusterState::default();
+        assert_eq!(s.apply(first("ann")), Answer::Done);
+        assert!(matches!(s.apply(first("bob")), Answer::Refused(_)));
+        assert!(s.users.has("ann") && !s.users.has("bob"));
+        s.apply(Command::AlterUsers {
+            changes: changes("ann", false),
+            secret: "t".into(),
+        });
+        let mut s = ClusterState::decode(&s.encode().unwrap()).unwrap();
+        assert!(matches!(s.apply(first("ann")), Answer::Refused(_)));
+        assert!(s.users.is_empty());
+    }
+
+    #[test]
+    fn acls_keep_their_written_form() {
+        let (add, remove) = (vec![acl("a")], vec![]);
+        let text = serde_json::to_string(&Command::AlterAcls { add, remove }).unwrap();
+        assert_eq!(
+            text,
+            r#"{"alter_acls":{"add":[{"kind":"topic","name":"a","pattern":"literal","principal":"User:ann","host":"*","operation":"read","permission":"allow"}],"remove":[]}}"#
+        );
+    }
+}

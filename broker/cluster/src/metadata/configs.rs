@@ -1,0 +1,199 @@
+//! Applies configuration changes of topics, brokers and consumer groups, each as a whole or not at all.
+//!
+//! A command holds the change and not its result, so concurrent changes of different keys all take effect.
+//! `admin` computes the same results to validate a change before it is proposed.
+
+use super::command::{
+    Alteration, Answer, BrokerAlteration, ConfigChange, GroupAlteration, Refusal,
+};
+use super::features::{MIN_INSYNC, fewest};
+use super::level::{AboveLevel, FeatureLevel};
+use super::state::{ClusterState, GroupSettings, Topic};
+use logd_base::config::live::ConfigOverrides;
+use logd_base::config::topic::{self as topic_config, Kind, TopicConfig};
+use logd_proto::Uuid;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How many groups may have settings. Each snapshot of the metadata contains all of them and is
+/// sent as a whole; with the longest names they take some three megabytes. The number is part of
+/// the format: brokers with different limits would come to different states.
+pub const GROUPS_MAX: usize = 10_000;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AlterTopicError {
+    #[error("there is no such topic")]
+    UnknownTopic,
+    #[error("{0}")]
+    InvalidConfig(String),
+    #[error("{0} is not a list, so APPEND and SUBTRACT do not apply; use SET")]
+    NotAList(String),
+    #[error(transparent)]
+    AboveLevel(#[from] AboveLevel),
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<topic_config::ConfigError> for AlterTopicError {
+    fn from(error: topic_config::ConfigError) -> Self {
+        Self::InvalidConfig(error.to_string())
+    }
+}
+
+pub(super) fn alter_config(state: &mut ClusterState, id: Uuid, wanted: &Alteration) -> Answer {
+    let Some(topic) = state.topics.get_mut(&id) else {
+        return Answer::Refused(Refusal::UnknownTopic);
+    };
+    match altered_topic_config(topic, wanted, state.features) {
+        Ok((overrides, config)) => {
+            let topic = Arc::make_mut(topic);
+            topic.overrides = overrides;
+            topic.config = Arc::new(config);
+            Answer::Done
+        }
+        // The client was told so before the proposal. It only happens here if another change
+        // came first.
+        Err(why) => Answer::Refused(Refusal::Config(why.to_string())),
+    }
+}
+
+/// The topic's own values after the change, and the configuration that they give. Values that need
+/// a higher feature level than `level` are refused: older builds refuse them, and all brokers must
+/// come to the same state.
+pub(crate) fn altered_topic_config(
+    topic: &Topic,
+    wanted: &Alteration,
+    level: FeatureLevel,
+) -> Result<(BTreeMap<String, String>, TopicConfig), AlterTopicError> {
+    let mut overrides = match wanted.replace {
+        true => BTreeMap::new(),
+        false => topic.overrides.clone(),
+    };
+    for (key, change) in &wanted.changes {
+        match change {
+            ConfigChange::Set(value) => drop(overrides.insert(key.clone(), value.clone())),
+            ConfigChange::Delete => drop(overrides.remove(key)),
+            ConfigChange::Append(words) => {
+                let list = list(&overrides, key)?;
+                overrides.insert(key.clone(), list_append(&list, words));
+            }
+            ConfigChange::Subtract(words) => {
+                let list = list(&overrides, key)?;
+                overrides.insert(key.clone(), list_subtract(&list, words));
+            }
+        }
+    }
+    let config = TopicConfig::parse(&overrides)?;
+    // A topic that lost replicas since may still have its other configurations changed.
+    let wants_other = config.min_insync_replicas() != topic.config.min_insync_replicas();
+    let since = |name: &str, value: &str| match name {
+        MIN_INSYNC if wants_other => topic_config::in_sync_since(value, fewest(&topic.partitions)),
+        _ => topic_config::since(name, value),
+    };
+    match overrides.iter().find(|(k, v)| since(k, v) > level.number()) {
+        Some((name, value)) => Err(AlterTopicError::InvalidConfig(format!(
+            "{name}={value} is not supported by every broker yet"
+        ))),
+        None => Ok((overrides, config)),
+    }
+}
+
+pub(super) fn alter_brokers(state: &mut ClusterState, wanted: &BrokerAlteration) -> Answer {
+    if let Some(id) = wanted.broker
+        && !state.brokers.contains_key(&id)
+    {
+        return Answer::Refused(Refusal::UnknownBroker(id));
+    }
+    let values = altered_broker_config(&state.settings, wanted);
+    if values != state.settings.of(wanted.broker) {
+        Arc::make_mut(&mut state.settings).set(wanted.broker, values);
+    }
+    Answer::Done
+}
+
+/// The settings after the change.
+pub(crate) fn altered_broker_config(
+    said: &ConfigOverrides,
+    wanted: &BrokerAlteration,
+) -> BTreeMap<String, String> {
+    let mut values = match wanted.alteration.replace {
+        true => BTreeMap::new(),
+        false => said.of(wanted.broker),
+    };
+    for (key, change) in &wanted.alteration.changes {
+        let begin = || {
+            let usual = wanted.lists.get(key).map_or("", String::as_str);
+            values.get(key).map_or(usual, String::as_str)
+        };
+        let next = match change {
+            ConfigChange::Set(value) => Some(value.trim().to_owned()),
+            ConfigChange::Delete => None,
+            ConfigChange::Append(words) => Some(list_append(begin(), words)),
+            ConfigChange::Subtract(words) => Some(list_subtract(begin(), words)),
+        };
+        match next {
+            Some(value) => drop(values.insert(key.clone(), value)),
+            None => drop(values.remove(key)),
+        }
+    }
+    values
+}
+
+pub(super) fn alter_group(state: &mut ClusterState, wanted: GroupAlteration) -> Answer {
+    let Some(values) = altered_group_config(&state.groups, &wanted) else {
+        return Answer::Refused(Refusal::TooManyGroups);
+    };
+    if Some(&values) != state.groups.get(&wanted.group) {
+        let groups = Arc::make_mut(&mut state.groups);
+        match values.is_empty() {
+            true => drop(groups.remove(&wanted.group)),
+            false => drop(groups.insert(wanted.group, values)),
+        }
+    }
+    Answer::Done
+}
+
+/// The group's settings after the change; `None` if too many groups would have settings.
+pub(crate) fn altered_group_config(
+    groups: &GroupSettings,
+    wanted: &GroupAlteration,
+) -> Option<BTreeMap<String, String>> {
+    let before = groups.get(&wanted.group);
+    let kept = before.filter(|_| !wanted.replace);
+    let mut values = kept.cloned().unwrap_or_default();
+    for (name, value) in &wanted.values {
+        match value {
+            Some(value) => drop(values.insert(name.clone(), value.clone())),
+            None => drop(values.remove(name)),
+        }
+    }
+    let has_place = before.is_some() || values.is_empty() || groups.len() < GROUPS_MAX;
+    has_place.then_some(values)
+}
+
+fn split(words: &str) -> impl Iterator<Item = String> {
+    let words = words.split(',').map(str::trim);
+    words.filter(|w| !w.is_empty()).map(str::to_owned)
+}
+
+/// The words of a list, followed by the new words that it lacked.
+fn list_append(list: &str, words: &str) -> String {
+    let mut all: Vec<String> = split(list).collect();
+    let new: Vec<String> = split(words).filter(|w| !all.contains(w)).collect();
+    all.extend(new);
+    all.join(",")
+}
+
+fn list_subtract(list: &str, words: &str) -> String {
+    let kept = split(list).filter(|word| !split(words).any(|w| w == *word));
+    kept.collect::<Vec<_>>().join(",")
+}
+
+/// The list as it is now.
+fn list(overrides: &BTreeMap<String, String>, key: &str) -> Result<String, AlterTopicError> {
+    let (kind, default) = topic_config::usual(key)?;
+    if kind != Kind::List {
+        return Err(AlterTopicError::NotAList(key.to_owned()));
+    }
+    Ok(overrides.get(key).map_or(default.to_owned(), String::clone))
+}

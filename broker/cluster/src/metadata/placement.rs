@@ -1,0 +1,148 @@
+//! Where replicas go. Pure: the same state, headroom and request give the same placement.
+//!
+//! Prefers brokers that are alive and whose disks keep up, then the racks with the fewest of a partition's replicas.
+//! Within those rules, replicas, leaders and each leader's successors are spread evenly, first within the topic and then
+//! over all topics. If free space or traffic differ widely, `headroom` ranks the brokers instead. A broker that is
+//! drained or leaves gets nothing.
+
+mod layout;
+mod spread;
+
+pub(crate) use layout::{Constraints, Layout};
+pub(crate) use spread::MoveCost;
+
+use super::headroom::Headroom;
+use super::state::{ClusterState, Topic};
+
+/// Three replicas survive the loss of one; two would stop at it.
+pub(crate) const USUAL_REPLICATION: usize = 3;
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum PlacementError {
+    #[error("replication factor {wanted} is larger than the number of brokers, {brokers}")]
+    TooFewBrokers { wanted: usize, brokers: usize },
+}
+
+/// Places `partitions` times `replication` replicas of a new topic, or of new partitions of `topic`.
+///
+/// # Errors
+/// If there are fewer brokers than replicas of one partition.
+pub fn place(
+    state: &ClusterState,
+    topic: Option<&Topic>,
+    partitions: usize,
+    replication: usize,
+    alive: &dyn Fn(i32) -> bool,
+    headroom: &Headroom,
+) -> Result<Vec<Vec<i32>>, PlacementError> {
+    let nodes = state.brokers.keys().copied();
+    let accepting: Vec<i32> = nodes.filter(|node| state.takes_more(*node)).collect();
+    if replication > accepting.len() {
+        return Err(PlacementError::TooFewBrokers {
+            wanted: replication,
+            brokers: accepting.len(),
+        });
+    }
+    let mut layout = Layout::new(state, alive, headroom);
+    let first = topic.map_or(0, |topic| topic.partitions.len());
+    for index in first..first + partitions {
+        let list = layout.open(topic, index as i32, Constraints::default());
+        layout.grow(list, replication);
+        // Brokers that are down get what the others cannot hold.
+        for position in layout.replicas(list).len()..replication {
+            if let Some(node) = layout.choose_among(list, position, &accepting) {
+                layout.put(list, position, node);
+            }
+        }
+        layout.choose_leader_by_load(list);
+    }
+    layout.spread(MoveCost::Free);
+    Ok(layout.lists.into_iter().map(|list| list.replicas).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::command::{BrokerInfo, Command};
+    use crate::metadata::register::tests::broker;
+    use std::collections::BTreeSet;
+
+    fn place(
+        state: &ClusterState,
+        partitions: usize,
+        replication: usize,
+    ) -> Result<Vec<Vec<i32>>, PlacementError> {
+        super::place(
+            state,
+            None,
+            partitions,
+            replication,
+            &|_| true,
+            &Headroom::default(),
+        )
+    }
+
+    fn brokers(racks: &[Option<&str>]) -> ClusterState {
+        let mut s = ClusterState::default();
+        for (n, rack) in racks.iter().enumerate() {
+            let id = n as i32 + 1;
+            s.apply(Command::RegisterBroker(BrokerInfo {
+                id,
+                rack: rack.map(Into::into),
+                ..broker(n as u64 + 1, 1, "")
+            }));
+        }
+        s
+    }
+
+    #[test]
+    fn one_broker_takes_everything() {
+        assert_eq!(place(&brokers(&[None]), 3, 1).unwrap(), vec![vec![1]; 3]);
+    }
+
+    #[test]
+    fn leaders_are_spread() {
+        let placed = place(&brokers(&[None, None, None]), 6, 3).unwrap();
+        for id in 1..=3 {
+            assert_eq!(
+                placed.iter().filter(|p| p[0] == id).count(),
+                2,
+                "{placed:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn replicas_of_one_partition_lie_in_different_racks_where_there_are_enough() {
+        let state = brokers(&[Some("a"), Some("a"), Some("b"), Some("b")]);
+        for p in place(&state, 8, 2).unwrap() {
+            let racks: BTreeSet<_> = p.iter().map(|id| state.brokers[id].rack.clone()).collect();
+            assert_eq!(racks.len(), 2, "{p:?}");
+        }
+    }
+
+    #[test]
+    fn one_that_is_away_is_taken_last_and_one_that_is_drained_not_at_all() {
+        let mut state = brokers(&[None, None, None, None]);
+        let away = super::place(&state, None, 4, 3, &|n| n != 2, &Headroom::default()).unwrap();
+        assert!(away.iter().all(|p| !p.contains(&2)), "{away:?}");
+        let needed = super::place(&state, None, 4, 4, &|n| n != 2, &Headroom::default()).unwrap();
+        assert!(needed.iter().all(|p| p[0] != 2), "{needed:?}");
+        let (node, duty) = (2, crate::Duty::Draining);
+        state.apply(Command::SetDuty { node, duty });
+        assert!(place(&state, 1, 4).is_err());
+        let placed = place(&state, 4, 3).unwrap();
+        assert!(placed.iter().all(|p| !p.contains(&2)), "{placed:?}");
+    }
+
+    #[test]
+    fn more_replicas_than_brokers_is_refused() {
+        assert_eq!(
+            place(&brokers(&[None]), 1, 3),
+            Err(PlacementError::TooFewBrokers {
+                wanted: 3,
+                brokers: 1
+            })
+        );
+    }
+}

@@ -1,0 +1,364 @@
+//! The replica lists that a plan edits, with counts of what each broker holds. Pure.
+//!
+//! A list's first broker is the preferred leader. The second is its *successor*, which leads when the first one fails,
+//! stops or is drained.
+
+use crate::metadata::command::{Move, TopicId};
+use crate::metadata::headroom::Headroom;
+use crate::metadata::state::{ClusterState, Topic};
+use logd_proto::Uuid;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// What a broker is to a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    Replica,
+    Leader,
+    SuccessorOf(i32),
+    FollowerOf(i32),
+}
+
+/// The partitions that are counted: those of one of the layout's topics, or all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Topic(usize),
+    Cluster,
+}
+
+/// What a plan must not change in one replica list. The default allows everything.
+#[derive(Debug, Clone, Default)]
+pub struct Constraints {
+    /// These brokers keep their replicas.
+    pub pinned: Vec<i32>,
+    /// If set, replicas go only to these brokers.
+    pub destinations: Option<Vec<i32>>,
+    pub keeps_leader: bool,
+}
+
+pub(super) struct ReplicaList {
+    pub topic: usize,
+    index: i32,
+    pub replicas: Vec<i32>,
+    /// Differences from this list count as the cost of an edit.
+    pub baseline: Vec<i32>,
+    pub constraints: Constraints,
+}
+
+type RoleCounts = BTreeMap<(Role, i32), i64>;
+
+struct TopicCounts {
+    /// `None` for a topic that is being created.
+    id: Option<Uuid>,
+    counts: RoleCounts,
+    lists: Range<usize>,
+}
+
+/// The sums of the squared counts, most important first: replicas, leaders and successors, each by topic and then for
+/// the cluster. A lower sum is a more even spread. Only differences between two values have a meaning.
+pub(super) type Imbalance = [i64; 6];
+
+pub struct Layout<'a> {
+    state: &'a ClusterState,
+    pub(super) headroom: &'a Headroom,
+    /// The brokers that are alive and accept replicas, in ascending order. Only their roles are spread.
+    pub(super) usable: Vec<i32>,
+    /// The lists that may change. All others are only counted.
+    pub(super) lists: Vec<ReplicaList>,
+    pub(super) imbalance: Imbalance,
+    topics: Vec<TopicCounts>,
+    totals: RoleCounts,
+    /// For each role and broker, the indexes into `lists`.
+    holders: BTreeSet<(Role, i32, usize)>,
+}
+
+fn for_each_role(replicas: &[i32], mut visit: impl FnMut(Role, i32)) {
+    for (position, node) in replicas.iter().copied().enumerate() {
+        visit(Role::Replica, node);
+        match position {
+            0 => visit(Role::Leader, node),
+            _ => visit(Role::FollowerOf(replicas[0]), node),
+        }
+        if position == 1 {
+            visit(Role::SuccessorOf(replicas[0]), node);
+        }
+    }
+}
+
+fn count_roles<'a>(lists: impl Iterator<Item = &'a Vec<i32>>) -> RoleCounts {
+    let mut counts = RoleCounts::new();
+    for replicas in lists {
+        for_each_role(replicas, |role, node| {
+            *counts.entry((role, node)).or_default() += 1;
+        });
+    }
+    counts
+}
+
+fn retain_least<K: Ord + Copy>(nodes: &mut Vec<i32>, key: impl Fn(i32) -> K) {
+    let keys: Vec<K> = nodes.iter().map(|node| key(*node)).collect();
+    let least = keys.iter().min().copied();
+    let mut keys = keys.into_iter();
+    nodes.retain(|_| keys.next() == least);
+}
+
+impl<'a> Layout<'a> {
+    pub fn new(
+        state: &'a ClusterState,
+        alive: &dyn Fn(i32) -> bool,
+        headroom: &'a Headroom,
+    ) -> Self {
+        let nodes = state.brokers.keys().copied();
+        let usable = nodes.filter(|node| state.takes_more(*node) && alive(*node));
+        Self {
+            state,
+            headroom,
+            usable: usable.collect(),
+            lists: Vec::new(),
+            imbalance: Imbalance::default(),
+            topics: Vec::new(),
+            totals: count_roles(state.topics.values().flat_map(|t| &t.partitions)),
+            holders: BTreeSet::new(),
+        }
+    }
+
+    pub fn usable(&self) -> &[i32] {
+        &self.usable
+    }
+
+    /// Makes a partition's list editable, and returns its handle. The list is empty if the partition, or the topic, does
+    /// not exist yet. A topic's partitions must be opened one after the other.
+    pub fn open(&mut self, topic: Option<&Topic>, index: i32, constraints: Constraints) -> usize {
+        let (id, list) = (topic.map(|topic| topic.id), self.lists.len());
+        match self.topics.last_mut() {
+            Some(last) if last.id == id => last.lists.end += 1,
+            _ => self.topics.push(TopicCounts {
+                id,
+                counts: count_roles(topic.into_iter().flat_map(|t| &t.partitions)),
+                lists: list..list + 1,
+            }),
+        }
+        let replicas = topic.and_then(|topic| topic.target(index));
+        let replicas = replicas.cloned().unwrap_or_default();
+        for_each_role(&replicas, |role, node| {
+            self.holders.insert((role, node, list));
+        });
+        self.lists.push(ReplicaList {
+            topic: self.topics.len() - 1,
+            index,
+            baseline: replicas.clone(),
+            replicas,
+            constraints,
+        });
+        list
+    }
+
+    pub fn replicas(&self, list: usize) -> &[i32] {
+        &self.lists[list].replicas
+    }
+
+    /// Replaces a list, and returns the previous one.
+    pub fn set(&mut self, list: usize, replicas: Vec<i32>) -> Vec<i32> {
+        let previous = std::mem::take(&mut self.lists[list].replicas);
+        for_each_role(&previous, |role, node| self.record(list, role, node, -1));
+        for_each_role(&replicas, |role, node| self.record(list, role, node, 1));
+        self.lists[list].replicas = replicas;
+        previous
+    }
+
+    fn record(&mut self, list: usize, role: Role, node: i32, change: i64) {
+        let topic = &mut self.topics[self.lists[list].topic].counts;
+        let growth = [topic, &mut self.totals].map(|counts| {
+            let count = counts.entry((role, node)).or_default();
+            *count += change;
+            2 * *count * change - 1
+        });
+        let tier = match role {
+            Role::Replica => 0,
+            Role::Leader => 2,
+            Role::SuccessorOf(_) => 4,
+            Role::FollowerOf(_) => return,
+        };
+        self.imbalance[tier] += growth[0];
+        self.imbalance[tier + 1] += growth[1];
+        match change > 0 {
+            true => self.holders.insert((role, node, list)),
+            false => self.holders.remove(&(role, node, list)),
+        };
+    }
+
+    /// Each topic, then the cluster.
+    pub(super) fn scopes(&self) -> impl Iterator<Item = Scope> + use<> {
+        let topics = (0..self.topics.len()).map(Scope::Topic);
+        topics.chain([Scope::Cluster])
+    }
+
+    pub(super) fn topic_of(&self, list: usize) -> Scope {
+        Scope::Topic(self.lists[list].topic)
+    }
+
+    fn counts(&self, scope: Scope) -> &RoleCounts {
+        match scope {
+            Scope::Topic(topic) => &self.topics[topic].counts,
+            Scope::Cluster => &self.totals,
+        }
+    }
+
+    pub(super) fn count(&self, scope: Scope, role: Role, node: i32) -> i64 {
+        self.counts(scope).get(&(role, node)).copied().unwrap_or(0)
+    }
+
+    /// The usable leaders and successors of which there are at least `least` partitions.
+    pub(super) fn successions(&self, scope: Scope, least: i64) -> Vec<(i32, i32)> {
+        let counts = self.counts(scope).iter();
+        let pairs = counts.filter_map(|((role, node), count)| match role {
+            Role::SuccessorOf(leader) if *count >= least => Some((*leader, *node)),
+            _ => None,
+        });
+        let is_usable = |pair: &(i32, i32)| self.is_usable(pair.0) && self.is_usable(pair.1);
+        pairs.filter(is_usable).collect()
+    }
+
+    /// The lists in which a broker has a role. They start at a point that varies with their number, so that taking the
+    /// first few samples all of them over time.
+    pub(super) fn held(&self, scope: Scope, role: Role, node: i32) -> impl Iterator<Item = usize> {
+        const STRIDE: usize = 7_919;
+        let Range { start, end } = match scope {
+            Scope::Topic(topic) => self.topics[topic].lists.clone(),
+            Scope::Cluster => 0..self.lists.len(),
+        };
+        let offset = (self.count(scope, role, node) as usize).wrapping_mul(STRIDE);
+        let middle = start + offset % (end - start).max(1);
+        let between = |first, end| self.holders.range((role, node, first)..(role, node, end));
+        let all = between(middle, end).chain(between(start, middle));
+        all.map(|(_, _, list)| *list)
+    }
+
+    pub(super) fn is_usable(&self, node: i32) -> bool {
+        self.usable.binary_search(&node).is_ok()
+    }
+
+    /// How many of `replicas`, apart from `except`, are in the rack of `node`. A broker without a rack is in its own.
+    pub fn count_in_rack(&self, node: i32, replicas: &[i32], except: Option<i32>) -> usize {
+        let rack_of = |node: i32| self.state.brokers.get(&node)?.rack.as_deref();
+        let Some(rack) = rack_of(node) else { return 0 };
+        let others = replicas.iter().filter(|other| Some(**other) != except);
+        others
+            .filter(|other| rack_of(**other) == Some(rack))
+            .count()
+    }
+
+    /// Whether a replica may go to another broker. The partition is then spread over racks at least as evenly.
+    pub(super) fn can_replace(&self, list: usize, from: i32, to: i32) -> bool {
+        let (replicas, constraints) = (self.replicas(list), &self.lists[list].constraints);
+        let in_rack = |node| self.count_in_rack(node, replicas, Some(from));
+        let is_pinned = constraints.pinned.contains(&from)
+            || (constraints.keeps_leader && replicas.first() == Some(&from));
+        !replicas.contains(&to)
+            && !is_pinned
+            && (constraints.destinations.as_ref()).is_none_or(|nodes| nodes.contains(&to))
+            && in_rack(to) <= in_rack(from)
+    }
+
+    /// The best of `candidates` for a position of a list, or for the position after its end.
+    pub(super) fn choose_among(
+        &self,
+        list: usize,
+        position: usize,
+        candidates: &[i32],
+    ) -> Option<i32> {
+        let (replicas, topic) = (self.replicas(list), self.topic_of(list));
+        let both = |role| [(topic, role), (Scope::Cluster, role)];
+        let held = both(Role::Replica);
+        let criteria = match position {
+            0 => {
+                let led = both(Role::Leader);
+                [led[0], held[0], led[1], held[1]]
+            }
+            1 => {
+                let inherited = both(Role::SuccessorOf(replicas[0]));
+                [inherited[0], held[0], held[1], inherited[1]]
+            }
+            _ => {
+                let followed = both(Role::FollowerOf(replicas[0]));
+                [held[0], held[1], followed[0], followed[1]]
+            }
+        };
+        let mut best = candidates.to_vec();
+        best.retain(|node| !replicas.contains(node));
+        let replaced = replicas.get(position).copied();
+        retain_least(&mut best, |node| {
+            self.count_in_rack(node, replicas, replaced)
+        });
+        if self.headroom.is_uneven() {
+            retain_least(&mut best, |node| {
+                let count = self.count(Scope::Cluster, Role::Replica, node);
+                self.headroom.replica_rank(node, count as usize)
+            });
+        }
+        for (scope, role) in criteria {
+            retain_least(&mut best, |node| self.count(scope, role, node));
+        }
+        best.first().copied()
+    }
+
+    /// The best usable broker for a position of a list: in the rack with the fewest of its replicas, then with most
+    /// headroom, then with least of the topic.
+    pub fn choose(&self, list: usize, position: usize) -> Option<i32> {
+        self.choose_among(list, position, &self.usable)
+    }
+
+    /// Puts a broker at a position of a list, or after its end.
+    pub fn put(&mut self, list: usize, position: usize, node: i32) {
+        let mut replicas = self.replicas(list).to_vec();
+        match replicas.get_mut(position) {
+            Some(slot) => *slot = node,
+            None => replicas.push(node),
+        }
+        self.set(list, replicas);
+    }
+
+    /// Adds replicas on usable brokers until there are `wanted`; false if there are too few brokers.
+    pub fn grow(&mut self, list: usize, wanted: usize) -> bool {
+        for position in self.replicas(list).len()..wanted {
+            match self.choose(list, position) {
+                Some(node) => self.put(list, position, node),
+                None => return false,
+            }
+        }
+        true
+    }
+
+    /// Chooses a list's leader by traffic if the brokers' load is uneven, so that the broker with the most free space
+    /// does not lead everything.
+    pub fn choose_leader_by_load(&mut self, list: usize) {
+        if !self.headroom.is_uneven() {
+            return;
+        }
+        let mut replicas = self.set(list, Vec::new());
+        let best = (0..replicas.len()).min_by_key(|position| {
+            let node = replicas[*position];
+            let scopes = [self.topic_of(list), Scope::Cluster];
+            let led = scopes.map(|scope| self.count(scope, Role::Leader, node));
+            let rank = self.headroom.leader_rank(node, led[1] as usize);
+            (!self.is_usable(node), rank, led)
+        });
+        if let Some(best) = best {
+            replicas[..=best].rotate_right(1);
+        }
+        self.set(list, replicas);
+    }
+
+    /// The reassignments of the existing partitions whose lists have changed.
+    pub fn into_moves(self) -> Vec<Move> {
+        let moves = self.lists.into_iter().filter_map(|list| {
+            let topic = self.state.topics.get(&self.topics[list.topic].id?)?;
+            (*topic.target(list.index)? != list.replicas).then_some(Move {
+                topic: TopicId(topic.id),
+                partition: list.index,
+                target: Some(list.replicas),
+            })
+        });
+        moves.collect()
+    }
+}

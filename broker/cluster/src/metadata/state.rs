@@ -1,0 +1,543 @@
+//! The metadata group's state: brokers, topics, tombstones, producer-id blocks. Pure.
+//!
+//! Promise: the state is a function of the committed commands alone. So it is the same on every
+//! broker, and each answers Metadata from its own. A command that cannot be carried out changes
+//! nothing and says why.
+//! Not here: who proposes (`metadata_client`), where replicas go (`placement`), what runs on this broker (`reconcile`).
+
+use super::command::{
+    Answer, BrokerInfo, Duty, Recovery, Refusal, TopicId, TopicRecord, UNASSIGNED, is_zero,
+};
+use super::failovers::Failovers;
+use super::level::FeatureLevel;
+use super::mirror_state::{MirrorLinks, MirrorTopic};
+use super::remote_state::{RemoteState, TopicDefinition};
+use logd_base::access::{AccessKeys, Acl, Quotas, Rules, Users};
+use logd_base::config::live::ConfigOverrides;
+use logd_base::config::topic::TopicConfig;
+use logd_proto::Uuid;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Topic {
+    pub id: Uuid,
+    pub name: String,
+    pub internal: bool,
+    /// Node ids per partition, the preferred leader first.
+    pub partitions: Vec<Vec<i32>>,
+    /// How many replicas were asked for when there was a choice; absent: the usual number.
+    pub replication: Option<i16>,
+    /// The disks that those brokers had when the topic was created: they found its groups. A disk that
+    /// comes later, also under an old node id, is taken in by a group's leader.
+    pub disks: BTreeMap<i32, u64>,
+    /// Partitions that are being moved, with the replicas they had before.
+    pub moves: BTreeMap<i32, Vec<i32>>,
+    /// Partitions whose replicas have ever been changed. Their groups exist, so no disk founds them
+    /// again, even if it has forgotten everything.
+    pub moved: BTreeSet<i32>,
+    /// As `disks`, for the partitions from this number on, which were added later.
+    pub grown: BTreeMap<i32, BTreeMap<i32, u64>>,
+    /// Partitions that were recovered by force, and the last time of each.
+    pub recoveries: BTreeMap<i32, Recovery>,
+    /// Its leader epochs are above those of topics that were deleted before. Clients that knew one of the same name would
+    /// ignore a leader with an older epoch.
+    pub epochs_after: i32,
+    pub config: Arc<TopicConfig>,
+    pub overrides: BTreeMap<String, String>,
+    pub mirror: Option<Box<MirrorTopic>>,
+}
+
+/// The settings of each group.
+pub type GroupSettings = BTreeMap<String, BTreeMap<String, String>>;
+
+/// An immutable copy of the state; the metadata's state machine publishes a new one after each
+/// command.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ClusterState {
+    pub cluster: Option<String>,
+    pub brokers: BTreeMap<i32, BrokerInfo>,
+    /// The duties of brokers that are not active.
+    pub duties: BTreeMap<i32, Duty>,
+    /// The brokers that vote on the metadata and hold no partitions.
+    pub witnesses: BTreeSet<i32>,
+    /// The names in brokers' certificates by which they are known.
+    pub certificates: BTreeMap<i32, String>,
+    /// Disks of brokers that were decommissioned.
+    pub removed: BTreeSet<u64>,
+    pub topics: BTreeMap<Uuid, Arc<Topic>>,
+    /// Settings of brokers that were changed while they ran.
+    pub settings: Arc<ConfigOverrides>,
+    /// Settings of groups.
+    pub groups: Arc<GroupSettings>,
+    pub acls: Arc<Rules>,
+    /// Who can log in with a password.
+    pub users: Arc<Users>,
+    pub quotas: Arc<Quotas>,
+    pub failovers: Arc<Failovers>,
+    pub access_keys: Arc<AccessKeys>,
+    pub remote: Arc<RemoteState>,
+    pub mirrors: Arc<MirrorLinks>,
+    /// Whether `resources.file` has been applied.
+    pub resources_applied: bool,
+    /// The feature level that every broker understands. It never falls.
+    pub features: FeatureLevel,
+    names: HashMap<String, Uuid>,
+    /// Deleted topics, with the brokers on whose disks replicas may still lie.
+    pub tombstones: BTreeMap<Uuid, BTreeSet<i32>>,
+    pub(crate) next_producer_id: i64,
+    pub(super) last_node_id: i32,
+    /// The highest leader epoch of all topics that were deleted.
+    epochs_used: i32,
+    /// How often the metadata itself was recovered by force.
+    pub generation: u32,
+    /// The index of the last entry of the metadata log that is applied here. Not part of the state
+    /// itself.
+    pub applied: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    cluster: Option<String>,
+    brokers: Vec<BrokerInfo>,
+    topics: Vec<TopicRecord>,
+    tombstones: Vec<TopicId>,
+    /// For each tombstone, the brokers that still have something.
+    #[serde(default)]
+    unreaped: Vec<BTreeSet<i32>>,
+    next_producer_id: i64,
+    #[serde(default)]
+    last_node_id: i32,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    epochs_used: i32,
+    #[serde(default)]
+    duties: BTreeMap<i32, Duty>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    witnesses: BTreeSet<i32>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    certificates: BTreeMap<i32, String>,
+    #[serde(default)]
+    removed: BTreeSet<u64>,
+    #[serde(default, skip_serializing_if = "ConfigOverrides::is_empty")]
+    settings: ConfigOverrides,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    groups: GroupSettings,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    acls: Vec<Acl>,
+    #[serde(default, skip_serializing_if = "Users::is_untouched")]
+    users: Users,
+    #[serde(default, skip_serializing_if = "Quotas::is_empty")]
+    quotas: Quotas,
+    #[serde(default, skip_serializing_if = "Failovers::is_empty")]
+    failovers: Failovers,
+    #[serde(default, skip_serializing_if = "AccessKeys::is_empty")]
+    access_keys: AccessKeys,
+    #[serde(default, skip_serializing_if = "RemoteState::is_unused")]
+    remote: RemoteState,
+    #[serde(default, skip_serializing_if = "MirrorLinks::is_unused")]
+    mirrors: MirrorLinks,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    resources_applied: bool,
+    #[serde(default)]
+    features: FeatureLevel,
+    #[serde(default)]
+    generation: u32,
+}
+
+impl Topic {
+    pub fn definition(&self) -> TopicDefinition {
+        TopicDefinition {
+            id: TopicId(self.id),
+            name: self.name.clone(),
+            internal: self.internal,
+            partitions: self.partitions.len() as u32,
+            replication_factor: self.partitions.first().map_or(1, Vec::len) as u32,
+            overrides: self.overrides.clone(),
+        }
+    }
+
+    /// The disks that a partition's group begins with; none if the group is known to exist.
+    pub fn founders(&self, state: &ClusterState, index: i32) -> BTreeSet<u64> {
+        let replicas = self.target(index).filter(|_| !self.moved.contains(&index));
+        let disk = |node: &i32| {
+            // Topics of brokers that were alone do not record it: then it is the disk that the
+            // broker has now.
+            let recorded = self.born_on(index, *node);
+            recorded.or_else(|| Some(state.brokers.get(node)?.replica))
+        };
+        replicas.into_iter().flatten().filter_map(disk).collect()
+    }
+
+    /// The disk that founds a partition's group: the preferred leader's.
+    pub fn founder(&self, state: &ClusterState, index: i32) -> Option<u64> {
+        let replicas = self.target(index).filter(|_| !self.moved.contains(&index));
+        let first = replicas?.first()?;
+        let recorded = self.born_on(index, *first);
+        recorded.or_else(|| Some(state.brokers.get(first)?.replica))
+    }
+}
+
+impl ClusterState {
+    pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
+        self.topics.get(self.names.get(name)?)
+    }
+
+    pub fn topic_by_id(&self, id: &Uuid) -> Option<&Arc<Topic>> {
+        self.topics.get(id)
+    }
+
+    /// A link's topics, including the promoted ones.
+    pub fn mirrors_of<'a>(
+        &'a self,
+        link: &'a str,
+    ) -> impl Iterator<Item = (&'a Arc<Topic>, &'a MirrorTopic)> {
+        let mirrors = self
+            .topics
+            .values()
+            .filter_map(|topic| Some((topic, topic.mirror.as_deref()?)));
+        mirrors.filter(move |(_, mirror)| mirror.link == link)
+    }
+
+    /// Which broker a disk belongs to.
+    pub fn node_of(&self, disk: u64) -> Option<i32> {
+        self.brokers
+            .values()
+            .find(|b| b.replica == disk)
+            .map(|b| b.id)
+    }
+
+    pub fn partitions(&self) -> usize {
+        self.topics.values().map(|t| t.partitions.len()).sum()
+    }
+
+    pub(super) fn found(&mut self, cluster: String) -> Answer {
+        match &self.cluster {
+            Some(born) => Answer::Refused(Refusal::Founded(born.clone())),
+            None => {
+                self.cluster = Some(cluster);
+                Answer::Done
+            }
+        }
+    }
+
+    pub(super) fn reaped(&mut self, ids: &[TopicId], node: Option<i32>) -> Answer {
+        for id in ids {
+            let left = self.tombstones.get_mut(&id.0);
+            let gone = left.is_some_and(|left| match node {
+                Some(node) => {
+                    left.remove(&node);
+                    left.is_empty()
+                }
+                None => true,
+            });
+            if gone {
+                self.tombstones.remove(&id.0);
+            }
+        }
+        Answer::Done
+    }
+
+    pub(super) fn create(&mut self, record: TopicRecord) -> Answer {
+        // It was proposed again because the first answer was lost.
+        if self.topics.contains_key(&record.id.0) {
+            return Answer::Done;
+        }
+        if self.names.contains_key(&record.name) {
+            return Answer::Refused(Refusal::TopicExists);
+        }
+        // A broker may have become a witness since the replicas were placed.
+        if let Some(node) = self.witness_among(record.partitions.iter().flatten()) {
+            return Answer::Refused(Refusal::Witness(node));
+        }
+        let epochs_after = self.epochs_used.max(record.epochs_after);
+        match to_topic(TopicRecord {
+            epochs_after,
+            ..record
+        }) {
+            Ok(topic) => {
+                self.names.insert(topic.name.clone(), topic.id);
+                self.topics.insert(topic.id, Arc::new(topic));
+                Answer::Done
+            }
+            Err(why) => Answer::Refused(Refusal::Config(why)),
+        }
+    }
+
+    pub(super) fn delete(&mut self, id: Uuid, epoch: i32) -> Answer {
+        let Some(topic) = self.topics.remove(&id) else {
+            return Answer::Refused(Refusal::UnknownTopic);
+        };
+        self.epochs_used = self.epochs_used.max(epoch);
+        self.names.remove(&topic.name);
+        Arc::make_mut(&mut self.failovers).remove_topic(TopicId(id));
+        if !self.remote.is_unused() {
+            let remote = Arc::make_mut(&mut self.remote);
+            remote.restores.remove(&TopicId(id));
+            remote.deleted.push(topic.definition());
+        }
+        if let Some(mirror) = &topic.mirror
+            && let Some(link) = Arc::make_mut(&mut self.mirrors)
+                .by_name
+                .get_mut(&mirror.link)
+        {
+            link.deleted.insert(topic.name.clone());
+        }
+        // Any broker may have held a replica before it was moved.
+        self.tombstones
+            .insert(id, self.brokers.keys().copied().collect());
+        Answer::Done
+    }
+
+    /// # Errors
+    /// Never in practice: every field encodes.
+    pub fn encode(&self) -> Result<Vec<u8>, serde_json::Error> {
+        serde_json::to_vec(&Saved {
+            cluster: self.cluster.clone(),
+            brokers: self.brokers.values().cloned().collect(),
+            topics: self.topics.values().map(|t| to_record(t)).collect(),
+            tombstones: self.tombstones.keys().copied().map(TopicId).collect(),
+            unreaped: self.tombstones.values().cloned().collect(),
+            next_producer_id: self.next_producer_id,
+            last_node_id: self.last_node_id,
+            epochs_used: self.epochs_used,
+            duties: self.duties.clone(),
+            witnesses: self.witnesses.clone(),
+            certificates: self.certificates.clone(),
+            removed: self.removed.clone(),
+            settings: (*self.settings).clone(),
+            groups: (*self.groups).clone(),
+            acls: self.acls.iter().cloned().collect(),
+            users: (*self.users).clone(),
+            quotas: (*self.quotas).clone(),
+            failovers: (*self.failovers).clone(),
+            access_keys: (*self.access_keys).clone(),
+            remote: (*self.remote).clone(),
+            mirrors: (*self.mirrors).clone(),
+            resources_applied: self.resources_applied,
+            features: self.features,
+            generation: self.generation,
+        })
+    }
+
+    /// # Errors
+    /// If the bytes are not an encoded state.
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let saved: Saved = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
+        let brokers: BTreeMap<i32, BrokerInfo> =
+            saved.brokers.into_iter().map(|b| (b.id, b)).collect();
+        let everybody: BTreeSet<i32> = brokers.keys().copied().collect();
+        let mut unreaped = saved.unreaped.into_iter();
+        let tombstones = saved.tombstones.into_iter().map(|t| {
+            let left = unreaped.next().unwrap_or_else(|| everybody.clone());
+            (t.0, left)
+        });
+        let mut state = Self {
+            cluster: saved.cluster,
+            tombstones: tombstones.collect(),
+            next_producer_id: saved.next_producer_id,
+            last_node_id: saved
+                .last_node_id
+                .max(everybody.last().copied().unwrap_or(UNASSIGNED)),
+            brokers,
+            epochs_used: saved.epochs_used,
+            duties: saved.duties,
+            witnesses: saved.witnesses,
+            certificates: saved.certificates,
+            removed: saved.removed,
+            settings: Arc::new(saved.settings),
+            groups: Arc::new(saved.groups),
+            acls: Arc::new(saved.acls.into_iter().collect()),
+            users: Arc::new(saved.users),
+            quotas: Arc::new(saved.quotas),
+            failovers: Arc::new(saved.failovers),
+            access_keys: Arc::new(saved.access_keys),
+            remote: Arc::new(saved.remote),
+            mirrors: Arc::new(saved.mirrors),
+            resources_applied: saved.resources_applied,
+            features: saved.features,
+            generation: saved.generation,
+            ..Self::default()
+        };
+        for record in saved.topics {
+            let topic = to_topic(record)?;
+            state.names.insert(topic.name.clone(), topic.id);
+            state.topics.insert(topic.id, Arc::new(topic));
+        }
+        Ok(state)
+    }
+}
+
+fn to_topic(record: TopicRecord) -> Result<Topic, String> {
+    let config = TopicConfig::parse(&record.overrides).map_err(|e| e.to_string())?;
+    Ok(Topic {
+        id: record.id.0,
+        name: record.name,
+        internal: record.internal,
+        partitions: record.partitions,
+        replication: record.replication,
+        disks: record.disks,
+        moves: record.moves,
+        moved: record.moved,
+        grown: record.grown,
+        recoveries: record.recoveries,
+        epochs_after: record.epochs_after,
+        config: Arc::new(config),
+        overrides: record.overrides,
+        mirror: record.mirror,
+    })
+}
+
+fn to_record(topic: &Topic) -> TopicRecord {
+    TopicRecord {
+        id: TopicId(topic.id),
+        name: topic.name.clone(),
+        internal: topic.internal,
+        partitions: topic.partitions.clone(),
+        replication: topic.replication,
+        disks: topic.disks.clone(),
+        moves: topic.moves.clone(),
+        moved: topic.moved.clone(),
+        grown: topic.grown.clone(),
+        recoveries: topic.recoveries.clone(),
+        epochs_after: topic.epochs_after,
+        overrides: topic.overrides.clone(),
+        mirror: topic.mirror.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::command::Command;
+    use crate::metadata::register::tests::broker;
+
+    fn record(name: &str, id: u8) -> TopicRecord {
+        TopicRecord::new(Uuid::from_bytes([id; 16]), name.into(), vec![vec![1]; 2])
+    }
+
+    #[test]
+    fn a_name_belongs_to_one_topic_until_it_is_deleted() {
+        let mut s = ClusterState::default();
+        assert_eq!(s.apply(Command::CreateTopic(record("a", 1))), Answer::Done);
+        assert_eq!(
+            s.apply(Command::CreateTopic(record("a", 2))),
+            Answer::Refused(Refusal::TopicExists)
+        );
+        assert_eq!(
+            s.apply(Command::DeleteTopic {
+                id: record("a", 1).id,
+                epoch: 0
+            }),
+            Answer::Done
+        );
+        assert_eq!(s.apply(Command::CreateTopic(record("a", 2))), Answer::Done);
+        assert_eq!(s.topic("a").unwrap().id, Uuid::from_bytes([2; 16]));
+    }
+
+    #[test]
+    fn the_epochs_of_a_new_topic_are_above_those_of_deleted_ones() {
+        let mut s = ClusterState::default();
+        let epochs = |s: &ClusterState, name: &str| s.topic(name).map(|t| t.epochs_after);
+        s.apply(Command::CreateTopic(record("a", 1)));
+        assert_eq!(epochs(&s, "a"), Some(0));
+        for (id, epoch) in [(1, 7), (2, 3)] {
+            let id = record("a", id).id;
+            s.apply(Command::DeleteTopic { id, epoch });
+            s.apply(Command::CreateTopic(record("a", 2)));
+            assert_eq!(epochs(&s, "a"), Some(7));
+        }
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+    }
+
+    #[test]
+    fn a_tombstone_stays_until_every_broker_has_reaped() {
+        let mut s = ClusterState::default();
+        for (replica, rpc) in [(7, "a:1"), (8, "b:1")] {
+            s.apply(Command::RegisterBroker(broker(replica, 1, rpc)));
+        }
+        let ids = vec![record("a", 1).id];
+        s.apply(Command::CreateTopic(record("a", 1)));
+        s.apply(Command::DeleteTopic {
+            id: ids[0],
+            epoch: 0,
+        });
+        s.apply(Command::Reaped {
+            ids: ids.clone(),
+            node: Some(1),
+        });
+        assert_eq!(s.tombstones[&ids[0].0], BTreeSet::from([2]));
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+        s.apply(Command::Reaped { ids, node: Some(2) });
+        assert!(s.tombstones.is_empty());
+    }
+
+    #[test]
+    fn a_deleted_topic_leaves_a_tombstone_until_its_replicas_are_reaped() {
+        let mut s = ClusterState::default();
+        let id = record("a", 1).id;
+        s.apply(Command::CreateTopic(record("a", 1)));
+        s.apply(Command::DeleteTopic { id, epoch: 0 });
+        assert!(s.tombstones.contains_key(&id.0));
+        s.apply(Command::Reaped {
+            ids: vec![id],
+            node: None,
+        });
+        assert!(s.tombstones.is_empty());
+    }
+
+    #[test]
+    fn producer_id_blocks_never_overlap() {
+        let mut s = ClusterState::default();
+        let firsts: Vec<_> = (0..3)
+            .map(|_| s.apply(Command::AllocateProducerIds { node: 1 }))
+            .collect();
+        assert_eq!(
+            firsts,
+            [0, 1_000, 2_000].map(|first| Answer::ProducerIds { first })
+        );
+    }
+
+    #[test]
+    fn a_cluster_is_founded_once() {
+        let mut s = ClusterState::default();
+        assert_eq!(
+            s.apply(Command::Found {
+                cluster: "x".into()
+            }),
+            Answer::Done
+        );
+        assert_eq!(
+            s.apply(Command::Found {
+                cluster: "y".into()
+            }),
+            Answer::Refused(Refusal::Founded("x".into()))
+        );
+    }
+
+    #[test]
+    fn the_state_survives_its_encoding() {
+        let mut s = ClusterState::default();
+        s.apply(Command::Found {
+            cluster: "x".into(),
+        });
+        s.apply(Command::CreateTopic(record("a", 1)));
+        s.apply(Command::CreateTopic(record("b", 2)));
+        s.apply(Command::DeleteTopic {
+            id: record("b", 2).id,
+            epoch: 7,
+        });
+        s.apply(Command::AllocateProducerIds { node: 1 });
+        s.apply(Command::ResourcesApplied {});
+        assert_eq!(ClusterState::decode(&s.encode().unwrap()).unwrap(), s);
+    }
+
+    #[test]
+    fn commands_keep_their_written_form() {
+        let text = serde_json::to_string(&Command::CreateTopic(record("a", 1))).unwrap();
+        assert_eq!(
+            text,
+            r#"{"create_topic":{"id":"01010101010101010101010101010101","name":"a","internal":false,"partitions":[[1],[1]],"overrides":{}}}"#
+        );
+    }
+}

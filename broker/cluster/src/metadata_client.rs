@@ -1,0 +1,501 @@
+//! This broker's access to the cluster metadata: read it, watch it, and propose commands.
+//!
+//! Every broker has a replica of the metadata's Raft group, so reads are local and return committed state.
+//! Proposals are forwarded to the group's leader, the controller.
+
+use super::identity::BrokerIdentity;
+use super::lineage::{Lineage, MetadataSuperseded};
+use super::metadata::command::{Answer, Command, Refusal, UNASSIGNED};
+use super::metadata::level::FeatureLevel;
+use super::metadata::machine::{Metadata, Outgrown, View, encode};
+use super::metadata::state::ClusterState;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use logd_proto::rpc::peer::envelope::Body;
+use logd_proto::rpc::v1::{self as rpc, ProposeRequest, ProposeResponse};
+use logd_replication::peers::{PeerAddress, PeerClient, Peers, RpcError};
+use logd_replication::raft::{DiskId, Group, Proposal, ProposeError};
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::Duration;
+use tracing::{debug, warn};
+
+/// How long a start waits for the metadata group, and a proposal for its answer.
+pub(super) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A proposal that found no leader is made again after this.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// How long a command waits for the feature level that it needs, once all brokers understand it.
+const FEATURE_LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often the metadata group's log is cut behind its snapshot.
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How long the metadata group's leader may take to describe it.
+pub(super) const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The metadata group, as its leader sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QuorumState {
+    pub leader: i32,
+    pub term: u64,
+    pub committed: u64,
+    pub members: Vec<MemberState>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberState {
+    /// Absent for a disk that no broker has any more.
+    pub node: Option<i32>,
+    pub disk: DiskId,
+    pub votes: bool,
+    pub last_index: u64,
+}
+
+pub struct MetadataClient {
+    node_id: AtomicI32,
+    cluster_id: String,
+    disk: DiskId,
+    identity: Arc<BrokerIdentity>,
+    pub(super) group: Group<Metadata>,
+    view: View,
+    peers: Peers,
+    compaction_error: Mutex<Option<ProposeError>>,
+}
+
+impl MetadataClient {
+    pub(super) fn new(
+        cluster_id: String,
+        identity: Arc<BrokerIdentity>,
+        group: Group<Metadata>,
+        view: View,
+        peers: Peers,
+    ) -> Self {
+        Self {
+            node_id: AtomicI32::new(UNASSIGNED),
+            cluster_id,
+            disk: identity.disk(),
+            identity,
+            group,
+            view,
+            peers,
+            compaction_error: Mutex::default(),
+        }
+    }
+
+    /// The highest feature level that this build supports.
+    pub(super) fn build(&self) -> FeatureLevel {
+        self.identity.build()
+    }
+
+    /// Records the ID that the registration assigned.
+    pub(super) fn set_node_id(&self, node_id: i32) {
+        self.node_id.store(node_id, Ordering::Release);
+    }
+
+    pub fn node_id(&self) -> i32 {
+        self.node_id.load(Ordering::Acquire)
+    }
+
+    /// The disk that votes for this broker.
+    pub fn disk(&self) -> DiskId {
+        self.disk
+    }
+
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// Where this broker's metadata comes from.
+    pub fn lineage(&self) -> Lineage {
+        self.identity.lineage()
+    }
+
+    /// The current state.
+    pub fn view(&self) -> Arc<ClusterState> {
+        self.view.borrow().clone()
+    }
+
+    /// The state, to wait for changes.
+    pub fn watch(&self) -> View {
+        self.view.clone()
+    }
+
+    /// Waits until this broker has applied what the controller has, so that an administrative request is validated
+    /// against the changes that other brokers have confirmed. If the controller does not respond, the state stays as it is.
+    pub fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(leader) = self.group.role().leader.filter(|l| *l != self.disk)
+                && let Some(quorum) = self.quorum_at(leader, QUORUM_TIMEOUT).await
+                && !self
+                    .group
+                    .wait_applied(quorum.committed, QUORUM_TIMEOUT)
+                    .await
+            {
+                debug!("validating a request against metadata that lags behind the controller's");
+            }
+        })
+    }
+
+    /// Waits until this broker has applied every change that was committed before the call (Raft's ReadIndex).
+    ///
+    /// # Errors
+    /// If that cannot be confirmed now.
+    pub fn read_barrier(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let quorum = self.quorum().await?;
+            // An isolated controller may not know of its successor.
+            let term_at = |disk| async move {
+                match disk == self.disk {
+                    true => Some(self.group.role().term),
+                    false => Some(self.quorum_at(disk, QUORUM_TIMEOUT).await?.term),
+                }
+            };
+            let mut terms = FuturesUnordered::new();
+            for voter in quorum.members.iter().filter(|member| member.votes) {
+                terms.push(term_at(voter.disk));
+            }
+            let mut missing = terms.len() / 2 + 1;
+            while missing > 0 {
+                let term = terms.next().await;
+                let term = term.ok_or("no majority confirms the controller")?;
+                missing -= usize::from(term == Some(quorum.term));
+            }
+            let applying = self.group.wait_applied(quorum.committed, QUORUM_TIMEOUT);
+            match applying.await {
+                true => Ok(()),
+                false => Err("this broker's metadata lags behind the controller's".into()),
+            }
+        })
+    }
+
+    /// The addresses of the other brokers, from the state.
+    pub(super) fn peer_addresses(&self) -> BTreeMap<DiskId, PeerAddress> {
+        let view = self.view();
+        let others = view.brokers.values().filter(|b| b.replica != self.disk);
+        others
+            .filter(|b| !b.rpc.is_empty())
+            .map(|b| {
+                let (node_id, rpc) = (b.id, b.rpc.clone());
+                (b.replica, PeerAddress { node_id, rpc })
+            })
+            .collect()
+    }
+
+    /// Puts a command in the metadata log, whoever leads it, and waits until it is applied here.
+    ///
+    /// # Errors
+    /// If no leader takes it in time, or its fate is unknown.
+    pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Answer, ProposeError>> {
+        Box::pin(async move {
+            let (answer, index) = self.propose_indexed(&command).await?;
+            let mut view = self.view.clone();
+            let here = view.wait_for(|state| state.applied >= index);
+            match tokio::time::timeout(PROPOSAL_TIMEOUT, here).await {
+                Ok(_) => Ok(answer),
+                // It is committed, but not applied here yet: this broker still shows the older state.
+                Err(_) => Err(ProposeError::Unknown),
+            }
+        })
+    }
+
+    /// As [`Self::propose`], with the entry's index and without waiting for it here.
+    pub(super) async fn propose_indexed(
+        &self,
+        command: &Command,
+    ) -> Result<(Answer, u64), ProposeError> {
+        let mut roles = self.group.role_changes();
+        let tries = async {
+            loop {
+                roles.mark_unchanged();
+                match self.propose_once(command).await {
+                    Err(ProposeError::NotLeader { .. } | ProposeError::LeaseExpired) => {}
+                    answer => return answer,
+                }
+                // There may be an election under way.
+                let _ = tokio::time::timeout(RETRY_BACKOFF, roles.changed()).await;
+            }
+        };
+        tokio::time::timeout(PROPOSAL_TIMEOUT, tries)
+            .await
+            .unwrap_or(Err(ProposeError::NotLeader { leader: None }))
+    }
+
+    async fn propose_once(&self, command: &Command) -> Result<(Answer, u64), ProposeError> {
+        let role = self.group.role();
+        let leader = role.leader.filter(|l| *l != self.disk);
+        let stopped = |e: serde_json::Error| ProposeError::Stopped(e.to_string());
+        let Some(leader) = leader else {
+            return self
+                .propose_as_leader(command, encode(command).map_err(stopped)?)
+                .await;
+        };
+        let state = self.view();
+        if let Some(why) = state.unreadable_at(leader, command) {
+            return Ok((Answer::Refused(Refusal::AboveLevel(why)), state.applied));
+        }
+        let not_leader = ProposeError::NotLeader {
+            leader: Some(leader),
+        };
+        let registered = self.peer_addresses().remove(&leader);
+        let address = self.peers.resolve(leader, registered);
+        let address = address.ok_or(not_leader.clone())?;
+        let Ok(client) = PeerClient::connect(&address, self.peers.connector()).await else {
+            return Err(not_leader);
+        };
+        let command = encode(command).map_err(stopped)?;
+        let lineage = self.lineage().to_wire();
+        let request = ProposeRequest { command, lineage };
+        match client.propose(request, PROPOSAL_TIMEOUT).await {
+            Ok(response) if response.failed.is_empty() => {
+                let answer = serde_json::from_slice(&response.answer).map_err(stopped)?;
+                Ok((answer, response.index))
+            }
+            Ok(response) if response.retriable => Err(not_leader),
+            Err(
+                RpcError::Unreachable { .. }
+                | RpcError::ConnectionRefused { .. }
+                | RpcError::Address(_),
+            ) => Err(not_leader),
+            Ok(_)
+            | Err(
+                RpcError::TimedOut { .. } | RpcError::Refused { .. } | RpcError::NoCluster { .. },
+            ) => Err(ProposeError::Unknown),
+        }
+    }
+
+    /// Proposes a command to our own replica if every broker understands it. Otherwise it is
+    /// refused and not written.
+    async fn propose_as_leader(
+        &self,
+        command: &Command,
+        payload: Bytes,
+    ) -> Result<(Answer, u64), ProposeError> {
+        self.await_feature_level(command).await;
+        // Read the role first: once it says that we lead, the state is as new as the log.
+        let role = self.group.role();
+        let state = self.view();
+        match state.admits(command) {
+            Ok(()) => append(&self.group, payload).await,
+            Err(why) if role.serving => {
+                Ok((Answer::Refused(Refusal::AboveLevel(why)), state.applied))
+            }
+            Err(_) => Err(ProposeError::NotLeader {
+                leader: role.leader,
+            }),
+        }
+    }
+
+    /// Waits while the level is about to rise to what a command needs, for example when the last
+    /// broker was just upgraded. The client need not be refused for that.
+    async fn await_feature_level(&self, command: &Command) {
+        let rises = |state: &Arc<ClusterState>| {
+            let above = state.admits(command).err();
+            above.is_some_and(|why| why.older.is_empty())
+        };
+        let mut view = self.view.clone();
+        // If the level does not rise, the command is refused with the reason.
+        drop(
+            tokio::time::timeout(FEATURE_LEVEL_TIMEOUT, view.wait_for(|state| !rises(state))).await,
+        );
+    }
+
+    /// A proposal that another broker passes on: only the leader takes it. `by`: the names in its certificate, if it has
+    /// to speak for itself.
+    pub(super) async fn propose_for_peer(
+        &self,
+        payload: Bytes,
+        by: Option<&[String]>,
+    ) -> ProposeResponse {
+        let failed = |why: String, retriable: bool| ProposeResponse {
+            failed: why,
+            retriable,
+            ..ProposeResponse::default()
+        };
+        let command: Command = match serde_json::from_slice(&payload) {
+            Ok(command) => command,
+            Err(e) => return failed(format!("the command does not decode: {e}"), false),
+        };
+        if let (Command::RegisterBroker(info) | Command::RegisterWitness(info), Some(names)) =
+            (&command, by)
+            && let Err(why) = self.view().vouch(names, info.replica, Some(&info.rpc))
+        {
+            return failed(why.to_string(), false);
+        }
+        // The payload is written as it came: it may have fields of a newer build that this one does
+        // not read.
+        match self.propose_as_leader(&command, payload).await {
+            Ok((answer, index)) => match serde_json::to_vec(&answer) {
+                Ok(answer) => ProposeResponse {
+                    answer: answer.into(),
+                    index,
+                    ..ProposeResponse::default()
+                },
+                Err(e) => failed(e.to_string(), false),
+            },
+            Err(error) => {
+                let retriable = matches!(
+                    error,
+                    ProposeError::NotLeader { .. } | ProposeError::LeaseExpired
+                );
+                failed(error.to_string(), retriable)
+            }
+        }
+    }
+
+    /// The broker that leads the metadata group, if one is known to.
+    pub fn controller_id(&self) -> Option<i32> {
+        self.view().node_of(self.group.role().leader?)
+    }
+
+    /// Whether this broker leads the metadata group.
+    pub fn is_controller(&self) -> bool {
+        self.group.role().serving
+    }
+
+    /// The metadata group as its leader sees it.
+    ///
+    /// # Errors
+    /// If the group's leader does not answer.
+    pub fn quorum(&self) -> BoxFuture<'_, Result<QuorumState, String>> {
+        Box::pin(async move {
+            let here = self.local_quorum();
+            let quorum = if here.leads {
+                here
+            } else {
+                let request = Body::AskQuorum(rpc::AskQuorum { disk: self.disk() });
+                let response = self.peers.request(here.leader, request, QUORUM_TIMEOUT);
+                match response.await {
+                    Ok(Body::Quorum(quorum)) if quorum.leads => quorum,
+                    Ok(_) => return Err("the controller has just changed".into()),
+                    Err(error) => return Err(format!("the controller: {error}")),
+                }
+            };
+            let view = self.view();
+            let leader = view
+                .node_of(quorum.leader)
+                .ok_or("the leader's disk belongs to no known broker")?;
+            let member = |m: rpc::QuorumMember| MemberState {
+                node: view.node_of(m.disk),
+                disk: m.disk,
+                votes: m.votes,
+                last_index: m.last_index,
+            };
+            Ok(QuorumState {
+                leader,
+                term: quorum.term,
+                committed: quorum.committed,
+                members: quorum.members.into_iter().map(member).collect(),
+            })
+        })
+    }
+
+    /// The metadata group as this broker sees it.
+    pub(super) fn local_quorum(&self) -> rpc::Quorum {
+        let (role, now) = (self.group.role(), self.group.members());
+        let leads = role.serving;
+        let all = now.voters.iter().map(|r| (*r, true));
+        let all = all.chain(now.learners.iter().map(|r| (*r, false)));
+        let member = |(disk, votes): (DiskId, bool)| {
+            let known = now.matched.get(&disk).copied().unwrap_or(0);
+            let own = disk == self.disk();
+            rpc::QuorumMember {
+                disk,
+                votes,
+                last_index: if own { now.last_index } else { known },
+            }
+        };
+        rpc::Quorum {
+            leads,
+            leader: role.leader.unwrap_or(0),
+            term: role.term,
+            // Raft's metrics follow the state machine.
+            committed: now.applied.max(self.view().applied),
+            dismissed: false,
+            members: all.map(member).collect(),
+            encrypted_links: self.encrypted_links(),
+        }
+    }
+
+    /// The metadata quorum as a peer sees it; `None` if the peer does not respond.
+    pub(super) async fn quorum_at(&self, peer: DiskId, timeout: Duration) -> Option<rpc::Quorum> {
+        let request = Body::AskQuorum(rpc::AskQuorum { disk: self.disk });
+        match self.peers.request(peer, request, timeout).await {
+            Ok(Body::Quorum(quorum)) => Some(quorum),
+            _ => None,
+        }
+    }
+
+    /// How many peers this broker reaches over TLS.
+    pub(super) fn encrypted_links(&self) -> u32 {
+        let states = self.peers.detector().states();
+        states.values().filter(|s| s.is_encrypted()).count() as u32
+    }
+
+    /// Keeps the metadata group's log short until it is dropped.
+    pub(super) async fn compact_periodically(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(COMPACTION_INTERVAL).await;
+            let outcome = self.group.compact().await;
+            if let Err(error) = &outcome {
+                warn!(%error, "the metadata log was not compacted; trying again later");
+            }
+            *self.compaction_error.lock() = outcome.err();
+        }
+    }
+
+    /// Why the last compaction of the metadata log failed.
+    pub fn compaction_error(&self) -> Option<ProposeError> {
+        self.compaction_error.lock().clone()
+    }
+
+    /// Resolves when another broker has metadata of a later generation: this broker's is out of
+    /// date.
+    pub async fn superseded(&self) -> MetadataSuperseded {
+        self.identity.superseded().await
+    }
+
+    /// Resolves when the cluster is at a feature level that this build does not understand.
+    pub async fn outgrown(&self) -> Outgrown {
+        let (mut view, build) = (self.view.clone(), self.build());
+        let raised = view.wait_for(|state| state.features > build);
+        match raised.await.map(|state| state.features) {
+            Ok(level) => Outgrown { build, level },
+            Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Why the metadata group stopped for good, if it did.
+    pub fn failure(&self) -> Option<String> {
+        self.group.failure()
+    }
+
+    pub fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.group.close().await;
+        })
+    }
+}
+
+/// Proposes to our own replica of the group; the answer comes with the entry's index.
+pub(super) async fn propose_locally(
+    group: &Group<Metadata>,
+    command: &Command,
+) -> Result<(Answer, u64), ProposeError> {
+    let payload = encode(command).map_err(|e| ProposeError::Stopped(e.to_string()))?;
+    append(group, payload).await
+}
+
+async fn append(group: &Group<Metadata>, payload: Bytes) -> Result<(Answer, u64), ProposeError> {
+    let pending = group.propose(Proposal::data(payload, 1, -1)).await?;
+    let outcome = tokio::time::timeout(PROPOSAL_TIMEOUT, pending)
+        .await
+        .map_err(|_| ProposeError::Unknown)??;
+    let answer = serde_json::from_slice(&outcome.answer);
+    let answer = answer.map_err(|e| ProposeError::Stopped(e.to_string()))?;
+    Ok((answer, outcome.index))
+}

@@ -1,0 +1,324 @@
+//! Routes peers' requests to the parts of the cluster, from before this broker is a member until it stops.
+
+use super::failover::replica_statuses;
+use super::handle::Cluster;
+use super::identity::BrokerIdentity;
+use super::leaders::election::handle_pre_vote;
+use super::leaders::table::LeaderTable;
+use super::lineage::Lineage;
+use super::metadata::command::{Answer, BrokerInfo, Command, UNASSIGNED};
+use super::metadata::level::FeatureLevel;
+use super::replicas::stale_disk::StaleDiskCheck;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use logd_proto::rpc::peer::envelope::Body;
+use logd_proto::rpc::v1::{
+    self as rpc, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
+};
+use logd_replication::peers::{AddressBook, PeerRequestHandler, check_compatibility, disk_id};
+use logd_replication::raft::DiskId;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock, Weak};
+
+pub struct PeerRequestRouter {
+    identity: Arc<BrokerIdentity>,
+    leaders: Arc<LeaderTable>,
+    stale_disk_check: Arc<StaleDiskCheck>,
+    cluster: OnceLock<Weak<Cluster>>,
+    service_handler: OnceLock<ServiceHandler>,
+    /// Certificate names that peers presented before there was a controller to bind them. A peer does not
+    /// present its certificate again while its connection lasts.
+    early_certificates: Mutex<BTreeMap<DiskId, String>>,
+}
+
+/// Handles the requests of services outside this module; `None` for an unknown one.
+pub type ServiceHandler = Box<dyn Fn(&Body) -> Option<BoxFuture<'static, Body>> + Send + Sync>;
+
+impl std::fmt::Debug for PeerRequestRouter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("PeerRequestRouter")
+            .field(&self.identity)
+            .finish()
+    }
+}
+
+impl PeerRequestRouter {
+    pub fn new(
+        identity: Arc<BrokerIdentity>,
+        leaders: Arc<LeaderTable>,
+        stale_disk_check: Arc<StaleDiskCheck>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            identity,
+            leaders,
+            stale_disk_check,
+            cluster: OnceLock::new(),
+            service_handler: OnceLock::new(),
+            early_certificates: Mutex::default(),
+        })
+    }
+
+    /// From here on there is a cluster to answer for.
+    pub(super) fn open(&self, cluster: &Arc<Cluster>) {
+        let mut early = self.early_certificates.lock();
+        // A second call could only bring the same one.
+        let _ = self.cluster.set(Arc::downgrade(cluster));
+        for (disk, name) in std::mem::take(&mut *early) {
+            cluster.controller.record_certificate(disk, &name);
+        }
+    }
+
+    /// Sets the handler of all messages that are not about the cluster itself.
+    ///
+    /// # Errors
+    /// Returns `handler` if one is already set.
+    pub fn set_service_handler(&self, handler: ServiceHandler) -> Result<(), ServiceHandler> {
+        self.service_handler.set(handler)
+    }
+
+    fn cluster(&self) -> Option<Arc<Cluster>> {
+        self.cluster.get()?.upgrade()
+    }
+}
+
+fn join_refusal(why: impl ToString) -> JoinResponse {
+    JoinResponse {
+        refused: why.to_string(),
+        ..JoinResponse::default()
+    }
+}
+
+fn broker_of(request: JoinRequest, caller: &rpc::Identity, disk: DiskId) -> BrokerInfo {
+    let listener = |l: rpc::Listener| {
+        let port = u16::try_from(l.port).unwrap_or(0);
+        (l.name, (l.host, port))
+    };
+    BrokerInfo {
+        id: UNASSIGNED,
+        replica: disk,
+        start: caller.start,
+        rack: Some(request.rack).filter(|r| !r.is_empty()),
+        listeners: request.listeners.into_iter().map(listener).collect(),
+        rpc: request.rpc_address,
+        features: FeatureLevel::new(caller.feature_version),
+    }
+}
+
+async fn handle_join(
+    us: rpc::Identity,
+    cluster: Arc<Cluster>,
+    mut request: JoinRequest,
+    witness: bool,
+) -> JoinResponse {
+    let Some(caller) = request.caller.take() else {
+        return join_refusal("the request has no broker identity");
+    };
+    let Ok(disk) = <[u8; 16]>::try_from(&caller.disk_incarnation[..]) else {
+        return join_refusal("the request has no disk id");
+    };
+    if let Err(error) = check_compatibility(&us, &caller) {
+        return join_refusal(error);
+    }
+    if !caller.cluster_id.is_empty() && caller.cluster_id != cluster.cluster_id() {
+        return join_refusal(format!(
+            "its data belongs to cluster {}, this is cluster {}",
+            caller.cluster_id,
+            cluster.cluster_id()
+        ));
+    }
+    let info = broker_of(request, &caller, disk_id(u128::from_be_bytes(disk)));
+    match cluster
+        .metadata
+        .propose_indexed(&Command::registration(info, witness))
+        .await
+    {
+        Ok((Answer::Registered { node }, index)) => JoinResponse {
+            refused: String::new(),
+            cluster_id: cluster.cluster_id().to_owned(),
+            node_id: node,
+            index,
+        },
+        Ok((Answer::Refused(why), _)) => join_refusal(why),
+        Ok((other, _)) => join_refusal(format!("unexpected answer {other:?}")),
+        Err(error) => join_refusal(error),
+    }
+}
+
+impl PeerRequestHandler for PeerRequestRouter {
+    fn identity(&self) -> rpc::Identity {
+        let cluster = self.cluster();
+        let level = cluster.as_ref().map_or(0, |c| c.view().features.number());
+        rpc::Identity {
+            feature_level: level,
+            metadata_led: cluster.is_some_and(|c| c.recovery.check_metadata_quorum().is_ok()),
+            ..self.identity.to_wire()
+        }
+    }
+
+    fn known_start(&self, disk: DiskId) -> u64 {
+        let Some(cluster) = self.cluster() else {
+            return 0;
+        };
+        let view = cluster.view();
+        let known = view.brokers.values().find(|b| b.replica == disk);
+        known.map_or(0, |b| b.start)
+    }
+
+    fn check_certificate(
+        &self,
+        names: &[String],
+        disk: DiskId,
+        address: Option<&str>,
+    ) -> Result<(), String> {
+        let mut early = self.early_certificates.lock();
+        let Some(cluster) = self.cluster() else {
+            early.extend(names.first().map(|name| (disk, name.clone())));
+            return Ok(());
+        };
+        drop(early);
+        let checked = cluster.view().vouch(names, disk, address);
+        checked.map_err(|why| why.to_string())?;
+        if let Some(name) = names.first() {
+            cluster.controller.record_certificate(disk, name);
+        }
+        Ok(())
+    }
+
+    fn address_book(&self) -> Option<Arc<AddressBook>> {
+        Some(self.cluster()?.peers.address_book().clone())
+    }
+
+    fn gossip(&self, from: DiskId, message: Bytes) {
+        if let Some(cluster) = self.cluster() {
+            cluster
+                .load
+                .gossip_inbox
+                .deliver(&cluster.view(), from, message);
+        }
+    }
+
+    fn on_known_start(&self, start: u64) {
+        self.identity.on_known_start(start);
+    }
+
+    fn on_newer_generation(&self, generation: u32) {
+        self.identity.on_newer_generation(generation);
+    }
+
+    fn join(&self, request: JoinRequest, witness: bool) -> BoxFuture<'static, JoinResponse> {
+        match self.cluster() {
+            Some(cluster) => Box::pin(handle_join(
+                PeerRequestHandler::identity(self),
+                cluster,
+                request,
+                witness,
+            )),
+            None => Box::pin(std::future::ready(join_refusal(
+                "this broker belongs to no cluster yet",
+            ))),
+        }
+    }
+
+    fn propose(
+        &self,
+        request: ProposeRequest,
+        by: Option<Arc<[String]>>,
+    ) -> BoxFuture<'static, ProposeResponse> {
+        let (cluster, ours) = (self.cluster(), self.identity.lineage());
+        Box::pin(async move {
+            match cluster {
+                Some(_) if Lineage::from_wire(request.lineage) != ours => ProposeResponse {
+                    failed: "it is for metadata of another generation".into(),
+                    retriable: true,
+                    ..ProposeResponse::default()
+                },
+                Some(cluster) => {
+                    let by = by.as_deref();
+                    cluster.metadata.propose_for_peer(request.command, by).await
+                }
+                None => ProposeResponse {
+                    failed: "this broker belongs to no cluster yet".into(),
+                    retriable: true,
+                    ..ProposeResponse::default()
+                },
+            }
+        })
+    }
+
+    fn on_acknowledged(
+        &self,
+        from: DiskId,
+        positions: rpc::Acknowledged,
+    ) -> BoxFuture<'static, ()> {
+        let (stale_disk_check, cluster) = (self.stale_disk_check.clone(), self.cluster());
+        Box::pin(async move {
+            let compare = move || {
+                stale_disk_check.check_report(from, &positions, |log, floor| {
+                    if let Some(cluster) = &cluster {
+                        cluster.acknowledged.raise_floor(log, floor);
+                    }
+                });
+            };
+            // A panic there is a bug; the peer is answered all the same.
+            let _ = tokio::task::spawn_blocking(compare).await;
+        })
+    }
+
+    fn pre_vote(&self, request: rpc::Orphans) -> rpc::Outlooks {
+        match self.cluster() {
+            Some(cluster) => handle_pre_vote(&cluster.registry, &*cluster.leadership, &request),
+            None => rpc::Outlooks::default(),
+        }
+    }
+
+    fn handle(&self, request: Body) -> Option<BoxFuture<'static, Body>> {
+        let cluster = self.cluster();
+        match request {
+            Body::HandOver(request) => Some(Box::pin(async move {
+                let done = match cluster {
+                    Some(cluster) => cluster.leadership.handle_transfer_request(&request).await,
+                    None => Err("this broker belongs to no cluster yet".into()),
+                };
+                let refused = done.err().unwrap_or_default();
+                Body::HandedOver(rpc::HandedOver { refused })
+            })),
+            Body::StandbyRequest(request) => {
+                let response = cluster.map(|cluster| cluster.leadership.describe_standby(&request));
+                let response = Body::StandbyResponse(response.unwrap_or_default());
+                Some(Box::pin(std::future::ready(response)))
+            }
+            Body::ReplicaStatusRequest(request) => {
+                let response =
+                    cluster.map(|c| replica_statuses(&*c.failover, &c.registry, &request));
+                let response = Body::ReplicaStatusResponse(response.unwrap_or_default());
+                Some(Box::pin(std::future::ready(response)))
+            }
+            Body::PartitionLoadRequest(_) => {
+                let response =
+                    Body::PartitionLoadResponse(cluster?.balancer.local_partition_load());
+                Some(Box::pin(std::future::ready(response)))
+            }
+            Body::ClaimsRequest(request) => {
+                let claims = Body::Leaders(self.leaders.claims_of(request.node_id));
+                Some(Box::pin(std::future::ready(claims)))
+            }
+            Body::AskQuorum(request) => {
+                let quorum = cluster.map(|c| rpc::Quorum {
+                    dismissed: c.view().removed.contains(&request.disk),
+                    ..c.metadata.local_quorum()
+                });
+                let quorum = quorum.unwrap_or_default();
+                Some(Box::pin(std::future::ready(Body::Quorum(quorum))))
+            }
+            other => self
+                .service_handler
+                .get()
+                .and_then(|handler| handler(&other)),
+        }
+    }
+
+    fn on_claims(&self, leaders: rpc::Leaders) {
+        self.leaders.note(leaders);
+    }
+}

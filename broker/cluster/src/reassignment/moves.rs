@@ -1,0 +1,225 @@
+//! Brings the members of the groups that this broker leads to where the metadata wants them.
+//!
+//! Promise: one step at a time per group, a new disk learns before it votes, and a leader that is to go
+//! hands over to one that stays. A broker that came back with a new disk under its old number is healed
+//! by the same steps: the wanted disk of a replica is the one that its broker has now.
+//! Invariant: the steps are decided from the group's own members and the metadata alone, so whoever leads
+//! next goes on where this broker stopped.
+//! Not here: which brokers are wanted (`targets`), and files (`reconcile`).
+
+use super::voters::{Step, partition_step, restore_targets};
+use crate::failover::host::TwoReplicaFailover;
+use crate::leaders::claims::ClaimQueue;
+use crate::leaders::manager::LeadershipManager;
+use crate::leaders::policy::transfer::{drain_transferee, least_lagging_voter};
+use crate::metadata::command::{Command, Move, TopicId};
+use crate::metadata::state::ClusterState;
+use crate::metadata_client::MetadataClient;
+use futures_util::future::join_all;
+use logd_proto::Uuid;
+use logd_replication::partition::{Partition, Registry};
+use logd_replication::peers::{FailureDetector, PeerState};
+use logd_replication::raft::{DiskId, Members, ProposeError};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::{debug, info, warn};
+
+/// Partitions of one broker that are copied elsewhere at once: clients come first.
+pub const MOVING_AT_ONCE: usize = 16;
+
+/// Steps taken side by side: each is an entry in its group's log.
+const STEPS_AT_ONCE: usize = 64;
+
+/// A step is committed by then, or asked for again.
+const STEP_DEADLINE: Duration = Duration::from_secs(8);
+
+/// How often it looks: soon while something is under way, else only whether there is anything to
+/// do.
+const LOOK_SOON: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+type Key = (Uuid, i32);
+
+/// One group that this broker leads, and the next thing to do.
+struct Due {
+    partition: Arc<Partition>,
+    step: Step,
+}
+
+/// Changes the members of the groups that this broker leads.
+pub struct ReassignmentTask {
+    pub(crate) metadata: Arc<MetadataClient>,
+    pub(crate) failover: Arc<TwoReplicaFailover>,
+    pub(crate) leadership: Arc<LeadershipManager>,
+    pub(crate) detector: FailureDetector,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) claims: Arc<ClaimQueue>,
+}
+
+/// The disks that a partition's target brokers have now; `None` if one of them is not registered.
+fn wanted_disks(state: &ClusterState, target: &[i32]) -> Option<Vec<DiskId>> {
+    let disk = |node: &i32| state.brokers.get(node).map(|b| b.replica);
+    target.iter().map(disk).collect()
+}
+
+fn is_there(now: &Members, wanted: &[DiskId]) -> bool {
+    let all_vote = wanted.iter().all(|r| now.voters.contains(r));
+    all_vote && now.voters.len() == wanted.len() && now.learners.is_empty() && !now.changing
+}
+
+impl ReassignmentTask {
+    /// Runs until the metadata group is gone.
+    pub async fn run(self) {
+        let mut view = self.metadata.watch();
+        // Terms in which a hand-over has failed. Such a leader takes no proposals until somebody
+        // else leads.
+        let mut failed: BTreeMap<Key, i32> = BTreeMap::new();
+        loop {
+            let state = view.borrow_and_update().clone();
+            let busy = self.round(&state, &mut failed).await;
+            let pause = if busy {
+                LOOK_SOON
+            } else {
+                self.registry.pause(CHECK_INTERVAL)
+            };
+            if let Ok(Err(_)) = tokio::time::timeout(pause, view.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// One step for every group that needs one; true if anything is under way.
+    async fn round(&self, state: &ClusterState, failed: &mut BTreeMap<Key, i32>) -> bool {
+        let peer_states = self.detector.states();
+        let me = self.metadata.disk();
+        let alive = |r: DiskId| r == me || peer_states.get(&r).is_some_and(PeerState::is_alive);
+        let mut steps = Vec::new();
+        let (mut begun, mut over) = (Vec::new(), Vec::new());
+        let (mut copying, mut returning) = (0, false);
+        for partition in self.registry.all() {
+            let leadership = partition.leadership();
+            let key = (partition.topic_id(), partition.index());
+            let topic = state.topics.get(&key.0).filter(|_| leadership.serving);
+            let Some((topic, target)) = topic.and_then(|t| Some((t, t.target(key.1)?))) else {
+                failed.remove(&key);
+                continue;
+            };
+            if failed.get(&key) == Some(&leadership.epoch) {
+                // After a failed transfer, any live voter will do.
+                let transferee = least_lagging_voter(&partition.raft().members(), |disk| {
+                    disk != me && alive(disk)
+                });
+                steps.extend(
+                    transferee
+                        .map(Step::HandOver)
+                        .map(|step| Due { partition, step }),
+                );
+                continue;
+            }
+            failed.remove(&key);
+            let Some(wanted) = wanted_disks(state, target) else {
+                continue;
+            };
+            let now = partition.raft().members();
+            if is_there(&now, &wanted) {
+                if topic.moves.contains_key(&key.1) {
+                    over.push(Move {
+                        topic: TopicId(key.0),
+                        partition: key.1,
+                        target: Some(target.clone()),
+                    });
+                }
+                let transferee =
+                    drain_transferee(state, self.metadata.node_id(), &wanted, &now, alive);
+                steps.extend(
+                    transferee
+                        .map(Step::HandOver)
+                        .map(|step| Due { partition, step }),
+                );
+                continue;
+            }
+            // The replica that a failover left behind only catches up, and takes no turn from reassignments.
+            let failed_over = state.failovers.is_open(&key.0, key.1);
+            match failed_over {
+                true => returning |= now.learners.iter().any(|disk| alive(*disk)),
+                false => copying += usize::from(!now.learners.is_empty()),
+            }
+            let is_ready = |disk| alive(disk) && (!failed_over || self.failover.may_promote(disk));
+            let wanted = match state.remote.restores.contains_key(&TopicId(key.0)) && !failed_over {
+                true => restore_targets(&now, wanted, alive),
+                false => wanted,
+            };
+            match partition_step(&now, &wanted, me, is_ready) {
+                Some(step @ Step::AddLearner(_)) if now.learners.is_empty() => {
+                    begun.push(Due { partition, step });
+                }
+                Some(step) => steps.push(Due { partition, step }),
+                None => {}
+            }
+        }
+        begun.sort_by_key(|due| (due.partition.topic_id(), due.partition.index()));
+        begun.truncate(MOVING_AT_ONCE.saturating_sub(copying));
+        steps.extend(begun);
+        steps.truncate(STEPS_AT_ONCE);
+        let busy = copying > 0 || returning || !steps.is_empty() || !over.is_empty();
+        self.take(steps, failed).await;
+        self.say_over(over).await;
+        busy
+    }
+
+    async fn take(&self, steps: Vec<Due>, failed: &mut BTreeMap<Key, i32>) {
+        let taken = steps.into_iter().map(|due| async move {
+            let done = take(&self.leadership, &due).await;
+            (due, done)
+        });
+        for (due, done) in join_all(taken).await {
+            let (topic, index) = (due.partition.topic_id(), due.partition.index());
+            let name = due.partition.topic();
+            match done {
+                Ok(()) => {
+                    info!(topic = name, partition = index, step = ?due.step, "members changed")
+                }
+                Err(error) => {
+                    debug!(topic = name, partition = index, step = ?due.step, %error, "replica membership change postponed");
+                    let leadership = due.partition.leadership();
+                    if matches!(due.step, Step::HandOver(_))
+                        && due.partition.lease().is_transferring()
+                    {
+                        warn!(topic = name, partition = index, %error, "leadership transfer failed; trying the other replicas");
+                        failed.insert((topic, index), leadership.epoch);
+                    }
+                }
+            }
+            self.claims.push(topic, index);
+        }
+    }
+
+    async fn say_over(&self, over: Vec<Move>) {
+        if over.is_empty() {
+            return;
+        }
+        let partitions = over.len();
+        match self.metadata.propose(Command::MovesOver { over }).await {
+            Ok(_) => info!(partitions, "reassignments completed"),
+            Err(error) => debug!(%error, "cannot record completed reassignments; retrying later"),
+        }
+    }
+}
+
+async fn take(leadership: &LeadershipManager, due: &Due) -> Result<(), ProposeError> {
+    let partition = &due.partition;
+    let step = async {
+        match due.step.clone() {
+            Step::AddLearner(disk) => partition.raft().add_learner(disk).await,
+            Step::SetVoters(voters) => partition.set_voters(voters).await,
+            Step::RemoveLearner(disk) => partition.raft().remove_learner(disk).await,
+            Step::HandOver(transferee) => {
+                leadership.transfer_when_ready(partition, transferee).await
+            }
+        }
+    };
+    tokio::time::timeout(STEP_DEADLINE, step)
+        .await
+        .unwrap_or(Err(ProposeError::Unknown))
+}

@@ -1,0 +1,451 @@
+//! The next step from the members a group has to those it should have. Pure.
+//!
+//! Promise: one step at a time, none while a change is under way; a replica votes only after it has
+//! caught up, and one that leaves goes only together with the one that replaces it.
+//! Not here: who should be a member (`placement`, the brokers that have joined).
+
+use crate::leaders::policy::transfer::LAG_MAX;
+use logd_replication::raft::{DiskId, Members};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Voters of the metadata group at most: more of them make every change slower, not safer.
+pub const METADATA_VOTERS_MAX: usize = 5;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    AddLearner(DiskId),
+    SetVoters(BTreeSet<DiskId>),
+    RemoveLearner(DiskId),
+    /// Another disk is to lead.
+    HandOver(DiskId),
+}
+
+/// What the group's leader should do next so that `voters` vote, `learners` follow, and nobody else is a member.
+pub fn next_step(
+    now: &Members,
+    voters: &BTreeSet<DiskId>,
+    learners: &BTreeSet<DiskId>,
+) -> Option<Step> {
+    if now.changing {
+        return None;
+    }
+    let members: BTreeSet<DiskId> = now.voters.union(&now.learners).copied().collect();
+    let wanted = voters.union(learners);
+    if let Some(new) = wanted.copied().find(|r| !members.contains(r)) {
+        return Some(Step::AddLearner(new));
+    }
+    let caught_up = |r: &DiskId| now.voters.contains(r) || now.lag(*r) <= LAG_MAX;
+    if now.voters != *voters && !voters.is_empty() && voters.iter().all(caught_up) {
+        return Some(Step::SetVoters(voters.clone()));
+    }
+    let gone = |r: &&DiskId| !voters.contains(r) && !learners.contains(r);
+    now.learners
+        .iter()
+        .find(gone)
+        .copied()
+        .map(Step::RemoveLearner)
+}
+
+/// Ends a joint membership, which openraft leaves as it is if the leader that began the change was interrupted. The
+/// change is undone if it would remove the leader `me`.
+pub fn leave_joint(now: &Members, me: DiskId) -> Option<Step> {
+    let voters = now.joint.iter().rfind(|voters| voters.contains(&me));
+    voters.cloned().map(Step::SetVoters)
+}
+
+/// What the leader `me` of a partition's group should do next so that `wanted` are its members. If
+/// `me` is to leave, the first of `wanted` that can lead takes over. Nothing is begun with a disk
+/// that is away: the group stays as it is until the disk is back.
+pub fn partition_step(
+    now: &Members,
+    wanted: &[DiskId],
+    me: DiskId,
+    alive: impl Fn(DiskId) -> bool,
+) -> Option<Step> {
+    let voters: BTreeSet<DiskId> = wanted.iter().copied().collect();
+    if now.changing || voters.is_empty() {
+        return leave_joint(now, me);
+    }
+    let mut missing = wanted.iter().copied().filter(|r| !now.contains(*r));
+    if let Some(first) = missing.next() {
+        let there = std::iter::once(first).chain(missing).find(|r| alive(*r));
+        return there.map(Step::AddLearner);
+    }
+    if now.voters == voters {
+        return now.learners.first().copied().map(Step::RemoveLearner);
+    }
+    let there = |r: &DiskId| *r == me || alive(*r);
+    // A replica that comes back may vote once it holds the entry that took it in (`heal`).
+    let taken_in = |r: &DiskId| now.matched.get(r).is_some_and(|at| at + 1 >= now.named_at);
+    let caught_up = |r: &DiskId| now.lag(*r) <= LAG_MAX && taken_in(r);
+    let ready = |r: &DiskId| now.voters.contains(r) || (there(r) && caught_up(r));
+    if !wanted.iter().all(ready) {
+        return None;
+    }
+    if voters.contains(&me) {
+        return vote(now, voters, there);
+    }
+    let can_lead = |r: &&DiskId| now.voters.contains(r) && there(r) && now.lag(**r) <= LAG_MAX;
+    match wanted.iter().find(can_lead) {
+        Some(transferee) => Some(Step::HandOver(*transferee)),
+        None => vote(now, voters.into_iter().chain([me]).collect(), there),
+    }
+}
+
+/// The members that a restored partition should have for now. It takes no writes while it has one voter, so it grows to the
+/// live replicas if they are a majority, and adds the others when they return. No voter is omitted.
+pub fn restore_targets(
+    now: &Members,
+    wanted: Vec<DiskId>,
+    alive: impl Fn(DiskId) -> bool,
+) -> Vec<DiskId> {
+    let mut available = wanted.clone();
+    available.retain(|disk| now.voters.contains(disk) || alive(*disk));
+    let only_grows = now.voters.iter().all(|voter| wanted.contains(voter));
+    match only_grows && 2 * available.len() > wanted.len() {
+        true => available,
+        false => wanted,
+    }
+}
+
+/// A change of voters needs a majority of the new ones; without it the group would stand between two.
+fn vote(now: &Members, voters: BTreeSet<DiskId>, there: impl Fn(&DiskId) -> bool) -> Option<Step> {
+    let present = voters.iter().filter(|r| there(r)).count();
+    let possible = 2 * present > voters.len() && voters != now.voters;
+    possible.then_some(Step::SetVoters(voters))
+}
+
+/// How many of so many brokers should vote on metadata.
+fn metadata_seats(brokers: usize) -> usize {
+    let most = brokers.min(METADATA_VOTERS_MAX);
+    most - usize::from(most.is_multiple_of(2) && most > 0)
+}
+
+/// How many brokers should vote on metadata and do not yet. Until it is 0, the group survives fewer
+/// failures than it is built for. A voter whose disk no broker has any more does not count.
+pub fn missing_metadata_voters(now: &Members, brokers: &BTreeSet<DiskId>) -> usize {
+    let there = now.voters.intersection(brokers).count();
+    let missing = metadata_seats(brokers.len()).saturating_sub(there);
+    // Until a change is committed, the new voters may not count yet.
+    missing.max(usize::from(now.changing))
+}
+
+/// Which of the brokers' disks should vote on metadata: an odd number, those that do already first.
+/// As long as that number is not ready everything stays: two voters are worse than one, as either's
+/// death stops both. Witnesses exist to vote, so they displace other voters, up to a minority of
+/// the seats.
+pub fn metadata_voters(
+    now: &Members,
+    brokers: &BTreeSet<DiskId>,
+    witnesses: &BTreeSet<DiskId>,
+    me: DiskId,
+    alive: impl Fn(DiskId) -> bool,
+) -> BTreeSet<DiskId> {
+    let room = metadata_seats(brokers.len());
+    let votes = |r: &DiskId| now.voters.contains(r);
+    let ready = |r: &DiskId| now.learners.contains(r) && now.lag(*r) <= LAG_MAX && alive(*r);
+    let mut candidates: Vec<DiskId> = brokers
+        .iter()
+        .copied()
+        .filter(|r| votes(r) || ready(r))
+        .collect();
+    candidates.sort_by_key(|r| (*r != me, !(votes(r) && alive(*r)), !votes(r), *r));
+    let seated = candidates.iter().filter(|r| witnesses.contains(r));
+    let seated: BTreeSet<DiskId> = seated.copied().take(room / 2).collect();
+    candidates.sort_by_key(|r| (*r != me, !seated.contains(r)));
+    candidates.truncate(room);
+    if candidates.len() == room {
+        candidates.into_iter().collect()
+    } else {
+        now.voters.clone()
+    }
+}
+
+/// Replaces one voter of the fullest rack by a learner of the emptiest, if that evens them out, so that no rack holds
+/// a majority needlessly. `racks` has the brokers that have a rack and may vote. The leader `me` and witnesses stay.
+pub fn spread_over_racks(
+    now: &Members,
+    racks: &BTreeMap<DiskId, &str>,
+    witnesses: &BTreeSet<DiskId>,
+    me: DiskId,
+    alive: impl Fn(DiskId) -> bool,
+) -> Option<Step> {
+    if now.changing || !now.voters.iter().all(|voter| alive(*voter)) {
+        return None;
+    }
+    let with_rack_size = |disk: &DiskId| {
+        let rack = racks
+            .get(disk)
+            .filter(|_| *disk != me && !witnesses.contains(disk))?;
+        let in_rack = now.voters.iter().filter(|v| racks.get(v) == Some(rack));
+        Some((in_rack.count(), *disk))
+    };
+    let ready = now
+        .learners
+        .iter()
+        .filter(|l| alive(**l) && now.lag(**l) <= LAG_MAX);
+    let (fewest, promoted) = ready.filter_map(with_rack_size).min()?;
+    let (most, demoted) = now.voters.iter().filter_map(with_rack_size).max()?;
+    let kept = now.voters.iter().copied().filter(|voter| *voter != demoted);
+    (most > fewest + 1).then(|| Step::SetVoters(kept.chain([promoted]).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(of: &[u64]) -> BTreeSet<u64> {
+        of.iter().copied().collect()
+    }
+
+    fn members(voters: &[u64], learners: &[u64], matched: &[(u64, u64)]) -> Members {
+        Members {
+            voters: set(voters),
+            learners: set(learners),
+            changing: false,
+            joint: Vec::new(),
+            last_index: 1_000,
+            applied: 1_000,
+            named_at: 1,
+            matched: matched.iter().copied().collect(),
+        }
+    }
+
+    #[test]
+    fn a_new_replica_learns_before_it_votes() {
+        let now = members(&[1], &[], &[]);
+        assert_eq!(
+            next_step(&now, &set(&[1, 2]), &set(&[])),
+            Some(Step::AddLearner(2))
+        );
+        let behind = members(&[1], &[2], &[(2, 10)]);
+        assert_eq!(next_step(&behind, &set(&[1, 2]), &set(&[])), None);
+        let there = members(&[1], &[2], &[(2, 990)]);
+        assert_eq!(
+            next_step(&there, &set(&[1, 2]), &set(&[])),
+            Some(Step::SetVoters(set(&[1, 2])))
+        );
+    }
+
+    #[test]
+    fn nothing_is_begun_while_a_change_is_under_way() {
+        let mut now = members(&[1], &[], &[]);
+        now.changing = true;
+        assert_eq!(next_step(&now, &set(&[1, 2]), &set(&[])), None);
+    }
+
+    #[test]
+    fn a_replaced_replica_goes_with_the_one_that_replaces_it() {
+        let now = members(&[1, 2, 3], &[4], &[(4, 1_000)]);
+        assert_eq!(
+            next_step(&now, &set(&[1, 2, 4]), &set(&[])),
+            Some(Step::SetVoters(set(&[1, 2, 4])))
+        );
+        let done = members(&[1, 2, 4], &[3], &[]);
+        assert_eq!(
+            next_step(&done, &set(&[1, 2, 4]), &set(&[])),
+            Some(Step::RemoveLearner(3))
+        );
+        assert_eq!(
+            next_step(&members(&[1, 2, 4], &[], &[]), &set(&[1, 2, 4]), &set(&[])),
+            None
+        );
+    }
+
+    fn step(now: &Members, wanted: &[u64], dead: &[u64]) -> Option<Step> {
+        partition_step(now, wanted, 1, |r| !dead.contains(&r))
+    }
+
+    #[test]
+    fn an_interrupted_change_ends_with_voters_that_include_the_leader() {
+        let mut now = members(&[1, 2, 3], &[], &[]);
+        now.changing = true;
+        for (old, new) in [([2, 3], [1, 2]), ([1, 3], [1, 2]), ([1, 2], [2, 3])] {
+            now.joint = vec![set(&old), set(&new)];
+            assert_eq!(step(&now, &new, &[]), Some(Step::SetVoters(set(&[1, 2]))));
+        }
+    }
+
+    #[test]
+    fn a_partition_grows_when_all_have_caught_up() {
+        assert_eq!(
+            step(&members(&[1], &[], &[]), &[1, 2, 3], &[2]),
+            Some(Step::AddLearner(3))
+        );
+        let one = members(&[1], &[2, 3], &[(2, 1_000)]);
+        assert_eq!(step(&one, &[1, 2, 3], &[]), None);
+        let both = members(&[1], &[2, 3], &[(2, 1_000), (3, 1_000)]);
+        assert_eq!(
+            step(&both, &[1, 2, 3], &[]),
+            Some(Step::SetVoters(set(&[1, 2, 3])))
+        );
+        assert_eq!(step(&both, &[1, 2, 3], &[3]), None, "it went away again");
+    }
+
+    #[test]
+    fn a_replica_votes_only_when_it_holds_the_entry_that_took_it_in() {
+        let mut now = members(&[1], &[2], &[(2, 994)]);
+        now.named_at = 996;
+        assert_eq!(step(&now, &[1, 2], &[]), None);
+        now.matched.insert(2, 995);
+        let vote = Some(Step::SetVoters(set(&[1, 2])));
+        assert_eq!(step(&now, &[1, 2], &[]), vote);
+    }
+
+    #[test]
+    fn a_leader_that_leaves_hands_over_to_one_that_stays() {
+        let now = members(&[1, 2, 3], &[4], &[(2, 1_000), (3, 1_000), (4, 1_000)]);
+        assert_eq!(step(&now, &[4, 3, 2], &[]), Some(Step::HandOver(3)));
+        assert_eq!(step(&now, &[4, 3, 2], &[3]), Some(Step::HandOver(2)));
+        // The one that took over goes on.
+        assert_eq!(
+            partition_step(&now, &[4, 3, 2], 3, |_| true),
+            Some(Step::SetVoters(set(&[2, 3, 4])))
+        );
+    }
+
+    #[test]
+    fn where_nobody_stays_the_new_ones_vote_before_the_leader_goes() {
+        let now = members(&[1], &[2], &[(2, 1_000)]);
+        assert_eq!(step(&now, &[2], &[]), Some(Step::SetVoters(set(&[1, 2]))));
+        let both = members(&[1, 2], &[], &[(2, 1_000)]);
+        assert_eq!(step(&both, &[2], &[]), Some(Step::HandOver(2)));
+        assert_eq!(step(&both, &[2], &[2]), None);
+    }
+
+    #[test]
+    fn a_move_that_was_cancelled_leaves_no_learner_behind() {
+        let now = members(&[1, 2, 3], &[4], &[]);
+        assert_eq!(step(&now, &[1, 2, 3], &[]), Some(Step::RemoveLearner(4)));
+        assert_eq!(step(&members(&[1, 2, 3], &[], &[]), &[1, 2, 3], &[]), None);
+    }
+
+    #[test]
+    fn voters_are_not_reduced_to_those_that_are_away() {
+        let now = members(&[1, 2, 3], &[], &[(3, 1_000)]);
+        assert_eq!(step(&now, &[1, 2], &[2]), None);
+        assert_eq!(
+            step(&now, &[1, 3], &[2]),
+            Some(Step::SetVoters(set(&[1, 3])))
+        );
+    }
+
+    #[test]
+    fn a_wiped_disk_is_replaced_by_the_new_one() {
+        let old = members(&[1, 2, 3], &[], &[(2, 1_000)]);
+        assert_eq!(step(&old, &[1, 2, 9], &[3]), Some(Step::AddLearner(9)));
+        let there = members(&[1, 2, 3], &[9], &[(2, 1_000), (9, 1_000)]);
+        assert_eq!(
+            step(&there, &[1, 2, 9], &[3]),
+            Some(Step::SetVoters(set(&[1, 2, 9])))
+        );
+    }
+
+    #[test]
+    fn metadata_goes_from_one_voter_to_three() {
+        let brokers = set(&[1, 2, 3]);
+        let one_ready = members(&[1], &[2, 3], &[(2, 1_000)]);
+        assert_eq!(
+            metadata_voters(&one_ready, &brokers, &set(&[]), 1, |_| true),
+            set(&[1])
+        );
+        let both = members(&[1], &[2, 3], &[(2, 1_000), (3, 1_000)]);
+        assert_eq!(
+            metadata_voters(&both, &brokers, &set(&[]), 1, |_| true),
+            brokers
+        );
+        assert_eq!(
+            metadata_voters(&both, &brokers, &set(&[]), 1, |r| r != 3),
+            set(&[1])
+        );
+    }
+
+    #[test]
+    fn a_replaced_disk_is_missing_among_the_metadatas_voters_until_the_new_one_votes() {
+        let missing = |voters: &[u64], brokers: &[u64]| {
+            missing_metadata_voters(&members(voters, &[], &[]), &set(brokers))
+        };
+        assert_eq!(missing(&[1, 2, 3], &[1, 2, 3]), 0);
+        assert_eq!(missing(&[1, 2, 3], &[1, 2, 9]), 1);
+        assert_eq!(missing(&[1, 2, 9], &[1, 2, 9, 10]), 0, "three of four vote");
+        assert_eq!(missing(&[1], &[1, 2]), 0, "two are no better than one");
+        assert_eq!(missing(&[1], &[1, 2, 3, 4, 5, 6]), 4);
+        let begun = Members {
+            changing: true,
+            ..members(&[1, 2, 3], &[], &[])
+        };
+        let missing = missing_metadata_voters(&begun, &set(&[1, 2, 3]));
+        assert_eq!(missing, 1, "it is not committed that they vote");
+    }
+
+    #[test]
+    fn a_lost_metadata_voter_stays_until_its_replacement_is_ready() {
+        let now = members(&[1, 2, 3], &[4], &[(4, 0)]);
+        assert_eq!(
+            metadata_voters(&now, &set(&[1, 2, 4]), &set(&[]), 1, |_| true),
+            set(&[1, 2, 3])
+        );
+    }
+
+    #[test]
+    fn with_two_brokers_left_one_votes() {
+        let now = members(&[1, 2, 3], &[], &[]);
+        assert_eq!(
+            metadata_voters(&now, &set(&[1, 2]), &set(&[]), 2, |_| true),
+            set(&[2])
+        );
+    }
+
+    #[test]
+    fn a_replaced_metadata_voter_makes_room() {
+        let now = members(&[1, 2, 3], &[4], &[(4, 1_000)]);
+        assert_eq!(
+            metadata_voters(&now, &set(&[1, 2, 4]), &set(&[]), 1, |_| true),
+            set(&[1, 2, 4])
+        );
+    }
+
+    #[test]
+    fn five_vote_and_the_sixth_learns() {
+        let all = set(&[1, 2, 3, 4, 5, 6]);
+        let caught_up: Vec<(u64, u64)> = all.iter().map(|r| (*r, 1_000)).collect();
+        let now = members(&[1, 2, 3], &[4, 5, 6], &caught_up);
+        assert_eq!(
+            metadata_voters(&now, &all, &set(&[]), 1, |_| true),
+            set(&[1, 2, 3, 4, 5])
+        );
+    }
+
+    #[test]
+    fn metadata_voters_spread_over_racks_and_then_stay() {
+        let racks: BTreeMap<_, _> = (1..)
+            .zip(["a", "a", "a", "a", "a", "b", "b", "c"])
+            .collect();
+        let (all, none) = (racks.keys().copied().collect(), set(&[]));
+        let mut now = members(&[1, 2, 3, 4, 5], &[6, 7, 8], &[]);
+        let spread = |now: &Members, dead| spread_over_racks(now, &racks, &none, 5, |r| r != dead);
+        assert_eq!(spread(&now, 0), None, "no learner has caught up");
+        now.matched = (1..=8).map(|disk| (disk, 1_000)).collect();
+        assert_eq!(spread(&now, 2), None, "a voter is down");
+        for voters in [[1, 2, 3, 5, 6], [1, 2, 5, 6, 8], [1, 5, 6, 7, 8]] {
+            assert_eq!(spread(&now, 0), Some(Step::SetVoters(set(&voters))));
+            now.voters = set(&voters);
+            assert_eq!(metadata_voters(&now, &all, &none, 5, |_| true), now.voters);
+            now.learners = &all - &now.voters;
+        }
+        assert_eq!(spread(&now, 0), None);
+    }
+
+    #[test]
+    fn witnesses_take_a_minority_of_the_metadata_seats() {
+        let (all, witnesses) = (set(&[1, 2, 3, 4, 5]), set(&[4, 5]));
+        let now = members(&[1, 2, 3], &[4, 5], &[(4, 1_000), (5, 1_000)]);
+        let voters =
+            |brokers: &[u64]| metadata_voters(&now, &set(brokers), &witnesses, 3, |_| true);
+        assert_eq!(voters(&[1, 2, 3, 4]), set(&[1, 3, 4]));
+        assert_eq!(voters(&[2, 3, 4, 5]), set(&[2, 3, 4]));
+        assert_eq!(voters(&[1, 2, 3, 4, 5]), all);
+        let down = metadata_voters(&now, &set(&[1, 2, 3, 4]), &witnesses, 3, |r| r != 4);
+        assert_eq!(down, set(&[1, 2, 3]));
+    }
+}

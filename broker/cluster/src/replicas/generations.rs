@@ -1,0 +1,544 @@
+//! What a disk does with its replica of a partition that was recovered by force: it keeps it, or
+//! throws it away.
+//!
+//! Promise: a replica is never opened again once the metadata, or a leader, names a later
+//! generation. Only the survivor's replica is brought into the new generation, by making it the
+//! group's only voter. Any other counts as a wiped disk, and goes to the trash when the new
+//! generation has a leader. Until then it is kept and serves nothing: the survivor may be lost too,
+//! and then it is the next best. A replica of a later generation than the metadata knows goes on in
+//! that one: metadata that was recovered may have forgotten why.
+//! Invariant: a note on the disk says which generation a replica is of, and is written before the
+//! replica is opened in it. A crash at any point finds either the older note, and all is done
+//! again, or the new one.
+//! A broker opens nothing before its metadata is as new as its own start. So a broker that was away
+//! during a recovery hears of it first. One that was running closes its replica here; until then
+//! its messages carry the old generation, and whoever knows the new one ignores them
+//! (`raft::exchange`).
+//! Metadata that was recovered may be older than a partition's last move. If nothing of a replica
+//! lies here, it may have left, and an older build may have thrown it away without a note (`heal`).
+//! Such a replica begins when its group has a leader, and votes once it holds the entry that names
+//! the members. Otherwise replicas that have forgotten everything could elect one that was away
+//! during the move, and everything that was acknowledged since would be lost.
+//! Not here: whether to recover, and from what (`forced_recovery::rules`).
+
+use super::heal;
+use super::notes;
+use crate::leaders::table::Claim;
+use crate::metadata::command::Recovery;
+use logd_base::metrics;
+use logd_replication::partition::{RemoteStorage, promote_survivor};
+use logd_replication::raft::DiskId;
+use logd_storage::{Disk, Log, LogKey, LogOptions};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tracing::warn;
+
+const FOLDER: &str = "generations";
+
+/// Two writes, on a disk that may be slow or full: other partitions wait to be opened meanwhile.
+pub(crate) const FORCE_PATIENCE: Duration = Duration::from_secs(30);
+
+/// A generation of a partition's group, or the one that the disk has noted for its replica.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Era {
+    pub generation: u32,
+    /// A replica may vote from this term of the generation on; 0 if the term was not noted.
+    #[serde(default)]
+    pub begins: u64,
+}
+
+/// What is to be done with a replica before it is opened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Open(Era),
+    /// Nothing of it is here: it begins empty in this generation.
+    Begin(Era),
+    /// It survives: it becomes the only voter, in this term or a later one.
+    Survive {
+        term: u64,
+    },
+    /// It is of an earlier generation, and the new one has no leader yet.
+    Wait,
+    /// It is of an earlier generation, and this one has a leader.
+    Replace(Era),
+}
+
+/// What the leader of a partition says of its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Led {
+    era: Era,
+    /// The index of the committed entry that names the members; none while they are being changed.
+    pub named: Option<u64>,
+}
+
+/// A replica that is to be opened, and what is known of its partition.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Replica {
+    pub key: LogKey,
+    pub disk: DiskId,
+    pub recovery: Option<Recovery>,
+    pub epochs_after: i32,
+    /// What its leader says, if one is known.
+    pub led: Option<Led>,
+    /// This broker should have it; otherwise it is only left on the disk.
+    pub wanted: bool,
+    /// The metadata was recovered after the group was founded. Even if nothing lies here now, a
+    /// replica may have been here before.
+    pub may_have_left: bool,
+}
+
+impl Led {
+    pub fn by(claim: &Claim) -> Self {
+        Self {
+            era: Era {
+                generation: claim.generation,
+                begins: claim.term,
+            },
+            named: claim.settled_at.checked_sub(1),
+        }
+    }
+}
+
+impl Replica {
+    /// The generation that the metadata knows.
+    fn told(&self) -> Era {
+        self.recovery.map_or_else(Era::default, |r| Era {
+            generation: r.generation,
+            begins: r.term,
+        })
+    }
+
+    /// Which entry a replica must hold before it votes, if it may have forgotten everything; none
+    /// until a leader says it.
+    fn floor(&self, era: Era) -> Option<u64> {
+        let led = self.led.filter(|l| l.era.generation == era.generation);
+        Some(led?.named?.max(heal::FIRST))
+    }
+}
+
+fn later(one: Era, other: Era) -> Era {
+    match one.generation >= other.generation {
+        true => one,
+        false => other,
+    }
+}
+
+fn judge(replica: &Replica, noted: Era, lies: bool) -> Verdict {
+    let (told, led) = (replica.told(), replica.led.map(|led| led.era));
+    // Metadata that was recovered may know less than the leaders, and less than the notes here.
+    let latest = later(told, led.unwrap_or_default());
+    if lies && noted.generation > latest.generation {
+        return match noted.begins {
+            0 => Verdict::Wait,
+            _ => Verdict::Open(noted),
+        };
+    }
+    if noted.generation == latest.generation {
+        let known = if noted.begins > 0 { noted } else { latest };
+        return Verdict::Open(later(told, known));
+    }
+    let survivor = replica.recovery.filter(|r| {
+        r.survivor == replica.disk
+            && r.generation == latest.generation
+            && latest.generation > noted.generation
+    });
+    match (survivor, lies) {
+        (Some(recovery), true) => Verdict::Survive {
+            term: recovery.term,
+        },
+        // It had a log when it was chosen as the survivor, and the log is gone.
+        (Some(_), false) => Verdict::Wait,
+        (None, false) => Verdict::Begin(latest),
+        (None, true) if led.is_some_and(|led| led.generation == latest.generation) => {
+            Verdict::Replace(latest)
+        }
+        (None, true) => Verdict::Wait,
+    }
+}
+
+/// The generation of a replica, as its disk has noted it.
+///
+/// # Errors
+/// If there is a note and it cannot be read.
+pub(crate) fn noted(data_dir: &Path, key: LogKey) -> io::Result<Era> {
+    let note = notes::read(&notes::path_of(data_dir, FOLDER, key))?;
+    Ok(note.unwrap_or_default())
+}
+
+fn note(data_dir: &Path, key: LogKey, era: Era) -> io::Result<()> {
+    notes::write(&notes::path_of(data_dir, FOLDER, key), &era)
+}
+
+/// Deletes the notes about these topics, which are deleted. Notes about replicas that are elsewhere
+/// now stay, as those may come back.
+///
+/// # Errors
+/// If a note stays.
+pub(super) fn forget_topics(data_dir: &Path, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
+    notes::forget_topics(data_dir, FOLDER, topics)
+}
+
+/// A log that may be opened.
+pub(super) struct Ready {
+    pub log: Log,
+    /// The index that it must reach before it votes.
+    pub floor: u64,
+    pub era: Era,
+}
+
+enum Prepared {
+    Ready(Ready),
+    Survivor { log: Log, term: u64 },
+    Nothing,
+}
+
+/// Brings a replica's log into its partition's generation; `None` if it is not to be opened, or not yet.
+///
+/// # Errors
+/// If the log or its notes cannot be read or written: all of it is tried again.
+pub(super) async fn bring(
+    data_dir: PathBuf,
+    disk: Disk,
+    options: LogOptions,
+    replica: Replica,
+    bucket: Option<&dyn RemoteStorage>,
+) -> Result<Option<Ready>, String> {
+    let (dir, on) = (data_dir.clone(), disk.clone());
+    let prepared = off_the_loop(move || prepare(&dir, &on, options, &replica)).await?;
+    let (log, term) = match prepared {
+        Prepared::Ready(ready) => return Ok(Some(ready)),
+        Prepared::Nothing => return Ok(None),
+        Prepared::Survivor { log, term } => (log, term),
+    };
+    let recovery = replica.recovery.unwrap_or_default();
+    let forced = promote_survivor(
+        &log,
+        replica.disk,
+        term,
+        recovery.manifest,
+        replica.epochs_after,
+        bucket,
+    );
+    // What was written by then does no harm: the next try does all of it again.
+    let forced = tokio::time::timeout(FORCE_PATIENCE, forced).await;
+    let forced =
+        forced.map_err(|_| format!("its disk or the bucket took more than {FORCE_PATIENCE:?}"))?;
+    let term = forced.map_err(|e| format!("it cannot become the only voter: {e}"))?;
+    let era = Era {
+        generation: replica.told().generation,
+        begins: term,
+    };
+    let bounds = log.bounds();
+    off_the_loop(move || {
+        // Entries that the survivor had lost before are lost for good, so it need not reach its old
+        // floor.
+        heal::forget(&data_dir, replica.key);
+        note(&data_dir, replica.key, era).map_err(said)
+    })
+    .await?;
+    let floor = 0;
+    if recovery.is_restore {
+        return Ok(Some(Ready { log, floor, era }));
+    }
+    metrics::partition_forced();
+    let generation = era.generation;
+    warn!(
+        log = %replica.key,
+        generation,
+        term,
+        end_offset = bounds.end_offset,
+        "a partition was recovered by force from this replica: records held only by other replicas are lost"
+    );
+    Ok(Some(Ready { log, floor, era }))
+}
+
+async fn off_the_loop<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.unwrap_or_else(|e| Err(e.to_string()))
+}
+
+fn said(error: io::Error) -> String {
+    format!("its generation marker file: {error}")
+}
+
+fn prepare(
+    data_dir: &Path,
+    disk: &Disk,
+    options: LogOptions,
+    replica: &Replica,
+) -> Result<Prepared, String> {
+    let key = replica.key;
+    let known = noted(data_dir, key).map_err(said)?;
+    let bounds = disk.log(key).map(|log| log.bounds());
+    let holds = bounds.as_ref().is_some_and(|b| b.last.is_some());
+    let open = |era: Era| {
+        if holds || may_begin(data_dir, replica, era)? {
+            let (log, floor) = heal::open(data_dir, disk, key, options)?;
+            return Ok(Prepared::Ready(Ready { log, floor, era }));
+        }
+        Ok(Prepared::Nothing)
+    };
+    let begin = |era: Era| {
+        if era.generation <= known.generation {
+            note(data_dir, key, era).map_err(said)?;
+            return open(era);
+        }
+        // Nothing that it had or promised in an earlier generation counts in this one.
+        heal::forget(data_dir, key);
+        note(data_dir, key, era).map_err(said)?;
+        let (log, floor) = heal::open(data_dir, disk, key, options)?;
+        Ok(Prepared::Ready(Ready { log, floor, era }))
+    };
+    match judge(replica, known, bounds.is_some()) {
+        Verdict::Open(era) => {
+            if era.generation > replica.told().generation {
+                warn!(
+                    log = %key,
+                    generation = era.generation,
+                    "the metadata has no record of this replica's forced recovery; keeping the replica"
+                );
+            }
+            if known.begins == 0 && era.begins > 0 {
+                // Metadata that is recovered later may not know it any more.
+                note(data_dir, key, era).map_err(said)?;
+            }
+            open(era)
+        }
+        Verdict::Wait => Ok(Prepared::Nothing),
+        Verdict::Begin(era) => begin(era),
+        Verdict::Survive { term } => {
+            let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
+            // If the log was open until now, it must go on where it stood, not at the last
+            // checkpoint.
+            if replica.recovery.is_none_or(|recovery| !recovery.is_restore) {
+                disk.checkpoint().map_err(|e| e.to_string())?;
+            }
+            Ok(Prepared::Survivor { log, term })
+        }
+        Verdict::Replace(era) => {
+            disk.delete_log(key).map_err(|e| e.to_string())?;
+            let generation = era.generation;
+            warn!(log = %key, generation, "a replica from before a forced recovery moved to the trash");
+            if replica.wanted {
+                return begin(era);
+            }
+            note(data_dir, key, era).map_err(said)?;
+            Ok(Prepared::Nothing)
+        }
+    }
+}
+
+/// Whether a replica may be opened of which nothing is here. If it must hold some entry before it
+/// votes, that is noted first.
+fn may_begin(data_dir: &Path, replica: &Replica, era: Era) -> Result<bool, String> {
+    let said = |e: io::Error| format!("its rebuild marker file: {e}");
+    if !replica.may_have_left || heal::remembers(data_dir, replica.key).map_err(said)? {
+        return Ok(true);
+    }
+    let Some(floor) = replica.floor(era) else {
+        return Ok(false);
+    };
+    heal::set_floor(data_dir, replica.key, floor).map_err(said)?;
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_replication::test_support::{disk_at, records};
+    use logd_storage::EntryId;
+
+    const KEY: LogKey = LogKey {
+        topic: [4; 16],
+        partition: 2,
+    };
+
+    fn era(generation: u32, begins: u64) -> Era {
+        Era { generation, begins }
+    }
+
+    fn judge(replica: &Replica, noted: u32, lies: bool) -> Verdict {
+        super::judge(replica, era(noted, 900), lies)
+    }
+
+    fn replica(disk: DiskId, led: Option<u32>) -> Replica {
+        Replica {
+            key: KEY,
+            disk,
+            recovery: Some(Recovery {
+                generation: 2,
+                survivor: 1,
+                term: 1_000,
+                ..Recovery::default()
+            }),
+            led: led.map(|generation| Led {
+                era: era(generation, 1_005),
+                named: Some(4),
+            }),
+            wanted: true,
+            may_have_left: false,
+            epochs_after: 0,
+        }
+    }
+
+    #[test]
+    fn only_the_survivor_goes_on_and_only_once() {
+        let survives = Verdict::Survive { term: 1_000 };
+        assert_eq!(judge(&replica(1, None), 0, true), survives);
+        assert_eq!(judge(&replica(1, None), 1, true), survives);
+        let open = Verdict::Open(era(2, 1_000));
+        assert_eq!(judge(&replica(1, None), 2, true), open);
+        assert_eq!(judge(&replica(1, None), 0, false), Verdict::Wait, "no log");
+        assert_eq!(judge(&replica(1, None), 2, false), open, "it moved back");
+    }
+
+    #[test]
+    fn what_is_of_the_past_is_kept_until_the_new_generation_is_led() {
+        assert_eq!(judge(&replica(3, None), 0, true), Verdict::Wait);
+        assert_eq!(judge(&replica(3, Some(1)), 0, true), Verdict::Wait);
+        let (now, later) = (era(2, 1_000), era(3, 1_005));
+        assert_eq!(judge(&replica(3, Some(2)), 0, true), Verdict::Replace(now));
+        assert_eq!(judge(&replica(3, None), 0, false), Verdict::Begin(now));
+        assert_eq!(judge(&replica(3, None), 2, true), Verdict::Open(now));
+        // Whoever leads knows of a recovery that the metadata does not know of (yet, or any more).
+        assert_eq!(
+            judge(&replica(3, Some(3)), 2, true),
+            Verdict::Replace(later)
+        );
+        assert_eq!(
+            judge(&replica(1, Some(3)), 0, true),
+            Verdict::Replace(later)
+        );
+        assert_eq!(judge(&replica(3, Some(3)), 2, false), Verdict::Begin(later));
+        let never = Replica {
+            recovery: None,
+            ..replica(3, None)
+        };
+        assert_eq!(judge(&never, 0, true), Verdict::Open(era(0, 0)));
+    }
+
+    #[test]
+    fn what_lost_metadata_had_decided_goes_on() {
+        let never = |led| Replica {
+            recovery: None,
+            ..replica(3, led)
+        };
+        for led in [None, Some(0)] {
+            let verdict = judge(&never(led), 1, true);
+            assert_eq!(verdict, Verdict::Open(era(1, 900)));
+            let since_when_is_not_known = super::judge(&never(led), era(1, 0), true);
+            assert_eq!(since_when_is_not_known, Verdict::Wait, "it is kept");
+        }
+        assert_eq!(judge(&never(None), 1, false), Verdict::Begin(era(0, 0)));
+        // A later recovery counts: generations that recovered metadata gives are above all earlier
+        // ones.
+        let later = Replica {
+            recovery: Some(Recovery {
+                generation: (1 << 16) + 1,
+                survivor: 3,
+                term: 2_000,
+                ..Recovery::default()
+            }),
+            ..replica(3, None)
+        };
+        let survives = Verdict::Survive { term: 2_000 };
+        assert_eq!(judge(&later, 1, true), survives);
+    }
+
+    async fn with_entries(disk: &Disk) {
+        let log = disk.open_log(KEY, LogOptions::default()).unwrap();
+        let (tell, told) = tokio::sync::oneshot::channel();
+        let done = Box::new(move |result: io::Result<()>| tell.send(result).unwrap());
+        log.append(records(3, 0..10), done).unwrap();
+        told.await.unwrap().unwrap();
+    }
+
+    /// The log and its floor.
+    async fn bring(dir: &Path, disk: &Disk, replica: Replica) -> Option<(Log, u64)> {
+        let brought = super::bring(
+            dir.into(),
+            disk.clone(),
+            LogOptions::default(),
+            replica,
+            None,
+        );
+        let ready = brought.await.unwrap()?;
+        Some((ready.log, ready.floor))
+    }
+
+    #[tokio::test]
+    async fn a_survivor_keeps_its_log_behind_which_it_stands_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = disk_at(dir.path());
+        with_entries(&disk).await;
+        heal::set_floor(dir.path(), KEY, 50).unwrap();
+        let (log, floor) = bring(dir.path(), &disk, replica(1, None)).await.unwrap();
+        let last = EntryId {
+            term: 1_000,
+            index: 10,
+        };
+        assert_eq!((log.bounds().last, floor), (Some(last), 0));
+        assert_eq!(log.bounds().end_offset, 10);
+        // A crash before the note was made: all of it once more, and no harm done.
+        forget_topics(dir.path(), &BTreeSet::from([KEY.topic])).unwrap();
+        bring(dir.path(), &disk, replica(1, None)).await.unwrap();
+        let last = EntryId {
+            term: 1_001,
+            index: 11,
+        };
+        assert_eq!(log.bounds().last, Some(last));
+        bring(dir.path(), &disk, replica(1, None)).await.unwrap();
+        assert_eq!(log.bounds().last, Some(last), "once it is noted it is over");
+    }
+
+    #[tokio::test]
+    async fn a_replica_of_the_past_waits_and_is_then_thrown_away_for_good() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = disk_at(dir.path());
+        with_entries(&disk).await;
+        assert!(bring(dir.path(), &disk, replica(3, None)).await.is_none());
+        assert!(
+            disk.log(KEY).is_some(),
+            "kept: the survivor may be lost too"
+        );
+        let elsewhere = Replica {
+            wanted: false,
+            ..replica(3, Some(2))
+        };
+        assert!(bring(dir.path(), &disk, elsewhere).await.is_none());
+        assert!(disk.log(KEY).is_none());
+        let (log, _) = bring(dir.path(), &disk, replica(3, None)).await.unwrap();
+        assert_eq!(log.bounds().last, None);
+        // What it writes from now on is of the new generation.
+        with_entries(&disk).await;
+        let (log, _) = bring(dir.path(), &disk, replica(3, Some(2))).await.unwrap();
+        assert_eq!(log.bounds().end_offset, 10);
+    }
+
+    #[tokio::test]
+    async fn what_may_have_left_before_the_metadata_was_recovered_begins_with_a_leaders_word() {
+        let (dir, never) = (tempfile::tempdir().unwrap(), None);
+        let disk = disk_at(dir.path());
+        let replica = |led| Replica {
+            recovery: never,
+            may_have_left: true,
+            ..replica(3, led)
+        };
+        assert!(bring(dir.path(), &disk, replica(None)).await.is_none());
+        let mut changing = replica(Some(0));
+        changing.led.as_mut().unwrap().named = None;
+        assert!(bring(dir.path(), &disk, changing).await.is_none());
+        let (log, floor) = bring(dir.path(), &disk, replica(Some(0))).await.unwrap();
+        assert_eq!((log.bounds().last, floor), (None, 4));
+        // The log and its floor are kept, so a restart needs no leader.
+        drop((log, disk));
+        let disk = disk_at(dir.path());
+        let (_, floor) = bring(dir.path(), &disk, replica(None)).await.unwrap();
+        assert_eq!(floor, 4);
+    }
+}

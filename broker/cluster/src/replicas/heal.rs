@@ -1,0 +1,250 @@
+//! What a disk remembers of replicas whose logs it throws away: damaged ones, which their group's leader writes again,
+//! and those that are elsewhere now, and may be asked to come back.
+//!
+//! Promise: such a replica votes for nobody until it holds everything that relied on its copy.
+//! Otherwise the damage of one disk and the absence of one broker together could undo what a
+//! majority had, and replicas that have left could elect an older copy that was away meanwhile. Its
+//! vote survives, so it never votes for two candidates in one term.
+//! Invariant: a note on the disk says how far it must come (its *floor*) before anything is thrown away,
+//! and goes only when the replica is there, or its topic is deleted. A crash at any point finds either the old log and
+//! the note, or the new log and the note.
+//! Not here: finding damage (reads, and the scrubber), and a group with one voter: there is nobody to
+//! write it again, and what can still be read is worth more.
+
+use super::notes;
+use bytes::Bytes;
+use logd_storage::{Disk, Log, LogKey, LogOptions};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use tracing::{info, warn};
+
+const FOLDER: &str = "healing";
+
+/// The lowest floor: 0 stands for none.
+pub(super) const FIRST: u64 = 1;
+
+/// What a replica that is written again must not forget.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Note {
+    /// It votes once it holds this index.
+    floor: u64,
+    /// Its vote, as the log kept it.
+    vote: Option<Vec<u8>>,
+    /// The log is gone, and the vote is in the new one.
+    replaced: bool,
+}
+
+fn path_of(data_dir: &Path, key: LogKey) -> PathBuf {
+    notes::path_of(data_dir, FOLDER, key)
+}
+
+fn read(path: &Path) -> io::Result<Option<Note>> {
+    notes::read(path)
+}
+
+fn write(path: &Path, note: &Note) -> io::Result<()> {
+    notes::write(path, note)
+}
+
+/// Notes that a damaged log is to be written again. Durable on return.
+///
+/// # Errors
+/// If the note cannot be written: then nothing is thrown away.
+pub fn begin(data_dir: &Path, log: &Log) -> io::Result<()> {
+    let path = path_of(data_dir, log.key());
+    // A log that is damaged again before it is whole must still come as far as it had been.
+    let floor = read(&path)?.map_or(0, |note| note.floor);
+    let last = log.bounds().last.map_or(0, |id| id.index);
+    write(
+        &path,
+        &Note {
+            floor: floor.max(last),
+            vote: log.vote().map(|v| v.to_vec()),
+            replaced: false,
+        },
+    )
+}
+
+/// Notes that a replica leaves, because the entry `named` names other members. If it comes back, it
+/// votes once it holds that entry: replicas that lack it may still think that this disk is a voter.
+/// Durable on return.
+///
+/// # Errors
+/// If the note cannot be written: then the replica stays.
+pub fn leave(data_dir: &Path, log: &Log, named: u64) -> io::Result<()> {
+    let note = Note {
+        floor: named.max(FIRST),
+        vote: log.vote().map(|v| v.to_vec()),
+        replaced: false,
+    };
+    write(&path_of(data_dir, log.key()), &note)
+}
+
+/// Whether anything is remembered of a replica.
+///
+/// # Errors
+/// If there is a note and it cannot be read.
+pub(super) fn remembers(data_dir: &Path, key: LogKey) -> io::Result<bool> {
+    Ok(read(&path_of(data_dir, key))?.is_some())
+}
+
+/// Notes how far a replica must come before it votes, if it lacks entries that it had acknowledged.
+/// Durable on return.
+///
+/// # Errors
+/// If the note cannot be written.
+pub fn set_floor(data_dir: &Path, key: LogKey, floor: u64) -> io::Result<()> {
+    let path = path_of(data_dir, key);
+    let known = read(&path)?;
+    let note = Note {
+        floor: floor.max(known.as_ref().map_or(0, |n| n.floor)),
+        vote: known.as_ref().and_then(|n| n.vote.clone()),
+        replaced: known.is_none_or(|n| n.replaced),
+    };
+    write(&path, &note)
+}
+
+/// Opens a replica's log; one that is to be written again is thrown away first. Says how far it must
+/// come before it votes. Blocks.
+///
+/// # Errors
+/// If the log cannot be opened, or the note or the vote cannot be read or written.
+pub fn open(
+    data_dir: &Path,
+    disk: &Disk,
+    key: LogKey,
+    options: LogOptions,
+) -> Result<(Log, u64), String> {
+    let said = |e: io::Error| format!("its rebuild marker file: {e}");
+    let path = path_of(data_dir, key);
+    let Some(note) = read(&path).map_err(said)? else {
+        let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
+        return Ok((log, 0));
+    };
+    if !note.replaced && disk.log(key).is_some() {
+        disk.delete_log(key).map_err(|e| e.to_string())?;
+        warn!(log = %key, floor = note.floor, "discarding a replica's log to rebuild it from the leader");
+    }
+    let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
+    if !note.replaced {
+        if let Some(vote) = &note.vote {
+            save_vote(&log, Bytes::copy_from_slice(vote))?;
+        }
+        let replaced = Note {
+            replaced: true,
+            ..note.clone()
+        };
+        write(&path, &replaced).map_err(said)?;
+    }
+    Ok((log, note.floor))
+}
+
+fn save_vote(log: &Log, vote: Bytes) -> Result<(), String> {
+    let (tell, told) = std::sync::mpsc::channel();
+    let done = move |result| drop(tell.send(result));
+    log.save_vote(vote, Box::new(done))
+        .map_err(|e| e.to_string())?;
+    match told.recv() {
+        Ok(result) => result.map_err(|e: io::Error| e.to_string()),
+        Err(_) => Err("the disk's committer stopped".into()),
+    }
+}
+
+/// Forgets a note whose replica is as far as it must be.
+pub fn end(data_dir: &Path, key: LogKey) {
+    if forget(data_dir, key) {
+        info!(log = %key, "replica rebuilt");
+    }
+}
+
+/// Forgets all that is noted of these topics, which are deleted.
+///
+/// # Errors
+/// If a note stays.
+pub(super) fn forget_topics(data_dir: &Path, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
+    notes::forget_topics(data_dir, FOLDER, topics)
+}
+
+/// Forgets a note; false if there is none.
+pub fn forget(data_dir: &Path, key: LogKey) -> bool {
+    match notes::remove(&path_of(data_dir, key)) {
+        Ok(there) => there,
+        Err(error) => {
+            warn!(%error, "cannot remove a rebuild marker file; after a restart the replica must catch up again before it votes");
+            false
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_replication::test_support::{disk_at, records};
+
+    const KEY: LogKey = LogKey {
+        topic: [3; 16],
+        partition: 1,
+    };
+
+    fn with_entries(disk: &Disk, last: u64) -> Log {
+        let log = disk.open_log(KEY, LogOptions::default()).unwrap();
+        let (tell, told) = std::sync::mpsc::channel();
+        let done = Box::new(move |result: io::Result<()>| tell.send(result).unwrap());
+        log.append(records(1, 0..last + 1), done).unwrap();
+        told.recv().unwrap().unwrap();
+        save_vote(&log, Bytes::from_static(b"vote")).unwrap();
+        log
+    }
+
+    #[test]
+    fn a_replaced_log_is_empty_and_remembers_its_vote_and_how_far_it_was() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = disk_at(dir.path());
+        begin(dir.path(), &with_entries(&disk, 9)).unwrap();
+        for _ in 0..2 {
+            let (log, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+            assert_eq!((log.bounds().last, floor), (None, 9));
+            assert_eq!(log.vote().as_deref(), Some(&b"vote"[..]));
+        }
+        end(dir.path(), KEY);
+        let (_, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+        assert_eq!(floor, 0);
+    }
+
+    #[test]
+    fn damage_before_it_is_whole_again_does_not_lower_the_floor() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = disk_at(dir.path());
+        begin(dir.path(), &with_entries(&disk, 9)).unwrap();
+        let (log, _) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+        begin(dir.path(), &log).unwrap();
+        let (_, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+        assert_eq!(floor, 9);
+    }
+
+    #[test]
+    fn a_replica_that_left_comes_back_with_its_vote_and_a_floor_until_its_topic_is_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = disk_at(dir.path());
+        leave(dir.path(), &with_entries(&disk, 9), 4).unwrap();
+        disk.delete_log(KEY).unwrap();
+        let (log, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+        assert_eq!((log.bounds().last, floor), (None, 4));
+        assert_eq!(log.vote().as_deref(), Some(&b"vote"[..]));
+        forget_topics(dir.path(), &BTreeSet::from([[4; 16]])).unwrap();
+        assert!(remembers(dir.path(), KEY).unwrap());
+        forget_topics(dir.path(), &BTreeSet::from([KEY.topic])).unwrap();
+        assert!(!remembers(dir.path(), KEY).unwrap());
+    }
+
+    #[test]
+    fn a_healthy_log_is_left_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = disk_at(dir.path());
+        with_entries(&disk, 4);
+        let (log, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+        assert_eq!((log.bounds().last.map(|id| id.index), floor), (Some(4), 0));
+    }
+}

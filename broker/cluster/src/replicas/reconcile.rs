@@ -1,0 +1,688 @@
+//! Compares what should run on this broker with what does: a pure difference, and the loop that
+//! acts on it.
+//!
+//! Invariant: data is deleted for one of three reasons. There is a tombstone for the topic. Or the
+//! partition should be elsewhere, and its leader has said, later than anything this replica knows,
+//! that this disk is no member. Or the metadata says that another replica survived a forced
+//! recovery, and that one leads (`generations`).
+//! A log that belongs to no known topic stays, as this broker's metadata may be out of date. A
+//! replica that is no longer a target is opened all the same, because its group may still need its
+//! vote.
+
+use super::configure::Configurer;
+use super::generations::{self, Led, Ready};
+use super::heal;
+use crate::leaders::claims::ClaimQueue;
+use crate::leaders::election::disclaim_leadership;
+use crate::leaders::manager::LeadershipManager;
+use crate::leaders::policy::transfer::TransferReason;
+use crate::leaders::table::{Claim, LeaderTable};
+use crate::metadata::command::{Command, TopicId};
+use crate::metadata::failovers::Failover;
+use crate::metadata::mirror_state::MirrorState;
+use crate::metadata::state::{ClusterState, Topic};
+use crate::metadata_client::MetadataClient;
+use futures_util::future::BoxFuture;
+use logd_base::config::live::DynamicConfig;
+use logd_proto::Uuid;
+use logd_replication::partition::{Partition, PartitionSpec, Registry, RemoteStorage};
+use logd_replication::peers::FailureDetector;
+use logd_replication::raft::{DiskId, Outlook};
+use logd_storage::{Disk, LogKey};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::{debug, error, info, warn};
+
+/// Groups opened at once: each costs a few tasks and an election, which share syncs.
+const OPENING_AT_ONCE: usize = 256;
+
+/// How long a failed opening or deletion, or a group that ended, waits for another try.
+const LOOK_AGAIN: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Action {
+    Open {
+        topic: Arc<Topic>,
+        index: i32,
+    },
+    Delete {
+        topic: Uuid,
+        index: i32,
+    },
+    /// The partition goes on without this replica.
+    Release {
+        topic: Uuid,
+        index: i32,
+    },
+}
+
+/// What a replica knows of its own membership.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Own {
+    pub disk: u64,
+    pub generation: u32,
+    pub term: u64,
+    /// One more than the index of the last entry here that names the members; 0 for none.
+    pub named_at: u64,
+}
+
+/// Whether the leader has said, later than anything this replica knows, that its disk is no member.
+pub fn let_go(own: Own, claim: Option<&Claim>) -> bool {
+    claim.is_some_and(|c| {
+        let later = c.term >= own.term && c.settled_at > 0 && c.settled_at >= own.named_at;
+        let led = !c.voters.is_empty() && c.generation == own.generation;
+        later && led && !c.voters.contains(&own.disk) && !c.learners.contains(&own.disk)
+    })
+}
+
+/// What to do so that this broker holds what the state says. `released`: replicas held here whose leader
+/// has let them go.
+pub fn diff(
+    state: &ClusterState,
+    node: i32,
+    held: &BTreeSet<(Uuid, i32)>,
+    released: &BTreeSet<(Uuid, i32)>,
+    on_disk: &[LogKey],
+) -> Vec<Action> {
+    let key = |k: &LogKey| (Uuid::from_bytes(k.topic), k.partition as i32);
+    let lying: BTreeSet<(Uuid, i32)> = on_disk.iter().map(key).collect();
+    let mut actions = Vec::new();
+    for topic in state.topics.values() {
+        for (index, replicas) in topic.partitions.iter().enumerate() {
+            let key = (topic.id, index as i32);
+            let (topic, index) = (topic.clone(), key.1);
+            let wanted = replicas.contains(&node);
+            if state.remote.is_copying(topic.id, index) {
+                continue;
+            }
+            if !held.contains(&key) && (wanted || lying.contains(&key)) {
+                actions.push(Action::Open { topic, index });
+            } else if held.contains(&key) && !wanted && released.contains(&key) {
+                let topic = key.0;
+                actions.push(Action::Release { topic, index });
+            }
+        }
+    }
+    let dead = |topic: &Uuid| {
+        let left = state.tombstones.get(topic);
+        left.is_some_and(|left| left.contains(&node))
+    };
+    let mut doomed: BTreeSet<(Uuid, i32)> = held
+        .iter()
+        .filter(|(topic, _)| dead(topic))
+        .copied()
+        .collect();
+    doomed.extend(lying.into_iter().filter(|(topic, _)| dead(topic)));
+    actions.extend(
+        doomed
+            .into_iter()
+            .map(|(topic, index)| Action::Delete { topic, index }),
+    );
+    actions
+}
+
+/// What a partition of a topic needs to open on this broker.
+pub type SpecOf = Arc<dyn Fn(&Topic, i32) -> PartitionSpec + Send + Sync>;
+
+/// Opens and deletes replicas as the metadata says. The registry's only writer.
+pub struct ReplicaReconciler {
+    pub(crate) metadata: Arc<MetadataClient>,
+    pub(crate) leadership: Arc<LeadershipManager>,
+    pub(crate) leaders: Arc<LeaderTable>,
+    pub(crate) detector: FailureDetector,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) storage: Disk,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) settings: DynamicConfig,
+    pub(crate) spec: SpecOf,
+    pub(crate) claims: Arc<ClaimQueue>,
+    /// Counts the completed rounds.
+    pub(crate) done: watch::Sender<u64>,
+}
+
+impl ReplicaReconciler {
+    /// Follows the metadata until its group is gone. Every few seconds it tries again what has
+    /// failed.
+    pub async fn run(self) {
+        let (mut view, mut settings) = (self.metadata.watch(), self.settings.watch());
+        loop {
+            let state = view.borrow_and_update().clone();
+            settings.mark_unchanged();
+            self.round(&state).await;
+            self.done.send_modify(|n| *n += 1);
+            let gone = tokio::select! {
+                changed = view.changed() => changed.is_err(),
+                Ok(()) = settings.changed() => false,
+                () = tokio::time::sleep(self.registry.pause(LOOK_AGAIN)) => false,
+            };
+            if gone {
+                return;
+            }
+        }
+    }
+
+    /// Closes groups whose core has ended; the difference then opens them again.
+    async fn drop_failed(&self) {
+        for partition in self.registry.all() {
+            if let Some(why) = partition.raft().failure() {
+                error!(
+                    topic = partition.topic(),
+                    partition = partition.index(),
+                    why,
+                    "a partition's Raft group stopped; reopening it"
+                );
+                self.registry
+                    .remove(&partition.topic_id(), partition.index());
+                partition.raft().close().await;
+            }
+        }
+    }
+
+    /// Closes replicas whose partitions were recovered by force since they were opened.
+    async fn close_outdated(&self, state: &ClusterState) {
+        for partition in self.registry.all() {
+            let (id, index) = (partition.topic_id(), partition.index());
+            let known = state.topics.get(&id).map(|t| t.generation(index));
+            // Metadata that was recovered may not know of a partition's forced recovery, but the
+            // partition's leader does.
+            let led = self.leaders.get(&id, index);
+            let latest = known.max(led.map(|claim| claim.generation));
+            if latest.is_some_and(|latest| latest > partition.generation()) {
+                let (topic, generation) = (partition.topic(), partition.generation());
+                warn!(
+                    topic,
+                    partition = index,
+                    generation,
+                    "a replica is closed: its partition was recovered by force"
+                );
+                self.registry.remove(&id, index);
+                partition.raft().close().await;
+            }
+        }
+    }
+
+    /// What is known of a replica before it is opened.
+    fn replica(&self, state: &ClusterState, topic: &Topic, index: i32) -> generations::Replica {
+        let claim = self.leaders.get(&topic.id, index);
+        let target = topic.target(index);
+        generations::Replica {
+            key: LogKey {
+                topic: topic.id.to_bytes(),
+                partition: index as u32,
+            },
+            disk: self.metadata.disk(),
+            recovery: topic.recoveries.get(&index).copied(),
+            epochs_after: topic.epochs_after,
+            led: claim.as_ref().map(Led::by),
+            wanted: target.is_some_and(|t| t.contains(&self.metadata.node_id())),
+            may_have_left: state.generation > 0 && topic.moved.contains(&index),
+        }
+    }
+
+    /// Damaged replicas are handed over if they lead, and then closed to be written again by whoever leads.
+    /// One whose leader is gone stays: it may be the last that has what was acknowledged.
+    async fn heal(&self) {
+        for partition in self.registry.all() {
+            if partition.is_rebuilt() {
+                heal::end(&self.data_dir, partition.key());
+            }
+            if !partition.is_damaged() || partition.raft().is_alone() {
+                continue;
+            }
+            let detector = &self.detector;
+            let handed = if partition.outlook().leads {
+                partition
+                    .transfer_leadership(&[], |disk| {
+                        TransferReason::CorruptReplica.accepts(detector.health(disk))
+                    })
+                    .await
+            } else {
+                Ok(())
+            };
+            let (topic, index) = (partition.topic_id(), partition.index());
+            let led_elsewhere = is_led_elsewhere(&partition.outlook(), |disk| {
+                detector.has_heartbeat_from(disk)
+            });
+            if let (Ok(()), true) = (handed, led_elsewhere) {
+                self.registry.remove(&topic, index);
+                partition.raft().close().await;
+                self.begin_healing(partition.key());
+            }
+        }
+    }
+
+    fn begin_healing(&self, key: LogKey) {
+        let Some(log) = self.storage.log(key) else {
+            return;
+        };
+        if let Err(error) = heal::begin(&self.data_dir, &log) {
+            error!(%error, "cannot rebuild a corrupt replica: its marker file cannot be written");
+        }
+    }
+
+    /// A replica that could not be opened for damage is written again if somebody else serves the partition.
+    fn heal_unopened(&self, topic: &Uuid, index: i32) {
+        let key = LogKey {
+            topic: topic.to_bytes(),
+            partition: index as u32,
+        };
+        let damaged = self
+            .storage
+            .log(key)
+            .is_some_and(|log| log.fenced().is_some());
+        let led = self.leadership.live_claim(topic, index);
+        let elsewhere = led.is_some_and(|claim| claim.node != self.metadata.node_id());
+        if damaged && elsewhere {
+            self.begin_healing(key);
+        }
+    }
+
+    /// Gives up the lead of partitions that could not be opened again: the other replicas can do without this one.
+    async fn give_up_unopened(&self) {
+        let me = self.metadata.node_id();
+        let unopened = self.registry.unopened().into_iter();
+        let led = unopened.filter_map(|(topic, index)| {
+            let claim = self.leaders.get(&topic, index)?;
+            (claim.node == me).then_some(((topic, index), claim.generation))
+        });
+        let led: Vec<_> = led.collect();
+        if !led.is_empty() {
+            disclaim_leadership(&*self.leadership, &led).await;
+        }
+    }
+
+    /// Compares once, and acts on the difference; false if something is left to try again.
+    pub fn round<'a>(&'a self, state: &'a ClusterState) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            self.drop_failed().await;
+            self.close_outdated(state).await;
+            self.heal().await;
+            let all = self.registry.all();
+            let settings = self.settings.snapshot();
+            let mut configurer = Configurer::new(state, &settings.topics);
+            all.iter().for_each(|partition| configurer.apply(partition));
+            let held = all.iter().map(|p| (p.topic_id(), p.index())).collect();
+            let (node, released) = (self.metadata.node_id(), self.released(state, &all));
+            let actions = diff(state, node, &held, &released, &self.storage.logs());
+            let mut clean = true;
+            let mut deleted: BTreeMap<Uuid, usize> = BTreeMap::new();
+            let mut opening = JoinSet::new();
+            for action in actions {
+                match action {
+                    Action::Delete { topic, index } => {
+                        let done = self.delete(topic, index, Why::TopicDeleted).await;
+                        *deleted.entry(topic).or_default() += usize::from(done);
+                        clean &= done;
+                    }
+                    Action::Release { topic, index } => {
+                        let done = self.delete(topic, index, Why::Elsewhere).await;
+                        if done {
+                            info!(topic_id = %TopicId(topic), partition = index, "a reassigned replica moved to the trash");
+                        }
+                        clean &= done;
+                    }
+                    Action::Open { topic, index } => {
+                        if opening.len() >= OPENING_AT_ONCE {
+                            clean &= self.opened(opening.join_next().await, &mut configurer);
+                        }
+                        let replica = self.replica(state, &topic, index);
+                        let (spec, disk) = ((self.spec)(&topic, index), self.storage.clone());
+                        let failover = state.failovers.get(&topic.id, index);
+                        // A mirror's markers come from its source, at the source's offsets.
+                        let is_writable = topic
+                            .mirror
+                            .as_ref()
+                            .is_none_or(|mirror| mirror.state == MirrorState::Promoted);
+                        let bucket = self
+                            .registry
+                            .remote_storage()
+                            .filter(|_| is_writable)
+                            .cloned();
+                        let data_dir = self.data_dir.clone();
+                        opening.spawn(open(spec, disk, data_dir, replica, failover, bucket));
+                    }
+                }
+            }
+            while let Some(result) = opening.join_next().await {
+                clean &= self.opened(Some(result), &mut configurer);
+            }
+            self.give_up_unopened().await;
+            for (topic, replicas) in deleted {
+                info!(topic_id = %TopicId(topic), replicas, "a deleted topic's replicas moved to the trash");
+            }
+            self.reap(state).await;
+            clean
+        })
+    }
+
+    /// Replicas that are no targets and whose leaders have let them go.
+    fn released(&self, state: &ClusterState, all: &[Arc<Partition>]) -> BTreeSet<(Uuid, i32)> {
+        let node = self.metadata.node_id();
+        let leaving = all.iter().filter(|p| {
+            let topic = state.topics.get(&p.topic_id());
+            let target = topic.and_then(|t| t.target(p.index()));
+            target.is_some_and(|t| !t.contains(&node))
+        });
+        let gone = leaving.filter(|p| {
+            let own = Own {
+                disk: self.metadata.disk(),
+                generation: p.generation(),
+                term: p.leadership().term,
+                named_at: p.raft().members().named_at,
+            };
+            let claim = self.leaders.get(&p.topic_id(), p.index());
+            let_go(own, claim.as_ref())
+        });
+        gone.map(|p| (p.topic_id(), p.index())).collect()
+    }
+
+    fn opened(
+        &self,
+        result: Option<Result<Opened, tokio::task::JoinError>>,
+        configurer: &mut Configurer<'_>,
+    ) -> bool {
+        match result {
+            Some(Ok(Ok(None))) => true,
+            Some(Ok(Ok(Some(partition)))) => {
+                let (topic, index) = (partition.topic_id(), partition.index());
+                configurer.apply(&partition);
+                self.registry.insert(partition);
+                self.claims.push(topic, index);
+                true
+            }
+            Some(Ok(Err(Unopened { topic, index, why }))) => {
+                // Said once: it is tried again every few seconds.
+                if self.registry.failure(&topic.1, index).as_ref() != Some(&why) {
+                    error!(
+                        topic = topic.0,
+                        partition = index,
+                        why,
+                        "a partition cannot be opened; this replica is offline"
+                    );
+                }
+                self.registry.fail(topic.1, index, why);
+                self.heal_unopened(&topic.1, index);
+                false
+            }
+            Some(Err(error)) => {
+                error!(%error, "opening a partition panicked");
+                false
+            }
+            None => true,
+        }
+    }
+
+    async fn delete(&self, topic: Uuid, index: i32, why: Why) -> bool {
+        if let Some(partition) = self.registry.remove(&topic, index) {
+            partition.raft().close().await;
+        }
+        let key = LogKey {
+            topic: topic.to_bytes(),
+            partition: index as u32,
+        };
+        let (disk, data_dir) = (self.storage.clone(), self.data_dir.clone());
+        let claim = self.leaders.get(&topic, index);
+        let deleting = move || {
+            // A replica that is elsewhere now may come back.
+            if let (Why::Elsewhere, Some(log)) = (why, disk.log(key)) {
+                let named = claim.and_then(|c| Led::by(&c).named);
+                let named = named.ok_or("its members are being changed again")?;
+                heal::leave(&data_dir, &log, named).map_err(|e| e.to_string())?;
+            }
+            disk.delete_log(key).map_err(|e| e.to_string())
+        };
+        match tokio::task::spawn_blocking(deleting).await {
+            Ok(Ok(())) => {
+                debug!(topic_id = %TopicId(topic), partition = index, ?why, "replica moved to the trash");
+                true
+            }
+            Ok(Err(error)) => {
+                warn!(topic_id = %TopicId(topic), partition = index, ?why, %error, "a replica could not be removed; trying again");
+                false
+            }
+            Err(_) => false,
+        }
+    }
+
+    /// Tells the cluster that nothing of a deleted topic is left here.
+    async fn reap(&self, state: &ClusterState) {
+        let node = self.metadata.node_id();
+        let mut on_disk = self.storage.logs();
+        // A restart would bring these back, and nobody would know any more that they are deleted.
+        on_disk.extend(self.storage.leaving());
+        let on_disk: BTreeSet<[u8; 16]> = on_disk.iter().map(|k| k.topic).collect();
+        let ids: Vec<TopicId> = state
+            .tombstones
+            .iter()
+            .filter(|(t, left)| left.contains(&node) && !on_disk.contains(t.as_bytes()))
+            .map(|(t, _)| TopicId(*t))
+            .collect();
+        if ids.is_empty() {
+            return;
+        }
+        let (data_dir, topics) = (
+            self.data_dir.clone(),
+            ids.iter().map(|id| id.0.to_bytes()).collect(),
+        );
+        let forgotten = tokio::task::spawn_blocking(move || {
+            heal::forget_topics(&data_dir, &topics)?;
+            generations::forget_topics(&data_dir, &topics)
+        });
+        if let Ok(Err(error)) = forgotten.await {
+            warn!(%error, "cannot remove the marker files of deleted topics; retrying later");
+            return;
+        }
+        let node = Some(node);
+        if let Err(error) = self.metadata.propose(Command::Reaped { ids, node }).await {
+            warn!(%error, "tombstones kept for another round");
+        }
+    }
+}
+
+/// Whether another replica leads and is there: it can write this one again.
+fn is_led_elsewhere(outlook: &Outlook, hears: impl Fn(DiskId) -> bool) -> bool {
+    !outlook.leads && outlook.leader.is_some_and(hears)
+}
+
+/// Why a replica goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Why {
+    TopicDeleted,
+    Elsewhere,
+}
+
+/// Nothing, if the replica is not to be opened, or not yet.
+type Opened = Result<Option<Arc<Partition>>, Unopened>;
+
+/// A partition that cannot be opened, and why.
+struct Unopened {
+    topic: (String, Uuid),
+    index: i32,
+    why: String,
+}
+
+async fn open(
+    spec: PartitionSpec,
+    disk: Disk,
+    data_dir: PathBuf,
+    replica: generations::Replica,
+    failover: Option<Failover>,
+    bucket: Option<Arc<dyn RemoteStorage>>,
+) -> Opened {
+    let (topic, index) = ((spec.topic.clone(), spec.topic_id), spec.index);
+    let options = spec.config.log_options();
+    let opened =
+        match generations::bring(data_dir, disk.clone(), options, replica, bucket.as_deref()).await
+        {
+            Ok(Some(Ready { log, floor, era })) => {
+                let mut spec = PartitionSpec {
+                    floor,
+                    generation: era.generation,
+                    begins: era.begins,
+                    ..spec
+                };
+                if let Some(failover) = failover {
+                    failover.restrict(&mut spec, &log);
+                }
+                let opened = Partition::open(spec, disk, log).await;
+                opened.map(Some).map_err(|e| e.to_string())
+            }
+            Ok(None) => Ok(None),
+            Err(error) => Err(error),
+        };
+    opened.map_err(|why| Unopened { topic, index, why })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::command::TopicRecord;
+    use crate::metadata::register::tests::broker;
+
+    fn id(n: u8) -> Uuid {
+        Uuid::from_bytes([n; 16])
+    }
+
+    fn with_topic(n: u8, partitions: Vec<Vec<i32>>) -> ClusterState {
+        let mut s = ClusterState::default();
+        s.apply(Command::RegisterBroker(broker(7, 1, "")));
+        let topic = TopicRecord::new(id(n), format!("t{n}"), partitions);
+        s.apply(Command::CreateTopic(topic));
+        s
+    }
+
+    fn key(n: u8, partition: u32) -> LogKey {
+        LogKey {
+            topic: [n; 16],
+            partition,
+        }
+    }
+
+    #[test]
+    fn only_our_replicas_are_opened_and_only_once() {
+        let state = with_topic(1, vec![vec![1], vec![2], vec![2, 1]]);
+        let held = BTreeSet::from([(id(1), 0)]);
+        let opens: Vec<i32> = diff(&state, 1, &held, &BTreeSet::new(), &[])
+            .into_iter()
+            .map(|a| match a {
+                Action::Open { index, .. } => index,
+                other => panic!("nothing goes: {other:?}"),
+            })
+            .collect();
+        assert_eq!(opens, [2]);
+    }
+
+    #[test]
+    fn a_replica_that_is_no_target_stays_until_its_leader_has_let_it_go() {
+        let state = with_topic(1, vec![vec![2]]);
+        let (held, none) = (BTreeSet::from([(id(1), 0)]), BTreeSet::new());
+        assert_eq!(diff(&state, 1, &held, &none, &[key(1, 0)]), []);
+        let gone = Action::Release {
+            topic: id(1),
+            index: 0,
+        };
+        assert_eq!(diff(&state, 1, &held, &held, &[key(1, 0)]), [gone]);
+        let wanted = with_topic(1, vec![vec![2, 1]]);
+        assert_eq!(diff(&wanted, 1, &held, &held, &[key(1, 0)]), []);
+    }
+
+    #[test]
+    fn a_replica_that_only_lies_on_disk_is_opened_though_it_is_no_target() {
+        let state = with_topic(1, vec![vec![2]]);
+        let none = BTreeSet::new();
+        let actions = diff(&state, 1, &none, &none, &[key(1, 0)]);
+        assert!(matches!(actions[..], [Action::Open { index: 0, .. }]));
+    }
+
+    #[test]
+    fn only_a_later_word_of_the_leader_lets_a_replica_go() {
+        let own = Own {
+            disk: 7,
+            generation: 1,
+            term: 4,
+            named_at: 20,
+        };
+        let claim = |term, settled_at, voters: &[u64]| Claim {
+            generation: 1,
+            term,
+            node: 2,
+            voters: voters.to_vec(),
+            in_sync: vec![],
+            learners: vec![],
+            settled_at,
+        };
+        assert!(let_go(own, Some(&claim(4, 21, &[8, 9]))));
+        assert!(!let_go(own, None), "silence");
+        assert!(!let_go(own, Some(&claim(3, 21, &[8, 9]))), "an older term");
+        assert!(!let_go(own, Some(&claim(4, 19, &[8, 9]))), "before it came");
+        assert!(!let_go(own, Some(&claim(4, 0, &[8, 9]))), "still changing");
+        let before = Claim {
+            generation: 0,
+            ..claim(9, 21, &[8, 9])
+        };
+        assert!(!let_go(own, Some(&before)), "of a group that is no more");
+        assert!(!let_go(own, Some(&claim(4, 21, &[7, 9]))), "it votes");
+        let learning = Claim {
+            learners: vec![7],
+            ..claim(4, 21, &[8, 9])
+        };
+        assert!(!let_go(own, Some(&learning)), "it learns");
+    }
+
+    #[test]
+    fn a_damaged_replica_is_kept_while_its_leader_is_not_there() {
+        let led_by = |leader, leads| Outlook {
+            leader,
+            leads,
+            ..Outlook::default()
+        };
+        let hears_nine = |disk| disk == 9;
+        assert!(is_led_elsewhere(&led_by(Some(9), false), hears_nine));
+        assert!(!is_led_elsewhere(&led_by(Some(8), false), hears_nine));
+        assert!(!is_led_elsewhere(&led_by(None, false), hears_nine));
+        assert!(!is_led_elsewhere(&led_by(Some(9), true), hears_nine));
+    }
+
+    #[test]
+    fn a_log_that_no_topic_claims_is_left_alone() {
+        assert_eq!(
+            diff(
+                &ClusterState::default(),
+                1,
+                &BTreeSet::new(),
+                &BTreeSet::new(),
+                &[key(9, 0)]
+            ),
+            []
+        );
+    }
+
+    #[test]
+    fn a_tombstone_deletes_what_is_held_and_what_only_lies_on_disk() {
+        let mut state = with_topic(1, vec![vec![1], vec![1]]);
+        state.apply(Command::DeleteTopic {
+            id: TopicId(id(1)),
+            epoch: 0,
+        });
+        let held = BTreeSet::from([(id(1), 0)]);
+        let on_disk = [key(1, 0), key(1, 1)];
+        let actions = diff(&state, 1, &held, &BTreeSet::new(), &on_disk);
+        assert_eq!(
+            actions,
+            [
+                Action::Delete {
+                    topic: id(1),
+                    index: 0
+                },
+                Action::Delete {
+                    topic: id(1),
+                    index: 1
+                }
+            ]
+        );
+    }
+}

@@ -1,0 +1,104 @@
+//! Takes a broker from its data directory to a registered member of a cluster.
+//!
+//! An empty broker with seeds creates a cluster only if `membership::bootstrap` allows it. A former member
+//! rejoins its own cluster and no other. A stale copy of a disk never takes part.
+
+use super::handle::Cluster;
+use super::membership::announce::announce_address;
+use super::membership::context::{BrokerContext, BrokerSpec};
+use super::membership::discovery::{ClusterStartError, discover};
+use super::membership::file::MembershipFile;
+use super::membership::registration::{open_metadata, register};
+use super::membership::rejoin::rejoin;
+use super::metadata::command::Refusal;
+use super::peer_requests::PeerRequestRouter;
+use futures_util::future::BoxFuture;
+use logd_proto::rpc::admin;
+use logd_replication::raft::{DiskId, ProposeError};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+/// How long the bootstrapping broker waits for seeds with older builds to join.
+const OLDER_SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns once this broker is registered and its metadata is current. `discovery` publishes its discovery
+/// status; seeds that cannot request it assume an older build.
+///
+/// # Errors
+/// If this broker can never register. Transient causes are logged and waited out.
+pub fn start_cluster<'a>(
+    spec: BrokerSpec,
+    context: BrokerContext,
+    requests: &'a PeerRequestRouter,
+    discovery: &'a watch::Sender<admin::Search>,
+) -> BoxFuture<'a, Result<Arc<Cluster>, ClusterStartError>> {
+    Box::pin(async move {
+        let membership = MembershipFile::read(&context.data_dir)?;
+        context.peers.address_book().advertise(&spec.rpc_addr);
+        let mode = match membership {
+            Some(membership) => rejoin(&spec, &context, membership).await?,
+            None => discover(&spec, &context, discovery).await?,
+        };
+        let metadata = Arc::new(open_metadata(&context, &mode).await?);
+        let cluster = Arc::new(Cluster::new(metadata.clone(), &context));
+        requests.open(&cluster);
+        let node_id = tokio::select! {
+            biased;
+            // A level that is too high also ends the metadata group, but this error says better why.
+            outgrown = metadata.outgrown() => return Err(outgrown.into()),
+            registered = register(&metadata, &spec, &context, &mode) => registered?,
+            start = context.identity.stale_disk_detected() => return Err(stale_disk_error(&context, start)),
+            surpassed = context.identity.superseded() => return Err(surpassed.into()),
+            never = announce_address(&context.peers, &spec.seeds) => match never {},
+            // After a restart of all brokers, none votes before the others have told it what it had
+            // acknowledged.
+            () = cluster.acknowledged.clone().report_to_peers() => {
+                return Err(ProposeError::Stopped("the links to peers are gone".into()).into());
+            }
+        };
+        metadata.set_node_id(node_id);
+        // A new cluster serves no client before the features of its build are usable.
+        if let Some(older) = mode.older_seeds() {
+            await_registered(&cluster, older).await;
+            cluster.controller.set_initial_feature_level().await;
+        } else if metadata.is_controller() {
+            cluster.controller.raise_feature_level().await;
+        }
+        context
+            .identity
+            .set_cluster(cluster.cluster_id(), Some(node_id));
+        let state = cluster.view();
+        info!(
+            cluster_id = cluster.cluster_id(),
+            node_id,
+            witness = spec.witness,
+            brokers = state.brokers.len(),
+            topics = state.topics.len(),
+            partitions = state.partitions(),
+            "metadata loaded"
+        );
+        Ok(cluster)
+    })
+}
+
+/// Waits until these disks are members: they must understand what the cluster uses from then on.
+async fn await_registered(cluster: &Cluster, older: &BTreeSet<DiskId>) {
+    let mut view = cluster.watch();
+    let all = view.wait_for(|state| older.iter().all(|d| state.node_of(*d).is_some()));
+    if tokio::time::timeout(OLDER_SEEDS_TIMEOUT, all)
+        .await
+        .is_err()
+    {
+        warn!(
+            "a seed with an older version took part in bootstrapping the cluster, but has not joined it"
+        );
+    }
+}
+
+fn stale_disk_error(context: &BrokerContext, known: u64) -> ClusterStartError {
+    let start = context.disk.identity().start;
+    ClusterStartError::Refused(Refusal::OldDisk { start, known })
+}
