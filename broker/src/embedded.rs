@@ -164,7 +164,7 @@ mod tests {
     async fn a_dropped_broker_leaves_no_data() {
         let broker = Broker::start().unwrap();
         let (addr, data) = (broker.addr(), broker._data.path().to_owned());
-        logd_client::Client::builder([addr.to_string()])
+        logd_client_core::Client::builder([addr.to_string()])
             .connect()
             .await
             .unwrap();

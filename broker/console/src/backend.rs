@@ -2,7 +2,7 @@
 
 use crate::history::Totals;
 use futures_util::future::BoxFuture;
-use logd_client::{ClientBuilder, Operation, ResourceKind, coordination};
+use logd_client_core::{ClientBuilder, Operation, ResourceKind, coordination};
 use logd_proto::rpc::{admin, backup, mirror, s3};
 use serde::Serialize;
 use std::net::SocketAddr;

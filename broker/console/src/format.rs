@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use logd_client::display::shell_word;
+use logd_client_tools::display::shell_word;
 use serde::{Serialize, Serializer};
 
 /// `1234567` as `1,234,567`.

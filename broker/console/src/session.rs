@@ -5,7 +5,7 @@ use crate::cache::Cache;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::FutureExt;
-use logd_client::{Client, RetryPolicy, coordination};
+use logd_client_core::{Client, RetryPolicy, coordination};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};

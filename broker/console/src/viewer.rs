@@ -8,7 +8,7 @@ use crate::state::ConsoleState;
 use axum::extract::FromRequestParts;
 use http::StatusCode;
 use http::request::Parts;
-use logd_client::{Client, Operation, ResourceKind, coordination};
+use logd_client_core::{Client, Operation, ResourceKind, coordination};
 use logd_proto::rpc::{admin, backup, mirror, s3};
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Why mirroring does not proceed. The messages are for operators.
 
-use logd_client::error::{AdminError, ConsumeError, RequestError};
+use logd_client_core::error::{AdminError, ConsumeError, RequestError};
 use logd_proto::ErrorCode;
 use logd_replication::partition::{AppendError, ReadError};
 use std::fmt::Display;

@@ -3,7 +3,7 @@
 use crate::error::{MirrorError, Result};
 use crate::source::{FetchLimits, FetchPosition, PartitionName, Source, SourceConnection};
 use bytes::Bytes;
-use logd_client::OffsetAt;
+use logd_client_core::OffsetAt;
 use logd_cluster::Topic;
 use logd_proto::Uuid;
 use logd_proto::record_batch::{BatchHeader, batches};

@@ -7,7 +7,7 @@ use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{Config, ListenerConfig};
 use logd_base::login::PasswordVerifier;
 use logd_base::tls::Certificates;
-use logd_client::ClientBuilder;
+use logd_client_core::ClientBuilder;
 use logd_cluster::Cluster;
 use logd_coordinator::{RegistrationError, Runtime};
 use logd_network::authorizer::Authorizer;

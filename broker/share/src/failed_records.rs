@@ -2,7 +2,7 @@
 
 use crate::delivery::FailedRange;
 use bytes::Bytes;
-use logd_client::Record;
+use logd_client_core::Record;
 use logd_proto::record_batch::{self, Records, RecordsError};
 use logd_replication::partition::{Partition, ReadError, RecordBatches};
 use std::collections::VecDeque;

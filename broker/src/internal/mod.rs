@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, FeatureLevel};
 use crate::peers::{Peers, TunnelAcceptor, TunnelDialer};
 use crate::raft::DiskId;
 use futures_util::FutureExt;
-use logd_client::{Client, ClientBuilder, Dialer};
+use logd_client_core::{Client, ClientBuilder, Dialer};
 use logd_kafka::api::{internal_address, internal_listener, node_at_internal_address};
 use logd_kafka::server::InternalListener;
 use logd_service::ClientFactory;

@@ -55,6 +55,16 @@ fn unsafe_is_confined_to_one_file_and_justified() {
     }
 }
 
+/// Users' log filters name `logd_client`, and not the crate that implements it.
+#[test]
+fn the_client_logs_under_its_public_name() {
+    let call = regex::Regex::new(r"\b(trace|debug|info|warn|error)(_span)?!\(").expect("a pattern");
+    for (path, text) in sources("client/core/src") {
+        let named = text.matches("target: LOG_TARGET").count();
+        assert_eq!(call.find_iter(&text).count(), named, "{}", path.display());
+    }
+}
+
 #[test]
 fn no_file_is_too_long() {
     let mut long = Vec::new();

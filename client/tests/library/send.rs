@@ -110,7 +110,7 @@ fn every_future_can_be_sent_to_another_thread() {
         "Election::campaign",
     ];
     let held: BTreeSet<String> = held.into_iter().chain(generic).map(str::to_owned).collect();
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src");
     let mut public = BTreeSet::new();
     futures_in(&sources, &public_types(), &mut public);
     assert_eq!(public, held, "the table above names every public future");
@@ -119,8 +119,8 @@ fn every_future_can_be_sent_to_another_thread() {
 /// The types that the library gives out, by its front page.
 fn public_types() -> BTreeSet<&'static str> {
     let pages = [
-        include_str!("../../src/lib.rs"),
-        include_str!("../../src/coordination/mod.rs"),
+        include_str!("../../core/src/lib.rs"),
+        include_str!("../../core/src/coordination/mod.rs"),
     ];
     let items = pages
         .into_iter()
@@ -137,9 +137,6 @@ fn public_types() -> BTreeSet<&'static str> {
 fn futures_in(folder: &Path, types: &BTreeSet<&str>, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(folder).expect("a readable folder") {
         let path = entry.expect("an entry").path();
-        if path.ends_with("src/bin") {
-            continue;
-        }
         if path.is_dir() {
             futures_in(&path, types, found);
             continue;

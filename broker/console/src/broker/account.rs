@@ -6,7 +6,7 @@ use logd_base::config::live::DynamicConfig;
 use logd_base::config::start::{ClientCertificates, Config};
 use logd_base::login::PasswordVerifier;
 use logd_base::tls::Subject;
-use logd_client::{ClientBuilder, coordination};
+use logd_client_core::{ClientBuilder, coordination};
 use logd_cluster::Cluster;
 use logd_network::authorizer::{Authorizer, Requester};
 use logd_proto::rpc::backup::backup_server::Backup;
@@ -160,8 +160,8 @@ impl Gateway for ConsoleGateway {
 
     fn permits(
         &self,
-        operation: logd_client::Operation,
-        kind: logd_client::ResourceKind,
+        operation: logd_client_core::Operation,
+        kind: logd_client_core::ResourceKind,
         name: &str,
     ) -> bool {
         let (Some(operation), Some(kind)) = (

@@ -7,7 +7,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
-use logd_client::TopicInfo;
+use logd_client_core::TopicInfo;
 use logd_proto::rpc::admin;
 use serde::Serialize;
 

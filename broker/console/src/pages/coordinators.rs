@@ -1,7 +1,7 @@
 //! Says when a list of groups or transactions is incomplete because a coordinator is missing.
 
-use logd_client::TopicInfo;
-use logd_client::error::AdminError;
+use logd_client_core::TopicInfo;
+use logd_client_core::error::AdminError;
 
 use crate::render::Notices;
 

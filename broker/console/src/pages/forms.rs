@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use http::StatusCode;
-use logd_client::error::AdminError;
+use logd_client_core::error::AdminError;
 
 use super::topics::is_unknown_topic;
 use crate::Viewer;

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::response::Response;
 use http::StatusCode;
-use logd_client::{Operation, ResourceKind};
+use logd_client_core::{Operation, ResourceKind};
 use logd_proto::rpc::admin::HealthResponse;
 
 use crate::{Fetched, Viewer, render};

@@ -3,8 +3,8 @@
 use axum::Router;
 use axum::response::Response;
 use axum::routing::get;
-use logd_client::error::AdminError;
-use logd_client::{Acl, ErrorCode, Operation, ResourceKind};
+use logd_client_core::error::AdminError;
+use logd_client_core::{Acl, ErrorCode, Operation, ResourceKind};
 use serde::Serialize;
 
 use crate::Viewer;

@@ -15,8 +15,8 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
-use logd_client::error::AdminError;
-use logd_client::{ErrorCode, PartitionInfo, TopicInfo};
+use logd_client_core::error::AdminError;
+use logd_client_core::{ErrorCode, PartitionInfo, TopicInfo};
 use logd_proto::rpc::admin::PartitionName;
 use serde::Serialize;
 

@@ -4,8 +4,8 @@ use axum::Router;
 use axum::response::Response;
 use axum::routing::get;
 use http::StatusCode;
-use logd_client::inspect::survey;
-use logd_client::{ErrorCode, Operation, ResourceKind};
+use logd_client_core::{ErrorCode, Operation, ResourceKind};
+use logd_client_tools::inspect::survey;
 use serde::Serialize;
 
 use super::coordinators;

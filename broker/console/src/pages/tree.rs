@@ -5,7 +5,7 @@ use axum::response::Response;
 use axum::routing::get;
 use futures_util::future::join_all;
 use http::StatusCode;
-use logd_client::coordination::{self, Contender, ErrorKind, NodeAcl, Session, Stat};
+use logd_client_core::coordination::{self, Contender, ErrorKind, NodeAcl, Session, Stat};
 use serde::Serialize;
 
 use super::payload::{Excerpt, Format, Layout};

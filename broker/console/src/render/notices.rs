@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use logd_client::ErrorCode;
-use logd_client::error::{AdminError, ConsumeError};
+use logd_client_core::ErrorCode;
+use logd_client_core::error::{AdminError, ConsumeError};
 use parking_lot::Mutex;
 use serde::{Serialize, Serializer};
 

@@ -8,8 +8,8 @@ use crate::source::{FetchLimits, FetchPosition, Source, SourceConnection, Source
 use crate::status::cluster_status;
 use crate::sync::{TopicSync, finding, is_share_group};
 use logd_base::config::topic::TopicConfig;
-use logd_client::error::AdminError;
-use logd_client::{Admin, ErrorCode, OffsetAt, raw};
+use logd_client_core::error::AdminError;
+use logd_client_core::{Admin, ErrorCode, OffsetAt, raw};
 use logd_cluster::LinkOptions;
 use logd_proto::record_batch::batches;
 use logd_proto::rpc::mirror::{CheckResponse, Finding};

@@ -5,7 +5,7 @@ use crate::error::{MirrorError, Result};
 use crate::keys::compare_keys;
 use crate::reader::{Batches, DECOMPRESSED_BYTES_MAX, ReaderPair};
 use bytes::Bytes;
-use logd_client::OffsetAt;
+use logd_client_core::OffsetAt;
 use logd_proto::record_batch::{Marker, Records, verify_checksum};
 use logd_proto::rpc::mirror::{VerifyRequest, VerifyResponse};
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,7 @@ use crate::error::{MirrorError, Result};
 use crate::link::{Link, MirrorPartition};
 use crate::source::{FetchLimits, FetchPosition, PartitionName, Source, SourceConnection};
 use bytes::Bytes;
-use logd_client::OffsetAt;
+use logd_client_core::OffsetAt;
 use logd_cluster::LinkOptions;
 use logd_proto::messages::fetch_response::PartitionData;
 use logd_proto::record_batch::batches;

@@ -9,7 +9,7 @@ use crate::error::{MirrorError, Result};
 use crate::link::Link;
 use crate::losses::TopicLosses;
 use crate::reader::{ReaderPair, end_of};
-use logd_client::OffsetAt;
+use logd_client_core::OffsetAt;
 use logd_cluster::{MirrorLoss, Topic};
 use logd_replication::raft::Throttle;
 use stale::{KeyShard, StaleRecords, record_offsets};

@@ -3,8 +3,8 @@
 use super::session::{FetchPosition, FetchSession, PartitionName};
 use crate::error::{MirrorError, Result};
 use bytes::Bytes;
-use logd_client::OffsetAt;
-use logd_client::raw::RawConnection;
+use logd_client_core::OffsetAt;
+use logd_client_core::raw::RawConnection;
 use logd_proto::api::served::ApiKey;
 use logd_proto::messages::fetch_response::PartitionData;
 use logd_proto::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};

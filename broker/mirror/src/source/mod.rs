@@ -9,8 +9,8 @@ pub use connection::{FetchLimits, SourceConnection};
 pub use session::{FetchPosition, PartitionName};
 
 use crate::error::{MirrorError, Result};
-use logd_client::raw::{self, RawConnection};
-use logd_client::{Client, ClientBuilder, OffsetAt, RetryPolicy};
+use logd_client_core::raw::{self, RawConnection};
+use logd_client_core::{Client, ClientBuilder, OffsetAt, RetryPolicy};
 use logd_cluster::MIRROR_CLIENT_ID;
 use logd_proto::messages::{MetadataRequest, MetadataResponse};
 use logd_proto::{Uuid, message};
@@ -87,7 +87,7 @@ impl Source {
         let name = file.display().to_string();
         let connect = async {
             let builder = tokio::task::spawn_blocking(move || {
-                logd_client::properties::client_builder(&file, |json| {
+                logd_client_tools::properties::client_builder(&file, |json| {
                     serde_json::from_slice(json).ok()
                 })
             });

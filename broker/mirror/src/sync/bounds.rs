@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::source::{Source, SourceTopic, SourceTopics};
-use logd_client::OffsetAt;
+use logd_client_core::OffsetAt;
 use logd_cluster::{ClusterState, LinkOptions};
 use logd_proto::rpc::mirror::{Finding, TopicState, TopicStatus};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;

@@ -8,7 +8,7 @@ use crate::filter::LinkFilter;
 use crate::link::OffsetReport;
 use crate::source::{Source, SourceLeader, SourceTopics};
 use futures_util::future::join_all;
-use logd_client::{CommittedOffset, ErrorCode, TypedGroupListing, raw};
+use logd_client_core::{CommittedOffset, ErrorCode, TypedGroupListing, raw};
 use logd_cluster::{COPIED_OFFSET_EPOCH, ClusterState};
 use logd_proto::rpc::mirror::{GroupStatus, TopicState, TopicStatus};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;

@@ -2,7 +2,7 @@
 
 use crate::error::{MirrorError, Result};
 use logd_base::config::topic::TopicConfig;
-use logd_client::TopicSetting;
+use logd_client_core::TopicSetting;
 use logd_cluster::Topic;
 use std::collections::BTreeMap;
 

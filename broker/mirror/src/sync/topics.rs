@@ -9,7 +9,7 @@ use crate::link::TopicReport;
 use crate::source::{Source, SourceTopic, SourceTopics};
 use crate::status::link_status;
 use logd_base::config::topic::TopicConfig;
-use logd_client::OffsetAt;
+use logd_client_core::OffsetAt;
 use logd_cluster::{
     ClusterState, LinkOptions, MirrorCommand, MirrorLink, MirrorState, MirrorTopic, NewPartitions,
     NewTopic, Topic, TopicId, TopicRecord,

@@ -5,7 +5,7 @@ use super::local::ClientInput;
 use super::port::Port;
 use super::router::{Route, Router};
 use bytes::{Bytes, BytesMut};
-use logd_client::Dialer;
+use logd_client_core::Dialer;
 use logd_proto::zookeeper::{ConnectRequest, REQUEST_BYTES_MAX, split_frame};
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, DuplexStream};

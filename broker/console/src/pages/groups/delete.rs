@@ -2,7 +2,7 @@
 
 use axum::response::Response;
 use http::StatusCode;
-use logd_client::ErrorCode;
+use logd_client_core::ErrorCode;
 
 use crate::Viewer;
 use crate::format::Command;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use http::StatusCode;
-use logd_client::{
+use logd_client_core::{
     CommittedOffset, GroupDetails, MemberDetails, Operation, ResourceKind, TopicInfo,
 };
 use serde::Serialize;

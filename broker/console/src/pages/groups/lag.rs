@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use logd_client::inspect::survey::{self, Offsets};
-use logd_client::{CommittedOffset, GroupDetails, OffsetAt, TopicInfo};
-use logd_client::{Operation, ResourceKind};
+use logd_client_core::{CommittedOffset, GroupDetails, OffsetAt, TopicInfo};
+use logd_client_core::{Operation, ResourceKind};
+use logd_client_tools::inspect::survey::{self, Offsets};
 use logd_proto::rpc::admin::LogPosition;
 use serde::Serialize;
 

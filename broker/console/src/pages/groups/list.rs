@@ -1,8 +1,8 @@
 //! All groups, or those of one topic, with their lag. The number of requests does not depend on the number of groups.
 
 use axum::response::Response;
-use logd_client::inspect::survey::{self, GroupSurvey};
-use logd_client::{Operation, ResourceKind, TopicInfo};
+use logd_client_core::{Operation, ResourceKind, TopicInfo};
+use logd_client_tools::inspect::survey::{self, GroupSurvey};
 use minijinja::Value;
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! What only a share group has: locked, retried and discarded records, and a dead-letter topic.
 
-use logd_client::{Operation, ResourceKind};
+use logd_client_core::{Operation, ResourceKind};
 use minijinja::Value;
 
 use crate::Viewer;

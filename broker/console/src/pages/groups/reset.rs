@@ -8,11 +8,11 @@ use axum::response::Response;
 use http::StatusCode;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use logd_client::error::AdminError;
-use logd_client::inspect::destination::Destination;
-use logd_client::inspect::reset::{Log, ResetTarget, Row};
-use logd_client::inspect::{survey, times};
-use logd_client::{CommittedOffset, ErrorCode, OffsetAt, TopicInfo};
+use logd_client_core::error::AdminError;
+use logd_client_core::{CommittedOffset, ErrorCode, OffsetAt, TopicInfo};
+use logd_client_tools::inspect::destination::Destination;
+use logd_client_tools::inspect::reset::{Log, ResetTarget, Row};
+use logd_client_tools::inspect::{survey, times};
 use serde::{Deserialize, Serialize};
 
 use super::detail::{self, Group};

@@ -9,8 +9,8 @@ use axum::response::Response;
 use http::StatusCode;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use logd_client::inspect::destination::Destination;
-use logd_client::{Operation, ResourceKind, TopicInfo};
+use logd_client_core::{Operation, ResourceKind, TopicInfo};
+use logd_client_tools::inspect::destination::Destination;
 use logd_proto::record_batch::Record;
 use serde::Serialize;
 

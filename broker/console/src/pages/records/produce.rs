@@ -6,7 +6,7 @@ use axum::Form;
 use axum::extract::Path;
 use axum::response::Response;
 use http::StatusCode;
-use logd_client::{ErrorCode, Operation, Record, RecordMetadata, ResourceKind, RetryPolicy};
+use logd_client_core::{ErrorCode, Operation, Record, RecordMetadata, ResourceKind, RetryPolicy};
 use serde::{Deserialize, Serialize};
 
 use super::topic;

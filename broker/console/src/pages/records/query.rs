@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use jiff::Zoned;
-use logd_client::inspect::destination::Destination;
+use logd_client_tools::inspect::destination::Destination;
 use logd_proto::record_batch::Record;
 use regex::bytes::{Regex, RegexBuilder};
 
@@ -107,7 +107,7 @@ impl Selection {
             .as_ref()
             .map(|(destination, text)| match destination {
                 Destination::Time(at) if !text.starts_with('-') => {
-                    logd_client::inspect::times::utc(*at).unwrap_or_else(|| text.clone())
+                    logd_client_tools::inspect::times::utc(*at).unwrap_or_else(|| text.clone())
                 }
                 Destination::At(offset) if self.order == Order::NewestFirst => {
                     offset.saturating_add(1).to_string()

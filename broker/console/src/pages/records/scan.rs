@@ -5,9 +5,9 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use logd_client::error::AdminError;
-use logd_client::inspect::records::{Batches, Reader};
-use logd_client::{Admin, TopicInfo};
+use logd_client_core::error::AdminError;
+use logd_client_core::{Admin, TopicInfo};
+use logd_client_tools::inspect::records::{Batches, Reader};
 use logd_proto::record_batch::Record;
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use axum::response::Response;
 use http::StatusCode;
-use logd_client::error::AdminError;
-use logd_client::inspect::survey;
-use logd_client::{ErrorCode, OffsetAt, TopicInfo};
+use logd_client_core::error::AdminError;
+use logd_client_core::{ErrorCode, OffsetAt, TopicInfo};
+use logd_client_tools::inspect::survey;
 
 use crate::render::{self, Notices, SOURCE_TIMEOUT, SourceError};
 use crate::{Viewer, format};

@@ -5,8 +5,8 @@ use std::str::FromStr;
 use axum::Form;
 use axum::extract::Path;
 use axum::response::Response;
-use logd_client::NewTopic;
-use logd_client::display::config_value;
+use logd_client_core::NewTopic;
+use logd_client_tools::display::config_value;
 use serde::{Deserialize, Serialize};
 
 use super::path;

@@ -6,8 +6,8 @@ use axum::Form;
 use axum::extract::Path;
 use axum::response::Response;
 use http::StatusCode;
-use logd_client::display::{config_meaning, config_value};
-use logd_client::{Operation, ResourceKind, SettingSource, TopicSetting};
+use logd_client_core::{Operation, ResourceKind, SettingSource, TopicSetting};
+use logd_client_tools::display::{config_meaning, config_value};
 use serde::{Deserialize, Serialize};
 
 use super::{is_unknown_topic, not_found, path};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use logd_client::inspect::survey;
-use logd_client::{Admin, OffsetAt, Operation, ResourceKind, TopicInfo};
+use logd_client_core::{Admin, OffsetAt, Operation, ResourceKind, TopicInfo};
+use logd_client_tools::inspect::survey;
 use logd_proto::rpc::admin::Partition;
 use serde::Serialize;
 

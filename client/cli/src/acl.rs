@@ -1,0 +1,519 @@
+//! `logctl acl`: who may do what.
+//!
+//! Promise: what somebody needs to produce, or to consume, is one option. Nothing is taken back before it was shown.
+
+use clap::{Args, Subcommand, ValueEnum, builder::PossibleValuesParser, builder::TypedValueParser};
+use logctl_common::confirm;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table, count};
+use logd_client_core::{Acl, Operation, ResourceKind};
+use serde::Serialize;
+
+use crate::object::location;
+
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// Add allow ACLs for a principal
+    Allow(What),
+    /// Add deny ACLs for a principal; a deny overrides any allow
+    Deny(What),
+    /// List ACLs
+    #[command(visible_alias = "ls")]
+    List(Filter),
+    /// Delete all ACLs that match the filters
+    #[command(visible_alias = "rm")]
+    Delete {
+        #[command(flatten)]
+        filter: Filter,
+        /// Skip the confirmation prompt
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+/// `orders*` stands for all names that begin so, `*` for all.
+#[derive(Debug, Args)]
+pub struct What {
+    /// Principal: `User:ann` (SASL), `User:CN=ann` (mTLS) or `User:*` (all users)
+    principal: String,
+    /// Topic to produce to (Write). In every resource name, `orders*` is a prefix and `*` is a wildcard
+    #[arg(long, value_name = "TOPIC")]
+    produce: Vec<String>,
+    /// Topic to consume from (Read)
+    #[arg(long, value_name = "TOPIC")]
+    consume: Vec<String>,
+    /// Consumer group to join (Read)
+    #[arg(long, value_name = "GROUP")]
+    group: Vec<String>,
+    /// Transactional ids that the producer uses (Write, which implies Describe)
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// Node of the ZooKeeper tree, with everything below it (all operations, or those of --operation)
+    #[arg(long, value_name = "PATH", value_parser = Subtree::parse)]
+    tree: Vec<Subtree>,
+    /// S3 bucket (without --operation, `allow` grants Read and Write, and `deny` denies All)
+    #[arg(long, value_name = "BUCKET", value_parser = bucket_resource)]
+    bucket: Vec<String>,
+    /// Operations on the resources given by --topic, --on-group, --on-transactional-id, --on-cluster, --tree and --bucket
+    #[arg(long, value_delimiter = ',', value_parser = operation())]
+    operation: Vec<Operation>,
+    /// Apply --operation to this topic
+    #[arg(long, value_name = "TOPIC", requires = "operation")]
+    topic: Vec<String>,
+    /// Apply --operation to this consumer group
+    #[arg(long, value_name = "GROUP", requires = "operation")]
+    on_group: Vec<String>,
+    /// Apply --operation to this transactional id
+    #[arg(long, value_name = "ID", requires = "operation")]
+    on_transactional_id: Vec<String>,
+    /// Apply --operation to the cluster resource
+    #[arg(long, requires = "operation")]
+    on_cluster: bool,
+    /// Client IP address that the ACLs apply to, or a CIDR range such as 10.0.0.0/24
+    #[arg(long, value_name = "ADDRESS", default_value = "*")]
+    host: String,
+}
+
+#[derive(Debug, Default, Args)]
+pub struct Filter {
+    /// Only ACLs of this principal
+    #[arg(long, value_name = "PRINCIPAL")]
+    principal: Option<String>,
+    /// Only ACLs that apply to this topic, including prefixed and wildcard ACLs
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Only ACLs that apply to this consumer group, including prefixed and wildcard ACLs
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+    /// Only ACLs that apply to this transactional id, including prefixed and wildcard ACLs
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// Only ACLs that apply to this node of the ZooKeeper tree or to all its children, including those of its ancestors
+    #[arg(long, value_name = "PATH", value_parser = Subtree::parse)]
+    tree: Option<Subtree>,
+    /// Only ACLs that apply to this S3 bucket, including prefixed and wildcard ACLs
+    #[arg(long, value_name = "BUCKET", value_parser = bucket_resource)]
+    bucket: Option<String>,
+    /// Only ACLs on the cluster resource
+    #[arg(long)]
+    on_cluster: bool,
+    /// Match resource names exactly as `acl list` prints them: `orders.eu` then does not select `orders*` or `*`
+    #[arg(long)]
+    exact: bool,
+    /// Only ACLs with one of these operations
+    #[arg(long, value_delimiter = ',', value_parser = operation())]
+    operation: Vec<Operation>,
+    /// Only ACLs with this permission type
+    #[arg(long, value_enum)]
+    permission: Option<Permission>,
+    /// Only ACLs with exactly this host; an address does not select the ranges that contain it
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Permission {
+    Allow,
+    Deny,
+}
+
+/// Brokers read topic ACLs whose names start with this as ACLs of the ZooKeeper tree.
+pub const TREE_PREFIX: &str = "tree:";
+
+/// Brokers read topic ACLs whose names start with this as ACLs of S3 buckets.
+pub const BUCKET_PREFIX: &str = "bucket:";
+
+/// A `--bucket` argument, as the name pattern of its ACLs.
+fn bucket_resource(text: &str) -> Result<String, String> {
+    let name = match text.strip_suffix('*') {
+        Some(start) if start.chars().all(location::is_bucket_char) => text.to_owned(),
+        _ => location::bucket(text)?,
+    };
+    Ok(format!("{BUCKET_PREFIX}{name}"))
+}
+
+/// Whether a broker applies this ACL to resources with this prefix. It ignores allows that do not start with it.
+fn applies_within(acl: &Acl, prefix: &str) -> bool {
+    acl.kind == ResourceKind::Topic && (!acl.allowed || acl.name.starts_with(prefix))
+}
+
+/// A `--tree` argument, as the name patterns of its ACLs.
+#[derive(Clone, Debug)]
+struct Subtree(Vec<String>);
+
+impl Subtree {
+    /// `/a` takes two patterns, because the prefix `/a` alone would also cover `/ab`.
+    fn parse(path: &str) -> Result<Self, &'static str> {
+        if !path.starts_with('/') || path.contains("//") {
+            return Err("write an absolute path, such as /solr");
+        }
+        let name = format!("{TREE_PREFIX}{}", path.trim_end_matches('/'));
+        Ok(Self(match path {
+            "/" => vec![format!("{name}/*")],
+            _ if name.ends_with('*') => vec![name],
+            _ => vec![name.clone(), format!("{name}/*")],
+        }))
+    }
+
+    fn selects(&self, acl: &Acl, exact: bool) -> bool {
+        applies_within(acl, TREE_PREFIX) && self.0.iter().any(|name| matches_name(acl, name, exact))
+    }
+}
+
+fn matches_name(acl: &Acl, name: &str, exact: bool) -> bool {
+    match acl.is_prefix {
+        _ if exact => acl.pattern() == name,
+        true => name.starts_with(&acl.name),
+        false => acl.name == name || acl.name == "*",
+    }
+}
+
+fn operation() -> impl TypedValueParser<Value = Operation> {
+    let names = Operation::ALL.iter().map(|operation| operation.name());
+    PossibleValuesParser::new(names).try_map(|name| {
+        let found = Operation::ALL.iter().find(|known| known.name() == name);
+        found.copied().ok_or("no operation")
+    })
+}
+
+impl What {
+    fn has_unused_operation(&self) -> bool {
+        let resources = [&self.topic, &self.on_group, &self.on_transactional_id];
+        !self.operation.is_empty()
+            && !self.on_cluster
+            && self.tree.is_empty()
+            && self.bucket.is_empty()
+            && resources.iter().all(|names| names.is_empty())
+    }
+
+    /// `for_buckets` are the operations of `--bucket` without `--operation`.
+    fn acls(&self, for_buckets: &[Operation]) -> Vec<Acl> {
+        let wanted = [
+            (&self.produce, ResourceKind::Topic, Operation::Write),
+            (&self.consume, ResourceKind::Topic, Operation::Read),
+            (&self.group, ResourceKind::Group, Operation::Read),
+            (
+                &self.transactional_id,
+                ResourceKind::TransactionalId,
+                Operation::Write,
+            ),
+        ];
+        let usual = wanted.into_iter().flat_map(|(names, kind, operation)| {
+            names
+                .iter()
+                .map(move |name| (operation, kind, name.as_str()))
+        });
+        let cluster = self.on_cluster.then_some("");
+        let topics = self
+            .topic
+            .iter()
+            .map(|name| (ResourceKind::Topic, name.as_str()));
+        let groups = self
+            .on_group
+            .iter()
+            .map(|name| (ResourceKind::Group, name.as_str()));
+        let ids = self.on_transactional_id.iter();
+        let ids = ids.map(|id| (ResourceKind::TransactionalId, id.as_str()));
+        let named: Vec<_> = topics
+            .chain(groups)
+            .chain(ids)
+            .chain(cluster.map(|name| (ResourceKind::Cluster, name)))
+            .collect();
+        let single = self.operation.iter().flat_map(|operation| {
+            let named = named.iter();
+            named.map(|(kind, name)| (*operation, *kind, *name))
+        });
+        let tree_operations = match self.operation.as_slice() {
+            [] => &[Operation::All],
+            given => given,
+        };
+        let tree = tree_operations.iter().flat_map(|operation| {
+            let names = self.tree.iter().flat_map(|subtree| &subtree.0);
+            names.map(|name| (*operation, ResourceKind::Topic, name.as_str()))
+        });
+        let bucket_operations = match self.operation.as_slice() {
+            [] => for_buckets,
+            given => given,
+        };
+        let buckets = bucket_operations.iter().flat_map(|operation| {
+            let names = self.bucket.iter();
+            names.map(|name| (*operation, ResourceKind::Topic, name.as_str()))
+        });
+        let all = usual
+            .chain(single)
+            .chain(tree)
+            .chain(buckets)
+            .map(|(operation, kind, name)| {
+                Acl::allow(&self.principal, operation, kind, name).from_host(&self.host)
+            });
+        all.collect()
+    }
+}
+
+impl Filter {
+    fn finds(&self, acl: &Acl) -> bool {
+        self.matches_resource(acl, self.exact)
+            && self.principal.as_ref().is_none_or(|p| *p == acl.principal)
+            && self.host.as_ref().is_none_or(|host| *host == acl.host)
+            && self
+                .permission
+                .is_none_or(|p| (p == Permission::Allow) == acl.allowed)
+            && (self.operation.is_empty() || self.operation.contains(&acl.operation))
+    }
+
+    fn matches_resource(&self, acl: &Acl, exact: bool) -> bool {
+        let names = [
+            &self.topic,
+            &self.group,
+            &self.transactional_id,
+            &self.bucket,
+        ];
+        if !self.on_cluster && self.tree.is_none() && names.iter().all(|name| name.is_none()) {
+            return true;
+        }
+        if self
+            .tree
+            .as_ref()
+            .is_some_and(|tree| tree.selects(acl, exact))
+        {
+            return true;
+        }
+        if let Some(bucket) = &self.bucket
+            && applies_within(acl, BUCKET_PREFIX)
+            && matches_name(acl, bucket, exact)
+        {
+            return true;
+        }
+        let name = match acl.kind {
+            ResourceKind::Topic => &self.topic,
+            ResourceKind::Group => &self.group,
+            ResourceKind::TransactionalId => &self.transactional_id,
+            ResourceKind::Cluster => return self.on_cluster,
+            _ => return false,
+        };
+        name.as_ref()
+            .is_some_and(|name| matches_name(acl, name, exact))
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Rule {
+    principal: String,
+    permission: &'static str,
+    operation: &'static str,
+    resource: &'static str,
+    name: String,
+    host: String,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct Rules(Vec<Rule>);
+
+impl Rules {
+    fn of(acls: &[Acl]) -> Self {
+        let rules = acls.iter().map(|acl| Rule {
+            principal: acl.principal.clone(),
+            permission: if acl.allowed { "allow" } else { "deny" },
+            operation: acl.operation.name(),
+            resource: acl.kind.name(),
+            name: acl.pattern(),
+            host: acl.host.clone(),
+        });
+        Self(rules.collect())
+    }
+}
+
+impl Shown for Rules {
+    fn table(&self) -> String {
+        let mut table = Table::new(&[
+            "PRINCIPAL",
+            "PERMISSION",
+            "OPERATION",
+            "RESOURCE",
+            "NAME",
+            "HOST",
+        ]);
+        for rule in &self.0 {
+            table.row([
+                rule.principal.clone(),
+                rule.permission.to_owned(),
+                rule.operation.to_owned(),
+                rule.resource.to_owned(),
+                rule.name.clone(),
+                rule.host.clone(),
+            ]);
+        }
+        table.render()
+    }
+}
+
+pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
+    if let Action::Allow(what) | Action::Deny(what) = &action
+        && what.has_unused_operation()
+    {
+        context.out.warn("--operation has no effect without --topic, --on-group, --on-transactional-id, --on-cluster, --tree or --bucket");
+    }
+    match action {
+        Action::Allow(what) => add(context, what.acls(&[Operation::Read, Operation::Write])).await,
+        Action::Deny(what) => {
+            let acls = what.acls(&[Operation::All]);
+            add(context, acls.into_iter().map(Acl::denied).collect()).await
+        }
+        Action::List(filter) => {
+            let found = found(context, &filter).await?;
+            context.out.show(&Rules::of(&found))?;
+            Ok(Exit::Done)
+        }
+        Action::Delete { filter, yes } => delete(context, &filter, yes).await,
+    }
+}
+
+async fn add(context: &Context, acls: Vec<Acl>) -> Result<Exit, Failure> {
+    if acls.is_empty() {
+        let failure = Failure::usage("no resource was given");
+        return Err(failure.hint(
+            "most clients need --produce TOPIC, or --consume TOPIC and --group GROUP; transactions also need \
+             --transactional-id ID",
+        ));
+    }
+    let admin = context.connect().await?.admin();
+    admin.create_acls(&acls).await?;
+    context.out.show(&Rules::of(&acls))?;
+    Ok(Exit::Done)
+}
+
+async fn found(context: &Context, filter: &Filter) -> Result<Vec<Acl>, Failure> {
+    let mut all = context.connect().await?.admin().acls().await?;
+    all.retain(|acl| filter.finds(acl));
+    Ok(all)
+}
+
+async fn delete(context: &Context, filter: &Filter, yes: bool) -> Result<Exit, Failure> {
+    confirm::must_be_able_to_ask(yes, "deleting")?;
+    let found = found(context, filter).await?;
+    if found.is_empty() {
+        return Err(Failure::not_found("there is no such ACL"));
+    }
+    let broader = found
+        .iter()
+        .filter(|acl| !filter.matches_resource(acl, true));
+    if let broader @ 1.. = broader.count() {
+        context.out.warn(&format!(
+            "the filter also selects {} covering other resources; use --exact to select only the name given",
+            count(broader as u64, "prefixed or wildcard ACL")
+        ));
+    }
+    let shown = Rules::of(&found);
+    if !yes && !confirm::agreed(&shown.table(), confirm::DELETE)? {
+        context.out.note("nothing was deleted");
+        return Ok(Exit::Failed);
+    }
+    context.connect().await?.admin().delete_acls(&found).await?;
+    context.out.show(&shown)?;
+    let many = count(found.len() as u64, "ACL");
+    context.out.note(&format!("deleted {many}"));
+    Ok(Exit::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::Cli;
+    use clap::Parser;
+
+    fn acls(line: &str) -> Vec<(Operation, ResourceKind, String)> {
+        let words = ["logctl", "acl", "allow"]
+            .into_iter()
+            .chain(line.split(' '));
+        let command = Cli::try_parse_from(words).unwrap().command;
+        let crate::cli::Command::Acl {
+            action: Action::Allow(what),
+        } = command
+        else {
+            panic!("another command");
+        };
+        let acls = what.acls(&[Operation::Read]).into_iter();
+        acls.map(|acl| (acl.operation, acl.kind, acl.pattern()))
+            .collect()
+    }
+
+    #[test]
+    fn what_a_program_does_is_one_option_and_all_else_is_possible() {
+        use ResourceKind::{Cluster, Group, Topic};
+        let usual = acls("User:a --produce x* --consume y --group g");
+        assert_eq!(
+            usual,
+            [
+                (Operation::Write, Topic, "x*".into()),
+                (Operation::Read, Topic, "y".into()),
+                (Operation::Read, Group, "g".into()),
+            ]
+        );
+        let single = acls("User:a --operation alter,describe --topic x --on-cluster");
+        assert_eq!(single.len(), 4);
+        assert!(single.contains(&(Operation::Alter, Cluster, "kafka-cluster".into())));
+    }
+
+    #[test]
+    fn a_subtree_covers_its_root_and_descendants_but_no_sibling() {
+        let names = |line| {
+            Vec::from_iter(
+                acls(line)
+                    .into_iter()
+                    .map(|(operation, _, name)| (operation, name)),
+            )
+        };
+        let all = |name: &str| (Operation::All, name.to_owned());
+        assert_eq!(
+            names("User:a --tree /a"),
+            [all("tree:/a"), all("tree:/a/*")]
+        );
+        assert_eq!(names("User:a --tree /a/"), names("User:a --tree /a"));
+        assert_eq!(names("User:a --tree /job-*"), [all("tree:/job-*")]);
+        assert_eq!(
+            names("User:a --tree / --operation read"),
+            [(Operation::Read, "tree:/*".to_owned())]
+        );
+        for path in ["", "a", "//", "/a//b"] {
+            assert!(Subtree::parse(path).is_err(), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_tree_filter_finds_the_acls_that_the_broker_applies() {
+        let filter = |exact| Filter {
+            tree: Subtree::parse("/a/b").ok(),
+            exact,
+            ..Filter::default()
+        };
+        let allow = |name| Acl::allow("User:a", Operation::Read, ResourceKind::Topic, name);
+        for (acl, applies, exact) in [
+            (allow("tree:/a/b"), true, true),
+            (allow("tree:/a/b/*"), true, true),
+            (allow("tree:/a/*"), true, false),
+            (allow("*").denied(), true, false),
+            (allow("*"), false, false),
+            (allow("t*"), false, false),
+            (allow("tree:/a/bc"), false, false),
+            (allow("tree:/a/b/c"), false, false),
+        ] {
+            let found = (filter(false).finds(&acl), filter(true).finds(&acl));
+            assert_eq!(found, (applies, exact), "{acl:?}");
+        }
+    }
+
+    #[test]
+    fn a_filter_finds_what_counts_for_a_name() {
+        let filter = |topic: &str| Filter {
+            topic: Some(topic.into()),
+            ..Filter::default()
+        };
+        let acl = |kind, name| Acl::allow("User:a", Operation::Read, kind, name);
+        assert!(filter("orders").finds(&acl(ResourceKind::Topic, "or*")));
+        assert!(filter("orders").finds(&acl(ResourceKind::Topic, "*")));
+        assert!(!filter("orders").finds(&acl(ResourceKind::Topic, "order")));
+        assert!(!filter("orders").finds(&acl(ResourceKind::Group, "orders")));
+    }
+}

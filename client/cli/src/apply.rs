@@ -1,0 +1,197 @@
+//! `logctl apply` and `logctl export`: topics, users, ACLs and quotas in one file.
+
+mod replication;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use logctl_common::confirm;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Format, Shown, Table};
+use logd_client_tools::resources::{self, Action, Change, LoadError, Mode, PlanError};
+use logd_client_tools::resources::{Resources, Summary};
+use replication::FactorChange;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::operator::{Operator, Rpc};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// TOML file with topics, users, ACLs and quotas, or `-` for stdin
+    file: PathBuf,
+    /// Show the changes without making them; exits with 6 if there are any
+    #[arg(long)]
+    diff: bool,
+    /// Also delete what the file does not declare, for each of the four kinds that it contains
+    #[arg(long)]
+    prune: bool,
+    /// Skip the confirmation prompt for deletions and for lowering a replication factor
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    rpc: Rpc,
+}
+
+enum Step<'a> {
+    Resource(&'a Change),
+    ReplicationFactor(FactorChange),
+}
+
+#[derive(Debug, Serialize)]
+struct Report {
+    /// Whether the listed changes were made.
+    applied: bool,
+    changes: Vec<Summary>,
+}
+
+impl Report {
+    fn of(steps: &[Step<'_>], applied: bool) -> Report {
+        let changes = steps.iter().flat_map(|step| match step {
+            Step::Resource(change) => change.summaries(),
+            Step::ReplicationFactor(change) => vec![change.summary()],
+        });
+        let changes = changes.collect();
+        Report { applied, changes }
+    }
+
+    fn has(&self, action: impl Fn(Action) -> bool) -> bool {
+        self.changes.iter().any(|change| action(change.action))
+    }
+}
+
+impl Shown for Report {
+    fn table(&self) -> String {
+        if self.changes.is_empty() {
+            return String::new();
+        }
+        let mut table = Table::new(&["ACTION", "KIND", "NAME", "DETAIL"]);
+        for change in &self.changes {
+            let action = change.action.name();
+            table.row([action, change.kind, &change.name, &change.detail].map(str::to_owned));
+        }
+        table.render()
+    }
+}
+
+pub async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    let mut file = load(&options.file)?;
+    if options.prune && !options.diff {
+        confirm::must_be_able_to_ask(options.yes, "--prune")?;
+    }
+    let admin = context.connect().await?.admin();
+    let mode = if options.prune {
+        Mode::Prune
+    } else {
+        Mode::Apply
+    };
+    let factors = replication::extract(&admin, &mut file).await?;
+    let plan = match resources::plan(&admin, &file, mode).await {
+        Ok(plan) => plan,
+        Err(PlanError::Admin(error)) => return Err(error.into()),
+        Err(rejected) => {
+            let message = format!("{}: {rejected}", options.file.display());
+            return Err(Failure::new(Exit::Failed, message).hint("nothing was changed"));
+        }
+    };
+    let mut operator = Operator::new(context, options.rpc);
+    // ACLs are deleted last, as the caller may depend on them.
+    let (last, first): (Vec<_>, Vec<_>) = plan
+        .changes
+        .iter()
+        .partition(|change| matches!(change, Change::DeleteAcls(_)));
+    let mut steps: Vec<_> = first.into_iter().map(Step::Resource).collect();
+    let mut removes_replicas = false;
+    for mut change in factors {
+        if change.validate(&mut operator, &plan.changes).await? {
+            removes_replicas |= change.removes_replicas();
+            steps.push(Step::ReplicationFactor(change));
+        }
+    }
+    steps.extend(last.into_iter().map(Step::Resource));
+    let preview = Report::of(&steps, false);
+    for warning in &plan.warnings {
+        context.out.warn(warning);
+    }
+    if preview.has(|action| action == Action::Rewrite) {
+        context.out.warn(
+            "passwords can be compared only through a listener that offers SCRAM; those marked `rewrite` may be unchanged",
+        );
+    }
+    if steps.is_empty() {
+        context.out.note("the cluster matches the file");
+    }
+    if options.diff {
+        // A reader that stops early, such as `head`, must not turn a difference into success.
+        match context.out.show(&preview) {
+            Ok(()) | Err(Failure::ClosedPipe) => {}
+            Err(failure) => return Err(failure),
+        }
+        let differs = preview.has(|action| action != Action::Rewrite);
+        return Ok(if differs {
+            Exit::CheckFailed
+        } else {
+            Exit::Done
+        });
+    }
+    if removes_replicas {
+        confirm::must_be_able_to_ask(options.yes, "lowering a replication factor")?;
+    }
+    let must_ask =
+        !options.yes && (removes_replicas || preview.has(|action| action == Action::Delete));
+    if must_ask && !confirm::agreed(&preview.table(), "Apply these changes?")? {
+        context.out.note("nothing was changed");
+        return Ok(Exit::Failed);
+    }
+    for (done, step) in steps.iter().enumerate() {
+        let result = match step {
+            Step::Resource(change) => resources::execute(&admin, change)
+                .await
+                .map_err(Failure::from),
+            Step::ReplicationFactor(change) => change.execute(&mut operator).await,
+        };
+        if let Err(failure) = result {
+            // The error matters more than a closed stdout.
+            let completed = Report::of(&steps[..done], true);
+            context.out.show(&completed).ok();
+            context
+                .out
+                .warn("stopped before the remaining changes; run the command again to continue");
+            return Err(failure);
+        }
+    }
+    context.out.show(&Report::of(&steps, true))?;
+    if steps.len() > plan.changes.len() {
+        context
+            .out
+            .note("follow the reassignments with `logctl cluster rebalance status`");
+    }
+    Ok(Exit::Done)
+}
+
+fn load(path: &Path) -> Result<Resources, Failure> {
+    let loaded = match path == Path::new("-") {
+        true => Resources::read(std::io::stdin().lock(), Path::new("")),
+        false => Resources::load(path),
+    };
+    loaded.map_err(|error| match error {
+        LoadError::Read(error) => Failure::io(&path.display().to_string(), &error),
+        invalid => Failure::usage(format!("{}: {invalid}", path.display())),
+    })
+}
+
+pub async fn export(context: &Context) -> Result<Exit, Failure> {
+    let export = resources::export(&context.connect().await?.admin()).await?;
+    for warning in &export.warnings {
+        context.out.warn(warning);
+    }
+    match context.out.format {
+        Format::Table => context.out.data(export.toml.as_bytes())?,
+        Format::Json => {
+            let report = json!({ "toml": export.toml, "warnings": export.warnings });
+            context.out.show_json(&report)?;
+        }
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,230 @@
+//! `logctl backup verify`. A broker reads the objects, so `logctl` needs no access to the bucket.
+//!
+//! It first uploads what is waiting, so that success covers every record that was acknowledged at its start.
+
+use indicatif::HumanBytes;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table, escaped};
+use logctl_common::signals::Signals;
+use logd_proto::rpc::backup as api;
+use logd_proto::rpc::backup_completeness::UploadState;
+use serde::Serialize;
+
+use super::now::upload;
+use super::{BUCKET_TIMEOUT, abridged, fetch_status, not_uploaded};
+use crate::interrupt::ends_all;
+use crate::operator::Operator;
+
+#[derive(Debug, Default, Serialize)]
+struct VerifiedTopic {
+    topic: String,
+    objects: u64,
+    bytes: u64,
+    damaged: Vec<String>,
+    /// False if an error ended the command before all objects were read, or the topic is being restored.
+    complete: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Verification {
+    topics: Vec<VerifiedTopic>,
+    /// Why the backup is incomplete, apart from damaged objects.
+    problems: Vec<String>,
+}
+
+impl Shown for Verification {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["TOPIC", ">OBJECTS", ">SIZE", "STATUS"]);
+        let mut damage = Table::new(&["TOPIC", "DETAIL"]);
+        for topic in &self.topics {
+            let status = match topic.damaged.len() {
+                0 if !topic.complete => "incomplete".to_owned(),
+                0 if topic.objects == 0 => "nothing uploaded".to_owned(),
+                0 => "ok".to_owned(),
+                damaged => format!("{damaged} damaged"),
+            };
+            let size = HumanBytes(topic.bytes).to_string();
+            table.row([topic.topic.clone(), topic.objects.to_string(), size, status]);
+            for line in &topic.damaged {
+                damage.row([topic.topic.clone(), line.clone()]);
+            }
+        }
+        match damage.is_empty() {
+            true => table.render(),
+            false => format!("{}\n{}", table.render(), damage.render()),
+        }
+    }
+}
+
+async fn verify_topic(
+    context: &Context,
+    operator: &mut Operator,
+    partitions: &[api::PartitionStatus],
+    result: &mut VerifiedTopic,
+) -> Result<(), Failure> {
+    let timeout = Some(context.timeout_or(BUCKET_TIMEOUT));
+    for p in partitions {
+        let what = format!("verifying {}/{}", escaped(&p.topic), p.partition);
+        if context.out.is_watched() && p.remote_bytes > 0 {
+            context
+                .out
+                .note(&format!("{what} ({})", HumanBytes(p.remote_bytes)));
+        }
+        let mut next = Some(0);
+        while let Some(from_offset) = next {
+            let request = api::VerifyRequest {
+                topic: p.topic.clone(),
+                partition: p.partition,
+                from_offset,
+            };
+            let response = operator.ask_backup(&what, timeout, |mut client| async move {
+                client.verify(request).await
+            });
+            let response = response.await?;
+            result.objects += u64::from(response.objects);
+            result.bytes = result.bytes.saturating_add(response.bytes);
+            let damaged = response.damaged.iter();
+            result
+                .damaged
+                .extend(damaged.map(|line| format!("partition {}: {line}", p.partition)));
+            next = response.next_offset;
+            if next.is_some_and(|next| next <= from_offset) {
+                let message =
+                    format!("{what}: the broker does not advance past offset {from_offset}");
+                return Err(Failure::new(Exit::Failed, message));
+            }
+        }
+    }
+    result.complete = true;
+    Ok(())
+}
+
+pub(super) async fn run(
+    context: &Context,
+    operator: &mut Operator,
+    topic: Option<&str>,
+) -> Result<Exit, Failure> {
+    // Waiting for the uploads replaces the default signal handlers for good.
+    let mut signals = Signals::listen();
+    tokio::select! {
+        result = Box::pin(verify(context, operator, topic)) => result,
+        exit = signals.next() => Err(Failure::new(exit, "backup verify: interrupted")),
+    }
+}
+
+/// Uploads what is waiting, and returns why that did not happen.
+async fn bring_up_to_date(
+    context: &Context,
+    operator: &mut Operator,
+    topic: Option<&str>,
+    status: &api::StatusResponse,
+) -> Result<Vec<String>, Failure> {
+    if !status.restores.is_empty() {
+        return Ok(problems(status));
+    }
+    let is_stopped = |p: &api::PartitionStatus| p.mode() == api::UploadMode::Stopped;
+    if topic.is_some() && status.partitions.iter().all(is_stopped) {
+        return Ok(stopped_and_behind(status)
+            .map(api::PartitionStatus::summary)
+            .collect());
+    }
+    if status.is_complete() {
+        return Ok(Vec::new());
+    }
+    match upload(context, operator, topic).await {
+        Ok(_) => Ok(Vec::new()),
+        Err(failure) => match &failure {
+            Failure::Told { message, .. } if !ends_all(&failure) => Ok(vec![message.clone()]),
+            _ => Err(failure),
+        },
+    }
+}
+
+fn problems(status: &api::StatusResponse) -> Vec<String> {
+    let problems = status
+        .problems()
+        .into_iter()
+        .filter(|problem| problem.affects_backup());
+    problems.map(|problem| problem.message).collect()
+}
+
+fn stopped_and_behind(status: &api::StatusResponse) -> impl Iterator<Item = &api::PartitionStatus> {
+    status
+        .partitions
+        .iter()
+        .filter(|p| p.state() == UploadState::Stopped && p.remote_end < p.high_watermark)
+}
+
+/// Names what the backup omits by design.
+fn warn_of_omissions(context: &Context, status: &api::StatusResponse) {
+    let stopped = stopped_and_behind(status).map(|p| format!("{}/{}", p.topic, p.partition));
+    let excluded = status
+        .excluded_topics
+        .iter()
+        .filter(|name| !name.starts_with("__"));
+    for (what, names) in [
+        ("not backed up", excluded.cloned().collect()),
+        (
+            "backed up only until uploads were disabled",
+            stopped.collect::<Vec<_>>(),
+        ),
+    ] {
+        if !names.is_empty() {
+            context
+                .out
+                .warn(&format!("{what}: {}", escaped(&abridged(&names))));
+        }
+    }
+}
+
+async fn verify(
+    context: &Context,
+    operator: &mut Operator,
+    topic: Option<&str>,
+) -> Result<Exit, Failure> {
+    let status = fetch_status(operator, topic).await?;
+    if let Some(topic) =
+        topic.filter(|_| status.partitions.is_empty() && status.restores.is_empty())
+    {
+        return Err(not_uploaded(topic));
+    }
+    let mut verification = Verification {
+        topics: Vec::new(),
+        problems: bring_up_to_date(context, operator, topic, &status).await?,
+    };
+    let mut outcome = Ok(());
+    for partitions in status.partitions.chunk_by(|a, b| a.topic == b.topic) {
+        let mut result = VerifiedTopic {
+            topic: partitions[0].topic.clone(),
+            ..VerifiedTopic::default()
+        };
+        if outcome.is_ok() {
+            outcome = verify_topic(context, operator, partitions, &mut result).await;
+        }
+        result.complete &= status
+            .restores
+            .iter()
+            .all(|restore| restore.topic != result.topic);
+        verification.topics.push(result);
+    }
+    if outcome.is_ok() && verification.problems.is_empty() {
+        // The verification has cleared the losses of objects that were put back.
+        match fetch_status(operator, topic).await {
+            Ok(status) => verification.problems = problems(&status),
+            Err(refused) => outcome = Err(refused.into()),
+        }
+    }
+    context.out.show(&verification)?;
+    outcome?;
+    warn_of_omissions(context, &status);
+    if let Some(problem) = verification.problems.first() {
+        let message = format!("the backup is incomplete: {}", escaped(problem));
+        return Err(Failure::new(Exit::CheckFailed, message)
+            .hint("`logctl backup status` shows all problems"));
+    }
+    match verification.topics.iter().all(|t| t.damaged.is_empty()) {
+        true => Ok(Exit::Done),
+        false => Ok(Exit::CheckFailed),
+    }
+}

@@ -1,0 +1,170 @@
+//! `logctl ca issue` and `logctl ca renew`.
+//!
+//! Promise: what is issued again has the same key and the same names. One that cannot be issued does not stop the others.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::{ArgGroup, Args};
+use logctl_common::context::Context;
+use logctl_common::credentials::USER;
+use logctl_common::failure::{Exit, Failure, Tally};
+use rcgen::KeyPair;
+
+use super::authority::{self, Authority};
+use super::holder::{self, Holder, Said};
+use super::show::report_written;
+use super::{
+    AUTHORITY, AUTHORITY_DAYS, At, CERTIFICATE, KEY, create, days, read, write, write_key,
+};
+
+/// Long enough to forget it; `logctl ca show` remembers.
+pub const DAYS: u32 = 365;
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("holder").required(true))]
+pub struct Options {
+    #[command(flatten)]
+    at: At,
+    /// Issue broker certificates for these advertised host names
+    #[arg(long, value_name = "HOST", group = "holder", num_args = 1.., value_parser = holder::host)]
+    broker: Vec<String>,
+    /// Issue client certificates for mTLS; the ACL principal is User:CN=NAME
+    #[arg(id = USER, long = "user", value_name = "NAME", group = "holder", num_args = 1.., value_parser = holder::user)]
+    user: Vec<String>,
+    /// Additional host name or IP address (subject alternative name) for these brokers
+    #[arg(long, value_name = "HOST", conflicts_with = USER, value_parser = holder::additional)]
+    name: Vec<String>,
+    /// Validity period in days
+    #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = days())]
+    days: u32,
+    /// Overwrite existing private keys
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct RenewOptions {
+    #[command(flatten)]
+    at: At,
+    /// Brokers or users whose certificates to renew [default: all]
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Validity period in days
+    #[arg(long, value_name = "N", default_value_t = DAYS, value_parser = days())]
+    days: u32,
+    /// Also renew the CA certificate, for ten years; distribute the new ca.crt to all brokers and clients before the
+    /// old one expires
+    #[arg(long)]
+    authority: bool,
+}
+
+pub fn run(context: &Context, options: &Options) -> Result<Exit, Failure> {
+    let authority = Authority::open(&options.at.folder)?;
+    // Beside brokers, `user` is the one who would log in: clap takes it from the option that all commands have.
+    let holders: Vec<Holder> = match options.broker.is_empty() {
+        true => options.user.iter().cloned().map(Holder::User).collect(),
+        false => options.broker.iter().cloned().map(Holder::Broker).collect(),
+    };
+    let mut tally = Tally::default();
+    let mut written = Vec::new();
+    for holder in holders {
+        let folder = options.at.folder.join(holder.name());
+        let (names, days) = (&options.name, options.days);
+        let issued = issue(&authority, &holder, &folder, names, days, options.force);
+        written.extend(issued.is_ok().then(|| folder.join(CERTIFICATE)));
+        note(context, &mut tally, &folder, issued);
+    }
+    report_written(context, written)?;
+    Ok(tally.exit())
+}
+
+/// `others`: names of a broker beside its own.
+pub fn issue(
+    authority: &Authority,
+    holder: &Holder,
+    folder: &Path,
+    others: &[String],
+    days: u32,
+    force: bool,
+) -> Result<(), Failure> {
+    let mut names = match holder {
+        Holder::Broker(host) => vec![host.clone()],
+        Holder::User(_) => Vec::new(),
+    };
+    let others = others.iter().filter(|name| *name != holder.name());
+    names.extend(others.cloned());
+    let key = authority::key()?;
+    let certificate = authority.issue(holder, &names, &key, days)?;
+    create(folder)?;
+    write_key(&folder.join(KEY), &key.serialize_pem(), force)?;
+    write(&folder.join(CERTIFICATE), &certificate)?;
+    write(&folder.join(AUTHORITY), &authority.certificate)
+}
+
+pub fn renew(context: &Context, options: &RenewOptions) -> Result<Exit, Failure> {
+    let at = &options.at.folder;
+    let mut authority = Authority::open(at)?;
+    let mut written = Vec::new();
+    if options.authority {
+        let file = at.join(AUTHORITY);
+        write(&file, &authority.renewed(AUTHORITY_DAYS)?)?;
+        context.out.note(&file.display().to_string());
+        written.push(file);
+        authority = Authority::open(at)?;
+    }
+    let folders = match options.names.is_empty() {
+        true => folders(at)?,
+        false => options.names.iter().map(|name| at.join(name)).collect(),
+    };
+    if folders.is_empty() {
+        context.out.note("the CA has not issued any certificates");
+    }
+    let mut tally = Tally::default();
+    for folder in folders {
+        let renewed = again(&authority, &folder, options.days);
+        written.extend(renewed.is_ok().then(|| folder.join(CERTIFICATE)));
+        note(context, &mut tally, &folder, renewed);
+    }
+    report_written(context, written)?;
+    Ok(tally.exit())
+}
+
+fn again(authority: &Authority, folder: &Path, days: u32) -> Result<(), Failure> {
+    let path = folder.join(CERTIFICATE);
+    let wrong = |why: String| Failure::new(Exit::Failed, format!("{}: {why}", path.display()));
+    let said = Said::read(read(&path)?.as_bytes()).map_err(wrong)?;
+    let nobody = || wrong("it names neither a broker nor a user".to_owned());
+    let holder = said.holder.ok_or_else(nobody)?;
+    let key = KeyPair::from_pem(&read(&folder.join(KEY))?);
+    let key = key.map_err(|error| wrong(format!("its key cannot be used: {error}")))?;
+    let certificate = authority.issue(&holder, &said.names, &key, days)?;
+    write(&path, &certificate)?;
+    write(&folder.join(AUTHORITY), &authority.certificate)
+}
+
+fn note(context: &Context, tally: &mut Tally, folder: &Path, done: Result<(), Failure>) {
+    match done {
+        Ok(()) => {
+            context
+                .out
+                .note(&format!("{}/{CERTIFICATE}", folder.display()));
+            tally.done();
+        }
+        Err(failure) => tally.failed(context.out.fail(&failure)),
+    }
+}
+
+/// Those with a certificate, in the order of their names.
+pub fn folders(at: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let failed = |error| Failure::io(&at.display().to_string(), &error);
+    let mut folders = Vec::new();
+    for entry in fs::read_dir(at).map_err(failed)? {
+        let folder = entry.map_err(failed)?.path();
+        if folder.join(CERTIFICATE).exists() {
+            folders.push(folder);
+        }
+    }
+    folders.sort();
+    Ok(folders)
+}

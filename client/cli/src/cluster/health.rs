@@ -1,0 +1,490 @@
+//! `logctl cluster health`.
+//!
+//! Promise: it ends with 0 only if the last answer was "healthy", with 6 if it was not, and with 5 if there was
+//! none. A wait has an end; a watch without one is for people, who interrupt it.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use logctl_common::args::PartitionName;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table, count, joined};
+use logd_proto::rpc::admin as api;
+use serde::Serialize;
+
+use crate::backup::{self, health::RemoteHealth};
+use crate::disk_alarms::{self, DiskAlarms};
+use crate::failover::{self, FailoverReplica};
+use crate::mirror::health::MirrorHealth;
+use crate::operator::Operator;
+use crate::watch::{Step, changes, until_over};
+
+/// Most names shown of each kind; a cluster that has lost half its brokers has thousands.
+const NAMES_MAX: usize = 5;
+
+/// A broker that starts may have much to catch up with.
+const WAIT: Duration = Duration::from_secs(120);
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Print the health on every change, until interrupted or until the --wait state is reached
+    #[arg(long)]
+    watch: bool,
+    /// Wait for this state, such as between the steps of a rolling restart, up to --timeout [default: 2m]
+    #[arg(long, value_name = "STATE", value_enum)]
+    wait: Option<Wait>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Wait {
+    Healthy,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Named {
+    topic: String,
+    partition: i32,
+}
+
+/// A replica that stopped for good.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Failed {
+    topic: String,
+    partition: i32,
+    node: i32,
+    why: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Health {
+    healthy: bool,
+    metadata_leaderless: bool,
+    metadata_voters_missing: u32,
+    dead_brokers: Vec<i32>,
+    /// Includes the full ones.
+    slow_disks: Vec<i32>,
+    #[serde(flatten)]
+    disk_alarms: DiskAlarms,
+    leaderless: Vec<Named>,
+    under_replicated: Vec<Named>,
+    failed: Vec<Failed>,
+    /// Partitions that have writes waiting and commit none.
+    stalled: Vec<Named>,
+    /// Partitions that run on a single copy, or cannot fail over.
+    failovers: Vec<FailoverReplica>,
+    moving: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote: Option<RemoteHealth>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirrors: Option<MirrorHealth>,
+}
+
+impl From<api::HealthResponse> for Health {
+    fn from(told: api::HealthResponse) -> Health {
+        let named = |names: Vec<api::PartitionName>| {
+            let named = names.into_iter().map(|name| Named {
+                topic: name.topic,
+                partition: name.partition,
+            });
+            named.collect()
+        };
+        let (stalled, failed): (Vec<_>, Vec<_>) = told
+            .failed
+            .into_iter()
+            .partition(api::FailedReplica::is_stalled);
+        let stalled = stalled.into_iter().map(|leader| Named {
+            topic: leader.topic,
+            partition: leader.partition,
+        });
+        let failed = failed.into_iter().map(|failed| Failed {
+            topic: failed.topic,
+            partition: failed.partition,
+            node: failed.node_id,
+            why: failed.why,
+        });
+        Health {
+            healthy: told.healthy,
+            metadata_leaderless: told.metadata_leaderless,
+            metadata_voters_missing: told.metadata_voters_missing,
+            dead_brokers: told.dead_brokers,
+            slow_disks: told.slow_disks,
+            disk_alarms: DiskAlarms::default(),
+            leaderless: named(told.leaderless),
+            under_replicated: named(told.under_replicated),
+            failed: failed.collect(),
+            stalled: stalled.collect(),
+            failovers: Vec::new(),
+            moving: told.moving,
+            remote: None,
+            mirrors: None,
+        }
+    }
+}
+
+impl Health {
+    /// In a few words, for a line of progress.
+    fn summary(&self) -> String {
+        let kinds = [
+            (&self.leaderless, "without a leader"),
+            (&self.stalled, "stalled"),
+            (&self.under_replicated, "under-replicated"),
+        ];
+        let mut words = Vec::new();
+        if !self.dead_brokers.is_empty() {
+            words.push(format!("dead brokers {}", joined(&self.dead_brokers)));
+        }
+        words.extend(self.disk_problems());
+        for (names, what) in kinds {
+            if !names.is_empty() {
+                let names = count(names.len() as u64, "partition");
+                words.push(format!("{names} {what}"));
+            }
+        }
+        if !self.failed.is_empty() {
+            let replicas = count(self.failed.len() as u64, "replica");
+            words.push(format!("{replicas} failed"));
+        }
+        if self.metadata_leaderless {
+            words.push("no controller".to_owned());
+        }
+        if let missing @ 1.. = self.metadata_voters_missing {
+            let voters = count(missing.into(), "voter");
+            words.push(format!("metadata short of {voters}"));
+        }
+        match self.healthy {
+            true => "healthy".to_owned(),
+            false => format!("unhealthy: {}", words.join(", ")),
+        }
+    }
+
+    fn disk_problems(&self) -> impl Iterator<Item = String> {
+        self.slow_disks
+            .iter()
+            .map(|node| self.disk_alarms.describe(*node))
+    }
+
+    /// The least destructive remedy for the worst problem.
+    fn advice(&self) -> Option<String> {
+        if !self.dead_brokers.is_empty() {
+            let lost = match self.leaderless.is_empty() || self.metadata_leaderless {
+                true => "",
+                false => "; use `logctl partition recover` only if their data is lost",
+            };
+            return Some(format!(
+                "start the dead brokers ({}){lost}",
+                joined(&self.dead_brokers)
+            ));
+        }
+        if !self.disk_alarms.full.is_empty() {
+            return Some("a broker refuses writes below storage.reserve_bytes: free disk space or shorten retention".into());
+        }
+        if let (Some(remote), Some(Named { topic, .. })) = (&self.remote, self.leaderless.first())
+            && remote.restoring_topics.contains(topic)
+        {
+            return Some(format!(
+                "topic {topic:?} is being restored; `logctl backup status` shows the progress"
+            ));
+        }
+        let name = some(
+            self.leaderless
+                .get(..1)
+                .filter(|_| !self.metadata_leaderless)?,
+        );
+        Some(format!(
+            "`logctl partition recover {name} --dry-run` shows the state of each replica of {name}"
+        ))
+    }
+
+    fn exit(&self) -> Exit {
+        match self.healthy {
+            true => Exit::Done,
+            false => Exit::CheckFailed,
+        }
+    }
+}
+
+fn some(names: &[Named]) -> String {
+    let shown = names.iter().take(NAMES_MAX).map(|name| {
+        let (topic, partition) = (name.topic.clone(), name.partition);
+        PartitionName { topic, partition }.to_string()
+    });
+    let shown: Vec<String> = shown.collect();
+    match names.len().checked_sub(NAMES_MAX) {
+        Some(more @ 1..) => format!("{} and {more} more", shown.join(", ")),
+        _ => shown.join(", "),
+    }
+}
+
+impl Shown for Health {
+    fn alarm(&self) -> Option<&'static str> {
+        Some("bad")
+    }
+
+    fn table(&self) -> String {
+        let mut table = Table::new(&["CHECK", "STATE", "DETAIL"]);
+        let mut row = |check: &str, ill: bool, detail: String| {
+            let state = if ill { "bad" } else { "ok" };
+            table.row([check.to_owned(), state.to_owned(), detail]);
+        };
+        let dead = &self.dead_brokers;
+        let detail = match dead.is_empty() {
+            true => String::new(),
+            false => format!("dead: {}", joined(dead)),
+        };
+        row("brokers", !dead.is_empty(), detail);
+        if self.slow_disks.is_empty() {
+            row("disks", false, String::new());
+        }
+        for problem in self.disk_problems() {
+            row("disks", true, problem);
+        }
+        let missing = self.metadata_voters_missing;
+        let detail = match (self.metadata_leaderless, missing) {
+            (true, _) => "no controller; metadata cannot be changed".to_owned(),
+            (false, 1..) => format!("{} missing", count(missing.into(), "voter")),
+            (false, 0) => String::new(),
+        };
+        let ill = self.metadata_leaderless || missing > 0;
+        row("metadata", ill, detail);
+        let leaderless = &self.leaderless;
+        row("leaders", !leaderless.is_empty(), some(leaderless));
+        if !self.stalled.is_empty() {
+            let detail = format!("waiting, and none is committed: {}", some(&self.stalled));
+            row("writes", true, detail);
+        }
+        let under = &self.under_replicated;
+        // Only a leader tracks the ISR, so offline partitions are not listed as under-replicated.
+        let offline = count(leaderless.len() as u64, "offline partition");
+        let detail = match (under.is_empty(), leaderless.is_empty()) {
+            (_, true) => some(under),
+            (true, false) => format!("no ISR for {offline}"),
+            (false, false) => format!("{}; no ISR for {offline}", some(under)),
+        };
+        row("replicas", !detail.is_empty(), detail);
+        let (failed, first) = (&self.failed, self.failed.first());
+        let detail = first.map_or(String::new(), |first| {
+            let (topic, partition) = (first.topic.clone(), first.partition);
+            let name = PartitionName { topic, partition };
+            let more = match failed.len() - 1 {
+                0 => String::new(),
+                more => format!(" ({more} more: -o json)"),
+            };
+            format!("{name} on node {}{more}: {}", first.node, first.why)
+        });
+        row("files", !failed.is_empty(), detail);
+        let moves = match self.moving {
+            0 => String::new(),
+            moving => format!("{} under way", count(moving.into(), "move")),
+        };
+        row("moves", false, moves);
+        for (check, offline) in [("copies", false), ("failover", true)] {
+            let all = self.failovers.iter();
+            let mut replicas = all.filter(|r| r.offline_reason.is_some() == offline);
+            if let Some(first) = replicas.next() {
+                let more = match replicas.count() {
+                    0 => String::new(),
+                    more => format!(" ({more} more: -o json)"),
+                };
+                row(check, true, format!("{}{more}", first.summary()));
+            }
+        }
+        if let Some(remote) = &self.remote {
+            table.row(remote.cells());
+        }
+        if let Some(mirrors) = &self.mirrors {
+            table.row(mirrors.cells());
+        }
+        table.render()
+    }
+}
+
+async fn look(context: &Context, operator: &mut Operator) -> Result<Health, Failure> {
+    let mut health = Health::from(operator.health().await?);
+    if !health.healthy {
+        health.failovers = failover::list(operator, None).await;
+    }
+    health.disk_alarms = disk_alarms::fetch(context, operator, &health.slow_disks).await;
+    health.remote = backup::optional_status(operator, None)
+        .await
+        .map(RemoteHealth::from);
+    health.mirrors = MirrorHealth::fetch(operator).await;
+    Ok(health)
+}
+
+pub(super) async fn run(
+    context: &Context,
+    operator: &mut Operator,
+    options: Options,
+) -> Result<Exit, Failure> {
+    match (options.wait, options.watch) {
+        (Some(Wait::Healthy), watch) => wait(context, operator, watch).await,
+        (None, true) => watch(context, operator).await,
+        (None, false) => {
+            let health = look(context, operator).await?;
+            context.out.show(&health)?;
+            if let Some(advice) = health.advice() {
+                context.out.note(&advice);
+            }
+            Ok(health.exit())
+        }
+    }
+}
+
+/// With `watch`, every change is data; otherwise only how it ended is.
+async fn wait(context: &Context, operator: &mut Operator, watch: bool) -> Result<Exit, Failure> {
+    operator.watching();
+    let mut last = None;
+    let limit = context.timeout_or(WAIT);
+    let over = until_over(context.out, "health", limit, async || {
+        let health = look(context, operator).await?;
+        if watch && last.as_ref() != Some(&health) {
+            context.out.show(&health)?;
+        }
+        let summary = health.summary();
+        let healthy = health.healthy;
+        last = Some(health);
+        match healthy {
+            true => Ok(Step::Over(())),
+            false => Ok(Step::Going(summary)),
+        }
+    });
+    let over = over.await;
+    let Some(last) = last else {
+        return over.map(|()| Exit::Done);
+    };
+    if !watch {
+        context.out.show(&last)?;
+    }
+    match over {
+        Ok(()) => Ok(Exit::Done),
+        Err(failure) if failure.exit() == Exit::Unreachable => {
+            context.out.fail(&failure);
+            Ok(Exit::CheckFailed)
+        }
+        Err(failure) => Err(failure),
+    }
+}
+
+async fn watch(context: &Context, operator: &mut Operator) -> Result<Exit, Failure> {
+    operator.watching();
+    let show = |health: &Health| context.out.show(health);
+    changes(context.out, async || look(context, operator).await, show).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn well() -> Health {
+        Health {
+            healthy: true,
+            metadata_leaderless: false,
+            metadata_voters_missing: 0,
+            dead_brokers: vec![],
+            slow_disks: vec![],
+            disk_alarms: DiskAlarms::default(),
+            leaderless: vec![],
+            under_replicated: vec![],
+            failed: vec![],
+            stalled: vec![],
+            failovers: vec![],
+            moving: 1,
+            remote: None,
+            mirrors: None,
+        }
+    }
+
+    #[test]
+    fn a_stalled_partition_is_no_failed_replica() {
+        let health = Health::from(api::HealthResponse {
+            failed: vec![api::FailedReplica {
+                topic: "orders".into(),
+                partition: 3,
+                node_id: 1,
+                why: api::FailedReplica::STALLED.into(),
+            }],
+            ..api::HealthResponse::default()
+        });
+        assert_eq!(health.summary(), "unhealthy: 1 partition stalled");
+        let row = "writes    bad    waiting, and none is committed: orders/3";
+        assert!(health.table().contains(row), "{}", health.table());
+    }
+
+    #[test]
+    fn what_is_well_is_said_too() {
+        let table = "\
+CHECK     STATE  DETAIL
+brokers   ok     -
+disks     ok     -
+metadata  ok     -
+leaders   ok     -
+replicas  ok     -
+files     ok     -
+moves     ok     1 move under way
+";
+        assert_eq!(well().table(), table);
+        assert_eq!(well().exit(), Exit::Done);
+        assert_eq!(well().summary(), "healthy");
+    }
+
+    #[test]
+    fn replicas_of_offline_partitions_are_not_ok() {
+        let leaderless = vec![Named {
+            topic: "t".to_owned(),
+            partition: 0,
+        }];
+        let table = Health {
+            leaderless,
+            ..well()
+        }
+        .table();
+        assert!(
+            table.contains("replicas  bad    no ISR for 1 offline partition\n"),
+            "{table}"
+        );
+    }
+
+    #[test]
+    fn what_ails_is_named_but_not_without_end() {
+        let named = |partition| Named {
+            topic: "t".to_owned(),
+            partition,
+        };
+        let failed = |partition| Failed {
+            topic: "t".to_owned(),
+            partition,
+            node: 2,
+            why: "its file is damaged".to_owned(),
+        };
+        let ill = Health {
+            healthy: false,
+            dead_brokers: vec![2],
+            slow_disks: vec![3],
+            under_replicated: (0..7).map(named).collect(),
+            failed: (0..2).map(failed).collect(),
+            metadata_voters_missing: 1,
+            ..well()
+        };
+        let table = ill.table();
+        assert!(table.contains("brokers   bad    dead: 2\n"), "{table}");
+        assert!(
+            table.contains("disks     bad    disk slow or full on broker 3\n"),
+            "{table}"
+        );
+        assert!(
+            table.contains("bad    t/0, t/1, t/2, t/3, t/4 and 2 more\n"),
+            "{table}"
+        );
+        assert!(
+            table.contains("metadata  bad    1 voter missing\n"),
+            "{table}"
+        );
+        let file = "files     bad    t/0 on node 2 (1 more: -o json): its file is damaged\n";
+        assert!(table.contains(file), "{table}");
+        assert_eq!(ill.exit(), Exit::CheckFailed);
+        let expected = "unhealthy: dead brokers 2, disk slow or full on broker 3, \
+                        7 partitions under-replicated, 2 replicas failed, metadata short of 1 voter";
+        assert_eq!(ill.summary(), expected);
+    }
+}

@@ -1,0 +1,54 @@
+//! `logctl cluster`: the cluster as a whole, as its brokers see it.
+//!
+//! Promise: nothing is changed but by `config set`, `config unset`, `rebalance run`, `rebalance cancel` and `restore`;
+//! `health` ends with 6 unless everything is well.
+//!
+//! Not here: single brokers ([`crate::node`]) and partitions ([`crate::partition`]).
+
+mod balance;
+mod config;
+mod health;
+mod info;
+mod quorum;
+mod rebalance;
+
+use clap::Subcommand;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+
+use crate::backup::restore;
+use crate::operator::{Operator, Rpc};
+
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// Show the cluster's size and its controller (the leader of the metadata quorum)
+    Info,
+    /// Check for dead brokers, disk problems, and offline or under-replicated partitions; exits with 6 if unhealthy
+    Health(health::Options),
+    /// Show the members of the metadata Raft quorum
+    Quorum,
+    /// Describe and alter dynamic broker configs
+    Config {
+        #[command(subcommand)]
+        action: config::Action,
+    },
+    /// Spread replicas and leaders evenly over brokers and racks, by count or by load
+    Rebalance {
+        #[command(subcommand)]
+        action: rebalance::Action,
+    },
+    /// Restore topics, group offsets, configs, ACLs, users and quotas from a backup into this empty cluster
+    Restore(restore::Options),
+}
+
+pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
+    let mut operator = Operator::new(context, rpc);
+    match action {
+        Action::Config { action } => config::run(context, action).await,
+        Action::Info => info::run(context, &mut operator).await,
+        Action::Health(options) => health::run(context, &mut operator, options).await,
+        Action::Quorum => quorum::run(context, &mut operator).await,
+        Action::Rebalance { action } => rebalance::run(context, &mut operator, action).await,
+        Action::Restore(options) => restore::cluster(context, &mut operator, options).await,
+    }
+}

@@ -1,0 +1,79 @@
+//! `logctl dev`: a cluster on this machine, whose brokers are processes that outlive the command.
+//!
+//! Promise: nothing but `logd` is needed; if a broker ends at its start, the last lines of its log
+//! are shown; no process is signalled and no file removed that is not the cluster's.
+//!
+//! Not here: what brokers do, and settings, which they take from the environment as always.
+
+mod layout;
+mod process;
+mod state;
+
+mod launch;
+mod probe;
+mod s3;
+mod secure;
+mod settings;
+mod status;
+
+mod add;
+mod control;
+mod down;
+mod logs;
+mod up;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use layout::{HOME, Home};
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// Create and start a cluster, or restart its stopped brokers
+    Up(up::Options),
+    /// Show which brokers are up
+    #[command(visible_alias = "ps")]
+    Status(At),
+    /// Print the brokers' logs
+    Logs(logs::Options),
+    /// Add a broker or a witness to a running cluster
+    Add(add::Options),
+    /// Start one stopped broker
+    Start(control::StartOptions),
+    /// Kill or pause one broker to test failover
+    Kill(control::KillOptions),
+    /// Stop all brokers and keep their data
+    Down(down::Options),
+    /// Become a broker in a session of its own
+    #[command(hide = true)]
+    Detached(launch::Detached),
+}
+
+/// Which cluster.
+#[derive(Debug, Args)]
+pub struct At {
+    /// Cluster directory for data, logs and process state
+    #[arg(long, value_name = "DIR", default_value = HOME)]
+    dir: PathBuf,
+}
+
+impl At {
+    fn home(&self) -> Home {
+        Home::new(self.dir.clone())
+    }
+}
+
+pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
+    match action {
+        Action::Up(options) => up::run(context, options).await,
+        Action::Status(at) => status::run(context, &at.home()).await,
+        Action::Logs(options) => logs::run(context, options).await,
+        Action::Add(options) => add::run(context, options).await,
+        Action::Start(options) => control::start(context, options).await,
+        Action::Kill(options) => control::kill(context, options).await,
+        Action::Down(options) => down::run(context, options).await,
+        Action::Detached(command) => Err(launch::become_broker(&command)),
+    }
+}

@@ -1,0 +1,119 @@
+//! What a closed cluster has and an open one has not: certificates, settings that ask for them, and a file for Java.
+//!
+//! Promise: whoever may read the cluster's folder is its administrator; nobody else is let in.
+//!
+//! Not here: how certificates are made (`ca`).
+
+use std::path::Path;
+
+use logctl_common::failure::{Exit, Failure};
+use logd_client_core::Tls;
+
+use super::layout::{ADMIN, Home, LOOPBACK};
+use super::state::Cluster;
+use crate::ca;
+
+/// A certificate and its key in one file, as Java wants them.
+const KEYSTORE: &str = "keystore.pem";
+
+fn broker(node: u16) -> String {
+    format!("node-{node}")
+}
+
+fn hosts() -> [String; 2] {
+    [LOOPBACK, "localhost"].map(str::to_owned)
+}
+
+/// Issues the certificate of a broker that joins later.
+pub fn add_broker(home: &Home, node: u16) -> Result<(), Failure> {
+    ca::for_broker(&home.pki(), &broker(node), &hosts())
+}
+
+/// Certificates for all brokers and for the administrator, and how Java's clients use them.
+pub fn make(home: &Home, cluster: &Cluster) -> Result<(), Failure> {
+    let pki = home.pki();
+    let brokers: Vec<String> = cluster.nodes.iter().map(|n| broker(n.node)).collect();
+    ca::for_cluster(&pki, &brokers, &hosts(), ADMIN)?;
+    let admin = home.admin();
+    let key = ca::read(&admin.join(ca::KEY))?;
+    let both = key + &ca::read(&admin.join(ca::CERTIFICATE))?;
+    ca::write_key(&admin.join(KEYSTORE), &both, true)?;
+    let pki = absolute(&pki)?;
+    let text = properties(&cluster.bootstrap(), Path::new(&pki));
+    ca::write(&home.client_properties(), &text)
+}
+
+fn properties(bootstrap: &str, pki: &Path) -> String {
+    let (keystore, authority) = (pki.join(ADMIN).join(KEYSTORE), pki.join(ca::AUTHORITY));
+    format!(
+        "bootstrap.servers={bootstrap}\nsecurity.protocol=SSL\n\
+         ssl.keystore.type=PEM\nssl.keystore.location={}\n\
+         ssl.truststore.type=PEM\nssl.truststore.location={}\n",
+        keystore.display(),
+        authority.display()
+    )
+}
+
+/// How the administrator connects; `None` if the cluster is open.
+pub fn tls(home: &Home, cluster: &Cluster) -> Result<Option<Tls>, Failure> {
+    if !cluster.secure {
+        return Ok(None);
+    }
+    let tls = Tls::read(home.admin());
+    let tls = tls.map_err(|error| {
+        Failure::new(Exit::Failed, format!("invalid TLS configuration: {error}"))
+    })?;
+    Ok(Some(tls))
+}
+
+/// What a broker finds in its environment.
+pub fn settings(home: &Home, node: u16) -> Result<Vec<(&'static str, String)>, Failure> {
+    let folder = absolute(&home.pki().join(broker(node)))?;
+    let file = |name| format!("{folder}/{name}");
+    Ok(vec![
+        ("LOGD_TLS__CERT_FILE", file(ca::CERTIFICATE)),
+        ("LOGD_TLS__KEY_FILE", file(ca::KEY)),
+        ("LOGD_TLS__CA_FILE", file(ca::AUTHORITY)),
+        ("LOGD_ADMIN__TLS", "true".to_owned()),
+        (
+            "LOGD_AUTH__MECHANISMS",
+            "SCRAM-SHA-512,SCRAM-SHA-256".to_owned(),
+        ),
+        ("LOGD_AUTH__SUPER_USERS", format!("User:CN={ADMIN}")),
+    ])
+}
+
+/// Brokers and programs are started elsewhere.
+pub fn absolute(path: &Path) -> Result<String, Failure> {
+    let found = std::fs::canonicalize(path);
+    let found = found.map_err(|error| Failure::io(&path.display().to_string(), &error))?;
+    Ok(found.display().to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_cluster_has_files_for_brokers_logctl_and_java() {
+        let folder = tempfile::tempdir().unwrap();
+        let home = Home::new(folder.path().to_owned());
+        let mut cluster = Cluster::new(2, 9092);
+        assert!(tls(&home, &cluster).unwrap().is_none());
+        cluster.secure = true;
+        assert!(tls(&home, &cluster).is_err());
+        make(&home, &cluster).unwrap();
+        assert!(tls(&home, &cluster).unwrap().is_some());
+        for (name, value) in settings(&home, 2).unwrap() {
+            let is_there = !name.ends_with("_FILE") || Path::new(&value).is_file();
+            assert!(is_there, "{name}={value}");
+        }
+        let java = std::fs::read_to_string(home.client_properties()).unwrap();
+        let files = java
+            .lines()
+            .filter_map(|line| line.split_once(".location="));
+        let files: Vec<&str> = files.map(|(_, file)| file).collect();
+        assert_eq!(files.len(), 2, "{java}");
+        assert!(files.iter().all(|file| Path::new(file).is_file()), "{java}");
+    }
+}

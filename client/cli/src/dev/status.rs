@@ -1,0 +1,276 @@
+//! `logctl dev status`, and the rows that other commands show when they are done.
+//!
+//! Promise: what is shown was looked at now, not remembered.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Out, Shown, Table, or_dash};
+use logd_client_core::Tls;
+use serde::Serialize;
+
+use super::layout::{Home, local};
+use super::probe::{Readiness, readiness};
+use super::process::Life;
+use super::secure;
+use super::state::{self, Cluster, Node};
+use crate::operator::Operator;
+
+/// A broker that is ready answers at once.
+const ASKED_WITHIN: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    Up,
+    Starting,
+    Stopping,
+    /// By `dev kill --signal STOP`.
+    Paused,
+    Down,
+}
+
+impl State {
+    fn of(life: Life, readiness: &Readiness) -> State {
+        match (life, readiness) {
+            (Life::Gone, _) => State::Down,
+            (Life::Paused, _) => State::Paused,
+            (Life::Runs, Readiness::Ready) => State::Up,
+            (Life::Runs, Readiness::NotYet(said)) if said.starts_with("draining") => {
+                State::Stopping
+            }
+            (Life::Runs, _) => State::Starting,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            State::Up => "up",
+            State::Starting => "starting",
+            State::Stopping => "stopping",
+            State::Paused => "paused",
+            State::Down => "down",
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub struct Row {
+    node: u16,
+    state: State,
+    witness: bool,
+    /// What the cluster calls it, which `topic describe` shows; absent if nobody can be asked.
+    broker_id: Option<i32>,
+    pid: Option<i32>,
+    kafka: String,
+    admin: String,
+    rpc: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    zookeeper: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    s3: Option<String>,
+    uptime_seconds: Option<u64>,
+    /// What the broker says of itself; absent if it says nothing.
+    readiness: Option<String>,
+    data: String,
+    log: String,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Status {
+    dir: String,
+    pub bootstrap: String,
+    /// The connect string for ZooKeeper clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zookeeper: Option<String>,
+    /// The URLs of the S3 ports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub s3: Option<String>,
+    nodes: Vec<Row>,
+}
+
+impl Status {
+    /// Prints the rows, with a warning for each broker whose id differs from its node number.
+    pub fn show(&self, out: Out) -> Result<(), Failure> {
+        out.show(self)?;
+        for row in &self.nodes {
+            if let Some(id) = row.broker_id.filter(|id| *id != i32::from(row.node)) {
+                out.warn(&format!(
+                    "node {} has broker id {id}; `logctl dev` takes the node number, all other commands the id", row.node));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Shown for Status {
+    fn table(&self) -> String {
+        let mut headers = vec![">NODE", "STATE", ">ID", ">PID", "KAFKA", "ADMIN", "RPC"];
+        headers.extend(self.zookeeper.as_ref().map(|_| "ZOOKEEPER"));
+        headers.extend(self.s3.as_ref().map(|_| "S3"));
+        headers.extend([">UPTIME", "READINESS"]);
+        let mut table = Table::new(&headers);
+        if self.zookeeper.is_some() || self.s3.is_some() {
+            table = table.wide_only(&["ADMIN", "RPC"]);
+        }
+        for row in &self.nodes {
+            let mut cells = vec![
+                row.node.to_string(),
+                match row.witness {
+                    true => format!("{} (witness)", row.state.name()),
+                    false => row.state.name().to_owned(),
+                },
+                or_dash(row.broker_id),
+                or_dash(row.pid),
+                row.kafka.clone(),
+                row.admin.clone(),
+                row.rpc.clone(),
+            ];
+            cells.extend(row.zookeeper.clone());
+            cells.extend(self.s3.as_ref().map(|_| or_dash(row.s3.as_ref())));
+            cells.extend([
+                or_dash(row.uptime_seconds.map(span)),
+                or_dash(row.readiness.as_ref()),
+            ]);
+            table.row(cells);
+        }
+        table.render()
+    }
+}
+
+/// `59s`, `2m03s`, `5h07m`, `3d04h`.
+fn span(seconds: u64) -> String {
+    let (minutes, hours) = (seconds / 60, seconds / 3600);
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3600 => format!("{minutes}m{:02}s", seconds % 60),
+        3600..86_400 => format!("{hours}h{:02}m", minutes % 60),
+        _ => format!("{}d{:02}h", hours / 24, hours % 24),
+    }
+}
+
+/// As it is now.
+pub async fn of(home: &Home, cluster: &Cluster) -> Status {
+    let mut nodes = Vec::new();
+    for node in &cluster.nodes {
+        nodes.push(row(home, node).await);
+    }
+    let up = nodes.iter().filter(|row| row.state == State::Up);
+    let up = up.map(|row| row.rpc.clone()).collect();
+    let ids = match secure::tls(home, cluster) {
+        Ok(tls) => broker_ids(up, tls).await,
+        Err(_) => HashMap::new(),
+    };
+    for row in &mut nodes {
+        row.broker_id = ids.get(&row.rpc).copied();
+    }
+    Status {
+        dir: home.to_string(),
+        bootstrap: cluster.bootstrap(),
+        zookeeper: cluster.zookeeper(),
+        s3: cluster.s3(),
+        nodes,
+    }
+}
+
+/// One broker alone.
+pub async fn of_one(home: &Home, cluster: &Cluster, node: u16) -> Status {
+    let mut status = of(home, cluster).await;
+    status.nodes.retain(|row| row.node == node);
+    status
+}
+
+/// By broker-to-broker address, those of dead brokers too; empty if none of the running brokers
+/// answers.
+async fn broker_ids(up: Vec<String>, tls: Option<Tls>) -> HashMap<String, i32> {
+    let told = Operator::at(up, ASKED_WITHIN, tls).cluster().await;
+    let brokers = told.map(|cluster| cluster.brokers).unwrap_or_default();
+    let ids = brokers.into_iter().map(|b| (b.rpc_address, b.node_id));
+    ids.collect()
+}
+
+async fn row(home: &Home, node: &Node) -> Row {
+    let process = node.running();
+    let readiness = match process {
+        Some(_) => readiness(node.ports.admin).await,
+        None => Readiness::Silent,
+    };
+    // Looked at again: it may have ended while it was asked.
+    let life = process.map_or(Life::Gone, |process| process.life());
+    let process = process.filter(|_| life != Life::Gone);
+    Row {
+        node: node.node,
+        state: State::of(life, &readiness),
+        witness: node.witness,
+        broker_id: None,
+        pid: process.map(|process| process.pid),
+        kafka: local(node.ports.kafka),
+        admin: local(node.ports.admin),
+        rpc: local(node.ports.rpc),
+        zookeeper: node.ports.zookeeper.map(local),
+        s3: node.ports.s3.map(local),
+        uptime_seconds: process.and_then(|process| Some(process.uptime()?.as_secs())),
+        readiness: match readiness {
+            Readiness::Ready => Some("ready".to_owned()),
+            Readiness::NotYet(said) => Some(said),
+            Readiness::Silent => None,
+        },
+        data: home.data(node.node).display().to_string(),
+        log: home.log(node.node).display().to_string(),
+    }
+}
+
+pub(super) async fn run(context: &Context, home: &Home) -> Result<Exit, Failure> {
+    let cluster = state::read(home)?;
+    of(home, &cluster).await.show(context.out)?;
+    if cluster.nodes.iter().all(|node| node.running().is_none()) {
+        let up = home.command("up");
+        context.out.note(&format!("`{up}` starts it again"));
+    }
+    Ok(Exit::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_as_long_as_they_need_to_be() {
+        let seen = [0, 59, 60, 3599, 3600, 86_399, 86_400].map(span);
+        let expected = ["0s", "59s", "1m00s", "59m59s", "1h00m", "23h59m", "1d00h"];
+        assert_eq!(seen, expected);
+    }
+
+    #[test]
+    fn a_broker_is_up_when_it_says_so_itself() {
+        let said = |text: &str| Readiness::NotYet(text.to_owned());
+        assert_eq!(State::of(Life::Runs, &Readiness::Ready), State::Up);
+        assert_eq!(
+            State::of(Life::Runs, &said("recovering 1/2 partitions")),
+            State::Starting
+        );
+        assert_eq!(State::of(Life::Runs, &Readiness::Silent), State::Starting);
+        assert_eq!(State::of(Life::Runs, &said("draining")), State::Stopping);
+        assert_eq!(State::of(Life::Paused, &Readiness::Silent), State::Paused);
+        assert_eq!(State::of(Life::Gone, &Readiness::Silent), State::Down);
+    }
+
+    #[tokio::test]
+    async fn a_cluster_that_is_down_is_shown_all_the_same() {
+        let cluster = Cluster::new(2, 9092);
+        let home = Home::new("./.logd".into());
+        let status = of(&home, &cluster).await;
+        let table = "\
+NODE  STATE  ID  PID  KAFKA           ADMIN           RPC             UPTIME  READINESS
+   1  down    -    -  127.0.0.1:9092  127.0.0.1:9644  127.0.0.1:9645       -  -
+   2  down    -    -  127.0.0.1:9093  127.0.0.1:9654  127.0.0.1:9655       -  -
+";
+        assert_eq!(status.table(), table);
+        let json = serde_json::to_value(&status).unwrap();
+        assert_eq!(json["bootstrap"], "127.0.0.1:9092,127.0.0.1:9093");
+        assert_eq!(json["nodes"][1]["state"], "down");
+        assert_eq!(json["nodes"][1]["log"], "./.logd/node-2/log");
+    }
+}

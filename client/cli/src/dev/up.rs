@@ -1,0 +1,377 @@
+//! `logctl dev up`: all brokers of a local cluster, ready.
+//!
+//! Promise: when it succeeds every broker says that it is ready. When it fails, it stops what it
+//! has started, except for brokers that are merely slow: those go on.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressDrawTarget};
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Out, Shown};
+use logctl_common::signals::Signals;
+use serde::Serialize;
+
+use super::At;
+use super::down;
+use super::launch::{self, Binary, Started};
+use super::layout::{BASE_PORT_MAX, Home, KAFKA_PORT, NODES_MAX};
+use super::probe::{Readiness, readiness};
+use super::secure;
+use super::settings;
+use super::state::{self, Cluster, Node};
+use super::status::{self, Status};
+
+/// A new broker needs a second; one with much to recover says so and is waited for with `--timeout`.
+pub(super) const READY_WITHIN: Duration = Duration::from_secs(60);
+
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Number of brokers in a new cluster [default: 3]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
+    nodes: Option<u16>,
+    #[command(flatten)]
+    at: At,
+    /// Kafka port of a new cluster's first broker [default: 9092]; all other ports shift by the same amount
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(BASE_PORT_MAX)))]
+    base_port: Option<u16>,
+    /// Secure a new cluster with TLS on all ports, mTLS and SASL authentication, and ACLs
+    #[arg(long)]
+    secure: bool,
+    /// Also serve ZooKeeper clients, from port 2181 on; a stopped cluster gains the ports and keeps them
+    #[arg(long)]
+    zookeeper: bool,
+    /// Also serve S3 clients, from port 9000 on, and print their environment; a stopped cluster gains the ports and keeps them
+    #[arg(long)]
+    s3: bool,
+    #[command(flatten)]
+    binary: Binary,
+}
+
+/// The brokers, and what to do with them.
+#[derive(Debug, Serialize)]
+struct Up {
+    #[serde(flatten)]
+    status: Status,
+    /// The URL of the first broker's web console, if it has one.
+    console: Option<String>,
+    next: Vec<String>,
+    /// For Java and Kafka's own tools, if the cluster is closed.
+    client_properties: Option<String>,
+}
+
+impl Shown for Up {
+    fn table(&self) -> String {
+        let next: String = self.next.iter().map(|line| format!("  {line}\n")).collect();
+        let (table, bootstrap) = (self.status.table(), &self.status.bootstrap);
+        let java = self.client_properties.as_ref();
+        let java = java.map_or_else(String::new, |file| format!("client.properties: {file}\n"));
+        let zookeeper = self.status.zookeeper.as_ref();
+        let zookeeper = zookeeper.map_or_else(String::new, |all| format!("zookeeper: {all}\n"));
+        let s3 = self.status.s3.as_ref();
+        let s3 = s3.map_or_else(String::new, |all| format!("s3: {all}\n"));
+        let console = self.console.as_ref();
+        let console = console.map_or_else(String::new, |url| format!("console: {url}\n"));
+        format!("{table}\nbootstrap: {bootstrap}\n{zookeeper}{s3}{console}{java}try:\n{next}")
+    }
+}
+
+/// Commands to try next. `admin`: a closed cluster's certificates for its administrator.
+fn next(home: &Home, cluster: &Cluster, admin: Option<&str>) -> Vec<String> {
+    let mut bootstrap = format!("export LOGCTL_BROKERS={}", cluster.bootstrap());
+    if let Some(admin) = admin {
+        bootstrap += &format!(" LOGCTL_TLS={admin}");
+    }
+    let mut commands = match cluster.nodes.iter().filter(|node| !node.witness).count() {
+        1 => vec![
+            bootstrap,
+            "logctl topic create greetings".to_owned(),
+            "echo hello | logctl produce greetings && logctl consume greetings -e".to_owned(),
+        ],
+        // Of two replicas both are needed: nothing to kill.
+        2 => vec![
+            bootstrap,
+            "logctl topic create orders -p 3 -r 2".to_owned(),
+            "echo hello | logctl produce orders && logctl consume orders -e".to_owned(),
+        ],
+        nodes => vec![
+            bootstrap,
+            format!("logctl topic create orders -p 3 -r {}", nodes.min(3)),
+            format!(
+                "{} && echo hello | logctl produce orders",
+                home.command("kill 1")
+            ),
+        ],
+    };
+    if cluster.zookeeper().is_some() {
+        commands.push("logctl lock run demo -- printenv LOGD_LOCK_TOKEN".to_owned());
+    }
+    commands
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    let logd = options.binary.find()?;
+    let home = options.at.home();
+    let found = state::find(&home)?;
+    let is_new = found.is_none();
+    let mut cluster = match found {
+        Some(cluster) => agreed(cluster, &options, &home)?,
+        None => {
+            let ports = options.base_port.unwrap_or(KAFKA_PORT);
+            let mut cluster = Cluster::new(options.nodes.unwrap_or(3), ports);
+            cluster.secure = options.secure;
+            cluster
+        }
+    };
+    let stored = cluster.clone();
+    let down: Vec<u16> = down_nodes(&cluster).map(|node| node.node).collect();
+    if options.zookeeper && cluster.zookeeper().is_none() {
+        if down.len() < cluster.nodes.len() {
+            let message = format!("the cluster in {home} is running without ZooKeeper ports");
+            let hint = format!("stop it with `{}`, then try again", home.command("down"));
+            return Err(Failure::new(Exit::Failed, message).hint(hint));
+        }
+        cluster.enable_zookeeper();
+    }
+    if options.s3 && cluster.s3().is_none() {
+        if down.len() < cluster.nodes.len() {
+            let message = format!("the cluster in {home} is running without S3 ports");
+            let hint = format!("stop it with `{}`, then try again", home.command("down"));
+            return Err(Failure::new(Exit::Failed, message).hint(hint));
+        }
+        cluster.enable_s3();
+    }
+    if down.is_empty() {
+        let message = format!("the cluster in {home} is running already");
+        let hint = format!(
+            "`{}` shows it, `{}` stops it",
+            home.command("status"),
+            home.command("down")
+        );
+        return Err(Failure::new(Exit::Failed, message).hint(hint));
+    }
+    launch::check_ports(&down_nodes(&cluster).collect::<Vec<_>>()).map_err(|failure| {
+        failure
+            .hint("use `--base-port 19092` to give a new cluster other ports, or `--dir` to select another cluster")
+    })?;
+    let home_is = |error| Failure::io(&format!("cannot make {home}"), &error);
+    fs::create_dir_all(home.path()).map_err(home_is)?;
+    let _lock = state::lock(&home)?;
+    // Another command may have come between.
+    if state::find(&home)?.is_some_and(|now| now != stored) {
+        let message = format!("another logctl command has changed the cluster in {home}");
+        return Err(Failure::new(Exit::Failed, message).hint("try again"));
+    }
+    if is_new && cluster.secure {
+        secure::make(&home, &cluster)?;
+    }
+    let started = bring_up(context, &home, &logd, &mut cluster, &down).await;
+    // Slow brokers keep running. Any other failure may be due to the settings.
+    if started
+        .as_ref()
+        .err()
+        .is_none_or(|failure| failure.exit() == Exit::Unreachable)
+    {
+        settings::save(&home)?;
+    }
+    started?;
+    let mut up = came_up(&home, &cluster).await?;
+    let within = context.timeout_or(READY_WITHIN);
+    if let Some(export) = super::s3::environment(&home, &cluster, within).await? {
+        let upload =
+            "logctl bucket create demo && echo hello | logctl object put - s3://demo/hello";
+        up.next.splice(1..1, [export, upload.to_owned()]);
+    }
+    context.out.show(&up)?;
+    Ok(Exit::Done)
+}
+
+async fn came_up(home: &Home, cluster: &Cluster) -> Result<Up, Failure> {
+    let file = |path: &Path| cluster.secure.then(|| secure::absolute(path)).transpose();
+    let admin = file(&home.admin())?;
+    Ok(Up {
+        status: status::of(home, cluster).await,
+        console: console_url(cluster).await,
+        next: next(home, cluster, admin.as_deref()),
+        client_properties: file(&home.client_properties())?,
+    })
+}
+
+async fn console_url(cluster: &Cluster) -> Option<String> {
+    let port = cluster.nodes.first()?.ports.admin;
+    // The admin port accepts plain HTTP from this machine, but a client certificate needs TLS.
+    let scheme = if cluster.secure { "https" } else { "http" };
+    let url = format!("{scheme}://{}/console/", super::layout::local(port));
+    super::probe::has_console(port).await.then_some(url)
+}
+
+/// Refuses options for a new cluster that an existing one does not match.
+fn agreed(cluster: Cluster, options: &Options, home: &Home) -> Result<Cluster, Failure> {
+    let has = cluster.nodes.len();
+    let nodes = options.nodes.is_none_or(|n| usize::from(n) == has);
+    let ports = options
+        .base_port
+        .is_none_or(|port| port == cluster.base_port);
+    let security = cluster.secure || !options.secure;
+    if nodes && ports && security {
+        return Ok(cluster);
+    }
+    let message = format!(
+        "the cluster in {home} has {} from port {} on, {} TLS, which cannot be changed",
+        logctl_common::output::count(has as u64, "broker"),
+        cluster.base_port,
+        if cluster.secure { "with" } else { "without" }
+    );
+    Err(Failure::usage(message).hint(format!(
+        "`{}` starts it as it is; `{}` removes it with its data; --dir makes another one",
+        home.command("up"),
+        home.command("down --volumes"),
+    )))
+}
+
+fn down_nodes(cluster: &Cluster) -> impl Iterator<Item = &Node> {
+    cluster.nodes.iter().filter(|node| node.running().is_none())
+}
+
+/// Starts some brokers and waits until they are ready.
+///
+/// # Errors
+/// If one ends, if somebody interrupts, or if it takes too long; the last leaves them running.
+pub(super) async fn bring_up(
+    context: &Context,
+    home: &Home,
+    logd: &Path,
+    cluster: &mut Cluster,
+    nodes: &[u16],
+) -> Result<(), Failure> {
+    settings::announce(home, context.out)?;
+    let mut signals = Signals::listen();
+    let mut started = Vec::new();
+    let came = async {
+        // Also when none can be started, there is a log to look at.
+        state::write(home, cluster)?;
+        let (begun, within) = (Instant::now(), context.timeout_or(READY_WITHIN));
+        // Broker ids are assigned in order of registration. The brokers of a new cluster therefore join one at a time,
+        // so that node N becomes broker N.
+        let is_new = nodes.len() == cluster.nodes.len()
+            && !nodes.iter().any(|node| home.data(*node).exists());
+        for number in nodes {
+            let node = cluster.node(*number)?.clone();
+            let one = launch::spawn(home, logd, cluster, &node, is_new && started.is_empty())?;
+            // Recorded at once, so that later commands find the process whatever happens next.
+            cluster.node(*number)?.process = Some(one.process.clone());
+            started.push(one);
+            state::write(home, cluster)?;
+            if is_new {
+                match wait_ready(context.out, &mut started, begun, within, home).await {
+                    // After a timeout the remaining brokers are still started; the last wait reports it.
+                    Err(failure) if failure.exit() == Exit::Unreachable => {}
+                    ready => ready?,
+                }
+            }
+        }
+        wait_ready(context.out, &mut started, begun, within, home).await
+    };
+    let came = tokio::select! {
+        came = came => came,
+        exit = signals.next() => Err(Failure::new(exit, "interrupted; stopping the brokers that were started")),
+    };
+    if came
+        .as_ref()
+        .is_err_and(|failure| failure.exit() != Exit::Unreachable)
+    {
+        give_up(home, cluster, &started).await?;
+    }
+    came
+}
+
+async fn wait_ready(
+    out: Out,
+    started: &mut [Started],
+    begun: Instant,
+    within: Duration,
+    home: &Home,
+) -> Result<(), Failure> {
+    let bar = spinner(out);
+    loop {
+        let mut missing = Vec::new();
+        for one in started.iter_mut() {
+            let readiness = readiness(one.admin_port).await;
+            if let Some(failure) = one.ended() {
+                return Err(failure.hint(format!(
+                    "`{}` shows the log",
+                    home.command(&format!("logs {}", one.node))
+                )));
+            }
+            match readiness {
+                Readiness::Ready => {}
+                Readiness::NotYet(said) => missing.push(format!("node {} is {said}", one.node)),
+                Readiness::Silent => missing.push(format!("node {} is starting", one.node)),
+            }
+        }
+        let missing = missing.join(", ");
+        if missing.is_empty() {
+            bar.finish_and_clear();
+            return Ok(());
+        }
+        if begun.elapsed() >= within {
+            bar.finish_and_clear();
+            let message = format!("not ready after {within:?}: {missing}");
+            let look = format!(
+                "startup continues: check it with `{}`, or increase --timeout",
+                home.command("status")
+            );
+            return Err(Failure::new(Exit::Unreachable, message).hint(look));
+        }
+        bar.set_message(missing);
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Moves on stderr while somebody watches.
+pub(super) fn spinner(out: Out) -> ProgressBar {
+    let target = match out.is_watched() {
+        true => ProgressDrawTarget::stderr(),
+        false => ProgressDrawTarget::hidden(),
+    };
+    let bar = ProgressBar::with_draw_target(None, target);
+    bar.enable_steady_tick(Duration::from_millis(100));
+    bar
+}
+
+/// Stops what this command has started.
+async fn give_up(home: &Home, cluster: &mut Cluster, started: &[Started]) -> Result<(), Failure> {
+    let processes: Vec<_> = started.iter().map(|one| one.process.clone()).collect();
+    down::stop(&processes, down::STOP_WITHIN).await?;
+    for one in started {
+        cluster.node(one.node)?.process = None;
+    }
+    state::write(home, cluster)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_to_try_fits_the_cluster() {
+        let home = Home::new("./.logd".into());
+        let alone = next(&home, &Cluster::new(1, 9092), None);
+        assert_eq!(alone[0], "export LOGCTL_BROKERS=127.0.0.1:9092");
+        let three = next(&home, &Cluster::new(3, 9092), None);
+        assert_eq!(three[1], "logctl topic create orders -p 3 -r 3");
+        assert_eq!(
+            three[2],
+            "logctl dev kill 1 && echo hello | logctl produce orders"
+        );
+        let two = next(&home, &Cluster::new(2, 9092), Some("/p/admin"));
+        assert!(two[0].ends_with(" LOGCTL_TLS=/p/admin"), "{two:?}");
+        assert!(two[1].ends_with("-r 2"));
+        assert!(!two[2].contains("kill"), "two replicas survive no loss");
+    }
+}

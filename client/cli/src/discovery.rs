@@ -1,0 +1,208 @@
+//! Finds out where brokers answer operators, from the address where they serve clients.
+//!
+//! Promise: each broker is asked for its own address, and the first that can be reached there is taken, so a broker
+//! that is down or hangs holds nobody up. Nobody who belongs to another cluster is taken: an address such as
+//! 127.0.0.1 leads elsewhere from each machine.
+//!
+//! Not here: what operators ask ([`crate::operator`]).
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use logctl_common::access::Access;
+use logctl_common::args;
+use logctl_common::context::Context;
+use logctl_common::failure::Failure;
+use logctl_common::output::Out;
+use logd_client_core::{Client as Kafka, RetryPolicy, Tls};
+use tokio::task::JoinSet;
+use tonic::transport::Channel;
+
+use crate::connect_error::{self, ConnectError, ConnectErrorKind};
+use crate::operator::knock;
+
+/// The setting with which a broker says where it answers operators.
+const SETTING: &str = "logd.operators.address";
+
+/// How long [`broker_configs`] waits for the other brokers after one has reported a value.
+const STRAGGLER_WAIT: Duration = Duration::from_millis(500);
+
+/// Whom to ask for addresses.
+#[derive(Debug)]
+pub struct Discovery {
+    brokers: Vec<String>,
+    access: Access,
+    /// For where operators are answered.
+    tls: Option<Tls>,
+    out: Out,
+    /// Knows the brokers that the user did not name, once it is connected.
+    kafka: Option<Kafka>,
+}
+
+impl Discovery {
+    pub fn new(context: &Context, tls: Option<Tls>) -> Discovery {
+        Discovery {
+            brokers: context.brokers.clone(),
+            access: context.access.clone(),
+            tls,
+            out: context.out,
+            kafka: None,
+        }
+    }
+
+    /// A broker that answers operators, and its address.
+    ///
+    /// # Errors
+    /// If none does within `limit`.
+    pub async fn find(&mut self, limit: Duration) -> Result<(String, Channel), Failure> {
+        let found = tokio::time::timeout(limit, self.search(limit)).await;
+        found.unwrap_or_else(|_| Err(nobody(vec![format!("no answer within {limit:?}").into()])))
+    }
+
+    async fn search(&mut self, limit: Duration) -> Result<(String, Channel), Failure> {
+        let kafka = match self.kafka.take() {
+            Some(kafka) => kafka,
+            None => match self.connect(limit).await {
+                Ok(kafka) => kafka,
+                // A broker that waits for its cluster has not opened its port for clients yet.
+                Err(_) if self.brokers == [args::BROKER] => {
+                    return knock(args::OPERATORS.to_owned(), None, limit, self.tls.clone())
+                        .await
+                        .map_err(|why| nobody(vec![why]));
+                }
+                Err(failure) => return Err(failure),
+            },
+        };
+        let cluster = kafka.admin().describe_cluster().await?;
+        let mut asking = JoinSet::new();
+        for broker in cluster.brokers {
+            let (kafka, id, out) = (kafka.clone(), cluster.id.clone(), self.out);
+            let tls = self.tls.clone();
+            asking.spawn(async move {
+                let lacks_certificate = tls.as_ref().is_some_and(|tls| !tls.has_certificate());
+                let told = address_of(&kafka, broker.id)
+                    .await
+                    .map_err(ConnectError::from);
+                let told = told.map_err(|error| match error.kind {
+                    // No ACL would help: the next step needs a certificate.
+                    ConnectErrorKind::NotAuthorized if lacks_certificate => {
+                        ConnectError::certificate_required()
+                    }
+                    _ => error,
+                })?;
+                let address = told.map(|told| from_here(&told, &broker.addr));
+                let address = address.unwrap_or_else(|| {
+                    out.note(&format!(
+                        "broker {} is too old to advertise its admin API address: trying {}",
+                        broker.id,
+                        args::OPERATORS
+                    ));
+                    args::OPERATORS.to_owned()
+                });
+                knock(address, id, limit, tls).await
+            });
+        }
+        let mut silent = Vec::new();
+        while let Some(asked) = asking.join_next().await {
+            match asked {
+                Ok(Ok(connected)) => {
+                    self.kafka = Some(kafka);
+                    return Ok(connected);
+                }
+                Ok(Err(why)) => silent.push(why),
+                Err(error) => silent.push(error.to_string().into()),
+            }
+        }
+        Err(nobody(silent))
+    }
+
+    /// Nothing is tried again: others may answer at once.
+    async fn connect(&self, limit: Duration) -> Result<Kafka, Failure> {
+        let client = self.access.client(self.brokers.iter().cloned());
+        let client = client.connect_timeout(limit).request_timeout(limit);
+        let client = client.retry(RetryPolicy::until(Duration::ZERO));
+        Ok(client.connect().await?)
+    }
+}
+
+/// False for Apache Kafka, where a search would only guess an address.
+pub async fn has_admin_api(kafka: &Kafka, limit: Duration) -> bool {
+    let addresses = tokio::time::timeout(limit, broker_configs(kafka, SETTING)).await;
+    matches!(addresses, Ok(Ok(found)) if !found.is_empty())
+}
+
+/// What a broker says; `None` from one that is older than the setting.
+async fn address_of(
+    kafka: &Kafka,
+    broker: i32,
+) -> Result<Option<String>, logd_client_core::error::AdminError> {
+    // Requested alone, this config needs only Describe on the cluster.
+    let told = kafka.admin().broker_setting(broker, SETTING).await?;
+    Ok(told.and_then(|setting| setting.value))
+}
+
+/// The non-empty values of a config on the brokers that answer, each with that broker's Kafka address.
+///
+/// # Errors
+/// If no broker has a value and one could not be asked.
+pub async fn broker_configs(kafka: &Kafka, name: &str) -> Result<Vec<(String, String)>, Failure> {
+    let admin = &kafka.admin();
+    let brokers = admin.describe_cluster().await?.brokers;
+    let mut questions: FuturesUnordered<_> = brokers
+        .iter()
+        .map(|broker| async move { (broker, admin.broker_setting(broker.id, name).await) })
+        .collect();
+    let (mut values, mut failure) = (Vec::new(), None);
+    loop {
+        let answer = match values.is_empty() {
+            true => questions.next().await,
+            false => tokio::time::timeout(STRAGGLER_WAIT, questions.next())
+                .await
+                .unwrap_or(None),
+        };
+        match answer {
+            Some((broker, Ok(config))) => {
+                let value = config.and_then(|config| config.value);
+                let value = value.filter(|value| !value.is_empty());
+                values.extend(value.map(|value| (value, broker.addr.to_string())));
+            }
+            Some((_, Err(error))) => failure = Some(Failure::from(error)),
+            None => break,
+        }
+    }
+    match failure {
+        Some(failure) if values.is_empty() => Err(failure),
+        _ => Ok(values),
+    }
+}
+
+/// A broker that listens on all addresses of its machine, and was not told which of them others use, names none: then
+/// its clients' one is right.
+pub fn from_here(told: &str, clients: &str) -> String {
+    let everywhere = told.parse::<SocketAddr>().ok();
+    let everywhere = everywhere.filter(|address| address.ip().is_unspecified());
+    match (everywhere, clients.rsplit_once(':')) {
+        (Some(address), Some((host, _))) => format!("{host}:{}", address.port()),
+        _ => told.to_owned(),
+    }
+}
+
+fn nobody(errors: Vec<ConnectError>) -> Failure {
+    let hint = "logctl uses the address that each broker advertises (rpc.advertise); pass --rpc or set LOGCTL_RPC if this \
+                machine needs another one, or run `logctl doctor`";
+    connect_error::combine(errors, hint)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_means_all_is_replaced_by_one_that_clients_use() {
+        assert_eq!(from_here("0.0.0.0:9645", "kafka-1:9092"), "kafka-1:9645");
+        assert_eq!(from_here("[::]:9645", "[::1]:9092"), "[::1]:9645");
+        assert_eq!(from_here("10.0.0.1:9645", "kafka-1:9092"), "10.0.0.1:9645");
+        assert_eq!(from_here("logd-1:9645", "kafka-1:9092"), "logd-1:9645");
+    }
+}

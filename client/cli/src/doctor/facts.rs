@@ -1,0 +1,168 @@
+//! What the doctor knows before it judges.
+//!
+//! Promise: everything is asked at the same time, so the slowest answer is all that one waits for.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use logctl_common::access::Access;
+use logctl_common::context::Context;
+use logctl_common::failure::Failure;
+use logd_client_core::ErrorCode;
+use logd_proto::rpc::admin as api;
+use tokio::task::JoinSet;
+
+use super::probe;
+use crate::disk_alarms::{self, DiskAlarms};
+use crate::operator::Operator;
+
+/// Who listens at an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Peer {
+    Kafka(Kafka),
+    /// No connection, and why.
+    Nobody(String),
+    /// A connection, and nothing on it that we know.
+    Silent(String),
+    Web,
+    /// A broker's port for brokers and operators.
+    Operators,
+    Tls,
+}
+
+/// What a broker tells every client.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Kafka {
+    pub cluster: String,
+    /// Where it sends clients, by broker.
+    pub brokers: BTreeMap<i32, String>,
+}
+
+/// What operators are told.
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    pub brokers: Vec<api::Broker>,
+    pub health: api::HealthResponse,
+    pub disk_alarms: DiskAlarms,
+    /// Absent if the broker is too old, or did not respond.
+    pub blocked: Option<api::ListBlockedTasksResponse>,
+    /// How far the clock of the broker that answers is ahead of this machine's.
+    pub clock_ahead_ms: Option<i64>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Facts {
+    /// What the user named.
+    pub named: Vec<(String, Peer)>,
+    /// Where brokers send clients: the broker, the address, who is there.
+    pub advertised: Vec<(i32, String, Peer)>,
+    /// Or why nobody tells.
+    pub cluster: Result<Cluster, String>,
+    /// `cluster` is an error because this user may not use the admin API, which is not a fault of the cluster.
+    pub access_denied: bool,
+}
+
+impl Facts {
+    /// What the first broker that answered said.
+    pub fn kafka(&self) -> Option<&Kafka> {
+        self.named.iter().find_map(|(_, peer)| match peer {
+            Peer::Kafka(kafka) => Some(kafka),
+            _ => None,
+        })
+    }
+}
+
+pub async fn gather(context: &Context, operator: Operator, within: Duration) -> Facts {
+    let (mut facts, cluster) =
+        tokio::join!(clients_side(context, within), cluster(context, operator));
+    if let Err(
+        failure @ Failure::Told {
+            hint: Some(hint), ..
+        },
+    ) = &cluster
+        && failure.has_code(ErrorCode::ClusterAuthorizationFailed)
+    {
+        facts.access_denied = true;
+        context.out.warn(&format!(
+            "skipped the checks that need the admin API: {hint}"
+        ));
+    }
+    facts.cluster = cluster.map_err(|failure| match failure {
+        Failure::Told { message, .. } => message,
+        Failure::ClosedPipe => String::new(),
+    });
+    facts
+}
+
+async fn clients_side(context: &Context, within: Duration) -> Facts {
+    let (named, access) = (&context.brokers, &context.access);
+    let found = peers(named.clone(), access, within).await;
+    let of = |address: &String| found.get(address).cloned();
+    let mut facts = Facts {
+        named: named
+            .iter()
+            .filter_map(|a| Some((a.clone(), of(a)?)))
+            .collect(),
+        advertised: Vec::new(),
+        cluster: Err(String::new()),
+        access_denied: false,
+    };
+    let told = facts.kafka().cloned().unwrap_or_default().brokers;
+    let others = told
+        .values()
+        .filter(|address| !found.contains_key(*address));
+    let others = peers(others.cloned().collect(), access, within).await;
+    let advertised = told.into_iter().filter_map(|(broker, address)| {
+        let peer = found.get(&address).or_else(|| others.get(&address))?;
+        Some((broker, address, peer.clone()))
+    });
+    facts.advertised = advertised.collect();
+    facts
+}
+
+async fn peers(
+    addresses: Vec<String>,
+    access: &Access,
+    within: Duration,
+) -> BTreeMap<String, Peer> {
+    let mut asking = JoinSet::new();
+    for address in addresses {
+        let access = access.clone();
+        asking.spawn(async move {
+            let peer = probe::peer(&address, &access, within).await;
+            (address, peer)
+        });
+    }
+    asking.join_all().await.into_iter().collect()
+}
+
+async fn cluster(context: &Context, mut operator: Operator) -> Result<Cluster, Failure> {
+    // The first question also connects, which would be taken for a difference of clocks.
+    let brokers = operator.cluster().await?.brokers;
+    let health = operator.health().await?;
+    let before = now_ms();
+    let told = operator.ask("a broker", |mut client| async move {
+        client.describe_broker(api::DescribeBrokerRequest {}).await
+    });
+    let vitals = told.await?.vitals;
+    let between = before + (now_ms() - before) / 2;
+    let blocked = operator.ask("blocked tasks", |mut client| async move {
+        let request = api::ListBlockedTasksRequest { local: false };
+        client.list_blocked_tasks(request).await
+    });
+    let blocked = blocked.await.ok();
+    Ok(Cluster {
+        blocked,
+        brokers,
+        disk_alarms: disk_alarms::fetch(context, &mut operator, &health.slow_disks).await,
+        health,
+        clock_ahead_ms: vitals.map(|vitals| vitals.clock_ms - between),
+    })
+}
+
+fn now_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| {
+        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    })
+}

@@ -1,0 +1,115 @@
+//! `logctl doctor`: the usual mistakes, each with what to do.
+//!
+//! Promise: it only reads. It ends with 0 if it found nothing wrong, and with 6 if it did, also if nobody answers. What
+//! it could not find out is `unknown`, not `ok`.
+//!
+//! Not here: what is wrong inside a healthy-looking cluster, such as slow requests, which metrics tell.
+
+mod checks;
+mod facts;
+mod probe;
+
+use std::time::Duration;
+
+use checks::{Finding, State};
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table};
+use serde::Serialize;
+
+use crate::backup::{self, health::RemoteHealth};
+use crate::mirror::health::MirrorHealth;
+use crate::operator::{Operator, Rpc};
+
+/// A broker that needs longer than this to answer is a finding.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Serialize)]
+struct Diagnosis {
+    healthy: bool,
+    checks: Vec<Finding>,
+}
+
+impl Shown for Diagnosis {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["CHECK", "STATE", "DETAIL"]);
+        for found in &self.checks {
+            table.row([
+                found.check.to_owned(),
+                found.state.name().to_owned(),
+                found.detail.clone(),
+            ]);
+        }
+        let mut text = table.render();
+        let advised = self.checks.iter();
+        let advised = advised.filter_map(|found| Some((found.check, found.advice.as_ref()?)));
+        for (check, advice) in advised {
+            text.push_str(&format!("\n{check}: {advice}\n"));
+        }
+        text
+    }
+
+    fn alarm(&self) -> Option<&'static str> {
+        Some(State::Bad.name())
+    }
+}
+
+/// The first problem of the backup, and that of the mirrors.
+async fn copy_warnings(operator: &mut Operator) -> Vec<Finding> {
+    let remote = backup::optional_status(operator, None).await;
+    let remote = remote.map(|status| RemoteHealth::from(status).warnings);
+    let mirrors = MirrorHealth::fetch(operator).await.map(|m| m.warnings);
+    let all = [("remote", "backup", remote), ("mirrors", "mirror", mirrors)];
+    let findings = all.into_iter().filter_map(|(check, command, warnings)| {
+        Some(Finding {
+            check,
+            state: State::Warn,
+            detail: warnings?.into_iter().next()?,
+            advice: Some(format!("`logctl {command} status` shows all problems")),
+        })
+    });
+    findings.collect()
+}
+
+pub async fn run(context: &Context, rpc: Rpc) -> Result<Exit, Failure> {
+    let within = context.timeout_or(PATIENCE);
+    let facts = facts::gather(context, Operator::new(context, rpc.clone()), within).await;
+    let mut checks = checks::all(&facts);
+    if facts.cluster.is_ok() {
+        checks.extend(copy_warnings(&mut Operator::new(context, rpc)).await);
+    }
+    let healthy = checks.iter().all(|found| found.state != State::Bad);
+    context.out.show(&Diagnosis { healthy, checks })?;
+    Ok(match healthy {
+        true => Exit::Done,
+        false => Exit::CheckFailed,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_stands_below_the_table() {
+        let found = |check, state, detail: &str, advice: Option<&str>| Finding {
+            check,
+            state,
+            detail: detail.to_owned(),
+            advice: advice.map(str::to_owned),
+        };
+        let checks = vec![
+            found("ports", State::Ok, "", None),
+            found("clocks", State::Bad, "broker 2: 1m", Some("set it")),
+        ];
+        let healthy = false;
+        let table = "\
+CHECK   STATE  DETAIL
+ports   ok     -
+clocks  bad    broker 2: 1m
+
+clocks: set it
+";
+        assert_eq!(Diagnosis { healthy, checks }.table(), table);
+    }
+}

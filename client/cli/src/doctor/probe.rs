@@ -1,0 +1,111 @@
+//! Finds out what listens at an address.
+//!
+//! Promise: it takes no longer than it is given, and sends nothing that changes anything.
+//!
+//! Not here: what that means ([`super::checks`]).
+
+use std::time::Duration;
+
+use logctl_common::access::Access;
+use logd_client_core::RetryPolicy;
+use logd_client_core::error::RequestError;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use super::facts::{Kafka, Peer};
+use crate::operator;
+
+/// What a browser would send.
+const HTTP: &[u8] = b"GET / HTTP/1.1\r\nHost: logctl\r\nConnection: close\r\n\r\n";
+
+/// The smallest hello of a TLS client: a record with a handshake message, which offers five ciphers. A server answers
+/// it with a hello or with an alert.
+fn tls_hello() -> Vec<u8> {
+    const HEAD: [u8; 11] = [0x16, 3, 1, 0, 53, 1, 0, 0, 49, 3, 3];
+    // They should be random, but no key is made of them.
+    const RANDOM: [u8; 32] = [0; 32];
+    const CIPHERS: [u8; 15] = [
+        0, 0, 10, 0xc0, 0x2f, 0xc0, 0x30, 0, 0x9c, 0, 0x2f, 0, 0xff, 1, 0,
+    ];
+    [&HEAD[..], &RANDOM, &CIPHERS].concat()
+}
+
+/// Who answers at `address`.
+pub async fn peer(address: &str, access: &Access, within: Duration) -> Peer {
+    // Half for Kafka's protocol, half for the others.
+    let within = within / 2;
+    match tokio::time::timeout(within, kafka(address, access, within)).await {
+        Ok(Ok(kafka)) => Peer::Kafka(kafka),
+        Ok(Err(RequestError::Connect { source, .. })) => Peer::Nobody(source.to_string()),
+        // It is a broker that speaks TLS or knows users, and says what it does not like.
+        Ok(Err(error @ (RequestError::Tls { .. } | RequestError::Login { .. })))
+            if access.tls.is_some() =>
+        {
+            Peer::Silent(error.to_string())
+        }
+        Ok(Err(error)) => other(address, within, error.to_string()).await,
+        Err(_) => other(address, within, format!("no answer within {within:?}")).await,
+    }
+}
+
+async fn kafka(address: &str, access: &Access, within: Duration) -> Result<Kafka, RequestError> {
+    let client = access
+        .client([address])
+        .connect_timeout(within)
+        .request_timeout(within)
+        .retry(RetryPolicy::until(Duration::ZERO));
+    let told = client.connect().await?.admin().describe_cluster().await;
+    let told = told.map_err(|error| match error {
+        logd_client_core::error::AdminError::Request(error) => error,
+        error => RequestError::NoBroker {
+            tried: vec![error.to_string()],
+        },
+    })?;
+    let brokers = told.brokers.into_iter();
+    Ok(Kafka {
+        cluster: told.id.unwrap_or_default(),
+        brokers: brokers.map(|broker| (broker.id, broker.addr)).collect(),
+    })
+}
+
+/// Somebody took the connection and does not speak Kafka's protocol.
+async fn other(address: &str, within: Duration, why: String) -> Peer {
+    let hello = tls_hello();
+    let (operators, http, tls) = tokio::join!(
+        operator::knock(address.to_owned(), None, within, None),
+        answer(address, HTTP, within),
+        answer(address, &hello, within),
+    );
+    match (operators, http.as_deref(), tls.as_deref()) {
+        (Ok(_), ..) => Peer::Operators,
+        (_, Some(b"HTTP"), _) => Peer::Web,
+        (.., Some([0x15 | 0x16, 3, ..])) => Peer::Tls,
+        _ => Peer::Silent(why),
+    }
+}
+
+/// The first four bytes that come back.
+async fn answer(address: &str, question: &[u8], within: Duration) -> Option<Vec<u8>> {
+    let asked = async {
+        let mut stream = TcpStream::connect(address).await.ok()?;
+        stream.write_all(question).await.ok()?;
+        let mut first = vec![0; 4];
+        stream.read_exact(&mut first).await.ok()?;
+        Some(first)
+    };
+    tokio::time::timeout(within, asked).await.ok().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hello_is_as_long_as_it_says() {
+        let hello = tls_hello();
+        let record = usize::from(u16::from_be_bytes([hello[3], hello[4]]));
+        assert_eq!(hello.len(), 5 + record);
+        let message = usize::from(u16::from_be_bytes([hello[7], hello[8]]));
+        assert_eq!(record, 4 + message);
+    }
+}

@@ -1,0 +1,50 @@
+//! The state of two-replica failover, as `topic describe` and `cluster health` show it.
+
+use logctl_common::args::PartitionName;
+use logd_proto::rpc::admin as api;
+use serde::Serialize;
+
+use crate::operator::Operator;
+
+/// A replica that leads alone, or that may not take over its offline partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct FailoverReplica {
+    pub topic: String,
+    pub partition: i32,
+    pub node: i32,
+    /// Absent if the replica leads alone.
+    pub offline_reason: Option<String>,
+}
+
+impl FailoverReplica {
+    pub fn name(&self) -> PartitionName {
+        let (topic, partition) = (self.topic.clone(), self.partition);
+        PartitionName { topic, partition }
+    }
+
+    pub fn summary(&self) -> String {
+        let (name, node) = (self.name(), self.node);
+        match &self.offline_reason {
+            None => format!("{name} runs on a single copy, on broker {node}"),
+            Some(reason) => format!("{name} is offline; on broker {node}, {reason}"),
+        }
+    }
+}
+
+/// The replicas of one topic, or of all. Empty if the broker is older or does not answer.
+pub async fn list(operator: &mut Operator, topic: Option<&str>) -> Vec<FailoverReplica> {
+    let topic = topic.unwrap_or_default().to_owned();
+    let response = operator.ask("failovers", |mut client| async move {
+        let local = false;
+        let request = api::ListFailoversRequest { topic, local };
+        client.list_failovers(request).await
+    });
+    let replicas = response.await.unwrap_or_default().replicas.into_iter();
+    let shown = replicas.map(|replica| FailoverReplica {
+        topic: replica.topic,
+        partition: replica.partition,
+        node: replica.node_id,
+        offline_reason: replica.offline_reason,
+    });
+    shown.collect()
+}

@@ -1,0 +1,318 @@
+//! `logctl group lag`: a number for people, and an exit code for scripts.
+//!
+//! Promise: it ends with 6 if a group is further behind than `--fail-above` allows, also if another group could not be
+//! looked at. What cannot be known does not count as read: it ends with 5.
+//!
+//! A partition that a member has and for which nothing is committed counts with all that it holds. Before anybody has
+//! committed anything in a partition and without members, nobody can tell that the group is to read it.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use logctl_common::args::PartitionName;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::output::{Format, Shown, Table, count, or_dash};
+use logd_client_core::{Admin, OffsetAt};
+use serde::Serialize;
+
+use super::describe::{self, Described, Partition};
+use super::time_lag::{self, TimeLag};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Consumer group ids [default: all groups]
+    #[arg(value_name = "GROUP")]
+    groups: Vec<String>,
+    /// Exit with 6 if a group's lag exceeds this many records. An assigned partition without a committed offset
+    /// counts with all its records
+    #[arg(long, value_name = "RECORDS")]
+    fail_above: Option<u64>,
+}
+
+#[derive(Debug, Serialize)]
+struct Lag {
+    group: String,
+    state: String,
+    members: usize,
+    /// All that is to be read.
+    lag: u64,
+    /// Of these, what is in partitions without a committed offset.
+    uncommitted_lag: u64,
+    /// The part of `lag` that the topics no longer have.
+    deleted_unread: u64,
+    /// The partition with the most.
+    furthest: Option<Furthest>,
+    /// Partitions without a leader, whose lag nobody knows and which are not counted.
+    unknown_partitions: usize,
+    /// The age of the oldest record that counts in `lag`.
+    lag_seconds: TimeLag,
+    /// Why the timestamp of a record could not be read.
+    #[serde(skip)]
+    timestamp_error: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Furthest {
+    topic: String,
+    partition: i32,
+    lag: u64,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct Lags(Vec<Lag>);
+
+impl Shown for Lags {
+    fn table(&self) -> String {
+        let headers = [
+            "GROUP",
+            "STATE",
+            ">MEMBERS",
+            ">LAG",
+            ">UNCOMMITTED",
+            "MAX-LAG",
+            ">LAG-SECONDS",
+        ];
+        let mut table = Table::new(&headers);
+        for group in &self.0 {
+            table.row([
+                group.group.clone(),
+                group.state.clone(),
+                group.members.to_string(),
+                group.lag.to_string(),
+                group.uncommitted_lag.to_string(),
+                or_dash(group.furthest.as_ref().map(Furthest::said)),
+                group.lag_seconds.to_string(),
+            ]);
+        }
+        table.render()
+    }
+}
+
+impl Furthest {
+    fn said(&self) -> String {
+        let (topic, partition) = (self.topic.clone(), self.partition);
+        format!("{}: {}", PartitionName { topic, partition }, self.lag)
+    }
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    let admin = context.connect().await?.admin();
+    let (mut all, mut tally) = (Vec::new(), Tally::default());
+    let (lists_all, mut groups) = (options.groups.is_empty(), options.groups);
+    if lists_all {
+        groups.extend(admin.list_groups().await?.into_iter().map(|group| group.id));
+        if groups.is_empty() {
+            context.out.note("no groups");
+        }
+    }
+    for id in &groups {
+        match look(&admin, id).await {
+            Ok(lag) => all.push(lag),
+            // Deleted since it was listed.
+            Err(failure) if lists_all && failure.exit() == Exit::NotFound => {}
+            Err(failure) => tally.failed(context.out.fail(&failure)),
+        }
+    }
+    let all = Lags(all);
+    if context.out.format == Format::Json || !all.0.is_empty() {
+        context.out.show(&all)?;
+    }
+    let mut above = false;
+    for lag in &all.0 {
+        describe::warn_of_deleted(context, &lag.group, lag.deleted_unread);
+        if let Some(reason) = &lag.timestamp_error {
+            context.out.warn(&time_lag::warning(&lag.group, reason));
+        }
+        match lag.judge(options.fail_above) {
+            None => tally.done(),
+            Some(failure) => {
+                above |= failure.exit() == Exit::CheckFailed;
+                tally.failed(context.out.fail(&failure));
+            }
+        }
+    }
+    match above {
+        true => Ok(Exit::CheckFailed),
+        false => Ok(tally.exit()),
+    }
+}
+
+async fn look(admin: &Admin, id: &str) -> Result<Lag, Failure> {
+    let mut group = describe::describe_one(admin, id).await?;
+    let key = |at: &Partition| (at.topic.clone(), at.partition);
+    let uncommitted = group.partitions.iter();
+    let uncommitted = uncommitted.filter(|at| at.committed_offset.is_none());
+    let uncommitted = uncommitted.filter(|at| at.end_offset.is_some());
+    let uncommitted: Vec<(String, i32)> = uncommitted.map(key).collect();
+    let starts = admin.offsets(&uncommitted, OffsetAt::Start).await?;
+    let starts = starts.into_iter();
+    let starts = starts.filter_map(|at| Some(((at.topic, at.partition), at.offset?)));
+    let silent = group.partitions.iter().filter(|at| at.end_offset.is_none());
+    let silent: Vec<(String, i32)> = silent.map(key).collect();
+    let unknown = match silent.is_empty() {
+        true => 0,
+        false => still_there(admin, &silent).await?,
+    };
+    let starts = starts.collect();
+    add_uncommitted_time_lags(admin, &mut group, &starts).await;
+    Ok(Lag::new(group, &starts, unknown))
+}
+
+/// A partition without a committed offset lags by the age of its first record.
+async fn add_uncommitted_time_lags(
+    admin: &Admin,
+    group: &mut Described,
+    starts: &BTreeMap<(String, i32), i64>,
+) {
+    let (mut lagging, mut positions) = (Vec::new(), Vec::new());
+    for at in &mut group.partitions {
+        match starts.get(&(at.topic.clone(), at.partition)) {
+            Some(&start) if Some(start) < at.end_offset => {
+                positions.push((at.topic.clone(), at.partition, start));
+                lagging.push(at);
+            }
+            Some(_) => at.lag_seconds = TimeLag::CaughtUp,
+            None => {}
+        }
+    }
+    let (lags, error) = time_lag::look_up(admin, &positions).await;
+    for (at, lag) in lagging.into_iter().zip(lags) {
+        at.lag_seconds = lag;
+    }
+    group.timestamp_error = group.timestamp_error.take().or(error);
+}
+
+/// How many of these partitions exist: what is left of a deleted topic is nothing to be read.
+async fn still_there(admin: &Admin, partitions: &[(String, i32)]) -> Result<usize, Failure> {
+    let topics = admin.list_topics().await?;
+    let is_there = |(name, index): &&(String, i32)| {
+        let mut topics = topics.iter();
+        let topic = topics.find(|topic| topic.name == *name);
+        topic.is_some_and(|topic| topic.partitions.iter().any(|at| at.index == *index))
+    };
+    Ok(partitions.iter().filter(is_there).count())
+}
+
+impl Lag {
+    /// `starts`: where partitions without a commit begin.
+    fn new(group: Described, starts: &BTreeMap<(String, i32), i64>, unknown: usize) -> Lag {
+        let (mut committed_lag, mut uncommitted_lag) = (0, 0);
+        let deleted_unread = group.deleted_unread();
+        let mut furthest: Option<Furthest> = None;
+        let online = group.partitions.iter().filter(|at| at.end_offset.is_some());
+        let lag_seconds = match unknown {
+            0 => TimeLag::largest(online.map(|at| at.lag_seconds)),
+            _ => TimeLag::Unknown,
+        };
+        for at in group.partitions {
+            let key = (at.topic, at.partition);
+            let all = || Some(at.end_offset? - starts.get(&key)?);
+            let lag = at.lag.or_else(all).unwrap_or(0);
+            let lag = u64::try_from(lag).unwrap_or(0);
+            match at.committed_offset {
+                Some(_) => committed_lag += lag,
+                None => uncommitted_lag += lag,
+            }
+            if lag > furthest.as_ref().map_or(0, |most| most.lag) {
+                let (topic, partition) = key;
+                furthest = Some(Furthest {
+                    topic,
+                    partition,
+                    lag,
+                });
+            }
+        }
+        Lag {
+            group: group.group,
+            state: group.state,
+            members: group.members.len(),
+            lag: committed_lag + uncommitted_lag,
+            uncommitted_lag,
+            furthest,
+            deleted_unread,
+            unknown_partitions: unknown,
+            lag_seconds,
+            timestamp_error: group.timestamp_error,
+        }
+    }
+
+    /// What is wrong, if anything is.
+    fn judge(&self, fail_above: Option<u64>) -> Option<Failure> {
+        let id = &self.group;
+        if let Some(most) = fail_above.filter(|most| self.lag > *most) {
+            let lag = count(self.lag, "record");
+            let message = format!("group {id:?} is {lag} behind, and the limit is {most}");
+            return Some(Failure::new(Exit::CheckFailed, message));
+        }
+        let unknown = match self.unknown_partitions {
+            0 => return None,
+            unknown => count(unknown as u64, "partition"),
+        };
+        let message = format!("group {id:?} may be further behind: {unknown} without a leader");
+        let failure = Failure::new(Exit::Unreachable, message);
+        Some(failure.hint("run `logctl cluster health` to find the cause"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn partition(index: i32, committed: Option<i64>, end: Option<i64>) -> Partition {
+        Partition {
+            topic: "t".into(),
+            partition: index,
+            committed_offset: committed,
+            end_offset: end,
+            lag: committed.zip(end).map(|(committed, end)| end - committed),
+            lag_seconds: TimeLag::since(i64::from(index) * 1000, 60_000),
+            member: None,
+            deleted_unread: None,
+        }
+    }
+
+    fn lag(unknown: usize) -> Lag {
+        let group = Described {
+            group: "readers".into(),
+            state: "Stable".into(),
+            coordinator: "127.0.0.1:9092".into(),
+            lag: 30,
+            members: Vec::new(),
+            partitions: vec![
+                partition(0, Some(70), Some(100)),
+                partition(1, None, Some(100)),
+                partition(2, Some(5), None),
+            ],
+            ..Described::default()
+        };
+        let starts = BTreeMap::from([(("t".to_owned(), 1), 60)]);
+        Lag::new(group, &starts, unknown)
+    }
+
+    #[test]
+    fn what_was_never_committed_counts_with_all_that_is_there() {
+        let lag = lag(0);
+        assert_eq!((lag.lag, lag.uncommitted_lag), (70, 40));
+        let table = "\
+GROUP    STATE   MEMBERS  LAG  UNCOMMITTED  MAX-LAG  LAG-SECONDS
+readers  Stable        0   70           40  t/1: 40           60
+";
+        assert_eq!(Lags(vec![lag]).table(), table);
+    }
+
+    #[test]
+    fn too_much_is_told_apart_from_what_cannot_be_known() {
+        let exit = |unknown, most| {
+            let failure = lag(unknown).judge(most);
+            failure.map(|failure| failure.exit())
+        };
+        assert_eq!(lag(1).lag_seconds, TimeLag::Unknown);
+        assert_eq!(exit(0, None), None);
+        assert_eq!(exit(0, Some(70)), None);
+        assert_eq!(exit(1, Some(69)), Some(Exit::CheckFailed));
+        assert_eq!(exit(1, Some(70)), Some(Exit::Unreachable));
+        assert_eq!(exit(1, None), Some(Exit::Unreachable));
+    }
+}

@@ -1,0 +1,112 @@
+//! `logctl group list`.
+
+use clap::{Args, ValueEnum};
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table, or_dash};
+use serde::Serialize;
+
+use super::some;
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Only groups in these comma-separated states; lists all groups if no state is given
+    #[arg(long, value_name = "STATE,..", value_enum, ignore_case = true)]
+    #[arg(value_delimiter = ',', num_args = 0..=1)]
+    state: Vec<State>,
+    /// Only groups of this type: a rebalance protocol (group.protocol), or share
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["classic", "consumer", "share"])]
+    #[arg(ignore_case = true)]
+    group_type: Option<String>,
+}
+
+/// Under Kafka's names, which the list shows too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum State {
+    /// No members; committed offsets are retained
+    #[value(name = "Empty")]
+    Empty,
+    /// Members are consuming
+    #[value(name = "Stable")]
+    Stable,
+    /// Waiting for members to rejoin
+    #[value(name = "PreparingRebalance")]
+    PreparingRebalance,
+    /// Waiting for the partition assignment
+    #[value(name = "CompletingRebalance")]
+    CompletingRebalance,
+    /// The coordinator is computing the target assignment (consumer protocol)
+    #[value(name = "Assigning")]
+    Assigning,
+    /// Members are converging to the target assignment (consumer protocol)
+    #[value(name = "Reconciling")]
+    Reconciling,
+    /// Being deleted
+    #[value(name = "Dead")]
+    Dead,
+}
+
+impl State {
+    fn is(self, state: &str) -> bool {
+        self.to_possible_value()
+            .is_some_and(|value| value.matches(state, true))
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Listed {
+    group: String,
+    state: Option<String>,
+    protocol_type: Option<String>,
+    coordinator: String,
+    group_type: String,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct List(Vec<Listed>);
+
+impl Shown for List {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["GROUP", "STATE", "TYPE", "COORDINATOR", "GROUP-TYPE"]);
+        for group in &self.0 {
+            table.row([
+                group.group.clone(),
+                or_dash(group.state.as_ref()),
+                or_dash(group.protocol_type.as_ref()),
+                group.coordinator.clone(),
+                group.group_type.clone(),
+            ]);
+        }
+        table.render()
+    }
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    let admin = context.connect().await?.admin();
+    let groups = admin.list_groups_with_types().await?;
+    let wanted =
+        |state: &str| options.state.is_empty() || options.state.iter().any(|one| one.is(state));
+    let groups = groups.into_iter();
+    let groups = groups.filter(|group| wanted(&group.listing.state));
+    let listed = groups.map(|group| Listed {
+        group: group.listing.id,
+        state: some(group.listing.state),
+        protocol_type: some(group.listing.protocol_type),
+        coordinator: group.listing.coordinator,
+        group_type: group.group_type.to_string(),
+    });
+    let listed = listed.filter(|group| {
+        let wanted = options.group_type.as_ref();
+        wanted.is_none_or(|wanted| wanted.eq_ignore_ascii_case(&group.group_type))
+    });
+    let list = List(listed.collect());
+    context.out.show(&list)?;
+    match (list.0.is_empty(), options.state.is_empty()) {
+        (true, _) if options.group_type.is_some() => context.out.note("no matching groups"),
+        (true, true) => context.out.note("no groups"),
+        (true, false) => context.out.note("no groups in this state"),
+        (false, _) => {}
+    }
+    Ok(Exit::Done)
+}

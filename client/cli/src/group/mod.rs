@@ -1,0 +1,182 @@
+//! `logctl group`: who reads together, how far they have got, and where they go on. One file per thing that can be
+//! done; here is what these have in common.
+//!
+//! Promise: a change that is interrupted says that it may have happened.
+
+mod config;
+mod delete;
+mod delete_offsets;
+mod describe;
+mod lag;
+mod list;
+mod narrow;
+mod seek;
+mod time_lag;
+
+use clap::Subcommand;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::count;
+use logd_client_core::error::AdminError;
+use logd_client_core::{Admin, ErrorCode, GroupDescription};
+
+use crate::interrupt;
+
+/// Most members that an error names.
+const MEMBERS_MAX: usize = 5;
+
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// List consumer groups
+    #[command(visible_alias = "ls")]
+    List(list::Options),
+    /// Show members, committed offsets and lag
+    #[command(visible_alias = "desc")]
+    Describe(describe::Options),
+    /// Show consumer lag, with an optional threshold for scripts
+    Lag(lag::Options),
+    /// Reset a group's committed offsets; a dry run unless --execute is given
+    #[command(visible_alias = "reset-offsets")]
+    Seek(seek::Options),
+    /// Delete groups with their committed offsets
+    #[command(visible_alias = "rm")]
+    Delete(delete::Options),
+    /// Delete a group's committed offsets for some topics or partitions
+    DeleteOffsets(delete_offsets::Options),
+    /// Show or change a group's settings, such as a share group's dead-letter topic
+    Config(config::Options),
+}
+
+pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
+    match action {
+        Action::List(options) => list::run(context, options).await,
+        Action::Describe(options) => describe::run(context, options).await,
+        Action::Lag(options) => lag::run(context, options).await,
+        Action::Seek(options) => seek::run(context, options).await,
+        Action::Delete(options) => delete::run(context, options).await,
+        Action::Config(options) => config::run(context, options).await,
+        Action::DeleteOffsets(options) => delete_offsets::run(context, options).await,
+    }
+}
+
+fn some(text: String) -> Option<String> {
+    (!text.is_empty()).then_some(text)
+}
+
+/// Why a group cannot be changed, if it has members: they would go on where they are, and commit that.
+fn in_use(group: &GroupDescription) -> Option<Failure> {
+    if matches!(group.state.as_str(), "Empty" | "Dead") {
+        return None;
+    }
+    let members = group.members.iter().take(MEMBERS_MAX).map(|member| {
+        let (client, host) = (member.client_id.escape_debug(), member.host.escape_debug());
+        format!("{client} at {}", host.to_string().trim_start_matches('/'))
+    });
+    let named = members.collect::<Vec<_>>().join(", ");
+    let who = match group.members.len() {
+        0 => "members are joining".to_owned(),
+        all @ ..=MEMBERS_MAX => format!("{}: {named}", count(all as u64, "member")),
+        all => format!("{all} members: {named} and {} more", all - MEMBERS_MAX),
+    };
+    let failure = Failure::new(
+        Exit::Failed,
+        format!("group {:?} is in use, {who}", group.id),
+    );
+    Some(
+        failure.hint(
+            "stop the consumers first; a crashed member is removed after its session timeout",
+        ),
+    )
+}
+
+/// What a broker's refusal means. Somebody may have joined since we looked.
+async fn refused(admin: &Admin, id: &str, error: AdminError) -> Failure {
+    match error.kafka_code() {
+        Some(
+            ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup | ErrorCode::RebalanceInProgress,
+        ) => {}
+        _ => return error.into(),
+    }
+    let now = admin.describe_group(id).await;
+    let in_use = now.ok().and_then(|now| in_use(&now));
+    in_use.unwrap_or_else(|| error.into())
+}
+
+/// Waits for a change. Who interrupts it, or gets no answer, learns that it may have happened.
+async fn changing(
+    interrupted: impl Future<Output = Exit>,
+    group: &str,
+    change: impl Future<Output = Result<(), AdminError>>,
+) -> Result<Result<(), AdminError>, Failure> {
+    let look = format!("logctl group describe {group}");
+    let change = async {
+        match change.await {
+            Err(AdminError::Request(error)) if error.is_unreachable() => {
+                let hint = format!("the change may still have been applied; `{look}` shows it");
+                Err(Failure::from(error).hint(hint))
+            }
+            changed => Ok(changed),
+        }
+    };
+    interrupt::unless(interrupted, &format!("group {group:?}"), &look, change).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_client_core::GroupMember;
+    use logd_client_core::error::RequestError;
+
+    fn group(state: &str, members: usize) -> GroupDescription {
+        let member = |number| GroupMember {
+            id: format!("m{number}"),
+            client_id: format!("app\u{1b}{number}"),
+            host: "/10.0.0.1".into(),
+            assigned: Vec::new(),
+        };
+        GroupDescription {
+            id: "readers".into(),
+            state: state.into(),
+            protocol_type: "consumer".into(),
+            protocol: "range".into(),
+            coordinator: "127.0.0.1:9092".into(),
+            members: (0..members).map(member).collect(),
+        }
+    }
+
+    fn said(group: &GroupDescription) -> String {
+        match in_use(group) {
+            Some(Failure::Told { message, .. }) => message,
+            other => panic!("it is in use: {other:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_change_that_is_interrupted_or_not_answered_may_have_happened() {
+        let never = std::future::pending();
+        let interrupted = changing(async { Exit::Interrupted }, "g", never).await;
+        let lost = RequestError::NoBroker { tried: Vec::new() };
+        let lost = async { Err(AdminError::Request(lost)) };
+        let lost = changing(std::future::pending(), "g", lost).await;
+        for (ended, expected) in [(interrupted, Exit::Interrupted), (lost, Exit::Unreachable)] {
+            let Err(Failure::Told { exit, hint, .. }) = ended else {
+                panic!("it is said: {ended:?}");
+            };
+            assert_eq!(exit, expected);
+            assert!(hint.unwrap().contains("`logctl group describe g` shows it"));
+        }
+    }
+
+    #[test]
+    fn who_is_in_a_group_is_said_without_control_characters_and_without_end() {
+        assert!(in_use(&group("Empty", 0)).is_none());
+        assert!(in_use(&group("Dead", 0)).is_none());
+        let one = said(&group("Stable", 1));
+        assert_eq!(
+            one,
+            "group \"readers\" is in use, 1 member: app\\u{1b}0 at 10.0.0.1"
+        );
+        assert!(said(&group("Stable", 7)).ends_with("app\\u{1b}4 at 10.0.0.1 and 2 more"));
+        assert!(said(&group("PreparingRebalance", 0)).ends_with("members are joining"));
+    }
+}

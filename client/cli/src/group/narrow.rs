@@ -1,0 +1,73 @@
+//! `--topic` and `--partition`: which of a group's partitions are meant.
+
+use clap::Args;
+use logctl_common::args::{self, PartitionName};
+
+/// Everything, unless something is named.
+#[derive(Debug, Default, Args)]
+pub struct Narrow {
+    /// Only this topic, with all its partitions; may be repeated
+    #[arg(long = "topic", value_name = "TOPIC")]
+    pub topics: Vec<String>,
+    /// Only this partition, such as orders/0; may be repeated
+    #[arg(long = "partition", value_name = "TOPIC/N", value_parser = args::partition)]
+    pub partitions: Vec<PartitionName>,
+}
+
+impl Narrow {
+    pub fn is_everything(&self) -> bool {
+        self.topics.is_empty() && self.partitions.is_empty()
+    }
+
+    pub fn has(&self, topic: &str, partition: i32) -> bool {
+        let named = |name: &PartitionName| name.topic == topic && name.partition == partition;
+        self.is_everything()
+            || self.topics.iter().any(|name| name == topic)
+            || self.partitions.iter().any(named)
+    }
+
+    /// What was named and is not among `known`, in words.
+    pub fn missing<'a>(
+        &self,
+        known: impl Iterator<Item = &'a (String, i32)> + Clone,
+    ) -> Option<String> {
+        let topic = self.topics.iter();
+        let mut topic = topic.filter(|name| !known.clone().any(|(topic, _)| topic == *name));
+        if let Some(topic) = topic.next() {
+            return Some(format!("topic {topic:?}"));
+        }
+        let partition = self.partitions.iter();
+        let mut partition = partition.filter(|name| {
+            let mut known = known.clone();
+            !known.any(|(topic, index)| *topic == name.topic && *index == name.partition)
+        });
+        let name = partition.next()?;
+        Some(format!("partition {:?}", name.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_named_is_meant_and_what_is_not_there_is_said() {
+        assert!(Narrow::default().has("t", 3));
+        let narrow = Narrow {
+            topics: vec!["t".into()],
+            partitions: vec![args::partition("u/1").unwrap()],
+        };
+        assert!(narrow.has("t", 3) && narrow.has("u", 1));
+        assert!(!narrow.has("u", 0) && !narrow.has("v", 1));
+        let known = [("t".to_owned(), 0), ("u".to_owned(), 0)];
+        assert_eq!(
+            narrow.missing(known.iter()).as_deref(),
+            Some("partition \"u/1\"")
+        );
+        assert_eq!(
+            narrow.missing(known[1..].iter()).as_deref(),
+            Some("topic \"t\"")
+        );
+        assert_eq!(Narrow::default().missing(known.iter()), None);
+    }
+}

@@ -1,0 +1,151 @@
+//! Finds out what a plan is made of: which partitions are meant, what they hold, and where the group is.
+
+use std::collections::BTreeSet;
+
+use logctl_common::failure::Failure;
+use logctl_common::lookup;
+use logd_client_core::error::{ConsumeError, MetadataError};
+use logd_client_core::{Admin, OffsetAt};
+use logd_client_tools::inspect::destination::Destination;
+use logd_client_tools::inspect::reset::{Log, ResetTarget, Row};
+
+use super::super::describe;
+use super::super::narrow::Narrow;
+use super::saved::Offsets;
+
+type Partitions = BTreeSet<(String, i32)>;
+
+/// Where all partitions go alike, or where each goes.
+pub enum Target {
+    Alike(Destination),
+    Each(Offsets),
+}
+
+impl Target {
+    fn of(&self, key: &(String, i32), since: &Offsets) -> ResetTarget {
+        match self {
+            Target::Alike(destination) => ResetTarget::new(*destination, since.get(key).copied()),
+            // Only partitions with an offset are looked at.
+            Target::Each(offsets) => offsets
+                .get(key)
+                .map_or(ResetTarget::By(0), |at| ResetTarget::At(*at)),
+        }
+    }
+}
+
+pub async fn committed(admin: &Admin, group: &str) -> Result<Offsets, Failure> {
+    let committed = admin.group_offsets(group).await?.into_iter();
+    let committed = committed.map(|at| ((at.topic, at.partition), at.offset));
+    Ok(committed.collect())
+}
+
+/// As [`committed`], of a group that must have committed something.
+pub async fn committed_by(admin: &Admin, group: &str) -> Result<Offsets, Failure> {
+    let offsets = committed(admin, group).await?;
+    match offsets.is_empty() {
+        true => Err(no_commit(admin, group).await?),
+        false => Ok(offsets),
+    }
+}
+
+async fn no_commit(admin: &Admin, group: &str) -> Result<Failure, Failure> {
+    if admin.describe_group(group).await?.state == "Dead" {
+        return Ok(describe::unknown(admin, group).await);
+    }
+    let message = format!("group {group:?} has no committed offsets");
+    Ok(Failure::not_found(message).hint("select the topics to set offsets for with --topic TOPIC"))
+}
+
+/// The partitions that are meant. A topic that is named counts with all of its partitions, also those for which the
+/// group has committed nothing; if none is named, the group stays out of where it has never been.
+pub async fn partitions(
+    admin: &Admin,
+    group: &str,
+    narrow: &Narrow,
+    committed: &Offsets,
+    target: &Target,
+) -> Result<Partitions, Failure> {
+    match target {
+        Target::Each(offsets) => Ok(narrowed(offsets.clone(), narrow)?.into_keys().collect()),
+        Target::Alike(_) if !narrow.is_everything() => named(admin, narrow).await,
+        Target::Alike(_) if committed.is_empty() => Err(no_commit(admin, group).await?),
+        Target::Alike(_) => Ok(committed.keys().cloned().collect()),
+    }
+}
+
+/// Those that are meant. Whoever names one that is not there has mistyped it.
+pub fn narrowed(mut offsets: Offsets, narrow: &Narrow) -> Result<Offsets, Failure> {
+    if let Some(missing) = narrow.missing(offsets.keys()) {
+        let message = format!("there is no offset for {missing}");
+        return Err(Failure::not_found(message));
+    }
+    offsets.retain(|(topic, partition), _| narrow.has(topic, *partition));
+    Ok(offsets)
+}
+
+async fn named(admin: &Admin, narrow: &Narrow) -> Result<Partitions, Failure> {
+    let mut named = Partitions::new();
+    for name in &narrow.topics {
+        let topic = lookup::topic(admin, name).await?;
+        named.extend(topic.partitions.iter().map(|at| (name.clone(), at.index)));
+    }
+    for name in &narrow.partitions {
+        let topic = lookup::topic(admin, &name.topic).await?;
+        lookup::partition(&topic, name.partition)?;
+        named.insert((name.topic.clone(), name.partition));
+    }
+    Ok(named)
+}
+
+/// One for each partition.
+pub async fn rows(
+    admin: &Admin,
+    meant: Partitions,
+    committed: &Offsets,
+    target: &Target,
+) -> Result<Vec<Row>, Failure> {
+    let topics = admin.list_topics().await?;
+    let there = topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|at| (topic.name.clone(), at.index))
+    });
+    let there: Vec<(String, i32)> = there.filter(|key| meant.contains(key)).collect();
+    // The end comes first: a record that arrives in between is then not skipped.
+    let ends = offsets(admin, &there, OffsetAt::End).await?;
+    let starts = offsets(admin, &there, OffsetAt::Start).await?;
+    let since = match target {
+        Target::Alike(Destination::Time(at)) => {
+            offsets(admin, &there, OffsetAt::Timestamp(*at)).await?
+        }
+        _ => Offsets::new(),
+    };
+    let row = |key: (String, i32)| {
+        let log = starts.get(&key).zip(ends.get(&key));
+        let log = log.map(|(start, end)| Log {
+            start: *start,
+            // Records may have been deleted up to beyond the end that we know.
+            end: *end.max(start),
+        });
+        let committed = committed.get(&key).copied();
+        let wanted = target.of(&key, &since);
+        Row::new(key, committed, log, wanted)
+    };
+    Ok(meant.into_iter().map(row).collect())
+}
+
+async fn offsets(
+    admin: &Admin,
+    partitions: &[(String, i32)],
+    at: OffsetAt,
+) -> Result<Offsets, Failure> {
+    let found = match admin.offsets(partitions, at).await {
+        Err(ConsumeError::Metadata(error @ MetadataError::NoLeader { .. })) => {
+            let failure = Failure::from(error);
+            return Err(failure
+                .hint("use --topic or --partition to reset only the partitions that are online"));
+        }
+        found => found?.into_iter(),
+    };
+    let found = found.filter_map(|at| Some(((at.topic, at.partition), at.offset?)));
+    Ok(found.collect())
+}

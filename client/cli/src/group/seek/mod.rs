@@ -1,0 +1,219 @@
+//! `logctl group seek`: moves a group to other records.
+//!
+//! Promise: without `--execute` nothing changes. With it, all partitions are moved at once, or the output names those
+//! that were not. A group with members is never moved.
+
+mod look;
+mod plan;
+mod rows;
+mod saved;
+
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::lookup;
+use logctl_common::output::count;
+use logctl_common::signals::Signals;
+use logd_client_core::error::{AdminError, RefusedOffset};
+use logd_client_core::{Admin, CommittedOffset, GroupDescription};
+use logd_client_tools::inspect::destination::Destination;
+use logd_client_tools::inspect::reset::Row;
+use logd_client_tools::inspect::times;
+use look::Target;
+use plan::Plan;
+use saved::Exported;
+
+use super::narrow::Narrow;
+use super::{changing, in_use};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Consumer group id
+    group: String,
+    /// New position: start, end, an offset, +N or -N to shift the committed offset, or a time such as -1h,
+    /// 2026-12-17 or '2026-12-17 10:00'
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    #[arg(required_unless_present_any = ["to_group", "to_file", "export", "to_earliest", "to_latest"])]
+    #[arg(conflicts_with_all = ["to_group", "to_file"])]
+    to: Option<Destination>,
+    /// Same as --to start
+    #[arg(long, conflicts_with_all = ["to", "to_group", "to_file", "to_latest"])]
+    to_earliest: bool,
+    /// Same as --to end
+    #[arg(long, conflicts_with_all = ["to", "to_group", "to_file"])]
+    to_latest: bool,
+    /// Copy the committed offsets of this group
+    #[arg(long, value_name = "GROUP", conflicts_with = "to_file")]
+    to_group: Option<String>,
+    /// Read offsets from this file (- for stdin): the output of --export or `group describe -o json`, or
+    /// `topic,partition,offset` rows separated by commas, semicolons or tabs
+    #[arg(long, visible_alias = "from-file", value_name = "FILE")]
+    to_file: Option<String>,
+    /// Change nothing and exit with 3 if --to-file lists a partition that does not exist, instead of skipping the row
+    /// with a warning
+    #[arg(long, requires = "to_file")]
+    strict: bool,
+    #[command(flatten)]
+    narrow: Narrow,
+    /// Commit the new offsets instead of only printing the plan
+    #[arg(long)]
+    execute: bool,
+    /// Only print offsets as `topic,partition,offset`: the new offsets, or the committed ones if no target is given
+    #[arg(long, conflicts_with = "execute")]
+    export: bool,
+}
+
+impl Options {
+    fn says_where(&self) -> bool {
+        self.to.is_some() || self.to_group.is_some() || self.to_file.is_some()
+    }
+}
+
+pub(super) async fn run(context: &Context, mut options: Options) -> Result<Exit, Failure> {
+    if options.to_earliest {
+        options.to = Some(Destination::Start);
+    } else if options.to_latest {
+        options.to = Some(Destination::End);
+    }
+    let (id, narrow) = (&options.group, &options.narrow);
+    // Before anybody is asked: a file that cannot be used is none of the brokers' business.
+    let saved = options.to_file.as_ref();
+    let saved = saved.map(|path| saved::read(path, id)).transpose()?;
+    let admin = context.connect().await?.admin();
+    if options.export && !options.says_where() {
+        // Asks no partition's leader: offsets can be saved on a bad day.
+        let committed = look::committed_by(&admin, id).await?;
+        let offsets = look::narrowed(committed, narrow)?;
+        context.out.show(&Exported::new(id, offsets))?;
+        return Ok(Exit::Done);
+    }
+    let group = admin.describe_group(id).await?;
+    if let Some(failure) = in_use(&group).filter(|_| options.execute) {
+        return Err(failure);
+    }
+    let committed = look::committed(&admin, id).await?;
+    let target = match (options.to, &options.to_group) {
+        (Some(destination), _) => Target::Alike(destination),
+        (None, Some(other)) => Target::Each(look::committed_by(&admin, other).await?),
+        (None, None) => Target::Each(saved.unwrap_or_default()),
+    };
+    if let Some(Destination::Time(at)) = options.to {
+        let since = times::shown(at);
+        let note = format!("to the first records from {since} on");
+        context.out.note(&note);
+    }
+    let meant = look::partitions(&admin, id, narrow, &committed, &target).await?;
+    let plan = Plan {
+        group: id.clone(),
+        partitions: look::rows(&admin, meant, &committed, &target).await?,
+    };
+    if options.to_file.is_some() {
+        check_file_rows(context, &admin, &plan, options.strict).await?;
+    }
+    if options.export {
+        for row in plan
+            .partitions
+            .iter()
+            .filter(|row| row.new_offset.is_none())
+        {
+            let why = row.note.as_deref().unwrap_or_default();
+            context
+                .out
+                .warn(&format!("{}/{} {why}", row.topic, row.partition));
+        }
+        context.out.show(&Exported::new(id, plan.offsets()))?;
+        return Ok(Exit::Done);
+    }
+    if group.state == "Dead" && committed.is_empty() {
+        context.out.note(&would_be_new(&admin, id).await);
+    }
+    match options.execute && !plan.is_empty() {
+        true => execute(context, &admin, plan).await,
+        false => show(context, &group, &plan),
+    }
+}
+
+/// Warns about rows of an offsets file whose partitions do not exist, or fails if `strict`.
+async fn check_file_rows(
+    context: &Context,
+    admin: &Admin,
+    plan: &Plan,
+    strict: bool,
+) -> Result<(), Failure> {
+    let mut missing = plan
+        .partitions
+        .iter()
+        .filter(|row| row.new_offset.is_none());
+    let Some(Row {
+        topic, partition, ..
+    }) = missing.next()
+    else {
+        return Ok(());
+    };
+    let unknown = count(1 + missing.count() as u64, "unknown partition");
+    let message = format!("the file lists {unknown}, starting with {topic}/{partition}");
+    let hint = match admin.describe_topic(topic).await {
+        Ok(found) => format!(
+            "{topic:?} has {}",
+            count(found.partitions.len() as u64, "partition")
+        ),
+        Err(_) => lookup::topic_hint(admin, topic).await,
+    };
+    if strict {
+        return Err(Failure::not_found(message).hint(hint));
+    }
+    context.out.warn(&format!(
+        "{message}; such rows are skipped (--strict fails instead)\n  hint: {hint}"
+    ));
+    Ok(())
+}
+
+/// A new name may be what is wanted, or a typing mistake.
+async fn would_be_new(admin: &Admin, id: &str) -> String {
+    let groups = admin.list_groups().await.unwrap_or_default();
+    let new = format!("group {id:?} does not exist yet");
+    match lookup::nearest(id, groups.iter().map(|group| group.id.as_str())) {
+        Some(meant) => format!("{new}; did you mean {meant:?}?"),
+        None => new,
+    }
+}
+
+fn show(context: &Context, group: &GroupDescription, plan: &Plan) -> Result<Exit, Failure> {
+    context.out.show(plan)?;
+    if plan.is_empty() {
+        let message = format!("no partition of group {:?} can be moved", plan.group);
+        return Err(Failure::new(Exit::Failed, message));
+    }
+    let note = match in_use(group) {
+        Some(Failure::Told { message, .. }) => {
+            format!("nothing was changed, and --execute needs an empty group: {message}")
+        }
+        _ => "nothing was changed; pass --execute to commit these offsets".to_owned(),
+    };
+    context.out.note(&note);
+    Ok(Exit::Done)
+}
+
+async fn execute(context: &Context, admin: &Admin, mut plan: Plan) -> Result<Exit, Failure> {
+    let moves: Vec<CommittedOffset> = plan.partitions.iter().filter_map(Row::commit).collect();
+    let change = admin.set_group_offsets(&plan.group, &moves);
+    let refused: Vec<RefusedOffset> =
+        match changing(Signals::listen().next(), &plan.group, change).await? {
+            Ok(()) => Vec::new(),
+            Err(AdminError::Offsets { refused, .. }) => refused,
+            Err(error) => return Err(super::refused(admin, &plan.group, error).await),
+        };
+    plan.settle(&refused);
+    context.out.show(&plan)?;
+    let moved = count((moves.len() - refused.len()) as u64, "partition");
+    let note = format!("moved group {:?} in {moved}", plan.group);
+    context.out.note(&note);
+    match refused.is_empty() {
+        true => Ok(Exit::Done),
+        false => {
+            let group = plan.group;
+            let error = AdminError::Offsets { group, refused };
+            Err(Failure::new(Exit::Failed, error.to_string()))
+        }
+    }
+}

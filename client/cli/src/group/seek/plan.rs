@@ -1,0 +1,187 @@
+//! The plan of `logctl group seek`, and its output.
+
+use std::collections::BTreeMap;
+
+use logctl_common::output::{Shown, Table, or_dash};
+use logd_client_core::error::RefusedOffset;
+use logd_client_tools::inspect::reset::{Row, Status};
+use serde::Serialize;
+
+use super::saved::Offsets;
+
+/// All of them.
+#[derive(Debug, Serialize)]
+pub struct Plan {
+    pub group: String,
+    pub partitions: Vec<Row>,
+}
+
+impl Plan {
+    /// Whether no partition can be moved.
+    pub fn is_empty(&self) -> bool {
+        self.partitions.iter().all(|row| row.new_offset.is_none())
+    }
+
+    /// Where the group would be.
+    pub fn offsets(self) -> Offsets {
+        let rows = self.partitions.into_iter();
+        rows.filter_map(|row| Some(((row.topic, row.partition), row.new_offset?)))
+            .collect()
+    }
+
+    /// Says what became of it.
+    pub fn settle(&mut self, refused: &[RefusedOffset]) {
+        let refused = refused.iter();
+        let refused = refused.map(|at| ((at.topic.as_str(), at.partition), at.code));
+        let refused: BTreeMap<_, _> = refused.collect();
+        let rows = self.partitions.iter_mut();
+        for row in rows.filter(|row| row.status == Status::Planned) {
+            row.status = match refused.get(&(row.topic.as_str(), row.partition)) {
+                None => Status::Moved,
+                Some(code) => {
+                    row.new_offset = None;
+                    row.note = Some(format!("not moved: {}", code.name()));
+                    Status::Failed
+                }
+            };
+        }
+    }
+}
+
+impl Shown for Plan {
+    fn table(&self) -> String {
+        let headers = [
+            "TOPIC",
+            ">PARTITION",
+            ">COMMITTED",
+            ">NEW",
+            ">SKIPPED",
+            ">REPEATED",
+            "NOTE",
+        ];
+        let mut table = Table::new(&headers);
+        for row in &self.partitions {
+            table.row([
+                row.topic.clone(),
+                row.partition.to_string(),
+                or_dash(row.committed_offset),
+                or_dash(row.new_offset),
+                or_dash(row.skipped),
+                or_dash(row.repeated),
+                or_dash(row.note.as_ref()),
+            ]);
+        }
+        table.render()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logctl_common::output::json;
+    use logd_client_tools::inspect::reset::{Log, ResetTarget};
+
+    const LOG: Option<Log> = Some(Log {
+        start: 100,
+        end: 200,
+    });
+
+    fn row(committed: Option<i64>, wanted: ResetTarget) -> Row {
+        Row::new(("t".to_owned(), 0), committed, LOG, wanted)
+    }
+
+    /// Offset, skipped, repeated.
+    fn seen(committed: i64, wanted: ResetTarget) -> (i64, i64, i64) {
+        let row = row(Some(committed), wanted);
+        assert_eq!(row.status, Status::Planned);
+        (
+            row.new_offset.unwrap(),
+            row.skipped.unwrap(),
+            row.repeated.unwrap(),
+        )
+    }
+
+    #[test]
+    fn what_is_skipped_and_what_comes_again_is_counted() {
+        assert_eq!(seen(150, ResetTarget::Start), (100, 0, 50));
+        assert_eq!(seen(150, ResetTarget::End), (200, 50, 0));
+        assert_eq!(seen(150, ResetTarget::At(150)), (150, 0, 0));
+        assert_eq!(seen(150, ResetTarget::By(10)), (160, 10, 0));
+        assert_eq!(seen(150, ResetTarget::By(-10)), (140, 0, 10));
+        assert_eq!(seen(150, ResetTarget::Since(Some(120))), (120, 0, 30));
+        // Records that expired unread are not skipped by this.
+        assert_eq!(seen(20, ResetTarget::End), (200, 100, 0));
+    }
+
+    #[test]
+    fn nothing_leaves_the_log_and_that_is_said() {
+        for (wanted, offset, said) in [
+            (ResetTarget::At(7), 100, "begins at 100, 7 is"),
+            (ResetTarget::At(900), 200, "ends at 200, 900 is"),
+            (ResetTarget::By(-60), 100, "begins at 100, 90 is"),
+            (ResetTarget::By(i64::MAX), 200, "ends at 200"),
+            (ResetTarget::Since(None), 200, "all records are older"),
+        ] {
+            let row = row(Some(150), wanted);
+            assert_eq!(row.new_offset, Some(offset), "{row:?}");
+            assert!(row.note.as_ref().unwrap().contains(said), "{row:?}");
+        }
+        // A record that came after the end was asked for.
+        assert_eq!(seen(150, ResetTarget::Since(Some(201))).0, 200);
+    }
+
+    #[test]
+    fn without_a_commit_there_is_nothing_to_count_from() {
+        let start = row(None, ResetTarget::Start);
+        assert_eq!((start.new_offset, start.repeated), (Some(100), None));
+        let by = row(None, ResetTarget::By(1));
+        assert_eq!((by.status, by.new_offset), (Status::LeftOut, None));
+        let gone = Row::new(("t".to_owned(), 0), Some(3), None, ResetTarget::End);
+        assert_eq!(gone.note.as_deref(), Some("left out: does not exist"));
+    }
+
+    #[test]
+    fn a_plan_is_a_table_and_json() {
+        let partitions = vec![
+            row(Some(150), ResetTarget::By(-60)),
+            row(None, ResetTarget::By(1)),
+        ];
+        let plan = Plan {
+            group: "g".into(),
+            partitions,
+        };
+        let table = "\
+TOPIC  PARTITION  COMMITTED  NEW  SKIPPED  REPEATED  NOTE
+t              0        150  100        0        50  the log begins at 100, 90 is not there
+t              0          -    -        -         -  left out: nothing is committed from which to count
+";
+        assert_eq!(plan.table(), table);
+        let value: serde_json::Value = serde_json::from_str(&json(&plan).unwrap()).unwrap();
+        assert_eq!(value["partitions"][0]["status"], "planned");
+        assert_eq!(value["partitions"][1]["status"], "left_out");
+    }
+
+    #[test]
+    fn what_a_broker_refused_is_not_shown_as_moved() {
+        let other = Row::new(("t".to_owned(), 1), Some(150), LOG, ResetTarget::End);
+        let partitions = vec![
+            row(Some(150), ResetTarget::End),
+            other,
+            row(None, ResetTarget::By(1)),
+        ];
+        let mut plan = Plan {
+            group: "g".into(),
+            partitions,
+        };
+        let refused = RefusedOffset {
+            topic: "t".into(),
+            partition: 1,
+            code: logd_client_core::ErrorCode::UnknownTopicOrPartition,
+        };
+        plan.settle(&[refused]);
+        let status: Vec<Status> = plan.partitions.iter().map(|row| row.status).collect();
+        assert_eq!(status, [Status::Moved, Status::Failed, Status::LeftOut]);
+        assert_eq!(plan.partitions[1].new_offset, None);
+        assert!(!plan.is_empty());
+    }
+}

@@ -1,0 +1,202 @@
+//! Offsets in a file: as `topic,partition,offset`, which Kafka's own tools read and write too, and as the JSON of
+//! `logctl group describe`.
+//!
+//! Promise: what is written here can be read here. A line that makes no sense refuses the whole file.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+
+use logctl_common::failure::Failure;
+use logctl_common::output::Shown;
+use serde::{Deserialize, Serialize};
+
+use super::rows;
+
+/// Some hundred thousand partitions.
+const BYTES_MAX: u64 = 64 << 20;
+
+const EXPECTED: &str =
+    "expected lines `topic,partition,offset`, or what `logctl group describe -o json` prints";
+
+pub type Offsets = BTreeMap<(String, i32), i64>;
+
+/// One group, as `group describe` has it among more.
+#[derive(Debug, Serialize, Deserialize)]
+struct Group {
+    group: String,
+    partitions: Vec<Partition>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Partition {
+    topic: String,
+    partition: i32,
+    committed_offset: Option<i64>,
+}
+
+/// What `--export` prints.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub struct Exported([Group; 1]);
+
+impl Exported {
+    pub fn new(group: &str, offsets: Offsets) -> Exported {
+        let offsets = offsets.into_iter();
+        let partitions = offsets.map(|((topic, partition), offset)| Partition {
+            topic,
+            partition,
+            committed_offset: Some(offset),
+        });
+        Exported([Group {
+            group: group.to_owned(),
+            partitions: partitions.collect(),
+        }])
+    }
+}
+
+impl Shown for Exported {
+    fn table(&self) -> String {
+        let [group] = &self.0;
+        let line = |at: &Partition| {
+            let offset = at.committed_offset?;
+            Some(format!("{},{},{offset}\n", at.topic, at.partition))
+        };
+        group.partitions.iter().filter_map(line).collect()
+    }
+}
+
+/// The offsets in a file, or on stdin if it is called `-`. If it has several groups, those of `group`.
+pub fn read(path: &str, group: &str) -> Result<Offsets, Failure> {
+    let bytes = bytes_of(path);
+    let bytes = bytes.map_err(|error| Failure::io(&format!("cannot read {path:?}"), &error))?;
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err(Failure::usage(format!(
+            "{path:?} is longer than {BYTES_MAX} bytes"
+        )));
+    }
+    // A byte order mark selects UTF-16. Topic names and numbers are ASCII, so other encodings only affect remarks.
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
+    parse(&text, group).map_err(|why| Failure::usage(format!("{path:?}: {why}")).hint(EXPECTED))
+}
+
+fn bytes_of(path: &str) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match path {
+        "-" => Box::new(io::stdin()),
+        path => Box::new(File::open(path)?),
+    };
+    let mut bytes = Vec::new();
+    source.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+fn parse(text: &str, group: &str) -> Result<Offsets, String> {
+    // Spreadsheets put it in front.
+    let text = text.trim_start_matches('\u{feff}');
+    let offsets = match text.trim_start().starts_with(['[', '{']) {
+        true => from_json(text, group)?,
+        false => from_lines(text)?,
+    };
+    match offsets.is_empty() {
+        true => Err("there are no offsets in it".to_owned()),
+        false => Ok(offsets),
+    }
+}
+
+fn from_json(text: &str, group: &str) -> Result<Offsets, String> {
+    let groups: Vec<Group> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let mut groups = groups.into_iter();
+    let found = match groups.len() {
+        1 => groups.next(),
+        _ => groups.find(|one| one.group == group),
+    };
+    let found = found.ok_or_else(|| format!("group {group:?} is not among its groups"))?;
+    let mut offsets = Offsets::new();
+    for at in found.partitions {
+        let Some(offset) = at.committed_offset else {
+            continue;
+        };
+        add(&mut offsets, at.topic, at.partition, offset)?;
+    }
+    Ok(offsets)
+}
+
+fn from_lines(text: &str) -> Result<Offsets, String> {
+    let mut offsets = Offsets::new();
+    for row in rows::parse(text)? {
+        let added = add(&mut offsets, row.topic, row.partition, row.offset);
+        added.map_err(|why| format!("line {}: {why}", row.line))?;
+    }
+    Ok(offsets)
+}
+
+fn add(offsets: &mut Offsets, topic: String, partition: i32, offset: i64) -> Result<(), String> {
+    if topic.is_empty() || partition < 0 || offset < 0 {
+        return Err(format!(
+            "{topic:?}, {partition}, {offset}: a partition and an offset are 0 or more"
+        ));
+    }
+    let name = format!("{topic:?}, partition {partition}");
+    match offsets.insert((topic, partition), offset) {
+        Some(other) if other != offset => Err(format!("{name} is listed with two offsets")),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logctl_common::output::json;
+
+    fn offsets() -> Offsets {
+        let at = |topic: &str, partition| (topic.to_owned(), partition);
+        Offsets::from([(at("orders", 0), 42), (at("orders", 1), 7)])
+    }
+
+    #[test]
+    fn what_was_exported_is_read_again() {
+        let exported = Exported::new("g", offsets());
+        assert_eq!(exported.table(), "orders,0,42\norders,1,7\n");
+        assert_eq!(parse(&exported.table(), "g"), Ok(offsets()));
+        assert_eq!(parse(&json(&exported).unwrap(), "other"), Ok(offsets()));
+    }
+
+    #[test]
+    fn files_of_other_tools_are_read() {
+        let seen = |text| parse(text, "g");
+        assert_eq!(seen("\"orders\",0,42\r\n\r\norders,1,7"), Ok(offsets()));
+        let headed = "\u{feff}topic,partition,offset\norders, 0, 42\norders,1,7\n";
+        assert_eq!(seen(headed), Ok(offsets()));
+    }
+
+    #[test]
+    fn of_several_groups_one_is_taken() {
+        let group = |name, offset: Option<i64>| {
+            let at = serde_json::json!({"topic": "t", "partition": 0, "committed_offset": offset, "lag": 3});
+            serde_json::json!({"group": name, "state": "Empty", "partitions": [at]})
+        };
+        let text = serde_json::json!([group("a", Some(1)), group("b", Some(2)), group("c", None)]);
+        let seen = |name| parse(&text.to_string(), name);
+        assert_eq!(seen("b"), Ok(Offsets::from([(("t".to_owned(), 0), 2)])));
+        assert!(seen("c").unwrap_err().contains("no offsets"));
+        assert!(seen("d").unwrap_err().contains("\"d\" is not among"));
+    }
+
+    #[test]
+    fn a_line_that_makes_no_sense_refuses_all() {
+        for (text, said) in [
+            ("", "no offsets"),
+            ("orders,0,42\norders,1", "line 2: \"orders,1\""),
+            ("orders,x,42", "line 1"),
+            ("orders,0,-1", "0 or more"),
+            ("g,orders,0,42", "line 1"),
+            ("orders,0,1\norders,0,2", "two offsets"),
+            ("a\u{1b}[2J", "a\\u{1b}[2J"),
+            ("{\"a\": 1}", "expected"),
+            ("[", "EOF"),
+        ] {
+            let why = parse(text, "g").unwrap_err();
+            assert!(why.contains(said), "{text:?}: {why}");
+        }
+    }
+}

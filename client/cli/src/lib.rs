@@ -1,0 +1,139 @@
+//! `logctl`: topics, records and groups from a terminal or a script.
+//!
+//! Promise: data goes to stdout and everything else to stderr; every command prints a table or JSON; an
+//! error says what, where and what to do; the exit code says which kind of failure it was
+//! ([`Exit`]). A reader that goes away (`| head`) is not a failure.
+//!
+//! Not here: Kafka's protocol, which is the library's business; this uses its public items only. What operators
+//! ask goes to the brokers' own service (`operator`).
+
+mod cli;
+
+mod completion;
+mod failover;
+mod interrupt;
+mod usage;
+
+mod topic;
+
+mod group;
+mod txn;
+
+mod lock;
+mod tree;
+mod zookeeper;
+
+mod bucket;
+mod object;
+
+mod acl;
+mod apply;
+mod quota;
+mod security;
+mod user;
+
+mod backup;
+mod cluster;
+mod connect_error;
+mod discovery;
+mod doctor;
+mod load;
+mod mirror;
+mod node;
+mod operator;
+mod partition;
+mod top;
+mod watch;
+
+mod debug;
+mod disk_alarms;
+
+mod ca;
+mod dev;
+
+use std::process::ExitCode;
+
+use cli::{Cli, Command};
+use debug::{DebugCommand, Verdict};
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+
+/// Runs the command line of this process. `--version` prints `commit`.
+pub fn main(commit: &str) -> ExitCode {
+    if let Some(exit) = lock::supervisor::run_if_requested() {
+        return exit;
+    }
+    let Cli { global, command } = cli::parse(commit);
+    let mut context = Context::new(global);
+    let exit = match start(&mut context, command) {
+        Ok(exit) => exit,
+        Err(failure) => context.out.fail(&failure),
+    };
+    ExitCode::from(exit.code())
+}
+
+fn start(context: &mut Context, command: Command) -> Result<Exit, Failure> {
+    if context.csv && !matches!(command, Command::Consume(_) | Command::Tail(_)) {
+        let failure = Failure::usage("-o csv is for records: `logctl consume` and `logctl tail`");
+        return Err(failure.hint("every command supports -o json"));
+    }
+    if asks_a_cluster(&command) {
+        context.prepare()?;
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::new(Exit::Failed, format!("cannot start threads: {error}")))?;
+    runtime.block_on(run(context, command))
+}
+
+/// Others need neither certificates nor a password.
+fn asks_a_cluster(command: &Command) -> bool {
+    !matches!(
+        command,
+        Command::Ca { .. } | Command::Completion(_) | Command::Debug { .. } | Command::Dev { .. }
+    )
+}
+
+/// One arm per family. Boxed, because a family's future holds everything any of its commands needs.
+async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
+    match command {
+        Command::Topic { action } => Box::pin(topic::run(context, action)).await,
+        Command::Produce(options) => logctl_records::produce(context, options).await,
+        Command::Consume(options) => logctl_records::consume(context, options).await,
+        Command::Tail(options) => logctl_records::tail(context, options).await,
+        Command::Group { action } => Box::pin(group::run(context, action)).await,
+        Command::Txn { action } => Box::pin(txn::run(context, action)).await,
+        Command::Lock { server, action } => Box::pin(lock::run(context, server, action)).await,
+        Command::Tree { server, action } => Box::pin(tree::run(context, server, action)).await,
+        Command::Bucket { rpc, action } => Box::pin(bucket::run(context, rpc, action)).await,
+        Command::Object { server, action } => Box::pin(object::run(context, server, action)).await,
+        Command::Acl { action } => Box::pin(acl::run(context, action)).await,
+        Command::User { action } => Box::pin(user::run(context, action)).await,
+        Command::Quota { action } => Box::pin(quota::run(context, action)).await,
+        Command::Apply(options) => Box::pin(apply::run(context, options)).await,
+        Command::Export => Box::pin(apply::export(context)).await,
+        Command::Security { rpc, action } => Box::pin(security::run(context, rpc, action)).await,
+        Command::Cluster { rpc, action } => Box::pin(cluster::run(context, rpc, action)).await,
+        Command::Backup { rpc, action } => Box::pin(backup::run(context, rpc, action)).await,
+        Command::Mirror { rpc, action } => Box::pin(mirror::run(context, rpc, action)).await,
+        Command::Node { rpc, action } => Box::pin(node::run(context, rpc, action)).await,
+        Command::Top(options) => Box::pin(top::run(context, options)).await,
+        Command::Partition { rpc, action } => Box::pin(partition::run(context, rpc, action)).await,
+        Command::Doctor { rpc } => Box::pin(doctor::run(context, rpc)).await,
+        Command::Bench { action } => logctl_records::bench(context, action).await,
+        Command::Dev { action } => Box::pin(dev::run(context, action)).await,
+        Command::Completion(options) => completion::run(context, options),
+        Command::Ca { action } => ca::run(context, action),
+        // Blocks on a disk; nothing else runs.
+        Command::Debug { action } => inspect(context, action),
+    }
+}
+
+fn inspect(context: &Context, action: DebugCommand) -> Result<Exit, Failure> {
+    match debug::run(action, context.out.format, &mut std::io::stdout().lock()) {
+        Ok(Verdict::Sound) => Ok(Exit::Done),
+        Ok(Verdict::Damaged) => Ok(Exit::CheckFailed),
+        Err(error) => Err(Failure::new(Exit::Failed, format!("{error:#}"))),
+    }
+}

@@ -1,0 +1,277 @@
+//! `logctl mirror verify`. A broker reads both sides, at least up to where the source ended when the command started.
+
+use std::time::Duration;
+
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table, escaped, or_dash};
+use logd_proto::rpc::mirror as api;
+use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles};
+use serde::{Serialize, Serializer};
+use tonic::Code;
+
+use super::model::{self, Lag};
+use super::request::{SOURCE_TIMEOUT, Selection, fetch_status};
+use super::status;
+use crate::operator::Operator;
+
+/// One call reads a whole partition on both sides.
+const KEYS_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
+
+#[derive(Debug, Args)]
+pub struct Options {
+    #[command(flatten)]
+    selection: Selection,
+    /// Succeed despite the losses that `status` shows
+    #[arg(long)]
+    accept_data_loss: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct VerifiedTopic {
+    name: String,
+    equal_records: u64,
+    compacted_records: u64,
+    /// Not compared: the offsets before the mirror's log start, and the source's after the mirror's end.
+    offsets_before: i64,
+    offsets_after: Option<i64>,
+    /// Why the topic has failed, and the first difference of each partition.
+    differences: Vec<String>,
+    /// False if an error ended the command before all partitions were compared, or if the topic lacks something.
+    complete: bool,
+}
+
+impl VerifiedTopic {
+    fn new(topic: &api::TopicStatus) -> Self {
+        let starts = topic.partitions.iter().map(|p| p.start_offset);
+        let lag = Lag::of_topic(topic).records;
+        let has_failed = topic.state() == api::TopicState::Failed;
+        Self {
+            name: topic.name.clone(),
+            offsets_before: starts.fold(0, i64::saturating_add),
+            offsets_after: lag.map(|lag| lag.saturating_add(topic.stranded_records)),
+            differences: Vec::from_iter(has_failed.then(|| format!("failed: {}", topic.error))),
+            ..Self::default()
+        }
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Verification {
+    topics: Vec<VerifiedTopic>,
+    #[serde(serialize_with = "serialize_obstacles")]
+    obstacles: Vec<Obstacle>,
+}
+
+fn serialize_obstacles<S: Serializer>(
+    obstacles: &[Obstacle],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    model::obstacles_json(obstacles).serialize(serializer)
+}
+
+impl Shown for Verification {
+    fn table(&self) -> String {
+        let mut table = Table::new(&[
+            "TOPIC",
+            ">EQUAL",
+            ">COMPACTED",
+            ">BEFORE",
+            ">AFTER",
+            "STATUS",
+        ]);
+        let mut differences = Table::new(&["TOPIC", "DETAIL"]);
+        for topic in &self.topics {
+            let status = match (topic.differences.is_empty(), topic.complete) {
+                (false, _) => "different",
+                (true, false) => "incomplete",
+                (true, true) => "ok",
+            };
+            let [equal, compacted] =
+                [topic.equal_records, topic.compacted_records].map(|n| n.to_string());
+            let [before, after] = [Some(topic.offsets_before), topic.offsets_after].map(or_dash);
+            table.row([
+                topic.name.clone(),
+                equal,
+                compacted,
+                before,
+                after,
+                status.to_owned(),
+            ]);
+            for difference in &topic.differences {
+                differences.row([topic.name.clone(), difference.clone()]);
+            }
+        }
+        let mut obstacles = Table::new(&["SUBJECT", "KIND", "DETAIL"]);
+        for obstacle in &self.obstacles {
+            obstacles.row([
+                obstacle.subject.clone(),
+                obstacle.kind.name().to_owned(),
+                model::detail(obstacle),
+            ]);
+        }
+        status::render([table, differences, obstacles])
+    }
+}
+
+async fn verify_topic(
+    context: &Context,
+    operator: &mut Operator,
+    link: &str,
+    topic: &api::TopicStatus,
+    result: &mut VerifiedTopic,
+) -> Result<(), Failure> {
+    let timeout = Some(context.timeout_or(SOURCE_TIMEOUT));
+    for p in &topic.partitions {
+        let what = format!("verifying {}/{}", escaped(&topic.name), p.partition);
+        let failed = |why: &str| Failure::new(Exit::Failed, format!("{what}: {why}"));
+        let end_offset = p
+            .end_offset
+            .ok_or_else(|| failed("its leader did not respond"))?;
+        if context.out.is_watched() {
+            context.out.note(&what);
+        }
+        let request = |from_offset| api::VerifyRequest {
+            link: link.to_owned(),
+            topic: topic.name.clone(),
+            partition: p.partition,
+            from_offset,
+            end_offset,
+        };
+        let (mut from_offset, mut is_compacted, mut difference) = (0, false, String::new());
+        while from_offset < end_offset {
+            let response = operator.ask_mirror(&what, timeout, |mut client| async move {
+                client.verify(request(from_offset)).await
+            });
+            let response = response.await?;
+            result.equal_records += response.equal_records;
+            result.compacted_records += response.compacted_records;
+            is_compacted |= response.compacted_records > 0;
+            difference = response.difference;
+            if response.next_offset <= from_offset {
+                return Err(failed(&format!("no progress at offset {from_offset}")));
+            }
+            from_offset = response.next_offset;
+        }
+        // A lagging partition is incomplete anyway, and the comparison would wait for the rest of its copy.
+        if is_compacted && difference.is_empty() && p.source_end_offset <= p.end_offset {
+            let timeout = Some(context.timeout_or(KEYS_TIMEOUT));
+            let response = operator.ask_mirror(&what, timeout, |mut client| async move {
+                client.compare_keys(request(0)).await
+            });
+            difference = match response.await {
+                Err(refused) if refused.code == Some(Code::Unimplemented) => String::new(),
+                response => response?.difference,
+            };
+        }
+        if !difference.is_empty() {
+            result
+                .differences
+                .push(format!("partition {}: {difference}", p.partition));
+        }
+    }
+    result.complete = true;
+    Ok(())
+}
+
+/// If the source cannot be asked, the last known status with that error.
+async fn refreshed_status(
+    context: &Context,
+    operator: &mut Operator,
+    selection: &api::TopicSelection,
+) -> Result<(api::LinkStatus, Result<(), Failure>), Failure> {
+    let timeout = Some(context.timeout_or(SOURCE_TIMEOUT));
+    let response = operator.ask_mirror("mirror verify", timeout, |mut client| async move {
+        client.refresh(selection.clone()).await
+    });
+    let outcome = match response.await {
+        Ok(status) => return Ok((status, Ok(()))),
+        Err(refused) if refused.code == Some(Code::FailedPrecondition) => Err(refused.into()),
+        Err(refused) if refused.code == Some(Code::Unimplemented) => {
+            context.out.warn("this broker compares only the records that both sides have: upgrade it before you rely on the result");
+            Ok(())
+        }
+        Err(refused) => return Err(refused.into()),
+    };
+    let mut status = fetch_status(operator, Some(&selection.link))
+        .await?
+        .pop()
+        .unwrap_or_default();
+    let names = &selection.topics;
+    status
+        .topics
+        .retain(|topic| names.is_empty() || names.contains(&topic.name));
+    Ok((status, outcome))
+}
+
+pub async fn run(
+    context: &Context,
+    operator: &mut Operator,
+    options: Options,
+) -> Result<Exit, Failure> {
+    let selection = api::TopicSelection::from(options.selection);
+    let (link, names) = (&selection.link, &selection.topics);
+    let (status, mut outcome) = refreshed_status(context, operator, &selection).await?;
+    let topics = &status.topics;
+    if let Some(name) = names
+        .iter()
+        .find(|name| topics.iter().all(|t| t.name != **name))
+    {
+        return Err(Failure::not_found(format!(
+            "link {link} has no topic {name:?}"
+        )));
+    }
+    if topics.is_empty() {
+        return Err(Failure::not_found(format!("link {link} has no topics")));
+    }
+    let mut verification = Verification {
+        topics: Vec::new(),
+        obstacles: obstacles(&status),
+    };
+    let mut missing = verification.obstacles.clone();
+    missing.retain(|obstacle| match obstacle.kind {
+        // Unlike a promotion, this command keeps no producer waiting.
+        ObstacleKind::Refused => !options.accept_data_loss,
+        kind => kind.blocks_preparation(options.accept_data_loss),
+    });
+    for note in status
+        .findings
+        .iter()
+        .filter(|finding| Obstacle::of_finding(finding).is_none())
+    {
+        context
+            .out
+            .warn(&escaped(&format!("{}: {}", note.subject, note.message)));
+    }
+    for topic in topics {
+        let mut result = VerifiedTopic::new(topic);
+        if outcome.is_ok() {
+            outcome = verify_topic(context, operator, link, topic, &mut result).await;
+        }
+        result.complete &= missing
+            .iter()
+            .all(|obstacle| obstacle.topic() != Some(topic.name.as_str()));
+        verification.topics.push(result);
+    }
+    context.out.show(&verification)?;
+    outcome?;
+    if verification
+        .topics
+        .iter()
+        .any(|t| !t.differences.is_empty())
+    {
+        return Err(Failure::new(
+            Exit::Failed,
+            "the mirror differs from the source",
+        ));
+    }
+    match missing.first() {
+        None => Ok(Exit::Done),
+        Some(first) => Err(Failure::new(
+            Exit::Failed,
+            escaped(&format!("the mirror is incomplete: {first}")),
+        )
+        .hint("see `logctl mirror status`, and keep the source running")),
+    }
+}

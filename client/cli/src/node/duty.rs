@@ -1,0 +1,186 @@
+//! `logctl node drain`, `resume` and `decommission`.
+//!
+//! Promise: a watch ends when the broker leads nothing, or is no member any more, or when its time is up; what
+//! was begun goes on after that.
+
+use std::time::Duration;
+
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table, count};
+use logd_proto::rpc::admin as api;
+use serde::Serialize;
+
+use super::show::find;
+use crate::operator::Operator;
+use crate::watch::{Step, until_over};
+
+/// A broker may hold much data.
+const WAIT: Duration = Duration::from_secs(60 * 60);
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Broker id
+    #[arg(value_name = "ID")]
+    id: i32,
+    /// Report progress until finished, up to --timeout [default: 1h]
+    #[arg(long)]
+    watch: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct ResumeOptions {
+    /// Broker id
+    #[arg(value_name = "ID")]
+    id: i32,
+}
+
+#[derive(Debug, Serialize)]
+struct Ordered {
+    node_id: i32,
+    /// `draining`, `drained`, `active`, `decommissioning` or `decommissioned`.
+    status: &'static str,
+}
+
+impl Shown for Ordered {
+    fn table(&self) -> String {
+        let mut table = Table::new(&[">NODE", "STATUS"]);
+        table.row([self.node_id.to_string(), self.status.to_owned()]);
+        table.render()
+    }
+}
+
+fn show(context: &Context, node_id: i32, status: &'static str) -> Result<Exit, Failure> {
+    context.out.show(&Ordered { node_id, status })?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn drain(
+    context: &Context,
+    operator: &mut Operator,
+    options: Options,
+) -> Result<Exit, Failure> {
+    let node_id = options.id;
+    let what = format!("drain of node {node_id}");
+    let asked = operator.ask(&what, |mut client| async move {
+        client.drain(api::NodeRequest { node_id }).await
+    });
+    asked.await?;
+    if !options.watch {
+        // The drain has started; failing to look up the warning does not change that.
+        let pinned = sole_replicas(operator, node_id).await.unwrap_or_default();
+        if let Some(problem) = drain_obstacle(node_id, &pinned) {
+            context.out.warn(&problem);
+        }
+        return show(context, node_id, "draining");
+    }
+    watch(context, operator, &what, async |operator| {
+        let broker = find(operator.cluster().await?, node_id)?;
+        let mut left = broker.leaders;
+        // A dead broker is drained only when others have taken over its partitions.
+        if !broker.alive {
+            let partitions = operator.partitions(None).await?.partitions;
+            left = partitions.iter().filter(|p| p.leader == Some(node_id)).count() as u32;
+        }
+        if left > 0 {
+            let pinned = sole_replicas(operator, node_id).await?;
+            if let Some(problem) = drain_obstacle(node_id, &pinned).filter(|_| left as usize <= pinned.len()) {
+                return Err(Failure::new(Exit::Failed, problem).hint(format!(
+                    "reassign such partitions to another broker with `logctl partition move`, or accept that they are \
+                     offline while this one is stopped; `logctl node resume {node_id}` cancels the drain"
+                )));
+            }
+        }
+        Ok(match left {
+            0 => Step::Over(()),
+            _ => Step::Going(format!(
+                "node {node_id} still leads {}",
+                count(left.into(), "partition")
+            )),
+        })
+    })
+    .await?;
+    show(context, node_id, "drained")
+}
+
+/// The partitions whose leadership cannot move because `node_id` holds their only assigned replica.
+async fn sole_replicas(
+    operator: &mut Operator,
+    node_id: i32,
+) -> Result<Vec<api::Partition>, Failure> {
+    let mut partitions = operator.partitions(None).await?.partitions;
+    partitions
+        .retain(|partition| partition.leader == Some(node_id) && partition.target == [node_id]);
+    Ok(partitions)
+}
+
+fn drain_obstacle(node_id: i32, pinned: &[api::Partition]) -> Option<String> {
+    let first = pinned.first()?;
+    Some(format!(
+        "broker {node_id} cannot be fully drained: it holds the only replica of {}, such as {}/{}",
+        count(pinned.len() as u64, "partition"),
+        first.topic,
+        first.partition
+    ))
+}
+
+pub(super) async fn resume(
+    context: &Context,
+    operator: &mut Operator,
+    options: ResumeOptions,
+) -> Result<Exit, Failure> {
+    let node_id = options.id;
+    let what = format!("resume of node {node_id}");
+    let asked = operator.ask(&what, |mut client| async move {
+        client.resume(api::NodeRequest { node_id }).await
+    });
+    asked.await?;
+    show(context, node_id, "active")
+}
+
+pub(super) async fn decommission(
+    context: &Context,
+    operator: &mut Operator,
+    options: Options,
+) -> Result<Exit, Failure> {
+    let node_id = options.id;
+    let what = format!("decommission of node {node_id}");
+    if options.watch {
+        // The broker that we ask may be the one that goes.
+        let brokers = operator.cluster().await?.brokers;
+        operator.learn(&brokers);
+    }
+    let asked = operator.ask(&what, |mut client| async move {
+        client.decommission(api::NodeRequest { node_id }).await
+    });
+    asked.await?;
+    if !options.watch {
+        return show(context, node_id, "decommissioning");
+    }
+    watch(context, operator, &what, async |operator| {
+        let cluster = operator.cluster().await?;
+        let moving = cluster.moving;
+        Ok(match find(cluster, node_id) {
+            Err(_) => Step::Over(()),
+            Ok(left) => Step::Going(format!(
+                "node {node_id} is still assigned {}; {} in progress",
+                count(left.replicas.into(), "replica"),
+                count(moving.into(), "move")
+            )),
+        })
+    })
+    .await?;
+    show(context, node_id, "decommissioned")
+}
+
+async fn watch(
+    context: &Context,
+    operator: &mut Operator,
+    what: &str,
+    mut look: impl AsyncFnMut(&mut Operator) -> Result<Step<()>, Failure>,
+) -> Result<(), Failure> {
+    operator.watching();
+    let limit = context.timeout_or(WAIT);
+    until_over(context.out, what, limit, async || look(operator).await).await
+}

@@ -1,0 +1,46 @@
+//! `logctl node`: brokers one by one.
+//!
+//! Promise: what a command begins goes on in the cluster whether it is watched or not, and may be ordered again.
+//!
+//! Not here: starting and stopping processes, which is whoever runs them ([`crate::dev`] on one machine).
+
+mod duty;
+mod show;
+mod trust;
+
+use clap::Subcommand;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+
+use crate::operator::{Operator, Rpc};
+
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// List brokers and their load
+    #[command(visible_alias = "ls")]
+    List,
+    /// Describe one broker
+    #[command(visible_alias = "desc")]
+    Describe(show::Options),
+    /// Prepare a broker for maintenance: transfer its leaderships and assign it no new partitions
+    Drain(duty::Options),
+    /// Return a drained or decommissioning broker to service
+    Resume(duty::ResumeOptions),
+    /// Reassign all replicas of a broker, then remove it from the cluster permanently
+    Decommission(duty::Options),
+    /// Accept a new certificate identity for a broker; brokers authenticate each other by the names in their
+    /// certificates
+    Trust(trust::Options),
+}
+
+pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
+    let mut operator = Operator::new(context, rpc);
+    match action {
+        Action::List => show::list(context, &mut operator).await,
+        Action::Describe(options) => show::describe(context, &mut operator, options).await,
+        Action::Drain(options) => duty::drain(context, &mut operator, options).await,
+        Action::Resume(options) => duty::resume(context, &mut operator, options).await,
+        Action::Trust(options) => trust::run(context, &mut operator, options).await,
+        Action::Decommission(options) => duty::decommission(context, &mut operator, options).await,
+    }
+}

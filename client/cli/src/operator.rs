@@ -1,0 +1,552 @@
+//! Asks the administration service that every broker has on its broker-to-broker port.
+//!
+//! Promise: the first broker that answers is asked, and one that hangs holds nobody up; every question ends
+//! within its deadline; a failure says what was asked, whom, and what to do.
+//! Invariant: an order is sent once. A broker that was lost is replaced before the next question only.
+//!
+//! Not here: what is asked, which each command decides.
+
+use std::error::Error;
+use std::future::Future;
+use std::task::{Context as Waker, Poll};
+use std::time::Duration;
+
+use clap::Args;
+use hyper_util::rt::TokioIo;
+use logctl_common::args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logd_client_core::error::{RequestError, TlsError};
+use logd_client_core::{Admin, RetryPolicy, Tls};
+use logd_proto::rpc::admin as api;
+use logd_proto::rpc::admin::admin_client::AdminClient;
+use logd_proto::rpc::backup::backup_client::BackupClient;
+use logd_proto::rpc::mirror::mirror_client::MirrorClient;
+use logd_proto::rpc::s3::s3_admin_client::S3AdminClient;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::{self, AlertDescription};
+use tonic::codegen::{BoxFuture, Service, StdError};
+use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::{Code, Response, Status};
+
+use crate::connect_error::{self, ConnectError, ConnectErrorKind};
+use crate::discovery::Discovery;
+
+/// A list of all partitions of a large cluster.
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+/// While something is watched, a broker that does not answer is soon replaced by another.
+const WATCHED_WITHIN: Duration = Duration::from_secs(10);
+
+/// For a status that is only a part of another command's output. Longer than a broker waits for its peers.
+pub const OPTIONAL_STATUS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Whom to ask.
+#[derive(Clone, Debug, Default, Args)]
+pub struct Rpc {
+    /// Inter-broker addresses, where the admin API is served. Normally discovered through the bootstrap servers; for
+    /// older brokers logctl falls back to [default: 127.0.0.1:9645]
+    #[arg(
+        long,
+        value_name = "HOST:PORT,..",
+        env = "LOGCTL_RPC",
+        global = true,
+        value_delimiter = ',',
+        value_parser = args::rpc
+    )]
+    rpc: Vec<String>,
+    /// Connect to the inter-broker port in plaintext even if --tls is given
+    #[arg(long, global = true)]
+    rpc_plain: bool,
+}
+
+pub type Client = AdminClient<Channel>;
+
+fn admin_client(channel: Channel) -> Client {
+    AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+}
+
+/// A way to ask the service. It connects when it is first used.
+#[derive(Debug)]
+pub struct Operator {
+    addresses: Vec<String>,
+    /// Finds brokers while there are no addresses.
+    discovery: Option<Discovery>,
+    timeout: Duration,
+    tls: Option<Tls>,
+    connected: Option<(String, Channel)>,
+}
+
+/// Why a question has no answer.
+#[derive(Debug)]
+pub struct Refused {
+    /// What the service said; absent if nobody answered.
+    pub code: Option<Code>,
+    failure: Failure,
+}
+
+impl From<Refused> for Failure {
+    fn from(refused: Refused) -> Failure {
+        refused.failure
+    }
+}
+
+/// Lets [`crate::watch::until_over`] continue past a broker that is starting or stopping.
+pub fn retry_unavailable(refused: Refused) -> Failure {
+    match (refused.code, refused.into()) {
+        (Some(Code::Unavailable), Failure::Told { message, .. }) => {
+            Failure::new(Exit::Unreachable, message)
+        }
+        (_, failure) => failure,
+    }
+}
+
+impl Operator {
+    pub fn new(context: &Context, rpc: Rpc) -> Operator {
+        let tls = context.access.tls.clone().filter(|_| !rpc.rpc_plain);
+        let addresses = match rpc.rpc.is_empty() {
+            true => context.rpc.clone(),
+            false => rpc.rpc,
+        };
+        Operator {
+            addresses,
+            discovery: Some(Discovery::new(context, tls.clone())),
+            timeout: context.timeout(),
+            tls,
+            connected: None,
+        }
+    }
+
+    /// Asks at these addresses only.
+    pub fn at(addresses: Vec<String>, timeout: Duration, tls: Option<Tls>) -> Operator {
+        Operator {
+            addresses,
+            discovery: None,
+            timeout,
+            tls,
+            connected: None,
+        }
+    }
+
+    /// From now on many questions share one time limit, and none may use it up.
+    pub fn watching(&mut self) {
+        self.timeout = self.timeout.min(WATCHED_WITHIN);
+    }
+
+    /// Others who may be asked if those that the user named are gone.
+    pub fn learn(&mut self, brokers: &[api::Broker]) {
+        for broker in brokers {
+            if !self.addresses.contains(&broker.rpc_address) {
+                self.addresses.push(broker.rpc_address.clone());
+            }
+        }
+    }
+
+    /// Asks once. `what` begins the sentence that says why it failed.
+    pub async fn ask<T, F>(
+        &mut self,
+        what: &str,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Refused>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.call(what, self.timeout, |channel| call(admin_client(channel)))
+            .await
+    }
+
+    /// As [`ask`](Operator::ask), for the service that manages buckets and access keys.
+    pub async fn ask_s3<T, F>(
+        &mut self,
+        what: &str,
+        call: impl FnOnce(S3AdminClient<Channel>) -> F,
+    ) -> Result<T, Refused>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.ask_s3_within(what, self.timeout, call).await
+    }
+
+    /// As [`ask_s3`](Operator::ask_s3), with a time limit of its own.
+    pub async fn ask_s3_within<T, F>(
+        &mut self,
+        what: &str,
+        timeout: Duration,
+        call: impl FnOnce(S3AdminClient<Channel>) -> F,
+    ) -> Result<T, Refused>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let client =
+            |channel| S3AdminClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        self.call(what, timeout, |channel| call(client(channel)))
+            .await
+    }
+
+    /// As [`ask`](Operator::ask), for the backup service. `timeout` replaces the usual time limit.
+    pub async fn ask_backup<T, F>(
+        &mut self,
+        what: &str,
+        timeout: Option<Duration>,
+        call: impl FnOnce(BackupClient<Channel>) -> F,
+    ) -> Result<T, Refused>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let client =
+            |channel| BackupClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let timeout = timeout.unwrap_or(self.timeout);
+        self.call(what, timeout, |channel| call(client(channel)))
+            .await
+    }
+
+    /// As [`ask_backup`](Operator::ask_backup), for the mirror service.
+    pub async fn ask_mirror<T, F>(
+        &mut self,
+        what: &str,
+        timeout: Option<Duration>,
+        call: impl FnOnce(MirrorClient<Channel>) -> F,
+    ) -> Result<T, Refused>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let client =
+            |channel| MirrorClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let timeout = timeout.unwrap_or(self.timeout);
+        let response = self.call(what, timeout, |channel| call(client(channel)));
+        response.await.map_err(|mut refused| {
+            if refused.code == Some(Code::NotFound) {
+                let hint = "`logctl mirror status` lists the links and their topics";
+                refused.failure = refused.failure.hint(hint);
+            }
+            refused
+        })
+    }
+
+    async fn call<T, F>(
+        &mut self,
+        what: &str,
+        timeout: Duration,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<T, Refused>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let (at, channel) = match self.connected.take() {
+            Some(connected) => connected,
+            None => self.connect().await?,
+        };
+        match tokio::time::timeout(timeout, call(channel.clone())).await {
+            Ok(Ok(answer)) => {
+                self.connected = Some((at, channel));
+                Ok(answer.into_inner())
+            }
+            Ok(Err(status)) => {
+                let lost = status.source().is_some();
+                let refused = refused(what, &at, &status, lost);
+                self.connected = (!lost).then_some((at, channel));
+                Err(refused)
+            }
+            Err(_) => Err(late(what, &at, timeout)),
+        }
+    }
+
+    pub async fn cluster(&mut self) -> Result<api::DescribeClusterResponse, Refused> {
+        self.ask("the cluster", |mut client| async move {
+            client
+                .describe_cluster(api::DescribeClusterRequest {})
+                .await
+        })
+        .await
+    }
+
+    pub async fn health(&mut self) -> Result<api::HealthResponse, Refused> {
+        self.ask("health", |mut client| async move {
+            client.health(api::HealthRequest {}).await
+        })
+        .await
+    }
+
+    /// A Kafka client of the same cluster, which does not retry.
+    pub async fn kafka(&mut self, context: &Context) -> Result<Admin, Failure> {
+        let mut addresses = context.brokers.clone();
+        // With only --rpc, the default address may belong to another cluster.
+        if addresses == [args::BROKER] && !self.addresses.is_empty() {
+            let brokers = self.cluster().await?.brokers;
+            let listeners = brokers.iter().flat_map(|broker| &broker.listeners);
+            addresses = listeners
+                .map(|at| args::host_port(&at.host, at.port))
+                .collect();
+        }
+        let client = context.access.client(addresses);
+        Ok(client
+            .retry(RetryPolicy::until(Duration::ZERO))
+            .build()
+            .admin())
+    }
+
+    /// All of a topic, or of all topics.
+    pub async fn partitions(
+        &mut self,
+        topic: Option<&str>,
+    ) -> Result<api::ListPartitionsResponse, Refused> {
+        let topic = topic.unwrap_or_default().to_owned();
+        self.ask("partitions", |mut client| async move {
+            let led_here = false;
+            let wanted = api::ListPartitionsRequest { topic, led_here };
+            client.list_partitions(wanted).await
+        })
+        .await
+    }
+
+    /// The first that answers; why none does, if none does.
+    async fn connect(&mut self) -> Result<(String, Channel), Refused> {
+        if let (Some(discovery), true) = (&mut self.discovery, self.addresses.is_empty()) {
+            let found = discovery.find(self.timeout).await;
+            return found.map_err(|failure| Refused {
+                code: None,
+                failure,
+            });
+        }
+        let mut knocking = JoinSet::new();
+        for address in &self.addresses {
+            knocking.spawn(knock(address.clone(), None, self.timeout, self.tls.clone()));
+        }
+        let mut silent = Vec::new();
+        while let Some(knocked) = knocking.join_next().await {
+            match knocked {
+                Ok(Ok(connected)) => return Ok(connected),
+                Ok(Err(why)) => silent.push(why),
+                Err(error) => silent.push(error.to_string().into()),
+            }
+        }
+        Err(nobody(silent))
+    }
+}
+
+/// A hanging broker's kernel still accepts connections, so a question is asked too. If it is known which cluster is
+/// wanted, a broker of another is refused; one that is older does not say which is its own.
+pub async fn knock(
+    address: String,
+    cluster: Option<String>,
+    timeout: Duration,
+    tls: Option<Tls>,
+) -> Result<(String, Channel), ConnectError> {
+    let opening = async {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"));
+        let endpoint = endpoint.map_err(|error| root(&error))?;
+        let channel = match tls.clone() {
+            Some(tls) => {
+                endpoint
+                    .connect_with_connector(Secure { tls, timeout })
+                    .await
+            }
+            None => endpoint.connect().await,
+        };
+        let channel = channel.map_err(|error| root(&error))?;
+        let asked = api::DescribeBrokerRequest {};
+        let answer = admin_client(channel.clone()).describe_broker(asked).await;
+        let told = answer.map_err(|status| ConnectError {
+            kind: match status.code() {
+                Code::PermissionDenied => ConnectErrorKind::NotAuthorized,
+                Code::Unauthenticated => ConnectErrorKind::CertificateRequired,
+                _ => ConnectErrorKind::Unreachable,
+            },
+            message: said(&status),
+        })?;
+        let told = told.into_inner();
+        match cluster {
+            Some(wanted) if !told.cluster_id.is_empty() && told.cluster_id != wanted => {
+                Err("a broker of another cluster answers there"
+                    .to_owned()
+                    .into())
+            }
+            _ => Ok::<_, ConnectError>(channel),
+        }
+    };
+    let deadline = tokio::time::Instant::now() + timeout;
+    let mut error = match tokio::time::timeout_at(deadline, opening).await {
+        Ok(Ok(channel)) => return Ok((address, channel)),
+        Ok(Err(error)) => error,
+        Err(_) => return Err(format!("{address}: no answer within {timeout:?}").into()),
+    };
+    if let (Some(tls), ConnectErrorKind::Unreachable) = (&tls, error.kind) {
+        let probe = requires_certificate(tls, &address, timeout);
+        if tokio::time::timeout_at(deadline, probe).await == Ok(true) {
+            error = ConnectError::certificate_required();
+        }
+    }
+    error.message = format!("{address}: {}", error.message);
+    Err(error)
+}
+
+/// In TLS 1.3 the server's alert follows the handshake, so gRPC may report a broken pipe instead. A connection that
+/// only reads receives the alert.
+async fn requires_certificate(tls: &Tls, address: &str, timeout: Duration) -> bool {
+    let Ok(mut stream) = tls.connect(address, "h2", timeout).await else {
+        return false;
+    };
+    let error = stream.read_u8().await.err();
+    let cause = error
+        .as_ref()
+        .and_then(|error| error.get_ref()?.downcast_ref());
+    matches!(
+        cause,
+        Some(rustls::Error::AlertReceived(
+            AlertDescription::CertificateRequired
+        ))
+    )
+}
+
+/// Gives gRPC connections with our TLS.
+struct Secure {
+    tls: Tls,
+    timeout: Duration,
+}
+
+impl Service<Uri> for Secure {
+    type Response = TokioIo<TlsStream<TcpStream>>;
+    type Error = StdError;
+    type Future = BoxFuture<Self::Response, Self::Error>;
+
+    fn poll_ready(&mut self, _: &mut Waker<'_>) -> Poll<Result<(), Self::Error>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        let (tls, timeout) = (self.tls.clone(), self.timeout);
+        Box::pin(async move {
+            let address = uri.authority().map(ToString::to_string);
+            let address = address.unwrap_or_default();
+            match tls.connect(&address, "h2", timeout).await {
+                Ok(stream) => Ok(TokioIo::new(stream)),
+                Err(RequestError::Tls {
+                    source: TlsError::NotSpoken | TlsError::HungUp,
+                    ..
+                }) => Err("the inter-broker port does not use TLS; pass --rpc-plain".into()),
+                Err(error) => Err(error.into()),
+            }
+        })
+    }
+}
+
+/// Transport errors say "transport error"; what they come from says more.
+fn root(error: &dyn Error) -> String {
+    let mut last = error;
+    while let Some(source) = last.source() {
+        last = source;
+    }
+    last.to_string()
+}
+
+fn said(status: &Status) -> String {
+    match status.source() {
+        Some(source) => root(source),
+        None if status.message().is_empty() => status.code().description().to_owned(),
+        None => status.message().to_owned(),
+    }
+}
+
+fn nobody(errors: Vec<ConnectError>) -> Refused {
+    let hint = "check that a broker is running and that --rpc or LOGCTL_RPC is its inter-broker address, not its Kafka \
+                listener; if that port uses TLS, pass --tls";
+    Refused {
+        code: None,
+        failure: connect_error::combine(errors, hint),
+    }
+}
+
+fn late(what: &str, at: &str, timeout: Duration) -> Refused {
+    let message = format!("{what}: {at} has not answered within {timeout:?}");
+    let hint = "increase --timeout to wait longer; a requested change may still have been applied";
+    Refused {
+        code: None,
+        failure: Failure::new(Exit::Unreachable, message).hint(hint),
+    }
+}
+
+fn refused(what: &str, at: &str, status: &Status, lost: bool) -> Refused {
+    let message = format!("{what}: {} (reported by {at})", said(status));
+    let failure = match status.code() {
+        _ if lost => {
+            let message = format!("{what}: {at}: {}", said(status));
+            let hint = "the connection was lost; a requested change may still have been applied";
+            Failure::new(Exit::Unreachable, message).hint(hint)
+        }
+        Code::NotFound => Failure::not_found(message)
+            .hint("check the name or id with `logctl partition list` and `logctl node list`"),
+        Code::DeadlineExceeded => {
+            Failure::new(Exit::Unreachable, message).hint("increase --timeout to wait longer")
+        }
+        Code::Unavailable => Failure::new(Exit::Failed, message)
+            .hint("this may be temporary; run `logctl cluster health` to find the cause"),
+        Code::Unimplemented if status.message().is_empty() => Failure::new(Exit::Failed, message)
+            .hint("the broker does not support this request; it may be older than this logctl"),
+        _ => Failure::new(Exit::Failed, message),
+    };
+    Refused {
+        code: (!lost).then_some(status.code()),
+        failure,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(refused: Refused) -> (Exit, String, Option<String>) {
+        match Failure::from(refused) {
+            Failure::Told {
+                exit,
+                message,
+                hint,
+                ..
+            } => (exit, message, hint),
+            Failure::ClosedPipe => panic!("it is told"),
+        }
+    }
+
+    #[test]
+    fn a_refusal_says_what_who_and_what_to_do() {
+        let status = Status::not_found("there is no broker 9");
+        let (exit, message, hint) = told(refused("drain of node 9", "a:1", &status, false));
+        assert_eq!(exit, Exit::NotFound);
+        assert_eq!(
+            message,
+            "drain of node 9: there is no broker 9 (reported by a:1)"
+        );
+        assert!(hint.unwrap().contains("logctl node list"));
+        let status = Status::failed_precondition("no room");
+        let (exit, _, hint) = told(refused("x", "a:1", &status, false));
+        assert_eq!((exit, hint), (Exit::Failed, None));
+    }
+
+    #[test]
+    fn a_lost_connection_is_not_a_refusal() {
+        let status = Status::unavailable("gone");
+        let lost = refused("x", "a:1", &status, true);
+        assert_eq!(lost.code, None);
+        assert_eq!(told(lost).0, Exit::Unreachable);
+        assert_eq!(told(refused("x", "a:1", &status, false)).0, Exit::Failed);
+    }
+
+    #[tokio::test]
+    async fn everyone_who_was_asked_in_vain_is_named() {
+        // Bound, so that nobody else answers there, and not listening.
+        let sockets = [(); 2].map(|()| tokio::net::TcpSocket::new_v4().unwrap());
+        let addresses = sockets.each_ref().map(|socket| {
+            socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+            socket.local_addr().unwrap().to_string()
+        });
+        let mut operator = Operator::at(addresses.to_vec(), WATCHED_WITHIN, None);
+        let (exit, message, _) = told(operator.health().await.unwrap_err());
+        assert_eq!(exit, Exit::Unreachable);
+        for address in addresses {
+            assert!(message.contains(&format!("{address}: ")), "{message}");
+        }
+        assert!(message.contains("refused"), "{message}");
+    }
+}

@@ -1,0 +1,46 @@
+//! `logctl partition`: where partitions are, where they should be, and who leads them.
+//!
+//! Promise: what is shown of a partition is what its leader says, and brokers that did not answer
+//! are named. What a command begins goes on in the cluster whether it is watched or not.
+//!
+//! Not here: records and offsets in use ([`crate::topic`]).
+
+mod change;
+mod recover;
+mod show;
+
+use clap::Subcommand;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+
+use crate::operator::{Operator, Rpc};
+
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// List partitions with their leader, replicas and ISR (in-sync replicas)
+    #[command(visible_alias = "ls")]
+    List(show::ListOptions),
+    /// Describe one partition's replicas
+    #[command(visible_alias = "desc")]
+    Describe(show::DescribeOptions),
+    /// Transfer leadership to another replica
+    TransferLeader(change::TransferOptions),
+    /// Reassign a partition's replicas, which can also change its replication factor
+    Move(change::MoveOptions),
+    /// Cancel a reassignment in progress
+    CancelMove(change::CancelOptions),
+    /// Recover a partition from one replica after permanently losing a majority (like an unclean leader election)
+    Recover(recover::RecoverOptions),
+}
+
+pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
+    let mut operator = Operator::new(context, rpc);
+    match action {
+        Action::List(options) => show::list(context, &mut operator, options).await,
+        Action::Describe(options) => show::describe(context, &mut operator, options).await,
+        Action::TransferLeader(options) => change::transfer(context, &mut operator, options).await,
+        Action::Move(options) => change::begin_move(context, &mut operator, options).await,
+        Action::CancelMove(options) => change::cancel_move(context, &mut operator, options).await,
+        Action::Recover(options) => recover::recover(context, &mut operator, options).await,
+    }
+}

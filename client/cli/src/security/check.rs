@@ -1,0 +1,234 @@
+//! `logctl security check`.
+//!
+//! Promise: what a broker says of a port is tried from here, where it has TLS: its certificate must name the address that
+//! clients are told, and come from an authority that this command knows. A port that is reported as secured must
+//! refuse connections without TLS and without credentials.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table, or_dash};
+use logd_client_core::Tls;
+use logd_client_core::error::{RequestError, TlsError};
+use logd_proto::rpc::admin as api;
+use serde::Serialize;
+
+use super::probe;
+use crate::ca::{Said, days_left};
+
+/// From here on somebody should renew a certificate. Brokers' alert begins then too.
+const SOON_DAYS: i64 = 30;
+
+#[derive(Debug, Serialize)]
+struct Port {
+    node: i32,
+    /// A listener's name, `rpc` or `admin`.
+    port: String,
+    address: String,
+    tls: String,
+    /// Of the certificate that it shows.
+    days_left: Option<i64>,
+    /// What is wrong; empty if nothing is.
+    wrong: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct Report {
+    closed: bool,
+    ports: Vec<Port>,
+    /// Brokers that did not answer.
+    silent: Vec<i32>,
+}
+
+impl Shown for Report {
+    fn alarm(&self) -> Option<&'static str> {
+        Some("bad")
+    }
+
+    fn table(&self) -> String {
+        let mut table = Table::new(&[
+            ">NODE",
+            "PORT",
+            "ADDRESS",
+            "TLS",
+            ">DAYS LEFT",
+            "STATE",
+            "DETAIL",
+        ]);
+        for port in &self.ports {
+            let state = if port.wrong.is_empty() { "ok" } else { "bad" };
+            table.row([
+                port.node.to_string(),
+                port.port.clone(),
+                port.address.clone(),
+                port.tls.clone(),
+                or_dash(port.days_left),
+                state.to_owned(),
+                port.wrong.join("; "),
+            ]);
+        }
+        table.render()
+    }
+}
+
+/// What the broker's own words give away.
+fn open(port: &api::Port, acls: &str) -> Vec<String> {
+    let mut wrong = Vec::new();
+    // Prometheus and probes speak plain HTTP; what is there is guarded by itself.
+    if port.kind != "admin" {
+        match port.tls.as_str() {
+            "on" => {}
+            "optional" => wrong.push("plaintext connections are also accepted".to_owned()),
+            _ => wrong.push("traffic is not encrypted".to_owned()),
+        }
+    }
+    if !port.closed {
+        wrong.push("authentication is not required".to_owned());
+    }
+    if matches!(port.kind.as_str(), "kafka" | "zookeeper" | "s3") && acls != "on" {
+        wrong.push("ACLs are not enforced (auth.acls)".to_owned());
+    }
+    wrong
+}
+
+/// Whether another machine than the broker's own can reach it.
+fn is_local(address: &str) -> bool {
+    let parsed = address.parse::<SocketAddr>();
+    parsed.is_ok_and(|address| address.ip().is_loopback())
+}
+
+/// The days that the certificate there is still good for.
+async fn shown(context: &Context, tls: &Tls, port: &api::Port) -> Result<i64, String> {
+    let stream = tls
+        .connect(&port.address, probe::protocol(port), context.timeout())
+        .await;
+    let stream = stream.map_err(|error| match error {
+        RequestError::Tls {
+            source: TlsError::UnknownAuthority,
+            ..
+        } if port.kind == "kafka" => {
+            format!("{error}; if this listener has its own CA, pass it with --listener-ca")
+        }
+        error => error.to_string(),
+    })?;
+    let certificates = stream.get_ref().1.peer_certificates();
+    let first = certificates.and_then(<[_]>::first);
+    let first = first.ok_or("it presents no certificate")?;
+    Ok(days_left(&Said::of(first)?))
+}
+
+/// Whether a Kafka listener's certificate comes from these CAs, whatever else may be wrong with it.
+async fn is_issued_by(context: &Context, authorities: &Tls, port: &api::Port) -> bool {
+    port.kind == "kafka"
+        && port.tls != "off"
+        && !matches!(
+            authorities
+                .connect(&port.address, probe::protocol(port), context.timeout())
+                .await,
+            Err(RequestError::Tls {
+                source: TlsError::UnknownAuthority,
+                ..
+            })
+        )
+}
+
+pub(super) async fn run(
+    context: &Context,
+    told: api::DescribeSecurityResponse,
+    listener_ca: Option<&Path>,
+) -> Result<Exit, Failure> {
+    let listener_ca = listener_ca.map(|path| Tls::read(path)?.without_certificate());
+    let listener_ca = listener_ca.transpose();
+    let listener_ca =
+        listener_ca.map_err(|error| Failure::usage(format!("--listener-ca: {error}")))?;
+    let tls = context.access.tls.as_ref();
+    let anonymous = tls.map(Tls::without_certificate).transpose();
+    let anonymous =
+        anonymous.map_err(|error| Failure::usage(format!("invalid TLS configuration: {error}")))?;
+    let mut ports = Vec::new();
+    for broker in told.brokers {
+        for port in broker.ports {
+            let mut wrong = open(&port, &broker.acls);
+            let reached = port.kind != "admin" || !is_local(&port.address);
+            let (tls, anonymous) = match &listener_ca {
+                Some(own) if is_issued_by(context, own, &port).await => (Some(own), Some(own)),
+                _ => (tls, anonymous.as_ref()),
+            };
+            let mut left = None;
+            if let Some(tls) = tls.filter(|_| port.tls != "off" && reached) {
+                match shown(context, tls, &port).await {
+                    Ok(days) if days < SOON_DAYS => {
+                        wrong.push("its certificate expires soon".to_owned());
+                        left = Some(days);
+                    }
+                    Ok(days) => left = Some(days),
+                    Err(why) => wrong.push(why),
+                }
+            }
+            if reached {
+                match probe::violations(&port, anonymous, context.timeout()).await {
+                    Ok(violations) => wrong.extend(violations),
+                    // Firewalls often admit only monitoring to the admin port.
+                    Err(error) if port.kind == "admin" => {
+                        context
+                            .out
+                            .note(&format!("{} was not probed: {error}", port.address));
+                    }
+                    Err(error) => wrong.push(format!("it could not be probed: {error}")),
+                }
+            }
+            ports.push(Port {
+                node: broker.node_id,
+                port: match port.name.is_empty() {
+                    true => port.kind,
+                    false => port.name,
+                },
+                address: port.address,
+                tls: port.tls,
+                days_left: left,
+                wrong,
+            });
+        }
+    }
+    let report = Report {
+        closed: told.silent.is_empty() && ports.iter().all(|port| port.wrong.is_empty()),
+        ports,
+        silent: told.silent,
+    };
+    context.out.show(&report)?;
+    if tls.is_none() {
+        context
+            .out
+            .note("certificates were not checked: pass --tls with the CA certificate");
+    }
+    Ok(match report.closed {
+        true => Exit::Done,
+        false => Exit::CheckFailed,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn port(kind: &str, tls: &str, closed: bool) -> api::Port {
+        api::Port {
+            kind: kind.into(),
+            tls: tls.into(),
+            closed,
+            ..api::Port::default()
+        }
+    }
+
+    #[test]
+    fn what_is_open_is_said_and_health_may_be_plain() {
+        assert!(open(&port("kafka", "on", true), "on").is_empty());
+        assert!(open(&port("admin", "off", true), "off").is_empty());
+        assert_eq!(open(&port("kafka", "optional", false), "log").len(), 3);
+        assert_eq!(open(&port("zookeeper", "on", true), "off").len(), 1);
+        assert_eq!(open(&port("s3", "on", true), "off").len(), 1);
+        assert_eq!(open(&port("rpc", "off", false), "off").len(), 2);
+    }
+}

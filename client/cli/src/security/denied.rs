@@ -1,0 +1,212 @@
+//! `logctl security denied`.
+//!
+//! Promise: the command that a line shows allows what it is about, and no more. A shell takes it as it stands, whatever
+//! characters a name has.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table, or_dash};
+use logd_client_core::{Operation, ResourceKind};
+use logd_client_tools::display::shell_word;
+use logd_proto::rpc::admin as api;
+use serde::Serialize;
+
+use super::ago;
+use crate::acl::{BUCKET_PREFIX, TREE_PREFIX};
+use crate::object::location;
+
+#[derive(Debug, Serialize)]
+struct Denied {
+    principal: String,
+    operation: String,
+    resource: String,
+    name: String,
+    times: u64,
+    seconds_ago: u64,
+    /// The last one that was refused it.
+    address: String,
+    /// What would allow it; absent for what `logctl acl` has no option for.
+    allow: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct List(Vec<Denied>);
+
+impl Shown for List {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["COUNT", "LAST", "TO ALLOW IT"]);
+        for denied in &self.0 {
+            let unnamed = || {
+                let Denied {
+                    principal,
+                    operation,
+                    resource,
+                    name,
+                    ..
+                } = denied;
+                format!("{principal}: {operation} on {resource} {name}")
+            };
+            table.row([
+                denied.times.to_string(),
+                ago(denied.seconds_ago),
+                denied.allow.clone().unwrap_or_else(unnamed),
+            ]);
+        }
+        table.render()
+    }
+}
+
+fn command(
+    principal: &str,
+    operation: Operation,
+    kind: ResourceKind,
+    name: &str,
+) -> Option<String> {
+    let bucket = name.strip_prefix(BUCKET_PREFIX).filter(|bucket| {
+        kind == ResourceKind::Topic && location::bucket(bucket).as_deref() == Ok(bucket)
+    });
+    let name = bucket.unwrap_or(name);
+    let what = match (operation, kind) {
+        _ if bucket.is_some() => format!("--operation {} --bucket=", operation.name()),
+        // Not `--tree`, which would also allow everything below the node.
+        (_, ResourceKind::Topic) if name.starts_with(TREE_PREFIX) => {
+            format!("--operation {} --topic=", operation.name())
+        }
+        (Operation::Write, ResourceKind::Topic) => "--produce=".to_owned(),
+        (Operation::Read, ResourceKind::Topic) => "--consume=".to_owned(),
+        (Operation::Read, ResourceKind::Group) => "--group=".to_owned(),
+        (Operation::Write, ResourceKind::TransactionalId) => "--transactional-id=".to_owned(),
+        (_, ResourceKind::TransactionalId) => {
+            format!("--operation {} --on-transactional-id=", operation.name())
+        }
+        (_, ResourceKind::Topic) => format!("--operation {} --topic=", operation.name()),
+        (_, ResourceKind::Group) => format!("--operation {} --on-group=", operation.name()),
+        (_, ResourceKind::Cluster) => {
+            let operation = operation.name();
+            let principal = shell_word(principal);
+            return Some(format!(
+                "logctl acl allow {principal} --operation {operation} --on-cluster"
+            ));
+        }
+        _ => return None,
+    };
+    // A star at the end would mean every name that begins so.
+    if name.ends_with('*') {
+        return None;
+    }
+    let (principal, name) = (shell_word(principal), shell_word(name));
+    Some(format!("logctl acl allow {principal} {what}{name}"))
+}
+
+/// One line for each thing that somebody may not do, whichever brokers refused it. The most frequent first.
+fn list(told: api::DescribeSecurityResponse) -> Vec<Denied> {
+    let mut found: BTreeMap<_, Denied> = BTreeMap::new();
+    for denial in told.brokers.into_iter().flat_map(|broker| broker.denials) {
+        let operation = Operation::ALL.iter().copied();
+        let operation = operation.clone().find(|o| *o as i32 == denial.operation);
+        let kind = ResourceKind::ALL.iter().copied();
+        let kind = kind.clone().find(|k| *k as i32 == denial.resource_kind);
+        let key = (
+            denial.principal.clone(),
+            denial.resource_kind,
+            denial.resource.clone(),
+            denial.operation,
+        );
+        let known = found.entry(key).or_insert_with(|| Denied {
+            allow: operation
+                .zip(kind)
+                .and_then(|(o, k)| command(&denial.principal, o, k, &denial.resource)),
+            principal: denial.principal,
+            operation: or_dash(operation.map(Operation::name)),
+            resource: or_dash(kind.map(ResourceKind::name)),
+            name: denial.resource,
+            times: 0,
+            seconds_ago: u64::MAX,
+            address: String::new(),
+        });
+        known.times += denial.times;
+        if denial.seconds_ago < known.seconds_ago {
+            known.seconds_ago = denial.seconds_ago;
+            known.address = denial.address;
+        }
+    }
+    let mut all: Vec<Denied> = found.into_values().collect();
+    all.sort_by_key(|denied| Reverse(denied.times));
+    all
+}
+
+pub(super) fn run(context: &Context, told: api::DescribeSecurityResponse) -> Result<Exit, Failure> {
+    let off = told.brokers.iter().any(|broker| broker.acls == "off");
+    let list = List(list(told));
+    context.out.show(&list)?;
+    if off {
+        context.out.note(
+            "authorization is disabled: `logctl cluster config set logd.auth.acls=log` records the requests that ACLs \
+             would deny",
+        );
+    }
+    Ok(Exit::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn denial(
+        principal: &str,
+        operation: Operation,
+        kind: ResourceKind,
+        name: &str,
+    ) -> api::Denial {
+        api::Denial {
+            principal: principal.into(),
+            operation: operation as i32,
+            resource_kind: kind as i32,
+            resource: name.into(),
+            times: 2,
+            address: "10.0.0.7".into(),
+            seconds_ago: 3,
+        }
+    }
+
+    #[test]
+    fn each_line_has_the_command_that_allows_it_and_a_shell_can_take_it() {
+        use ResourceKind::{Cluster, Group, Topic, TransactionalId};
+        let denials = vec![
+            denial("User:a", Operation::Write, Topic, "orders"),
+            denial("User:b", Operation::Read, Group, "it's; rm"),
+            denial("User:c d", Operation::Describe, Cluster, "kafka-cluster"),
+            denial("User:e", Operation::Delete, Topic, "$x"),
+            denial("User:f", Operation::Write, TransactionalId, "t"),
+            denial("User:g", Operation::Read, Group, "star*"),
+            denial("User:h", Operation::Read, Topic, "tree:/a"),
+        ];
+        let broker = || api::BrokerSecurity {
+            denials: denials.clone(),
+            ..api::BrokerSecurity::default()
+        };
+        let told = api::DescribeSecurityResponse {
+            brokers: vec![broker(), broker()],
+            silent: vec![],
+        };
+        let list = list(told);
+        assert!(list.iter().all(|denied| denied.times == 4));
+        let commands: Vec<_> = list.iter().map(|denied| denied.allow.as_deref()).collect();
+        assert_eq!(
+            commands,
+            [
+                Some("logctl acl allow User:a --produce=orders"),
+                Some("logctl acl allow User:b --group='it'\\''s; rm'"),
+                Some("logctl acl allow 'User:c d' --operation describe --on-cluster"),
+                Some("logctl acl allow User:e --operation delete --topic='$x'"),
+                Some("logctl acl allow User:f --transactional-id=t"),
+                None,
+                Some("logctl acl allow User:h --operation read --topic=tree:/a"),
+            ]
+        );
+    }
+}

@@ -1,0 +1,80 @@
+//! `logctl security`: how closed a cluster is, who has yet to move, and who lacks a permission.
+//!
+//! Promise: nothing is changed. `check` ends with 6 if anybody can do what they should not, or soon nobody can connect.
+//!
+//! Not here: what closes a cluster (`logctl cluster config`, [`crate::acl`], [`crate::user`]).
+
+mod check;
+mod clients;
+mod denied;
+mod probe;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logd_proto::rpc::admin as api;
+
+use crate::operator::{Operator, Rpc};
+
+pub use logd_client_tools::display::shell_word as shell_quoted;
+
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// Check TLS, certificates and authentication on every port of every broker; exits with 6 if any is unsecured
+    Check {
+        /// CA certificates for Kafka listeners whose own certificate is not from a CA in --tls
+        #[arg(long, value_name = "FILE")]
+        listener_ca: Option<PathBuf>,
+    },
+    /// List clients that connect without TLS or without authentication
+    Clients {
+        /// List all clients
+        #[arg(long)]
+        all: bool,
+    },
+    /// List requests that ACLs denied, each with the command that allows it
+    Denied,
+}
+
+pub async fn run(context: &Context, rpc: Rpc, action: Action) -> Result<Exit, Failure> {
+    let mut operator = Operator::new(context, rpc);
+    let asked = operator.ask("security", |mut client| async move {
+        let here = false;
+        client
+            .describe_security(api::DescribeSecurityRequest { here })
+            .await
+    });
+    let told = asked.await?;
+    if !told.silent.is_empty() {
+        let silent = logctl_common::output::joined(&told.silent);
+        context
+            .out
+            .note(&format!("no answer from brokers {silent}"));
+    }
+    match action {
+        Action::Check { listener_ca } => check::run(context, told, listener_ca.as_deref()).await,
+        Action::Clients { all } => clients::run(context, told, all),
+        Action::Denied => denied::run(context, told),
+    }
+}
+
+/// How long ago, in one unit.
+fn ago(seconds: u64) -> String {
+    const UNITS: [(u64, &str); 4] = [(86_400, "d"), (3_600, "h"), (60, "m"), (1, "s")];
+    let unit = UNITS.iter().find(|(length, _)| seconds >= *length);
+    unit.map_or_else(
+        || "now".to_owned(),
+        |(length, unit)| format!("{}{unit} ago", seconds / length),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_time_is_told_in_its_largest_unit() {
+        let shown = [0, 59, 60, 7_300, 200_000].map(super::ago);
+        assert_eq!(shown, ["now", "59s ago", "1m ago", "2h ago", "2d ago"]);
+    }
+}

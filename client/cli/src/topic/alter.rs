@@ -1,0 +1,261 @@
+//! `logctl topic alter`.
+//!
+//! Promise: of each topic all changes are made or none, and only what is named changes. What was
+//! there before is shown beside what is there now.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use logctl_common::args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::lookup;
+use logctl_common::output::{Shown, Table, count, or_dash};
+use logd_client_core::{Admin, TopicSetting};
+use serde::Serialize;
+
+use super::create::Problem;
+use super::{readable, replication};
+use crate::interrupt::{Interruptible, ends_all};
+use crate::operator::{Operator, Rpc};
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Topic names
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Topic config to set, by its Kafka name, such as retention.ms=7d or retention.bytes=10GiB; may be repeated
+    #[arg(short, long, value_name = "NAME=VALUE", value_parser = args::topic_setting)]
+    #[arg(required_unless_present_any = ["default", "replication_factor"])]
+    config: Vec<(String, String)>,
+    /// Delete this topic config so that the broker default applies; may be repeated
+    #[arg(short, long, value_name = "NAME")]
+    default: Vec<String>,
+    /// Validate the request without applying it
+    #[arg(long)]
+    dry_run: bool,
+    /// Add or remove replicas until each partition has N
+    #[arg(short, long, value_name = "N", conflicts_with_all = ["config", "default"])]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(i16::MAX)))]
+    replication_factor: Option<u16>,
+    /// With --replication-factor, report progress until finished, up to --timeout [default: 1h]
+    #[arg(long, conflicts_with_all = ["config", "default", "dry_run"])]
+    watch: bool,
+    #[command(flatten)]
+    rpc: Rpc,
+}
+
+/// New values by name; none for the default.
+type Changes = BTreeMap<String, Option<String>>;
+
+/// One setting of one topic.
+#[derive(Debug, Serialize)]
+struct Altered {
+    topic: String,
+    name: String,
+    old: Option<String>,
+    /// Absent if the broker does not say what the default is.
+    new: Option<String>,
+    /// `changed`, `valid` (after a dry run) or `failed`.
+    status: &'static str,
+    error: Option<Problem>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct AllAltered(Vec<Altered>);
+
+impl Shown for AllAltered {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["TOPIC", "SETTING", "OLD", "NEW", "STATUS"]);
+        for altered in &self.0 {
+            let shown = |value: &Option<String>| {
+                or_dash(
+                    value
+                        .as_deref()
+                        .map(|v| readable::setting(&altered.name, v)),
+                )
+            };
+            let status = match altered.status {
+                "valid" => "would be changed",
+                status => status,
+            };
+            table.row([
+                altered.topic.clone(),
+                altered.name.clone(),
+                shown(&altered.old),
+                shown(&altered.new),
+                status.to_owned(),
+            ]);
+        }
+        table.render()
+    }
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    if let Some(factor) = options.replication_factor {
+        let request = replication::Request {
+            topics: options.names,
+            factor,
+            dry_run: options.dry_run,
+            watch: options.watch,
+        };
+        return replication::run(context, Operator::new(context, options.rpc), request).await;
+    }
+    let changes = changes(&options)?;
+    let mut interruptible = Interruptible::new();
+    let connected = interruptible.run(
+        "settings of topics",
+        "logctl topic describe",
+        context.connect(),
+    );
+    let admin = connected.await?.admin();
+    let mut tally = Tally::default();
+    let mut all = Vec::new();
+    let mut ended = None;
+    for (number, name) in (1..).zip(&options.names) {
+        let what = format!("settings of topic {name:?}");
+        let look = format!("logctl topic describe {name}");
+        let altered = alter(&admin, name, &changes, options.dry_run);
+        match interruptible.run(&what, &look, altered).await {
+            Ok(rows) => {
+                tally.done();
+                all.extend(rows);
+            }
+            Err(failure) => {
+                let failure = super::settings::with_unit_hint(failure, &options.config);
+                let exit = context.out.fail(&failure);
+                tally.failed(exit);
+                all.extend(changes.iter().map(|(setting, new)| Altered {
+                    topic: name.clone(),
+                    name: setting.clone(),
+                    old: None,
+                    new: new.clone(),
+                    status: "failed",
+                    error: Problem::of(&failure),
+                }));
+                if ends_all(&failure) {
+                    let left = options.names.len() - number;
+                    if left > 0 {
+                        context
+                            .out
+                            .note(&format!("not started: {}", count(left as u64, "topic")));
+                    }
+                    ended = Some(exit);
+                    break;
+                }
+            }
+        }
+    }
+    context.out.show(&AllAltered(all))?;
+    Ok(ended.unwrap_or(tally.exit()))
+}
+
+/// What was asked for, if it does not contradict itself.
+fn changes(options: &Options) -> Result<Changes, Failure> {
+    let set = options.config.iter();
+    let set = set.map(|(name, value)| (name, Some(value.clone())));
+    let all = set.chain(options.default.iter().map(|name| (name, None)));
+    let mut changes = Changes::new();
+    for (name, value) in all {
+        if changes.insert(name.clone(), value).is_some() {
+            return Err(Failure::usage(format!("{name:?} is named twice")));
+        }
+    }
+    Ok(changes)
+}
+
+async fn alter(
+    admin: &Admin,
+    topic: &str,
+    changes: &Changes,
+    dry_run: bool,
+) -> Result<Vec<Altered>, Failure> {
+    let info = lookup::topic(admin, topic).await?;
+    let settings = admin.topic_settings(topic).await?;
+    let status = if dry_run { "valid" } else { "changed" };
+    let rows = rows(topic, &settings, changes, status)?;
+    if info.internal && rows.iter().any(loses_last_records) {
+        let message =
+            format!("topic {topic:?} is internal: brokers need the last record of each key");
+        return Err(Failure::new(Exit::Failed, message).hint("cleanup.policy must include compact"));
+    }
+    let altered = admin.alter_topic_settings(topic, changes, dry_run).await;
+    altered?;
+    Ok(rows)
+}
+
+/// What becomes of each setting, if there are such settings.
+fn rows(
+    topic: &str,
+    settings: &[TopicSetting],
+    changes: &Changes,
+    status: &'static str,
+) -> Result<Vec<Altered>, Failure> {
+    let row = |(name, new): (&String, &Option<String>)| {
+        let Some(now) = settings.iter().find(|setting| setting.name == *name) else {
+            return Err(no_such(name, settings));
+        };
+        Ok(Altered {
+            topic: topic.to_owned(),
+            name: name.clone(),
+            old: now.value.clone(),
+            new: new.clone().or_else(|| now.default.clone()),
+            status,
+            error: None,
+        })
+    };
+    changes.iter().map(row).collect()
+}
+
+/// Brokers would accept it for their own topics too, and groups would lose what they have
+/// committed.
+fn loses_last_records(altered: &Altered) -> bool {
+    let policy = altered.new.as_deref().unwrap_or_default();
+    altered.name == "cleanup.policy" && !policy.contains("compact")
+}
+
+fn no_such(name: &str, settings: &[TopicSetting]) -> Failure {
+    let failure = Failure::not_found(format!("topics have no setting {name:?}"));
+    let known = settings.iter().map(|setting| setting.name.as_str());
+    failure.hint(match lookup::most_similar(name, known) {
+        Some(meant) => format!("did you mean {meant}?"),
+        None => "list all configs with `logctl topic describe NAME --configs`".to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use logd_client_core::SettingSource;
+
+    use super::*;
+
+    fn retention() -> TopicSetting {
+        TopicSetting {
+            name: "retention.ms".into(),
+            value: Some("5000".into()),
+            is_own: true,
+            default: Some("604800000".into()),
+            default_source: SettingSource::Default,
+        }
+    }
+
+    #[test]
+    fn the_default_is_shown_for_what_goes_back_to_it() {
+        let back = Changes::from([("retention.ms".to_owned(), None)]);
+        let rows = rows("orders", &[retention()], &back, "valid").unwrap();
+        let table = "\
+TOPIC   SETTING       OLD               NEW                 STATUS
+orders  retention.ms  5000 (5 seconds)  604800000 (7 days)  would be changed
+";
+        assert_eq!(AllAltered(rows).table(), table);
+    }
+
+    #[test]
+    fn a_misspelt_setting_is_answered_with_the_right_one() {
+        let changes = Changes::from([("retention.mss".to_owned(), None)]);
+        let failure = rows("orders", &[retention()], &changes, "valid").unwrap_err();
+        assert_eq!(failure.exit(), Exit::NotFound);
+        assert!(format!("{failure:?}").contains("did you mean retention.ms?"));
+    }
+}

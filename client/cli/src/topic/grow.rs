@@ -1,0 +1,125 @@
+//! `logctl topic add-partitions`.
+//!
+//! Promise: a topic that has as many already is no failure, and none ever loses partitions. Where
+//! keys go from then on is said.
+
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::lookup;
+use logctl_common::output::{Shown, Table, count};
+use serde::Serialize;
+
+use crate::interrupt::Interruptible;
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Topic name
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// New total number of partitions
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    #[arg(required_unless_present = "add", conflicts_with = "add")]
+    to: Option<i32>,
+    /// Number of partitions to add
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    add: Option<i32>,
+    /// Validate the request without applying it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Grown {
+    topic: String,
+    partitions_before: i32,
+    partitions: i32,
+    /// `added`, `unchanged`, or `valid` after a dry run.
+    status: &'static str,
+}
+
+impl Shown for Grown {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["TOPIC", ">BEFORE", ">PARTITIONS", "STATUS"]);
+        let status = match self.status {
+            "valid" => "would be added",
+            status => status,
+        };
+        table.row([
+            self.topic.clone(),
+            self.partitions_before.to_string(),
+            self.partitions.to_string(),
+            status.to_owned(),
+        ]);
+        table.render()
+    }
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    let mut interruptible = Interruptible::new();
+    let what = format!("partitions of topic {:?}", options.name);
+    let look = format!("logctl topic describe {}", options.name);
+    let grown = grow(context, &options);
+    let grown = interruptible.run(&what, &look, grown).await?;
+    context.out.show(&grown)?;
+    let keys = "most keys belong to other partitions";
+    match grown.status {
+        "added" => context.out.note(&format!(
+            "{keys} from now on; the records that are there stay where they are"
+        )),
+        "valid" => context.out.note(&format!("{keys} afterwards")),
+        _ => {}
+    }
+    Ok(Exit::Done)
+}
+
+async fn grow(context: &Context, options: &Options) -> Result<Grown, Failure> {
+    let admin = context.connect().await?.admin();
+    let info = lookup::topic(&admin, &options.name).await?;
+    let now = i32::try_from(info.partitions.len()).unwrap_or(i32::MAX);
+    let total = total(&info.name, now, options.to, options.add)?;
+    if total > now {
+        let added = admin.add_partitions(&info.name, total, options.dry_run);
+        added.await?;
+    }
+    Ok(Grown {
+        topic: info.name,
+        partitions_before: now,
+        partitions: total,
+        status: match (total > now, options.dry_run) {
+            (false, _) => "unchanged",
+            (true, true) => "valid",
+            (true, false) => "added",
+        },
+    })
+}
+
+/// How many the topic should have, which is not fewer than now.
+fn total(name: &str, now: i32, to: Option<i32>, add: Option<i32>) -> Result<i32, Failure> {
+    match to {
+        Some(fewer) if fewer < now => {
+            let has = count(now.unsigned_abs().into(), "partition");
+            let message = format!("topic {name:?} has {has}, which cannot be reduced to {fewer}");
+            Err(Failure::new(Exit::Failed, message).hint(
+                "the partition count cannot be reduced; create a new topic with fewer partitions",
+            ))
+        }
+        Some(total) => Ok(total),
+        None => Ok(now.saturating_add(add.unwrap_or(0))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_only_grows() {
+        let total = |to, add| total("t", 3, to, add);
+        assert_eq!(total(Some(6), None).unwrap(), 6);
+        assert_eq!(total(Some(3), None).unwrap(), 3);
+        assert_eq!(total(None, Some(2)).unwrap(), 5);
+        assert_eq!(total(None, Some(i32::MAX)).unwrap(), i32::MAX);
+        assert_eq!(total(Some(2), None).unwrap_err().exit(), Exit::Failed);
+    }
+}

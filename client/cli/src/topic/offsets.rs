@@ -1,0 +1,176 @@
+//! `logctl topic offsets`: where partitions begin and end, and where they were at a time.
+//!
+//! Promise: what cannot be had is shown as absent, and is a failure.
+
+use std::collections::HashMap;
+
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::lookup;
+use logctl_common::output::{Format, Shown, Table, or_dash};
+use logd_client_core::error::{ConsumeError, MetadataError};
+use logd_client_core::{Admin, OffsetAt, TopicInfo};
+use logd_client_tools::inspect::times;
+use serde::Serialize;
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Topic names
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Also show the first offset at or after this time, such as -1h, 2026-12-17 or '2026-12-17 10:00'
+    #[arg(long, value_name = "TIME", value_parser = times::milliseconds, allow_hyphen_values = true)]
+    at: Option<i64>,
+    /// Only this partition; may be repeated
+    #[arg(short, long = "partition", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    partitions: Vec<i32>,
+}
+
+#[derive(Debug, Serialize)]
+struct Row {
+    topic: String,
+    partition: i32,
+    start_offset: Option<i64>,
+    end_offset: Option<i64>,
+    /// Offsets in use. Compaction leaves gaps, so there may be fewer records.
+    records: Option<i64>,
+    /// The first of the time asked for or later; absent if there is none, or if none was asked
+    /// for.
+    offset_at: Option<i64>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct Rows {
+    rows: Vec<Row>,
+    #[serde(skip)]
+    has_time: bool,
+}
+
+impl Shown for Rows {
+    fn table(&self) -> String {
+        let headers = [
+            "TOPIC",
+            ">PARTITION",
+            ">START",
+            ">END",
+            ">RECORDS",
+            ">AT-TIME",
+        ];
+        let columns = headers.len() - usize::from(!self.has_time);
+        let mut table = Table::new(&headers[..columns]);
+        for row in &self.rows {
+            let cells = [
+                row.topic.clone(),
+                row.partition.to_string(),
+                or_dash(row.start_offset),
+                or_dash(row.end_offset),
+                or_dash(row.records),
+                or_dash(row.offset_at),
+            ];
+            table.row(cells.into_iter().take(columns));
+        }
+        table.render()
+    }
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    let admin = context.connect().await?.admin();
+    let mut tally = Tally::default();
+    let mut rows = Vec::new();
+    for name in &options.names {
+        match of_topic(&admin, name, &options, &mut rows).await {
+            Ok(()) => tally.done(),
+            Err(failure) => tally.failed(context.out.fail(&failure)),
+        }
+    }
+    let rows = Rows {
+        rows,
+        has_time: options.at.is_some(),
+    };
+    if context.out.format == Format::Json || !rows.rows.is_empty() {
+        context.out.show(&rows)?;
+    }
+    if let Some(at) = options.at {
+        let at = times::shown(at);
+        context.out.note(&format!(
+            "AT-TIME is the first offset from {at} on; - if there is none"
+        ));
+    }
+    Ok(tally.exit())
+}
+
+/// Adds a topic's rows, also those that are not complete.
+async fn of_topic(
+    admin: &Admin,
+    name: &str,
+    options: &Options,
+    rows: &mut Vec<Row>,
+) -> Result<(), Failure> {
+    let info = chosen(lookup::topic(admin, name).await?, &options.partitions)?;
+    let led = led(&info);
+    let at = async {
+        match options.at {
+            Some(at) => of_partitions(admin, &led, OffsetAt::Timestamp(at)).await,
+            None => Ok(HashMap::new()),
+        }
+    };
+    let (starts, ends, ats) = tokio::join!(
+        of_partitions(admin, &led, OffsetAt::Start),
+        of_partitions(admin, &led, OffsetAt::End),
+        at,
+    );
+    let found = |all: &Result<HashMap<i32, i64>, ConsumeError>, index: i32| {
+        all.as_ref().ok()?.get(&index).copied()
+    };
+    rows.extend(info.partitions.iter().map(|place| {
+        let start = found(&starts, place.index);
+        let end = found(&ends, place.index);
+        Row {
+            topic: name.to_owned(),
+            partition: place.index,
+            start_offset: start,
+            end_offset: end,
+            records: start.zip(end).map(|(start, end)| (end - start).max(0)),
+            offset_at: found(&ats, place.index),
+        }
+    }));
+    starts.and(ends).and(ats)?;
+    match info.partitions.iter().find(|place| place.leader.is_none()) {
+        Some(place) => Err(Failure::from(MetadataError::NoLeader {
+            topic: name.to_owned(),
+            partition: place.index,
+        })),
+        None => Ok(()),
+    }
+}
+
+/// A topic reduced to some of its partitions; to all of them if none is named.
+pub(super) fn chosen(mut info: TopicInfo, partitions: &[i32]) -> Result<TopicInfo, Failure> {
+    for partition in partitions {
+        lookup::partition(&info, *partition)?;
+    }
+    let is_chosen = |index: i32| partitions.is_empty() || partitions.contains(&index);
+    info.partitions.retain(|place| is_chosen(place.index));
+    Ok(info)
+}
+
+/// The partitions that somebody leads: nobody else knows offsets.
+pub(super) fn led(info: &TopicInfo) -> Vec<(String, i32)> {
+    let led = info.partitions.iter().filter(|p| p.leader.is_some());
+    led.map(|p| (info.name.clone(), p.index)).collect()
+}
+
+/// Offsets by partition, where there is one.
+pub(super) async fn of_partitions(
+    admin: &Admin,
+    partitions: &[(String, i32)],
+    at: OffsetAt,
+) -> Result<HashMap<i32, i64>, ConsumeError> {
+    let found = admin.offsets(partitions, at).await?.into_iter();
+    Ok(found
+        .filter_map(|found| Some((found.partition, found.offset?)))
+        .collect())
+}

@@ -1,0 +1,550 @@
+//! `logctl topic list` and `logctl topic describe`.
+//!
+//! Promise: a list is one question to one broker. A partition whose offsets cannot be had is shown
+//! without them, and said to be so; sizes and settings that cannot be had are no failure.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::lookup;
+use logctl_common::output::{Shown, Table, escaped, joined, or_dash};
+use logd_client_core::error::ConsumeError;
+use logd_client_core::{Admin, OffsetAt, PartitionInfo, TopicInfo, TopicSetting};
+use regex::Regex;
+use serde::Serialize;
+
+use super::offsets::{led, of_partitions};
+use super::readable;
+use super::settings::{self, Setting};
+use super::sizes::{Size, Sizes};
+use crate::backup::{
+    self,
+    partition::{RemotePartition, table_by_partition},
+};
+use crate::discovery::has_admin_api;
+use crate::failover::{self, FailoverReplica};
+use crate::mirror::topic::TopicMirror;
+use crate::operator::{Operator, Rpc};
+
+/// So long brokers may take for the sizes that `describe` shows beside other things.
+const SIZES_WAIT: Duration = Duration::from_secs(2);
+
+/// Longer than a broker waits for its peers.
+const FAILOVERS_WAIT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Args)]
+pub struct ListOptions {
+    /// Only topics that match one of these; * is any text and ? is one character
+    #[arg(value_name = "PATTERN", value_parser = glob)]
+    patterns: Vec<Regex>,
+    /// Include internal topics
+    #[arg(long)]
+    internal: bool,
+    /// Include disk usage; this queries every broker
+    #[arg(long)]
+    sizes: bool,
+}
+
+fn glob(pattern: &str) -> Result<Regex, regex::Error> {
+    let pattern = regex::escape(pattern)
+        .replace(r"\*", ".*")
+        .replace(r"\?", ".");
+    Regex::new(&format!("^{pattern}$"))
+}
+
+#[derive(Debug, Args)]
+pub struct DescribeOptions {
+    /// Topic names
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Show all configs, including defaults
+    #[arg(long)]
+    configs: bool,
+}
+
+#[derive(Debug, Serialize)]
+struct Listed {
+    topic: String,
+    partitions: usize,
+    replicas: usize,
+    internal: bool,
+    /// With `--sizes` only.
+    #[serde(flatten)]
+    size: Option<Size>,
+    /// With `--sizes`, if the cluster uploads any topic. Null if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remote_bytes: Option<Option<u64>>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct List(Vec<Listed>);
+
+impl Shown for List {
+    fn table(&self) -> String {
+        let has_sizes = self.0.iter().any(|topic| topic.size.is_some());
+        let mut headers = vec!["TOPIC", ">PARTITIONS", ">REPLICAS"];
+        if has_sizes {
+            headers.extend(Size::HEADERS);
+        }
+        if self.0.iter().any(|topic| topic.remote_bytes.is_some()) {
+            headers.push(">REMOTE");
+        }
+        let mut table = Table::new(&headers);
+        for topic in &self.0 {
+            let cells = [
+                topic.topic.clone(),
+                topic.partitions.to_string(),
+                topic.replicas.to_string(),
+            ];
+            let sizes = topic.size.map(Size::cells);
+            let remote = topic
+                .remote_bytes
+                .map(|bytes| or_dash(bytes.map(readable::bytes)));
+            table.row(
+                cells
+                    .into_iter()
+                    .chain(sizes.into_iter().flatten())
+                    .chain(remote),
+            );
+        }
+        table.render()
+    }
+}
+
+pub(super) async fn list(context: &Context, options: ListOptions) -> Result<Exit, Failure> {
+    let client = context.for_one_question();
+    let admin = client.admin();
+    let mut topics = admin.list_topics().await?;
+    topics.retain(|topic| options.internal || !topic.internal);
+    if !options.patterns.is_empty() {
+        topics.retain(|topic| options.patterns.iter().any(|p| p.is_match(&topic.name)));
+    }
+    let sizes = match options.sizes {
+        true => Some(Sizes::ask(&admin, &topics, context.timeout()).await),
+        false => None,
+    };
+    let remote = match options.sizes && has_admin_api(&client, SIZES_WAIT).await {
+        true => backup::optional_status(&mut Operator::new(context, Rpc::default()), None).await,
+        false => None,
+    };
+    let remote = remote.map(|s| s.remote_sizes()).unwrap_or_default();
+    let listed = topics.into_iter().map(|topic| Listed {
+        remote_bytes: (!remote.is_empty())
+            .then(|| remote.get(&topic.name).copied().unwrap_or(Some(0))),
+        partitions: topic.partitions.len(),
+        replicas: replicas(&topic),
+        internal: topic.internal,
+        size: sizes.as_ref().map(|sizes| {
+            let places = topic.partitions.iter();
+            places.map(|place| sizes.of(&topic.name, place)).sum()
+        }),
+        topic: topic.name,
+    });
+    let list = List(listed.collect());
+    context.out.show(&list)?;
+    if let Some(sizes) = sizes {
+        sizes.note_silent(context.out);
+    }
+    if list.0.is_empty() {
+        context.out.note(match options.patterns.is_empty() {
+            true => "no topics; `logctl topic create NAME` makes one",
+            false => "no matching topics",
+        });
+    }
+    Ok(Exit::Done)
+}
+
+/// What partitions have in common is their number of replicas, unless they are being moved.
+fn replicas(topic: &TopicInfo) -> usize {
+    let counts = topic.partitions.iter().map(|p| p.replicas.len());
+    counts.max().unwrap_or(0)
+}
+
+#[derive(Debug, Serialize)]
+struct Described {
+    topic: String,
+    id: String,
+    internal: bool,
+    partitions: Vec<Partition>,
+    #[serde(flatten)]
+    size: Size,
+    /// Those that somebody has set and `retention.ms`, or all; absent if the broker did not say.
+    settings: Option<Vec<Setting>>,
+    /// Partitions that run on a single copy, or cannot fail over.
+    failovers: Vec<FailoverReplica>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    remote: Vec<RemotePartition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mirror: Option<TopicMirror>,
+}
+
+#[derive(Debug, Serialize)]
+struct Partition {
+    partition: i32,
+    leader: Option<i32>,
+    leader_epoch: Option<i32>,
+    replicas: Vec<i32>,
+    in_sync: Vec<i32>,
+    start_offset: Option<i64>,
+    end_offset: Option<i64>,
+    #[serde(flatten)]
+    size: Size,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct AllDescribed(Vec<Described>);
+
+impl Shown for AllDescribed {
+    /// Scripts read the first table: what came later stands behind it.
+    fn table(&self) -> String {
+        let tables = [
+            self.partitions(),
+            self.sizes(),
+            self.settings(),
+            self.failovers(),
+            table_by_partition(self.0.iter().flat_map(|topic| &topic.remote)),
+            self.mirrors(),
+        ];
+        let tables: Vec<String> = tables.into_iter().flatten().collect();
+        tables.join("\n")
+    }
+}
+
+impl AllDescribed {
+    fn sizes(&self) -> Option<String> {
+        let headers = [&["TOPIC", ">PARTITION"], &Size::HEADERS[..]].concat();
+        let mut table = Table::new(&headers);
+        for topic in &self.0 {
+            let row = |partition: String, size: Size| {
+                [topic.topic.clone(), partition]
+                    .into_iter()
+                    .chain(size.cells())
+            };
+            for partition in &topic.partitions {
+                table.row(row(partition.partition.to_string(), partition.size));
+            }
+            table.row(row("all".to_owned(), topic.size));
+        }
+        Some(table.render())
+    }
+
+    fn settings(&self) -> Option<String> {
+        let mut table = Table::new(&Setting::HEADERS);
+        for topic in &self.0 {
+            for setting in topic.settings.iter().flatten() {
+                table.row(setting.cells(&topic.topic));
+            }
+        }
+        (!table.is_empty()).then(|| table.render())
+    }
+
+    fn mirrors(&self) -> Option<String> {
+        let mut table = Table::new(&["TOPIC", "LINK", "STATE", "DETAIL"]);
+        for topic in &self.0 {
+            if let Some(mirror) = &topic.mirror {
+                let detail = "read-only mirror until `logctl mirror promote`".to_owned();
+                table.row([
+                    topic.topic.clone(),
+                    mirror.link.clone(),
+                    mirror.state.clone(),
+                    detail,
+                ]);
+            }
+        }
+        (!table.is_empty()).then(|| table.render())
+    }
+
+    fn failovers(&self) -> Option<String> {
+        let mut table = Table::new(&["TOPIC", ">PARTITION", ">NODE", "FAILOVER"]);
+        for replica in self.0.iter().flat_map(|topic| &topic.failovers) {
+            table.row([
+                replica.topic.clone(),
+                replica.partition.to_string(),
+                replica.node.to_string(),
+                match &replica.offline_reason {
+                    None => "single copy: new records are on one disk".to_owned(),
+                    Some(reason) => format!("offline: {reason}"),
+                },
+            ]);
+        }
+        (!table.is_empty()).then(|| table.render())
+    }
+
+    fn partitions(&self) -> Option<String> {
+        let headers = [
+            "TOPIC",
+            ">PARTITION",
+            ">LEADER",
+            ">EPOCH",
+            "REPLICAS",
+            "IN-SYNC",
+            ">START",
+            ">END",
+        ];
+        let mut table = Table::new(&headers);
+        for topic in &self.0 {
+            for partition in &topic.partitions {
+                table.row([
+                    topic.topic.clone(),
+                    partition.partition.to_string(),
+                    or_dash(partition.leader),
+                    or_dash(partition.leader_epoch),
+                    joined(&partition.replicas),
+                    joined(&partition.in_sync),
+                    or_dash(partition.start_offset),
+                    or_dash(partition.end_offset),
+                ]);
+            }
+        }
+        Some(table.render())
+    }
+}
+
+pub(super) async fn describe(context: &Context, options: DescribeOptions) -> Result<Exit, Failure> {
+    let admin = context.connect().await?.admin();
+    let mut tally = Tally::default();
+    let mut all = Vec::new();
+    for name in &options.names {
+        match lookup::topic(&admin, name).await {
+            Ok(info) => {
+                let (described, offsets) = describe_one(context, &admin, info, &options).await;
+                all.push(described);
+                match offsets {
+                    Ok(()) => tally.done(),
+                    Err(error) => tally.failed(context.out.fail(&error.into())),
+                }
+            }
+            Err(failure) => tally.failed(context.out.fail(&failure)),
+        }
+    }
+    if context.out.format == logctl_common::output::Format::Json || !all.is_empty() {
+        context.out.show(&AllDescribed(all))?;
+    }
+    Ok(tally.exit())
+}
+
+/// The topic as far as it can be seen, and why its offsets cannot.
+async fn describe_one(
+    context: &Context,
+    admin: &Admin,
+    info: TopicInfo,
+    options: &DescribeOptions,
+) -> (Described, Result<(), ConsumeError>) {
+    let led = led(&info);
+    let (starts, ends, settings, sizes) = tokio::join!(
+        of_partitions(admin, &led, OffsetAt::Start),
+        of_partitions(admin, &led, OffsetAt::End),
+        admin.topic_settings(&info.name),
+        Sizes::ask(
+            admin,
+            std::slice::from_ref(&info),
+            SIZES_WAIT.min(context.timeout())
+        ),
+    );
+    sizes.note_silent(context.out);
+    if let Err(error) = &settings {
+        let topic = &info.name;
+        context
+            .out
+            .note(&format!("{topic} is shown without settings: {error}"));
+    }
+    let at = |found: &Result<HashMap<i32, i64>, ConsumeError>, index: i32| {
+        let found = found.as_ref().ok()?;
+        found.get(&index).copied()
+    };
+    let partitions = info.partitions.iter().map(|place| Partition {
+        start_offset: at(&starts, place.index),
+        end_offset: at(&ends, place.index),
+        size: sizes.of(&info.name, place),
+        ..placed(place)
+    });
+    let partitions: Vec<Partition> = partitions.collect();
+    let described = Described {
+        failovers: failovers(context, &info).await,
+        mirror: Box::pin(TopicMirror::fetch(context, &info)).await,
+        remote: remote(context, &info.name, settings.as_deref().unwrap_or_default()).await,
+        size: partitions.iter().map(|partition| partition.size).sum(),
+        partitions,
+        settings: settings
+            .ok()
+            .map(|all| settings::shown(all, options.configs)),
+        id: uuid(&info.id),
+        internal: info.internal,
+        topic: info.name,
+    };
+    (described, starts.and(ends).map(drop))
+}
+
+/// Asks the admin API, which a client may be unable to reach, only if a partition with two replicas lacks one.
+async fn failovers(context: &Context, info: &TopicInfo) -> Vec<FailoverReplica> {
+    let lacks_one = |p: &PartitionInfo| (2..=3).contains(&p.replicas.len()) && p.in_sync.len() < 2;
+    if !info.partitions.iter().any(lacks_one) {
+        return Vec::new();
+    }
+    let mut operator = Operator::new(context, Rpc::default());
+    let listed = failover::list(&mut operator, Some(&info.name));
+    let listed = tokio::time::timeout(FAILOVERS_WAIT, listed).await;
+    listed.unwrap_or_default()
+}
+
+/// Asks the admin API only if the topic is tiered or backed up.
+async fn remote(context: &Context, topic: &str, settings: &[TopicSetting]) -> Vec<RemotePartition> {
+    let mut enabled = settings
+        .iter()
+        .filter(|s| s.value.as_deref() == Some("true"));
+    if !enabled.any(|s| matches!(&*s.name, "remote.storage.enable" | "logd.backup.enable")) {
+        return Vec::new();
+    }
+    let mut operator = Operator::new(context, Rpc::default());
+    let Some(status) = backup::optional_status(&mut operator, Some(topic)).await else {
+        let note = format!(
+            "{topic} is shown without remote storage; `logctl backup status` gives the reason"
+        );
+        context.out.note(&note);
+        return Vec::new();
+    };
+    for error in &status.errors {
+        context.out.warn(&escaped(error));
+    }
+    RemotePartition::all(status.partitions)
+}
+
+fn placed(place: &PartitionInfo) -> Partition {
+    Partition {
+        partition: place.index,
+        leader: place.leader,
+        leader_epoch: (place.leader_epoch >= 0).then_some(place.leader_epoch),
+        replicas: place.replicas.clone(),
+        in_sync: place.in_sync.clone(),
+        start_offset: None,
+        end_offset: None,
+        size: Size::default(),
+    }
+}
+
+/// As `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx`.
+fn uuid(id: &[u8; 16]) -> String {
+    let mut text = String::with_capacity(36);
+    for (at, byte) in id.iter().enumerate() {
+        if matches!(at, 4 | 6 | 8 | 10) {
+            text.push('-');
+        }
+        text.push_str(&format!("{byte:02x}"));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logctl_common::output::json;
+
+    #[test]
+    fn a_partition_without_a_leader_is_shown_as_far_as_it_is_known() {
+        let partition = Partition {
+            partition: 0,
+            leader: Some(1),
+            leader_epoch: Some(2),
+            replicas: vec![1, 2],
+            in_sync: vec![1],
+            start_offset: Some(0),
+            end_offset: Some(42),
+            size: Size {
+                once: Some(2048),
+                all: Some(4096),
+            },
+        };
+        let orphan = Partition {
+            partition: 1,
+            leader: None,
+            leader_epoch: None,
+            replicas: vec![2],
+            in_sync: vec![],
+            start_offset: None,
+            end_offset: None,
+            size: Size::default(),
+        };
+        let all = AllDescribed(vec![Described {
+            failovers: Vec::new(),
+            remote: Vec::new(),
+            mirror: None,
+            topic: "orders".into(),
+            id: uuid(&[0xab; 16]),
+            internal: false,
+            size: [partition.size, orphan.size].into_iter().sum(),
+            partitions: vec![partition, orphan],
+            settings: None,
+        }]);
+        let table = "\
+TOPIC   PARTITION  LEADER  EPOCH  REPLICAS  IN-SYNC  START  END
+orders          0       1      2  1,2       1            0   42
+orders          1       -      -  2         -            -    -
+
+TOPIC   PARTITION      SIZE  DISK-USE
+orders          0  2.00 KiB  4.00 KiB
+orders          1         -         -
+orders        all         -         -
+";
+        assert_eq!(all.table(), table);
+        let text = json(&all).unwrap();
+        assert!(
+            text.contains(r#""id": "abababab-abab-abab-abab-abababababab""#),
+            "{text}"
+        );
+        assert!(text.contains("\"leader\": null"), "{text}");
+        assert!(text.contains("\"end_offset\": 42"), "{text}");
+    }
+
+    #[test]
+    fn a_list_shows_size_and_kind() {
+        let list = List(vec![Listed {
+            topic: "orders".into(),
+            partitions: 3,
+            replicas: 1,
+            internal: false,
+            size: None,
+            remote_bytes: None,
+        }]);
+        assert_eq!(
+            list.table(),
+            "TOPIC   PARTITIONS  REPLICAS\norders           3         1\n"
+        );
+        let expected = r#"[
+  {
+    "topic": "orders",
+    "partitions": 3,
+    "replicas": 1,
+    "internal": false
+  }
+]"#;
+        assert_eq!(json(&list).unwrap(), expected);
+    }
+
+    /// Takes seconds, not minutes, as long as nothing in it is quadratic.
+    #[test]
+    fn a_hundred_thousand_topics_are_a_table() {
+        let topic = |number| Listed {
+            topic: format!("topic-{number:06}"),
+            partitions: 3,
+            replicas: 3,
+            internal: false,
+            size: None,
+            remote_bytes: None,
+        };
+        let table = List((0..100_000).map(topic).collect()).table();
+        assert_eq!(table.lines().count(), 100_001);
+        assert!(table.ends_with("topic-099999           3         3\n"));
+    }
+
+    #[test]
+    fn a_pattern_matches_whole_names_and_only_wildcards_are_special() {
+        let matches = |pattern| glob(pattern).unwrap().is_match("orders.eu");
+        assert_eq!(["ord*", "*.e?", "orders.eu"].map(matches), [true; 3]);
+        assert_eq!(["ord", "rders*", "ord.*", "["].map(matches), [false; 4]);
+    }
+}

@@ -1,0 +1,362 @@
+//! `logctl topic trim`.
+//!
+//! Promise: nothing is deleted before the user has seen how much it is and said yes, or has given
+//! `--yes`; and never more than was shown.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure, Tally};
+use logctl_common::output::{Shown, Table, count, or_dash};
+use logctl_common::{confirm, lookup};
+use logd_client_core::error::MetadataError;
+use logd_client_core::{Admin, ErrorCode, OffsetAt, TopicInfo};
+use logd_client_tools::inspect::times;
+use serde::Serialize;
+
+use super::create::Problem;
+use super::offsets::{chosen, led, of_partitions};
+use crate::interrupt::Interruptible;
+
+/// What a broker that never deletes by age or size answers.
+const ONLY_COMPACTED: &str = "a compact-only topic keeps the latest record of each key; set \
+     cleanup.policy=compact,delete to allow deletion";
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Topic name
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Delete records before this point: an offset, end, or a time such as -7d, 2026-12-17 or '2026-12-17 10:00'
+    #[arg(long, value_name = "OFFSET|TIME|end", allow_hyphen_values = true)]
+    before: Before,
+    /// Only this partition; may be repeated
+    #[arg(short, long = "partition", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    partitions: Vec<i32>,
+    /// Skip the confirmation prompt
+    #[arg(short, long)]
+    yes: bool,
+    /// Only show what would be deleted
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+}
+
+/// The first record that stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Before {
+    End,
+    Offset(i64),
+    /// In milliseconds since 1970.
+    Time(i64),
+}
+
+impl FromStr for Before {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Before, String> {
+        if matches!(text, "end" | "latest") {
+            return Ok(Before::End);
+        }
+        if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+            let offset = text.parse().map(Before::Offset);
+            return offset.map_err(|_| format!("{text} is too large for an offset"));
+        }
+        let at = times::milliseconds(text).map(Before::Time);
+        at.map_err(|why| format!("expected an offset, end, or a time: {why}"))
+    }
+}
+
+impl Before {
+    /// The first offset that stays in a partition that holds `start..end`, of which `at_time` is
+    /// the first that is not older than the time asked for.
+    fn within(self, start: i64, end: i64, at_time: Option<i64>) -> Result<i64, String> {
+        match self {
+            Before::Offset(offset) if offset > end => {
+                Err(format!("offset {offset} is beyond the end offset, {end}"))
+            }
+            Before::Offset(offset) => Ok(offset.max(start)),
+            Before::End => Ok(end),
+            // Records that came after the end was looked up were not shown to anybody.
+            Before::Time(_) => Ok(at_time.unwrap_or(end).min(end).max(start)),
+        }
+    }
+}
+
+/// One partition, as it is or would be afterwards.
+#[derive(Debug, Serialize)]
+struct Trimmed {
+    topic: String,
+    partition: i32,
+    /// Offsets that are gone, or would be. Compaction leaves gaps, so it may have been fewer
+    /// records.
+    records: Option<i64>,
+    start_offset: Option<i64>,
+    end_offset: i64,
+    /// `trimmed`, `unchanged`, `valid` (after a dry run), `kept` (when somebody said no) or
+    /// `failed`.
+    status: &'static str,
+    error: Option<Problem>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct AllTrimmed(Vec<Trimmed>);
+
+impl Shown for AllTrimmed {
+    fn table(&self) -> String {
+        let headers = [
+            "TOPIC",
+            ">PARTITION",
+            ">RECORDS",
+            ">START",
+            ">END",
+            "STATUS",
+        ];
+        let mut table = Table::new(&headers);
+        for trimmed in &self.0 {
+            let status = match trimmed.status {
+                "valid" => "would be deleted",
+                "trimmed" => "deleted",
+                status => status,
+            };
+            table.row([
+                trimmed.topic.clone(),
+                trimmed.partition.to_string(),
+                or_dash(trimmed.records),
+                or_dash(trimmed.start_offset),
+                trimmed.end_offset.to_string(),
+                status.to_owned(),
+            ]);
+        }
+        table.render()
+    }
+}
+
+/// What is to go from one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Cut {
+    partition: i32,
+    start: i64,
+    /// The first offset that stays.
+    before: i64,
+    end: i64,
+}
+
+impl Cut {
+    fn shown(self, topic: &str, status: &'static str) -> Trimmed {
+        // What somebody wants to keep begins where it began.
+        let start = if status == "kept" {
+            self.start
+        } else {
+            self.before
+        };
+        Trimmed {
+            topic: topic.to_owned(),
+            partition: self.partition,
+            records: Some(start - self.start),
+            start_offset: Some(start),
+            end_offset: self.end,
+            status: if self.before == self.start {
+                "unchanged"
+            } else {
+                status
+            },
+            error: None,
+        }
+    }
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    let asked = confirm::must_be_able_to_ask(options.yes || options.dry_run, "deleting records");
+    asked.map_err(|no| {
+        no.hint("pass --yes to confirm, or --dry-run to see what would be deleted")
+    })?;
+    let admin = context.connect().await?.admin();
+    let topic = &options.name;
+    let info = lookup::topic(&admin, topic).await?;
+    may_be_trimmed(&admin, &info).await?;
+    let cuts = cuts(&admin, &chosen(info, &options.partitions)?, options.before).await?;
+    let all = |status| AllTrimmed(cuts.iter().map(|cut| cut.shown(topic, status)).collect());
+    if let Before::Time(at) = options.before {
+        let at = times::shown(at);
+        context
+            .out
+            .note(&format!("selecting records older than {at}"));
+    }
+    let records: i64 = cuts.iter().map(|cut| cut.before - cut.start).sum();
+    if options.dry_run || records == 0 {
+        context.out.show(&all("valid"))?;
+        if records == 0 {
+            context.out.note("there is nothing to delete");
+        }
+        return Ok(Exit::Done);
+    }
+    if !options.yes && !confirm::agreed(&all("valid").table(), confirm::DELETE)? {
+        context.out.show(&all("kept"))?;
+        context.out.note("nothing was deleted");
+        return Ok(Exit::Failed);
+    }
+    let what = format!("records of topic {topic:?}");
+    let look = format!("logctl topic offsets {topic}");
+    let trimmed = trim(context, &admin, topic, &cuts);
+    Interruptible::new().run(&what, &look, trimmed).await
+}
+
+/// Brokers refuse both without a word, and the user should know before saying yes.
+async fn may_be_trimmed(admin: &Admin, info: &TopicInfo) -> Result<(), Failure> {
+    if info.internal {
+        let message = format!(
+            "topic {:?} is internal: brokers need its records",
+            info.name
+        );
+        return Err(Failure::new(Exit::Failed, message));
+    }
+    // A broker that does not tell settings may still delete records.
+    let settings = admin.topic_settings(&info.name).await.unwrap_or_default();
+    let policy = settings.iter().find(|s| s.name == "cleanup.policy");
+    match policy.and_then(|policy| policy.value.as_deref()) {
+        Some("compact") => {
+            let message = format!("topic {:?} does not delete records", info.name);
+            Err(Failure::new(Exit::Failed, message).hint(ONLY_COMPACTED))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn cuts(admin: &Admin, info: &TopicInfo, before: Before) -> Result<Vec<Cut>, Failure> {
+    if let (Before::Offset(_), 2..) = (before, info.partitions.len()) {
+        let has = count(info.partitions.len() as u64, "partition");
+        let message = format!(
+            "an offset means one partition, and {:?} has {has}",
+            info.name
+        );
+        return Err(Failure::usage(message).hint("select the partition with -p N"));
+    }
+    let led = led(info);
+    // The end first: what comes later than that stays.
+    let ends = of_partitions(admin, &led, OffsetAt::End).await?;
+    let starts = of_partitions(admin, &led, OffsetAt::Start).await?;
+    let at_time = match before {
+        Before::Time(at) => of_partitions(admin, &led, OffsetAt::Timestamp(at)).await?,
+        _ => BTreeMap::new().into_iter().collect(),
+    };
+    let cut = |partition: i32| {
+        let (start, end) = match (starts.get(&partition), ends.get(&partition)) {
+            (Some(start), Some(end)) => (*start, *end),
+            _ => {
+                let topic = info.name.clone();
+                return Err(Failure::from(MetadataError::NoLeader { topic, partition }));
+            }
+        };
+        let before = before.within(start, end.max(start), at_time.get(&partition).copied());
+        let name = &info.name;
+        Ok(Cut {
+            partition,
+            start,
+            before: before
+                .map_err(|why| Failure::not_found(format!("{name}/{partition}: {why}")))?,
+            end: end.max(start),
+        })
+    };
+    info.partitions
+        .iter()
+        .map(|place| cut(place.index))
+        .collect()
+}
+
+async fn trim(
+    context: &Context,
+    admin: &Admin,
+    topic: &str,
+    cuts: &[Cut],
+) -> Result<Exit, Failure> {
+    let going = cuts.iter().filter(|cut| cut.before > cut.start);
+    let before = going.map(|cut| (cut.partition, cut.before)).collect();
+    let deleted = admin.delete_records(topic, &before).await?;
+    let mut deleted: BTreeMap<_, _> = deleted
+        .into_iter()
+        .map(|d| (d.partition, d.start))
+        .collect();
+    let mut tally = Tally::default();
+    let mut all = Vec::new();
+    for cut in cuts {
+        let shown = cut.shown(topic, "trimmed");
+        let failure = match deleted.remove(&cut.partition) {
+            Some(Err(error)) if error.kafka_code() == Some(ErrorCode::PolicyViolation) => {
+                Failure::from(error).hint(ONLY_COMPACTED)
+            }
+            Some(Err(error)) => error.into(),
+            // Others may have deleted more meanwhile.
+            Some(Ok(start)) => {
+                tally.done();
+                all.push(Trimmed {
+                    start_offset: Some(start),
+                    ..shown
+                });
+                continue;
+            }
+            None => {
+                all.push(shown);
+                continue;
+            }
+        };
+        tally.failed(context.out.fail(&failure));
+        all.push(Trimmed {
+            records: None,
+            start_offset: None,
+            status: "failed",
+            error: Problem::of(&failure),
+            ..shown
+        });
+    }
+    context.out.show(&AllTrimmed(all))?;
+    Ok(tally.exit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_is_an_offset_a_time_or_the_end() {
+        let seen = |text: &str| text.parse::<Before>();
+        assert_eq!(seen("end"), Ok(Before::End));
+        assert_eq!(seen("42"), Ok(Before::Offset(42)));
+        assert_eq!(seen("@1700000000"), Ok(Before::Time(1_700_000_000_000)));
+        assert!(matches!(seen("-7d"), Ok(Before::Time(_))));
+        for wrong in ["", "-5", "start", "soon", "99999999999999999999"] {
+            assert!(seen(wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn what_is_kept_begins_where_it_began() {
+        let cut = Cut {
+            partition: 0,
+            start: 10,
+            before: 15,
+            end: 20,
+        };
+        let seen = |status| {
+            let shown = cut.shown("t", status);
+            (shown.records, shown.start_offset, shown.status)
+        };
+        assert_eq!(seen("valid"), (Some(5), Some(15), "valid"));
+        assert_eq!(seen("kept"), (Some(0), Some(10), "kept"));
+    }
+
+    #[test]
+    fn never_more_goes_than_was_there_when_it_was_shown() {
+        let seen = |before: Before, at_time| before.within(10, 20, at_time);
+        assert_eq!(seen(Before::End, None), Ok(20));
+        assert_eq!(seen(Before::Offset(15), None), Ok(15));
+        assert_eq!(seen(Before::Offset(3), None), Ok(10));
+        assert!(seen(Before::Offset(21), None).unwrap_err().contains("20"));
+        assert_eq!(seen(Before::Time(0), Some(12)), Ok(12));
+        assert_eq!(seen(Before::Time(0), None), Ok(20));
+        assert_eq!(seen(Before::Time(0), Some(25)), Ok(20));
+    }
+}

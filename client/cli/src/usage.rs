@@ -1,0 +1,143 @@
+//! What is said of a wrong command line, beyond what clap says.
+//!
+//! Promise: nothing is proposed that nobody meant. Not here: the options themselves ([`crate::cli`]).
+
+use std::ffi::OsString;
+use std::io::IsTerminal;
+
+use clap::builder::Resettable;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, Command, Error};
+use logctl_common::context::GLOBAL_HEADING;
+
+/// Parses a command line.
+///
+/// # Errors
+/// With what to print, also if it is help that was asked for.
+pub fn parsed(command: Command, line: impl Iterator<Item = OsString>) -> Result<ArgMatches, Error> {
+    let line: Vec<OsString> = line.collect();
+    let command = match is_width_known() {
+        true => command,
+        false => command.term_width(0),
+    };
+    let parsed = command.clone().try_get_matches_from(&line);
+    parsed.map_err(|error| match error.kind() {
+        ErrorKind::DisplayHelp if line.iter().any(|word| word == "help") => error,
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let mut command = command;
+            // Copies the global options into the subcommands.
+            command.build();
+            let brief = command.mut_subcommands(with_brief_help);
+            brief.try_get_matches_from(&line).err().unwrap_or(error)
+        }
+        _ => with_top_level_tip(without_aliases(typed_alone(error, command, &line))),
+    })
+}
+
+/// Other tools have these commands below `topic`.
+fn with_top_level_tip(mut error: Error) -> Error {
+    if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand)
+        && matches!(name.as_str(), "consume" | "produce" | "tail")
+    {
+        let tip = format!("use `logctl {name} TOPIC`");
+        error.remove(ContextKind::SuggestedSubcommand);
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![tip.into()]),
+        );
+    }
+    error
+}
+
+/// Lists a subcommand's own options, then those of its family, and only refers to the global ones.
+fn with_brief_help(command: Command) -> Command {
+    /// Clap puts `--help` at 999.
+    const AFTER_OWN_OPTIONS: usize = 998;
+    let own = command.get_after_help().map(|text| format!("{text}\n\n"));
+    let footer = "For global options, such as --brokers, --tls and --output, see `logctl --help`.";
+    let command = command.mut_args(|arg| match arg.get_help_heading() {
+        Some(GLOBAL_HEADING) => arg.hide(true),
+        _ if arg.is_global_set() => arg.display_order(AFTER_OWN_OPTIONS),
+        _ => arg,
+    });
+    command
+        .after_help(own.unwrap_or_default() + footer)
+        .mut_subcommands(with_brief_help)
+}
+
+/// Help is as wide as the terminal, or as `COLUMNS` says. Programs that read it get whole lines.
+fn is_width_known() -> bool {
+    std::io::stdout().is_terminal() || std::env::var_os("COLUMNS").is_some()
+}
+
+/// clap's usage line has every option that has a value, so one with a value from the environment looks as if it were
+/// required. The error is the same without the environment, unless that is what was wrong.
+fn typed_alone(error: Error, command: Command, line: &[OsString]) -> Error {
+    let without = without_variables(command).try_get_matches_from(line);
+    match without {
+        Err(same) if same.kind() == error.kind() => same,
+        _ => error,
+    }
+}
+
+fn without_variables(command: Command) -> Command {
+    let command = command.mut_args(|arg| arg.env(Resettable::Reset));
+    command.mut_subcommands(without_variables)
+}
+
+/// Every word is like some name of one letter: they are for those who know them.
+fn without_aliases(mut error: Error) -> Error {
+    const KIND: ContextKind = ContextKind::SuggestedSubcommand;
+    let Some(ContextValue::Strings(names)) = error.get(KIND) else {
+        return error;
+    };
+    let names: Vec<String> = names
+        .iter()
+        .filter(|name| name.len() > 1)
+        .cloned()
+        .collect();
+    if names.is_empty() {
+        // Both leave an empty line, even without a word.
+        error.remove(KIND);
+        if matches!(error.get(ContextKind::Suggested), Some(ContextValue::StyledStrs(tips)) if tips.is_empty())
+        {
+            error.remove(ContextKind::Suggested);
+        }
+    } else {
+        error.insert(KIND, ContextValue::Strings(names));
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory;
+
+    fn said(line: &[&str]) -> String {
+        let line = line.iter().map(OsString::from);
+        let error = parsed(crate::cli::Cli::command(), line).unwrap_err();
+        error.to_string()
+    }
+
+    #[test]
+    fn names_of_one_letter_are_not_proposed() {
+        let pull = said(&["logctl", "pull"]);
+        assert!(pull.contains("unrecognized subcommand 'pull'"), "{pull}");
+        assert!(!pull.contains("tip:"), "{pull}");
+        let docter = said(&["logctl", "docter"]);
+        assert!(docter.contains("'doctor'"), "{docter}");
+    }
+
+    #[test]
+    fn only_the_help_command_repeats_the_global_options() {
+        assert!(!said(&["logctl", "topic", "list", "--help"]).contains("--keystore"));
+        assert!(said(&["logctl", "help", "topic", "list"]).contains("--keystore"));
+    }
+
+    #[test]
+    fn topic_consume_points_to_consume() {
+        let error = said(&["logctl", "topic", "consume", "orders"]);
+        assert!(error.contains("use `logctl consume TOPIC`"), "{error}");
+    }
+}

@@ -1,0 +1,137 @@
+//! `logctl user`: who can log in with a password.
+//!
+//! Promise: a new password is typed twice, unseen, or comes from a file. It is no argument.
+
+pub mod key;
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Shown, Table};
+use logctl_common::password;
+use logd_client_core::Mechanism;
+use serde::Serialize;
+
+use crate::operator::Rpc;
+
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// Create a SCRAM user or change its password
+    Set {
+        /// User name
+        user: String,
+        /// Read the new password from the first line of this file instead of prompting for it
+        #[arg(long, value_name = "FILE")]
+        new_password_file: Option<PathBuf>,
+    },
+    /// List users
+    #[command(visible_alias = "ls")]
+    List,
+    /// Delete users and close their connections
+    #[command(visible_alias = "rm")]
+    Delete {
+        /// User names
+        #[arg(required = true, value_name = "USER")]
+        users: Vec<String>,
+    },
+    /// Create, list and delete access keys for the S3 endpoint
+    Key {
+        #[command(flatten)]
+        rpc: Rpc,
+        #[command(subcommand)]
+        action: key::Action,
+    },
+}
+
+#[derive(Debug, Serialize)]
+struct User {
+    user: String,
+    mechanisms: Vec<&'static str>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+struct Users(Vec<User>);
+
+#[derive(Debug, Serialize)]
+struct UserChange<'a> {
+    user: &'a str,
+    /// `set` or `deleted`.
+    status: &'static str,
+}
+
+impl Shown for Users {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["USER", "MECHANISMS"]);
+        for user in &self.0 {
+            table.row([user.user.clone(), user.mechanisms.join(",")]);
+        }
+        table.render()
+    }
+}
+
+pub async fn run(context: &Context, action: Action) -> Result<Exit, Failure> {
+    match action {
+        Action::Set {
+            user,
+            new_password_file,
+        } => {
+            let password = match new_password_file {
+                Some(file) => password::from_file(&file)?,
+                None => typed_twice(&user)?,
+            };
+            let admin = context.connect().await?.admin();
+            admin.set_user(&user, &password).await?;
+            context.out.show_json(&UserChange {
+                user: &user,
+                status: "set",
+            })?;
+            let user = user.escape_debug();
+            context.out.note(&format!(
+                "{user} can authenticate; grant permissions with `logctl acl allow User:{user} ..`"
+            ));
+        }
+        Action::Key { rpc, action } => return key::run(context, rpc, action).await,
+        Action::List => {
+            let users = context.connect().await?.admin().users().await?.into_iter();
+            let users = users.map(|user| User {
+                user: user.name,
+                mechanisms: user.mechanisms.into_iter().map(Mechanism::name).collect(),
+            });
+            context.out.show(&Users(users.collect()))?;
+        }
+        Action::Delete { users } => {
+            let admin = context.connect().await?.admin();
+            let mut deleted = Vec::new();
+            let mut result = Ok(());
+            for user in &users {
+                result = admin.delete_user(user).await;
+                if result.is_err() {
+                    break;
+                }
+                context
+                    .out
+                    .note(&format!("deleted {}", user.escape_debug()));
+                deleted.push(UserChange {
+                    user,
+                    status: "deleted",
+                });
+            }
+            let printed = context.out.show_json(&deleted);
+            result?;
+            printed?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn typed_twice(user: &str) -> Result<Vec<u8>, Failure> {
+    let ask = |prompt: &str| password::asked(prompt, "--new-password-file");
+    let once = ask(user)?;
+    match ask(&format!("{user}, again"))? == once {
+        true => Ok(once),
+        false => Err(Failure::usage("the passwords do not match")),
+    }
+}

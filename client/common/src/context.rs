@@ -1,0 +1,200 @@
+//! What every command starts from: who to ask, how long to wait, where to print.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::{ArgAction, Args, ValueEnum};
+use logd_client_core::{Client, ClientBuilder, RetryPolicy};
+use tracing::level_filters::LevelFilter;
+
+use crate::access::{self, Access};
+use crate::args;
+use crate::failure::Failure;
+use crate::output::{Format, LAYOUT, Layout, Out, has_colours};
+use crate::profile::S3Profile;
+
+pub const GLOBAL_HEADING: &str = "Global options";
+
+/// Somebody watches: ten seconds without an answer are long.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whoever takes longer for an answer hangs.
+const ANSWER: Duration = Duration::from_secs(5);
+
+/// Records may queue behind many others before they are stored.
+const STORE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// What every command understands, before or behind its name.
+#[derive(Debug, Args)]
+#[command(next_help_heading = GLOBAL_HEADING)]
+pub struct Global {
+    /// Comma-separated bootstrap servers; one reachable broker is enough [default: 127.0.0.1:9092]
+    #[arg(
+        short = 'b',
+        long,
+        visible_alias = "bootstrap-server",
+        alias = "bootstrap-servers",
+        value_name = "HOST:PORT,..",
+        env = "LOGCTL_BROKERS",
+        global = true
+    )]
+    #[arg(value_delimiter = ',', value_parser = args::broker)]
+    pub brokers: Vec<String>,
+    #[command(flatten)]
+    pub access: access::Options,
+    /// Output format; wide is a table with all columns, and csv is for `consume` and `tail` only
+    #[arg(
+        short,
+        long,
+        value_enum,
+        default_value_t,
+        env = "LOGCTL_OUTPUT",
+        global = true
+    )]
+    pub output: Output,
+    /// Timeout including retries, such as 500ms, 10s or 2m [default: 10s; 2m for record delivery]
+    #[arg(long, value_name = "TIME", value_parser = args::duration, global = true)]
+    pub timeout: Option<Duration>,
+    /// Log client activity to stderr; repeat for more detail
+    #[arg(short, long, action = ArgAction::Count, global = true)]
+    pub verbose: u8,
+    /// Print only data and errors
+    #[arg(short, long, conflicts_with = "verbose", global = true)]
+    pub quiet: bool,
+}
+
+/// What `--output` takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Output {
+    #[default]
+    Table,
+    Wide,
+    Json,
+    Csv,
+}
+
+#[derive(Debug)]
+pub struct Context {
+    pub brokers: Vec<String>,
+    /// Where operators are answered, if the user's profile says so.
+    pub rpc: Vec<String>,
+    /// The ZooKeeper listeners in the user's profile.
+    pub zookeeper: Vec<String>,
+    /// The S3 endpoints and the access key in the user's profile.
+    pub s3: S3Profile,
+    pub access: Access,
+    asked: access::Options,
+    pub out: Out,
+    /// Records as CSV, whatever `out` says.
+    pub csv: bool,
+    timeout: Option<Duration>,
+}
+
+impl Context {
+    /// Also starts the log, which goes to stderr.
+    pub fn new(global: Global) -> Context {
+        let level = match (global.quiet, global.verbose) {
+            (true, _) => LevelFilter::ERROR,
+            (false, 0) => LevelFilter::WARN,
+            (false, 1) => LevelFilter::DEBUG,
+            (false, _) => LevelFilter::TRACE,
+        };
+        tracing_subscriber::fmt()
+            .with_max_level(level)
+            .with_writer(std::io::stderr)
+            .with_ansi(has_colours(&std::io::stderr()))
+            .init();
+        LAYOUT.get_or_init(|| match global.output {
+            Output::Wide => Layout::Wide,
+            _ if std::io::stdout().is_terminal() => Layout::Terminal,
+            _ => Layout::Pipe,
+        });
+        Context {
+            brokers: global.brokers,
+            rpc: Vec::new(),
+            zookeeper: Vec::new(),
+            s3: S3Profile::default(),
+            access: Access::default(),
+            asked: global.access,
+            out: Out {
+                format: match global.output {
+                    Output::Json => Format::Json,
+                    Output::Table | Output::Wide | Output::Csv => Format::Table,
+                },
+                quiet: global.quiet,
+            },
+            csv: global.output == Output::Csv,
+            timeout: global.timeout,
+        }
+    }
+
+    /// For commands that speak to the user's cluster: finds out where it is, whom to trust and who asks.
+    ///
+    /// # Errors
+    /// If a file that was named is missing or not what it should be.
+    pub fn prepare(&mut self) -> Result<(), Failure> {
+        let profile = self.asked.profile()?;
+        self.access = self.asked.open(&profile)?;
+        let from_properties = self.asked.apply_command_config(&mut self.access)?;
+        if self.brokers.is_empty() {
+            self.brokers = [profile.brokers, from_properties].concat();
+        }
+        if self.brokers.is_empty() {
+            self.brokers = vec![args::BROKER.to_owned()];
+        }
+        self.rpc = profile.rpc;
+        self.zookeeper = profile.zookeeper;
+        self.s3 = profile.s3;
+        Ok(())
+    }
+
+    /// How long a question may take, with everything that is tried again.
+    pub fn timeout(&self) -> Duration {
+        self.timeout_or(TIMEOUT)
+    }
+
+    /// As [`timeout`](Context::timeout), with another default.
+    pub fn timeout_or(&self, usual: Duration) -> Duration {
+        self.timeout.unwrap_or(usual)
+    }
+
+    /// How long a record may wait to be stored.
+    pub fn store_policy(&self) -> RetryPolicy {
+        RetryPolicy::until(self.timeout_or(STORE_TIMEOUT))
+    }
+
+    /// Connects to a broker. Commands that need none do not call it.
+    pub async fn connect(&self) -> Result<Client, Failure> {
+        self.connect_within(self.timeout()).await
+    }
+
+    /// As [`connect`](Context::connect), to store records. Brokers may take longer for those, and each that is sent again
+    /// too early may be stored twice.
+    pub async fn connect_to_store(&self) -> Result<Client, Failure> {
+        self.connect_within(self.timeout_or(2 * TIMEOUT)).await
+    }
+
+    /// A broker that hangs takes up half of the time: the other half is for the one that takes its place.
+    async fn connect_within(&self, limit: Duration) -> Result<Client, Failure> {
+        let answer = self.timeout().min(ANSWER.max(limit / 2));
+        let client = self.builder().request_timeout(answer);
+        let retry = RetryPolicy::until(self.timeout());
+        Ok(client.retry(retry).connect().await?)
+    }
+
+    /// For commands with one question: nothing is asked before it, and nothing is tried again, so
+    /// that a wrong address shows at once.
+    pub fn for_one_question(&self) -> Client {
+        self.builder()
+            .retry(RetryPolicy::until(Duration::ZERO))
+            .build()
+    }
+
+    fn builder(&self) -> ClientBuilder {
+        let timeout = self.timeout();
+        self.access
+            .client(self.brokers.iter().cloned())
+            .connect_timeout(timeout)
+            .request_timeout(timeout)
+    }
+}

@@ -1,0 +1,729 @@
+//! The cluster as this client sees it: who the brokers are, who leads what, and open connections.
+//!
+//! Promise: metadata is asked for once however many wait for it, and does not grow old; a closed connection is
+//! replaced on the next use; a retry never outlives its deadline.
+//!
+//! Not here: what requests mean to producers and consumers.
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::task::Poll;
+use std::time::Duration;
+
+use logd_proto::messages::metadata_request::MetadataRequestTopic;
+use logd_proto::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use logd_proto::messages::{RequestResponsePair, metadata_response::MetadataResponseTopic};
+use logd_proto::{ErrorCode, Uuid, message};
+use tokio::time::Instant;
+
+use crate::connection::{Connection, Settings};
+use crate::error::{MetadataError, RequestError};
+use crate::retry::{Retriable, RetryPolicy};
+
+const LOG_TARGET: &str = "logd_client::cluster";
+
+/// The highest versions whose fields we fill, for APIs where the newest would need topic ids.
+pub(crate) mod cap {
+    /// No restriction.
+    pub const NEWEST: i16 = i16::MAX;
+    /// Beyond it topics go by id.
+    pub const PRODUCE: i16 = 12;
+    pub const FETCH: i16 = 12;
+    pub const OFFSET_COMMIT: i16 = 9;
+    pub const TXN_OFFSET_COMMIT: i16 = 5;
+    /// The first versions that name topics by id, for callers that know the ids.
+    pub const FETCH_BY_ID: i16 = 13;
+    pub const OFFSET_COMMIT_BY_ID: i16 = 10;
+    pub const OFFSET_FETCH: i16 = 7;
+    pub const DELETE_TOPICS: i16 = 5;
+    /// Beyond it one request names several groups.
+    pub const FIND_COORDINATOR: i16 = 3;
+    /// Beyond it one request names several members.
+    pub const LEAVE_GROUP: i16 = 2;
+}
+
+/// Answers come in the order of the requests, so requests that wait long get a connection of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Purpose {
+    /// Short questions.
+    General,
+    /// Produce requests, whose order matters.
+    Produce,
+    /// The requests of one [`DedicatedConnections`] set.
+    Dedicated(u64),
+}
+
+/// Connections that no other consumer uses, one per broker. Dropping this closes them.
+#[derive(Debug)]
+pub(crate) struct DedicatedConnections {
+    pub cluster: Arc<Cluster>,
+    pub purpose: Purpose,
+}
+
+impl DedicatedConnections {
+    pub fn new(cluster: &Arc<Cluster>) -> DedicatedConnections {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        DedicatedConnections {
+            cluster: Arc::clone(cluster),
+            purpose: Purpose::Dedicated(NEXT_ID.fetch_add(1, Ordering::Relaxed)),
+        }
+    }
+}
+
+impl Drop for DedicatedConnections {
+    fn drop(&mut self) {
+        let connections = &mut self.cluster.lock().connections;
+        connections.retain(|(_, purpose), _| *purpose != self.purpose);
+    }
+}
+
+/// The metadata of one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionInfo {
+    /// The partition index.
+    pub index: i32,
+    /// The leader's broker id; `None` if the partition is offline.
+    pub leader: Option<i32>,
+    /// The leader epoch, or -1 if unknown.
+    pub leader_epoch: i32,
+    /// The broker ids of the replicas.
+    pub replicas: Vec<i32>,
+    /// The in-sync replicas (ISR).
+    pub in_sync: Vec<i32>,
+}
+
+/// The metadata of one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicInfo {
+    /// The topic name.
+    pub name: String,
+    /// The topic id; all zeros if the broker does not report one.
+    pub id: [u8; 16],
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
+    pub internal: bool,
+    /// The partitions, sorted by index.
+    pub partitions: Vec<PartitionInfo>,
+}
+
+impl TopicInfo {
+    /// `None` if the broker reports no topic ids.
+    pub(crate) fn uuid(&self) -> Option<Uuid> {
+        (self.id != [0; 16]).then_some(Uuid::from_bytes(self.id))
+    }
+
+    pub(crate) fn partition(&self, index: i32) -> Option<&PartitionInfo> {
+        let direct = self.partitions.get(index as usize);
+        if direct.is_some_and(|partition| partition.index == index) {
+            return direct;
+        }
+        let at = self.partitions.binary_search_by_key(&index, |p| p.index);
+        self.partitions.get(at.ok()?)
+    }
+
+    pub(crate) fn has_partition(&self, index: i32) -> bool {
+        self.partition(index).is_some()
+    }
+
+    pub(crate) fn leader_of(&self, partition: i32) -> Result<i32, MetadataError> {
+        let topic = || self.name.clone();
+        match self.partition(partition) {
+            Some(place) => place.leader.ok_or_else(|| MetadataError::NoLeader {
+                topic: topic(),
+                partition,
+            }),
+            None => Err(MetadataError::UnknownPartition {
+                topic: topic(),
+                partition,
+            }),
+        }
+    }
+}
+
+/// One broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrokerInfo {
+    /// The broker id.
+    pub id: i32,
+    /// The advertised `host:port`.
+    pub addr: String,
+}
+
+/// How long a broker may take to connect before another is tried as well.
+const NEXT_AFTER: Duration = Duration::from_secs(1);
+
+/// How long a topic is used as it was: partitions may have been added to it. As in Kafka's own clients.
+pub(crate) const METADATA_AGE_MAX: Duration = Duration::from_secs(300);
+
+/// Enough for a new topic to reach every broker.
+const UNKNOWN_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Consumers look for new topics and partitions at least this often.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
+
+type Slot = Arc<tokio::sync::Mutex<Dialled>>;
+
+/// How the last attempt to connect to an address ended.
+#[derive(Debug, Default)]
+enum Dialled {
+    #[default]
+    Never,
+    Open(Arc<Connection>),
+    Failed(Instant, RequestError),
+}
+
+impl Dialled {
+    fn open(&self) -> Option<&Arc<Connection>> {
+        match self {
+            Dialled::Open(connection) if !connection.is_closed() => Some(connection),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    brokers: BTreeMap<i32, BrokerInfo>,
+    topics: BTreeMap<String, Known>,
+    connections: HashMap<(String, Purpose), Slot>,
+}
+
+/// A topic as a broker has described it.
+#[derive(Debug)]
+struct Known {
+    info: Arc<TopicInfo>,
+    /// Tells waiters whether the question that they wait to ask was answered meanwhile.
+    since: Instant,
+    renew_at: Instant,
+    /// The wall-clock millisecond in which `renew_at` was last checked.
+    checked_ms: Option<i64>,
+}
+
+/// Shared by everything a [`crate::Client`] makes.
+#[derive(Debug)]
+pub(crate) struct Cluster {
+    bootstrap: Vec<String>,
+    pub settings: Settings,
+    pub retry: RetryPolicy,
+    pub metadata_age_max: Duration,
+    pub unknown_topic_timeout: Duration,
+    auto_create: bool,
+    state: Mutex<State>,
+    refreshing: tokio::sync::Mutex<()>,
+}
+
+impl Cluster {
+    pub fn new(
+        bootstrap: Vec<String>,
+        settings: Settings,
+        retry: RetryPolicy,
+        auto_create: bool,
+    ) -> Cluster {
+        Cluster {
+            bootstrap,
+            settings,
+            retry,
+            metadata_age_max: METADATA_AGE_MAX,
+            unknown_topic_timeout: if auto_create {
+                retry.give_up_after
+            } else {
+                UNKNOWN_TOPIC_TIMEOUT
+            },
+            auto_create,
+            state: Mutex::default(),
+            refreshing: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Repeats `attempt` while its error may go away and the policy's time lasts.
+    pub async fn retrying<T, E: Retriable, F: Future<Output = Result<T, E>>>(
+        &self,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, E> {
+        let deadline = Instant::now() + self.retry.give_up_after;
+        let mut failures = 0;
+        loop {
+            let error = match attempt().await {
+                Ok(value) => return Ok(value),
+                Err(error) => error,
+            };
+            failures += 1;
+            let wait = self.retry.backoff(failures);
+            if !error.may_succeed_later() || Instant::now() + wait >= deadline {
+                return Err(error);
+            }
+            tokio::time::sleep(wait).await;
+        }
+    }
+
+    /// An open connection to an address, dialled by one caller while others wait for it. If that fails, it fails for all of
+    /// them: behind an address that hangs each would wait for all before it.
+    pub async fn connection_to(
+        &self,
+        addr: &str,
+        purpose: Purpose,
+    ) -> Result<Arc<Connection>, RequestError> {
+        let slot = {
+            let mut state = self.lock();
+            let key = (addr.to_owned(), purpose);
+            Arc::clone(state.connections.entry(key).or_default())
+        };
+        let asked = Instant::now();
+        let mut slot = slot.lock().await;
+        if let Some(open) = slot.open() {
+            return Ok(Arc::clone(open));
+        }
+        if let Dialled::Failed(at, error) = &*slot
+            && *at >= asked
+        {
+            return Err(error.clone());
+        }
+        // What a handshake needs is large, and seldom needed.
+        match Box::pin(Connection::open(addr, &self.settings)).await {
+            Ok(opened) => {
+                let opened = Arc::new(opened);
+                *slot = Dialled::Open(Arc::clone(&opened));
+                Ok(opened)
+            }
+            Err(error) => {
+                *slot = Dialled::Failed(Instant::now(), error.clone());
+                Err(error)
+            }
+        }
+    }
+
+    /// A connection to a broker by its id.
+    pub async fn connection(
+        &self,
+        node: i32,
+        purpose: Purpose,
+    ) -> Result<Arc<Connection>, RequestError> {
+        let addr = self
+            .lock()
+            .brokers
+            .get(&node)
+            .map(|broker| broker.addr.clone());
+        match addr {
+            Some(addr) => self.connection_to(&addr, purpose).await,
+            None => Err(RequestError::NoBroker {
+                tried: vec![format!("broker {node}, whose address is unknown")],
+            }),
+        }
+    }
+
+    /// A connection to whoever answers: a known broker or one of the bootstrap addresses.
+    pub async fn any_connection(&self) -> Result<Arc<Connection>, RequestError> {
+        let addrs = self.addrs();
+        let attempts = addrs
+            .iter()
+            .map(|addr| self.connection_to(addr, Purpose::General));
+        first_of(attempts, NEXT_AFTER).await.map_err(nobody)
+    }
+
+    /// Every address that may lead to a broker. Those to which a connection is open come first, but for brokers that seem to
+    /// hang: each question would wait for them again.
+    fn addrs(&self) -> Vec<String> {
+        let state = self.lock();
+        let known = state.brokers.values().map(|broker| &broker.addr);
+        let mut addrs: Vec<String> = Vec::new();
+        for addr in known.chain(&self.bootstrap) {
+            if !addrs.contains(addr) {
+                addrs.push(addr.clone());
+            }
+        }
+        let answers = |addr: &String| {
+            let slot = state.connections.get(&(addr.clone(), Purpose::General))?;
+            // Whoever holds the lock is connecting: it is not open yet.
+            let slot = slot.try_lock().ok()?;
+            slot.open().map(|open| !open.is_slow())
+        };
+        addrs.sort_by_cached_key(|addr| answers(addr) != Some(true));
+        addrs
+    }
+
+    /// Asks any broker.
+    pub async fn ask_any<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        cap: i16,
+    ) -> Result<R::Response, RequestError> {
+        let connection = self.any_connection().await?;
+        connection
+            .call(request, cap, self.settings.request_timeout)
+            .await
+    }
+
+    /// Asks what each broker can tell. One that hangs or has vanished holds nobody up: the next is asked, too.
+    async fn ask_whoever<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        cap: i16,
+    ) -> Result<(Arc<Connection>, R::Response), RequestError> {
+        let addrs = self.addrs();
+        let attempts = addrs.iter().map(|addr| async move {
+            let connection = self.connection_to(addr, Purpose::General).await?;
+            let timeout = self.settings.request_timeout;
+            let response = connection.call(request, cap, timeout).await?;
+            Ok((connection, response))
+        });
+        first_of(attempts, NEXT_AFTER).await.map_err(nobody)
+    }
+
+    /// Asks for the metadata of some topics, or of all.
+    pub async fn metadata(
+        &self,
+        topics: Option<&[&str]>,
+    ) -> Result<MetadataResponse, RequestError> {
+        self.fetch_metadata(topics, false).await
+    }
+
+    async fn fetch_metadata(
+        &self,
+        topics: Option<&[&str]>,
+        create: bool,
+    ) -> Result<MetadataResponse, RequestError> {
+        let named = |name: &&str| {
+            message!(MetadataRequestTopic {
+                name: Some((*name).into())
+            })
+        };
+        let request = message!(MetadataRequest {
+            topics: topics.map(|names| names.iter().map(named).collect()),
+            allow_auto_topic_creation: create,
+        });
+        let (_, response) = self.ask_whoever(&request, cap::NEWEST).await?;
+        self.absorb(&response);
+        Ok(response)
+    }
+
+    /// The metadata of the topics with these ids.
+    pub async fn metadata_by_id(&self, ids: &[Uuid]) -> Result<MetadataResponse, RequestError> {
+        let topics = ids.iter().map(|id| {
+            message!(MetadataRequestTopic {
+                topic_id: *id,
+                name: None
+            })
+        });
+        let request = message!(MetadataRequest {
+            topics: Some(topics.collect()),
+            allow_auto_topic_creation: false,
+        });
+        let (_, response) = self.ask_whoever(&request, cap::NEWEST).await?;
+        self.absorb(&response);
+        Ok(response)
+    }
+
+    pub fn discovery_interval(&self) -> Duration {
+        self.metadata_age_max
+            .min(DISCOVERY_INTERVAL)
+            .max(self.retry.backoff_min)
+    }
+
+    /// A topic as of the last metadata, however old.
+    pub fn cached_topic(&self, name: &str) -> Option<Arc<TopicInfo>> {
+        Some(Arc::clone(&self.lock().topics.get(name)?.info))
+    }
+
+    fn absorb(&self, response: &MetadataResponse) {
+        let mut state = self.lock();
+        let state = &mut *state;
+        let brokers = response.brokers.iter().map(|broker| {
+            let addr = join_host_port(&broker.host, broker.port);
+            let id = broker.node_id;
+            (id, BrokerInfo { id, addr })
+        });
+        state.brokers = brokers.collect();
+        // What led to an address of the past.
+        state.connections.retain(|(addr, _), slot| {
+            let mut named = state.brokers.values().map(|broker| &broker.addr);
+            let is_used = || slot.try_lock().map_or(true, |slot| slot.open().is_some());
+            named.any(|known| known == addr) || self.bootstrap.contains(addr) || is_used()
+        });
+        let now = Instant::now();
+        for topic in &response.topics {
+            let Some(name) = &topic.name else { continue };
+            match ErrorCode::from_code(topic.error_code) {
+                ErrorCode::None => {
+                    let known = Known {
+                        info: Arc::new(topic_info(topic)),
+                        since: now,
+                        renew_at: now + self.metadata_age_max,
+                        checked_ms: None,
+                    };
+                    state.topics.insert(name.to_string(), known);
+                }
+                ErrorCode::UnknownTopicOrPartition => drop(state.topics.remove(name.as_str())),
+                _ => {}
+            }
+        }
+    }
+
+    /// The brokers as of the last metadata.
+    pub fn brokers(&self) -> Vec<BrokerInfo> {
+        self.lock().brokers.values().cloned().collect()
+    }
+
+    /// A topic, from memory or from a broker; waits for one that is being created.
+    pub async fn topic(self: &Arc<Self>, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
+        match self.remembered(name, None) {
+            Some(info) => Ok(info),
+            None => self.await_topic(name).await,
+        }
+    }
+
+    /// Fresh metadata of a topic, with retries. A missing topic gets less time than other errors, since it may be a typo.
+    pub async fn await_topic(&self, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
+        let missing_since = OnceLock::new();
+        let is_overdue =
+            || missing_since.get_or_init(Instant::now).elapsed() >= self.unknown_topic_timeout;
+        let attempt = || async {
+            match self.refresh(name).await {
+                Err(error @ MetadataError::UnknownTopic { .. }) if is_overdue() => Ok(Err(error)),
+                other => other.map(Ok),
+            }
+        };
+        self.retrying(attempt).await?
+    }
+
+    /// What is old is asked for anew, while the caller goes on with it.
+    /// With `now_ms`, the age is checked once per millisecond, which saves a producer a clock read for each record.
+    pub fn remembered(self: &Arc<Self>, name: &str, now_ms: Option<i64>) -> Option<Arc<TopicInfo>> {
+        let mut state = self.lock();
+        let known = state.topics.get_mut(name)?;
+        let is_checked = now_ms.is_some() && known.checked_ms == now_ms;
+        known.checked_ms = now_ms;
+        if !is_checked && known.renew_at <= Instant::now() {
+            // Tried again then, if it fails.
+            known.renew_at = Instant::now() + self.settings.request_timeout;
+            let (cluster, name) = (Arc::clone(self), name.to_owned());
+            tokio::spawn(async move {
+                if let Err(error) = cluster.topic_now(&name).await {
+                    tracing::debug!(target: LOG_TARGET, %error, "topic metadata is stale");
+                }
+            });
+        }
+        Some(Arc::clone(&known.info))
+    }
+
+    /// A topic, freshly asked for, without waiting for it to come into being.
+    pub async fn topic_now(&self, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
+        let response = self.metadata(Some(&[name])).await?;
+        topic_of(&response, name)
+    }
+
+    /// Asks anew, unless somebody just did.
+    pub async fn refresh(&self, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
+        let wanted = Instant::now();
+        let _one_at_a_time = self.refreshing.lock().await;
+        if let Some(known) = self.lock().topics.get(name)
+            && known.since >= wanted
+        {
+            return Ok(Arc::clone(&known.info));
+        }
+        let response = self.fetch_metadata(Some(&[name]), self.auto_create).await?;
+        topic_of(&response, name)
+    }
+
+    /// Who leads a partition, as far as is known.
+    pub fn leader(&self, topic: &str, partition: i32) -> Option<i32> {
+        let state = self.lock();
+        state.topics.get(topic)?.info.partition(partition)?.leader
+    }
+
+    /// The broker that coordinates a group.
+    pub async fn coordinator(&self, group: &str) -> Result<String, RequestError> {
+        self.find_coordinator(group, 0).await
+    }
+
+    /// The broker that coordinates the transactions of an id.
+    pub async fn coordinator_of_transactions(&self, id: &str) -> Result<String, RequestError> {
+        self.find_coordinator(id, 1).await
+    }
+
+    async fn find_coordinator(&self, key: &str, key_type: i8) -> Result<String, RequestError> {
+        let request = message!(FindCoordinatorRequest {
+            key: key.into(),
+            key_type,
+        });
+        let asked = self.ask_whoever(&request, cap::FIND_COORDINATOR);
+        let (connection, response) = asked.await?;
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None => Ok(join_host_port(&response.host, response.port)),
+            code => Err(connection.refused("FindCoordinator", code)),
+        }
+    }
+}
+
+/// What is said when every address has failed.
+fn nobody(mut failed: Vec<RequestError>) -> RequestError {
+    // What no later attempt will change is told as it is.
+    if failed.iter().all(|error| !error.is_retriable()) {
+        failed.truncate(1);
+    }
+    match (failed.pop(), failed.is_empty()) {
+        (Some(only), true) => only,
+        (last, _) => {
+            let all = failed.iter().chain(&last);
+            let tried = all.map(ToString::to_string).collect();
+            RequestError::NoBroker { tried }
+        }
+    }
+}
+
+/// The first attempt that succeeds. The next one begins when all so far have failed or the last has taken `patience`:
+/// a broker that hangs accepts connections and never answers. If none succeeds, every error, in the order of the
+/// failures.
+async fn first_of<T, E, F>(
+    attempts: impl ExactSizeIterator<Item = F>,
+    patience: Duration,
+) -> Result<T, Vec<E>>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let (mut waiting, mut begun, mut failed) = (attempts, Vec::new(), Vec::new());
+    loop {
+        match waiting.next() {
+            Some(next) => begun.push(Box::pin(next)),
+            None if begun.is_empty() => return Err(failed),
+            None => {}
+        }
+        let ended = poll_fn(|context| {
+            let ended = begun.iter_mut().enumerate().find_map(|(at, attempt)| {
+                match attempt.as_mut().poll(context) {
+                    Poll::Ready(result) => Some((at, result)),
+                    Poll::Pending => None,
+                }
+            });
+            ended.map_or(Poll::Pending, Poll::Ready)
+        });
+        tokio::select! {
+            (at, result) = ended => {
+                drop(begun.swap_remove(at));
+                match result {
+                    Ok(value) => return Ok(value),
+                    Err(error) => failed.push(error),
+                }
+            }
+            () = tokio::time::sleep(patience), if waiting.len() > 0 => {}
+        }
+    }
+}
+
+fn topic_of(response: &MetadataResponse, name: &str) -> Result<Arc<TopicInfo>, MetadataError> {
+    let mut topics = response.topics.iter();
+    let topic = name.to_owned();
+    let Some(found) = topics.find(|t| t.name.as_ref().is_some_and(|n| n.as_str() == name)) else {
+        return Err(MetadataError::UnknownTopic { topic });
+    };
+    match ErrorCode::from_code(found.error_code) {
+        ErrorCode::None if found.partitions.is_empty() => {
+            let code = ErrorCode::LeaderNotAvailable;
+            Err(MetadataError::Refused { topic, code })
+        }
+        ErrorCode::None => Ok(Arc::new(topic_info(found))),
+        ErrorCode::UnknownTopicOrPartition => Err(MetadataError::UnknownTopic { topic }),
+        code => Err(MetadataError::Refused { topic, code }),
+    }
+}
+
+pub(crate) fn topic_info(topic: &MetadataResponseTopic) -> TopicInfo {
+    let partitions = topic.partitions.iter().map(|partition| PartitionInfo {
+        index: partition.partition_index,
+        leader: (partition.leader_id >= 0).then_some(partition.leader_id),
+        leader_epoch: partition.leader_epoch,
+        replicas: partition.replica_nodes.clone(),
+        in_sync: partition.isr_nodes.clone(),
+    });
+    let mut partitions: Vec<PartitionInfo> = partitions.collect();
+    partitions.sort_by_key(|partition| partition.index);
+    TopicInfo {
+        name: topic
+            .name
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+        id: topic.topic_id.to_bytes(),
+        internal: topic.is_internal,
+        partitions,
+    }
+}
+
+/// Joins the host and port of a response. Kafka's responses carry IPv6 hosts without brackets.
+fn join_host_port(host: &str, port: i32) -> String {
+    if host.contains(':') && !host.starts_with('[') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use logd_proto::messages::metadata_response::MetadataResponseBroker;
+
+    fn cluster() -> Cluster {
+        let settings = Settings {
+            client_id: "test".into(),
+            connect_timeout: Duration::from_secs(60),
+            request_timeout: Duration::from_millis(100),
+            tls: None,
+            login: None,
+            dialer: None,
+        };
+        Cluster::new(vec![], settings, RetryPolicy::default(), false)
+    }
+
+    #[tokio::test]
+    async fn who_hangs_holds_nobody_up_and_everybody_who_failed_is_told() {
+        let attempt = |n: u32| async move {
+            match n {
+                0 => std::future::pending().await,
+                1 => Err("refused"),
+                n => Ok(n),
+            }
+        };
+        let found = first_of([0, 1, 2].into_iter().map(attempt), Duration::ZERO);
+        assert_eq!(found.await, Ok(2));
+        let patience = Duration::from_secs(600);
+        let none = first_of([1, 1].into_iter().map(attempt), patience);
+        assert_eq!(none.await, Err(vec!["refused"; 2]));
+    }
+
+    #[tokio::test]
+    async fn those_who_wait_for_an_address_that_hangs_fail_with_who_dials_it() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let cluster = cluster();
+        let dial = || cluster.connection_to(&addr, Purpose::General);
+        let (first, second, third) = tokio::join!(dial(), dial(), dial());
+        assert!([first, second, third].iter().all(Result::is_err));
+        listener.accept().await.unwrap();
+        let more = tokio::time::timeout(Duration::from_millis(100), listener.accept()).await;
+        assert!(more.is_err(), "one connection was tried for all three");
+    }
+
+    #[test]
+    fn what_led_to_an_address_of_the_past_is_forgotten() {
+        let cluster = cluster();
+        for addr in ["old:1", "new:2"] {
+            let key = (addr.to_owned(), Purpose::General);
+            cluster.lock().connections.entry(key).or_default();
+        }
+        let broker = message!(MetadataResponseBroker {
+            host: "new".into(),
+            port: 2,
+        });
+        cluster.absorb(&message!(MetadataResponse {
+            brokers: vec![broker]
+        }));
+        let state = cluster.lock();
+        let mut kept = state.connections.keys().map(|(addr, _)| addr.as_str());
+        assert_eq!((kept.next(), kept.next()), (Some("new:2"), None));
+    }
+}

@@ -1,0 +1,294 @@
+//! A connection to one broker: who is there, which versions it speaks, and that it lets us in.
+//!
+//! Promise: whoever gets a connection may ask at once; a login that ends is renewed before it does.
+//!
+//! Not here: which broker to talk to, and whether to try again ([`crate::cluster`]); frames ([`crate::link`]).
+
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use logd_proto::api::served::ApiKey;
+use logd_proto::messages::{ApiVersionsRequest, RequestResponsePair};
+use logd_proto::scram::Mechanism;
+use logd_proto::{ErrorCode, message};
+use tokio::task::AbortHandle;
+
+use crate::dialer::Dialer;
+use crate::error::{LoginError, RequestError};
+use crate::link::Link;
+pub(crate) use crate::link::Reply;
+use crate::login::{Login, Session};
+use crate::tls::{self, Tls};
+
+const LOG_TARGET: &str = "logd_client::connection";
+
+/// What every connection of a client has in common.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    pub client_id: Arc<str>,
+    pub connect_timeout: Duration,
+    pub request_timeout: Duration,
+    pub tls: Option<Tls>,
+    pub login: Option<Login>,
+    pub dialer: Option<Dialer>,
+}
+
+/// An open connection. Dropping it closes the socket.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    link: Arc<Link>,
+    /// By API key, what the broker announced.
+    versions: HashMap<i16, RangeInclusive<i16>>,
+    renewing: Option<AbortHandle>,
+}
+
+impl Connection {
+    /// Connects, learns which versions the broker speaks, and logs in.
+    ///
+    /// # Errors
+    /// When there is no broker that speaks Kafka at `addr`, or it does not let us in.
+    pub async fn open(addr: &str, settings: &Settings) -> Result<Connection, RequestError> {
+        let Some(login) = &settings.login else {
+            return Connection::begin(addr, settings).await;
+        };
+        let refused = match Connection::enter(addr, settings, login, login.mechanism_first()).await
+        {
+            Err(RequestError::Login { addr, source }) => (addr, source),
+            done => return done,
+        };
+        // A broker that does not offer what was asked for says what it offers, and hangs up.
+        let offered = match &refused.1 {
+            LoginError::NotOffered { offered, .. } => login.mechanism_among(offered),
+            _ => None,
+        };
+        match offered {
+            Some(other) => Connection::enter(addr, settings, login, other).await,
+            None => Err(RequestError::Login {
+                addr: refused.0,
+                source: refused.1,
+            }),
+        }
+    }
+
+    async fn begin(addr: &str, settings: &Settings) -> Result<Connection, RequestError> {
+        let stream = match &settings.dialer {
+            Some(dialer) => tls::open_in_process(addr, dialer, settings.connect_timeout).await?,
+            None => tls::open(addr, settings.tls.as_ref(), settings.connect_timeout).await?,
+        };
+        let client_id = Arc::clone(&settings.client_id);
+        let link = Link::new(addr.into(), client_id, stream, settings.login.is_some());
+        let mut connection = Connection {
+            link: Arc::new(link),
+            versions: HashMap::new(),
+            renewing: None,
+        };
+        connection.versions = connection.negotiate(settings.request_timeout).await?;
+        tracing::debug!(target: LOG_TARGET, addr = %connection.link.addr, "connected");
+        Ok(connection)
+    }
+
+    async fn enter(
+        addr: &str,
+        settings: &Settings,
+        login: &Login,
+        mechanism: Mechanism,
+    ) -> Result<Connection, RequestError> {
+        // Before connecting, because a broker gives a login only a few seconds.
+        let encrypted = settings.tls.is_some();
+        let cleartext = login.cleartext_message(encrypted, settings.request_timeout);
+        let cleartext = cleartext.await.map_err(|source| RequestError::Login {
+            addr: addr.into(),
+            source,
+        })?;
+        let mut connection = Connection::begin(addr, settings).await?;
+        let session = Session {
+            link: Arc::clone(&connection.link),
+            login: login.clone(),
+            mechanism,
+            encrypted,
+            timeout: settings.request_timeout,
+        };
+        if let Some(lifetime) = session.begin(&connection.versions, cleartext).await? {
+            let renewing = tokio::spawn(session.renew(lifetime));
+            connection.renewing = Some(renewing.abort_handle());
+        }
+        Ok(connection)
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.link.is_closed()
+    }
+
+    pub fn is_slow(&self) -> bool {
+        self.link.is_slow()
+    }
+
+    /// The level of a feature on which the cluster has agreed; 0 if it does not know the feature.
+    pub async fn feature(&self, name: &str, timeout: Duration) -> Result<i16, RequestError> {
+        let response = self.call(&who_asks(), 3, timeout).await?;
+        let agreed = response.finalized_features;
+        let level = agreed.iter().find(|feature| *feature.name == *name);
+        Ok(level.map_or(0, |feature| feature.max_version_level))
+    }
+
+    /// Asks for versions. A broker that does not know our version of the question answers in version
+    /// 0 with the versions it does know.
+    async fn negotiate(
+        &self,
+        timeout: Duration,
+    ) -> Result<HashMap<i16, RangeInclusive<i16>>, RequestError> {
+        let request = who_asks();
+        // Version 3 is what every broker since Kafka 2.4 answers; later ones add what we do not use.
+        for version in [3, 0] {
+            let reply = self.link.start(&request, version, timeout).await?;
+            let response = match reply.wait().await {
+                Err(RequestError::Malformed { .. }) if version != 0 => continue,
+                answer => answer?,
+            };
+            match ErrorCode::from_code(response.error_code) {
+                ErrorCode::None => {
+                    let announced = response.api_keys.iter();
+                    return Ok(announced
+                        .map(|api| (api.api_key, api.min_version..=api.max_version))
+                        .collect());
+                }
+                ErrorCode::UnsupportedVersion if version != 0 => {}
+                code => return Err(self.refused("ApiVersions", code)),
+            }
+        }
+        Err(self.unsupported("ApiVersions"))
+    }
+
+    /// The highest version of an API that both sides speak, not above `cap`.
+    pub fn version(&self, api: ApiKey, cap: i16) -> Result<i16, RequestError> {
+        let announced = self.versions.get(&api.code());
+        let ours = api.versions();
+        let highest_common = announced.and_then(|theirs| {
+            let version = cap.min(*theirs.end()).min(*ours.end());
+            (theirs.contains(&version) && ours.contains(&version)).then_some(version)
+        });
+        highest_common.ok_or_else(|| self.unsupported(api.name()))
+    }
+
+    /// Sends a request and waits for its answer.
+    pub async fn call<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        cap: i16,
+        timeout: Duration,
+    ) -> Result<R::Response, RequestError> {
+        self.start(request, cap, timeout).await?.wait().await
+    }
+
+    /// Queues a request; requests started one after the other reach the broker in that order.
+    ///
+    /// `cap` is the highest version whose fields the caller fills.
+    pub async fn start<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        cap: i16,
+        timeout: Duration,
+    ) -> Result<Reply<R>, RequestError> {
+        let Some(api) = ApiKey::from_code(R::API_KEY.value()) else {
+            return Err(self.unsupported(R::NAME));
+        };
+        let version = self.version(api, cap)?;
+        self.link.start(request, version, timeout).await
+    }
+
+    /// Like [`start`](Connection::start), without copying the record batches.
+    pub async fn start_produce(
+        &self,
+        request: &logd_proto::produce::ProduceRequest,
+        cap: i16,
+        timeout: Duration,
+    ) -> Result<Reply<logd_proto::messages::ProduceRequest>, RequestError> {
+        let version = self.version(ApiKey::Produce, cap)?;
+        let encode = logd_proto::api::encode_produce_request;
+        self.link
+            .start_with(encode, request, version, timeout)
+            .await
+    }
+
+    pub fn refused(&self, api: &'static str, code: ErrorCode) -> RequestError {
+        let addr = Arc::clone(&self.link.addr);
+        RequestError::Refused { addr, api, code }
+    }
+
+    fn unsupported(&self, api: &'static str) -> RequestError {
+        let addr = Arc::clone(&self.link.addr);
+        RequestError::Unsupported { addr, api }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.link.close("closed by this client");
+        self.link.stop();
+        if let Some(renewing) = &self.renewing {
+            renewing.abort();
+        }
+    }
+}
+
+fn who_asks() -> ApiVersionsRequest {
+    message!(ApiVersionsRequest {
+        client_software_name: "logd-client".into(),
+        client_software_version: env!("CARGO_PKG_VERSION").into(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::{TcpListener, TcpSocket};
+
+    fn settings() -> Settings {
+        Settings {
+            client_id: "test".into(),
+            connect_timeout: Duration::from_secs(5),
+            request_timeout: Duration::from_millis(300),
+            tls: None,
+            login: None,
+            dialer: None,
+        }
+    }
+
+    #[tokio::test]
+    async fn nobody_listening_is_told_with_the_address() {
+        // Bound, so that nobody else answers there, and not listening.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let addr = socket.local_addr().unwrap().to_string();
+        let error = Connection::open(&addr, &settings()).await.unwrap_err();
+        assert!(error.to_string().contains(&addr), "{error}");
+        assert!(error.is_retriable() && error.is_unreachable());
+    }
+
+    #[tokio::test]
+    async fn a_silent_peer_costs_no_more_than_the_timeout() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let error = Connection::open(&addr, &settings()).await.unwrap_err();
+        assert!(matches!(error, RequestError::Timeout { .. }), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_web_server_is_recognised() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket
+                .write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+                .await
+                .unwrap();
+            tokio::time::sleep(Duration::from_secs(5)).await;
+        });
+        let error = Connection::open(&addr, &settings()).await.unwrap_err();
+        assert!(error.to_string().contains("HTTP server"), "{error}");
+    }
+}

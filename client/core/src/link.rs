@@ -1,0 +1,558 @@
+//! The frames of one connection: requests go out in the order they were started, answers find their request by its
+//! number.
+//!
+//! Promise: every wait has a deadline, and a frame is never larger than the limit. An answer that does
+//! not come in time closes the connection, since everything behind it would be late too; also if whoever asked has
+//! stopped waiting.
+//! Invariants: what is written is flushed, or TLS would keep the end of it; while somebody logs in, nobody else asks.
+//!
+//! Not here: which versions both sides speak ([`crate::connection`]).
+
+use std::collections::HashMap;
+use std::io::{self, IoSlice};
+use std::marker::PhantomData;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use logd_proto::api::{self, EncodeError};
+use logd_proto::frame::{EncodedFrame, FrameError, RESPONSE_BYTES_MAX, SIZE_BYTES, check_size};
+use logd_proto::messages::RequestResponsePair;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::sync::{RwLock, RwLockWriteGuard, mpsc, oneshot};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, timeout_at};
+use tracing::Instrument;
+
+use crate::error::{RequestError, TlsError};
+use crate::telemetry;
+use crate::tls::{self, Stream};
+
+const LOG_TARGET: &str = "logd_client::link";
+
+/// Requests waiting for the socket. Callers bound what is in flight; this only decouples them from
+/// a socket that is busy for a moment.
+const OUTBOX_REQUESTS: usize = 64;
+
+/// A broker's announcement of a large frame is believed only this far before its bytes arrive.
+const READ_AHEAD_BYTES: usize = 4 << 20;
+
+/// From this size on, allocators map fresh pages for each buffer, and the page faults cost more than the read.
+const LARGE_FRAME_BYTES: usize = 128 << 10;
+
+/// One response is being processed, one is waiting, and one is being read.
+const SPARE_BUFFERS_MAX: usize = 3;
+
+/// The buffers of larger frames are not kept.
+const SPARE_FRAME_BYTES_MAX: usize = 32 << 20;
+
+/// How long a broker's last words may take to be read, once it does not listen any more.
+const LAST_WORDS: Duration = Duration::from_millis(50);
+
+/// Makes a frame from a request, its version, its correlation id and the client id.
+type Encoder<B> = fn(&B, i16, i32, Option<&str>) -> Result<EncodedFrame, EncodeError>;
+
+/// A way to a broker that is open.
+#[derive(Debug)]
+pub(crate) struct Link {
+    pub addr: Arc<str>,
+    client_id: Arc<str>,
+    next_correlation: AtomicI32,
+    outbox: mpsc::Sender<Vec<Bytes>>,
+    shared: Arc<Shared>,
+    /// All who ask share it; whoever logs in has it alone.
+    turn: RwLock<()>,
+    tasks: [AbortHandle; 2],
+}
+
+#[derive(Debug)]
+struct Shared {
+    addr: Arc<str>,
+    /// Whether this client has shown who it is. Brokers that miss it hang up without a word.
+    logs_in: bool,
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    answers: HashMap<i32, Awaited>,
+    over: Option<RequestError>,
+}
+
+#[derive(Debug)]
+struct Awaited {
+    by: oneshot::Sender<Bytes>,
+    deadline: Instant,
+}
+
+impl Waiting {
+    /// Whether an answer is late that nobody waits for any more: who still does closes the connection, and says why.
+    fn is_overdue(&self, now: Instant) -> bool {
+        let mut awaited = self.answers.values();
+        awaited.any(|answer| answer.deadline < now && answer.by.is_closed())
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The first reason is the one that explains; dropping the senders wakes everybody who waits.
+    fn end(&self, why: End) {
+        let addr = Arc::clone(&self.addr);
+        let why = match why {
+            End::Closed(reason) => RequestError::Closed {
+                addr,
+                reason: reason.into(),
+            },
+            End::Tls(source) => RequestError::Tls { addr, source },
+        };
+        let mut waiting = self.lock();
+        waiting.over.get_or_insert(why);
+        waiting.answers.clear();
+    }
+
+    fn close(&self, reason: &str) {
+        self.end(End::Closed(reason.to_owned()));
+    }
+}
+
+/// Why nothing more comes.
+#[derive(Debug)]
+enum End {
+    Closed(String),
+    Tls(TlsError),
+}
+
+impl From<io::Error> for End {
+    fn from(error: io::Error) -> End {
+        match tls::why(&error) {
+            Some(why) => End::Tls(why),
+            None => End::Closed(error.to_string()),
+        }
+    }
+}
+
+/// A request that is on its way.
+#[derive(Debug)]
+pub(crate) struct Reply<R> {
+    link: Arc<Link>,
+    answer: oneshot::Receiver<Bytes>,
+    version: i16,
+    deadline: Instant,
+    timeout: Duration,
+    span: tracing::Span,
+    of: PhantomData<fn() -> R>,
+}
+
+impl Link {
+    pub fn new(addr: Arc<str>, client_id: Arc<str>, stream: Stream, logs_in: bool) -> Link {
+        let shared = Arc::new(Shared {
+            addr: Arc::clone(&addr),
+            logs_in,
+            waiting: Mutex::default(),
+        });
+        let (outbox, queue) = mpsc::channel(OUTBOX_REQUESTS);
+        let tasks = match stream {
+            Stream::Plain(stream) => {
+                let (reader, writer) = stream.into_split();
+                run(reader, writer, queue, &shared)
+            }
+            Stream::InProcess(stream) => {
+                let (reader, writer) = tokio::io::split(stream);
+                run(reader, writer, queue, &shared)
+            }
+            Stream::Tls(stream) => {
+                let (reader, writer) = tokio::io::split(stream);
+                run(reader, writer, queue, &shared)
+            }
+        };
+        Link {
+            addr,
+            client_id,
+            next_correlation: AtomicI32::new(0),
+            outbox,
+            shared,
+            turn: RwLock::new(()),
+            tasks,
+        }
+    }
+
+    pub fn is_closed(&self) -> bool {
+        let waiting = self.shared.lock();
+        let (is_over, is_overdue) = (waiting.over.is_some(), waiting.is_overdue(Instant::now()));
+        drop(waiting);
+        if is_overdue {
+            self.give_up();
+        }
+        is_over || is_overdue
+    }
+
+    /// Whether somebody has stopped waiting for an answer that is still to come.
+    pub fn is_slow(&self) -> bool {
+        let waiting = self.shared.lock();
+        waiting
+            .answers
+            .values()
+            .any(|awaited| awaited.by.is_closed())
+    }
+
+    fn give_up(&self) {
+        self.close("a request timed out");
+        self.stop();
+    }
+
+    pub fn close(&self, reason: &str) {
+        self.shared.close(reason);
+    }
+
+    pub fn stop(&self) {
+        for task in &self.tasks {
+            task.abort();
+        }
+    }
+
+    /// Keeps everybody else from asking. What is on its way is answered all the same.
+    pub async fn alone(&self) -> RwLockWriteGuard<'_, ()> {
+        self.turn.write().await
+    }
+
+    /// Queues a request; requests started one after the other reach the broker in that order.
+    pub async fn start<R: RequestResponsePair>(
+        self: &Arc<Self>,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<Reply<R>, RequestError> {
+        self.start_with(api::encode_request, request, version, timeout)
+            .await
+    }
+
+    /// Like [`start`](Link::start), for a request with its own encoder.
+    pub async fn start_with<R: RequestResponsePair, B>(
+        self: &Arc<Self>,
+        encode: Encoder<B>,
+        request: &B,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<Reply<R>, RequestError> {
+        let deadline = Instant::now() + timeout;
+        let Ok(_turn) = timeout_at(deadline, self.turn.read()).await else {
+            return Err(self.late::<R>(timeout));
+        };
+        self.send(encode, request, version, deadline, timeout).await
+    }
+
+    /// Asks while nobody else may, and waits for the answer.
+    pub async fn ask_alone<R: RequestResponsePair>(
+        self: &Arc<Self>,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<R::Response, RequestError> {
+        let deadline = Instant::now() + timeout;
+        let sent = self.send::<R, R>(api::encode_request, request, version, deadline, timeout);
+        sent.await?.wait().await
+    }
+
+    async fn send<R: RequestResponsePair, B>(
+        self: &Arc<Self>,
+        encode: Encoder<B>,
+        request: &B,
+        version: i16,
+        deadline: Instant,
+        timeout: Duration,
+    ) -> Result<Reply<R>, RequestError> {
+        let span = tracing::trace_span!(target: LOG_TARGET, "request", api = api_name::<R>(), version, broker = %self.addr);
+        tracing::trace!(target: LOG_TARGET, parent: &span, "sending");
+        let correlation = self.next_correlation.fetch_add(1, Ordering::Relaxed);
+        let frame = encode(request, version, correlation, Some(&self.client_id))
+            .map_err(RequestError::Encode)?;
+        let (by, answer) = oneshot::channel();
+        {
+            let mut waiting = self.shared.lock();
+            if let Some(why) = &waiting.over {
+                return Err(why.clone());
+            }
+            let awaited = Awaited { by, deadline };
+            waiting.answers.insert(correlation, awaited);
+        }
+        let sent = self.outbox.send(frame.into_chunks());
+        match timeout_at(deadline, sent).await {
+            Ok(Ok(())) => {}
+            // The writer is gone; waiting for the answer tells why.
+            Ok(Err(_)) => {}
+            Err(_) => self.shared.close("the broker is not reading requests"),
+        }
+        Ok(Reply {
+            link: Arc::clone(self),
+            answer,
+            version,
+            deadline,
+            timeout,
+            span,
+            of: PhantomData,
+        })
+    }
+
+    fn late<R: RequestResponsePair>(&self, after: Duration) -> RequestError {
+        RequestError::Timeout {
+            addr: Arc::clone(&self.addr),
+            api: api_name::<R>(),
+            after,
+        }
+    }
+}
+
+fn api_name<R: RequestResponsePair>() -> &'static str {
+    R::NAME.trim_end_matches("Request")
+}
+
+impl<R: RequestResponsePair> Reply<R> {
+    /// Waits for the answer.
+    pub async fn wait(self) -> Result<R::Response, RequestError> {
+        let (sent, span) = (self.deadline - self.timeout, self.span.clone());
+        let client_id = Arc::clone(&self.link.client_id);
+        let response = self.receive().instrument(span).await;
+        telemetry::request_finished(client_id, api_name::<R>(), response.is_ok(), sent.elapsed());
+        response
+    }
+
+    async fn receive(self) -> Result<R::Response, RequestError> {
+        let link = self.link;
+        match timeout_at(self.deadline, self.answer).await {
+            Ok(Ok(frame)) => {
+                let decoded = api::decode_response::<R>(frame, self.version);
+                decoded.map(|(_, response)| response).map_err(|source| {
+                    let addr = Arc::clone(&link.addr);
+                    RequestError::Malformed { addr, source }
+                })
+            }
+            Ok(Err(_)) => {
+                let over = link.shared.lock().over.clone();
+                Err(over.unwrap_or_else(|| RequestError::Closed {
+                    addr: Arc::clone(&link.addr),
+                    reason: "the response was lost".into(),
+                }))
+            }
+            Err(_) => {
+                link.give_up();
+                Err(link.late::<R>(self.timeout))
+            }
+        }
+    }
+}
+
+fn run(
+    reader: impl AsyncRead + Send + Unpin + 'static,
+    writer: impl AsyncWrite + Send + Unpin + 'static,
+    queue: mpsc::Receiver<Vec<Bytes>>,
+    shared: &Arc<Shared>,
+) -> [AbortHandle; 2] {
+    let read = tokio::spawn(read_answers(reader, Arc::clone(shared)));
+    let write = tokio::spawn(write_requests(writer, queue, Arc::clone(shared)));
+    [read.abort_handle(), write.abort_handle()]
+}
+
+async fn write_requests(
+    mut socket: impl AsyncWrite + Unpin,
+    mut queue: mpsc::Receiver<Vec<Bytes>>,
+    shared: Arc<Shared>,
+) {
+    while let Some(chunks) = queue.recv().await {
+        if let Err(error) = write(&mut socket, &chunks).await {
+            // What the broker said before it hung up explains more, and is about to be read.
+            tokio::time::sleep(LAST_WORDS).await;
+            shared.end(error.into());
+            return;
+        }
+    }
+}
+
+async fn write(socket: &mut (impl AsyncWrite + Unpin), chunks: &[Bytes]) -> io::Result<()> {
+    let mut slices: Vec<_> = chunks.iter().map(|chunk| IoSlice::new(chunk)).collect();
+    let mut rest = slices.as_mut_slice();
+    while !rest.is_empty() {
+        match socket.write_vectored(rest).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut rest, written),
+        }
+    }
+    socket.flush().await
+}
+
+async fn read_answers(socket: impl AsyncRead + Unpin, shared: Arc<Shared>) {
+    let mut socket = BufReader::with_capacity(16 << 10, socket);
+    let (mut answered, mut spare) = (0_u64, Vec::new());
+    let why = loop {
+        let frame = match read_frame(&mut socket, &mut spare).await {
+            Ok(Some(frame)) => frame,
+            Ok(None) => break End::Closed(hung_up(answered, shared.logs_in).to_owned()),
+            Err(why) => break why,
+        };
+        let Some(correlation) = frame.first_chunk::<4>().copied().map(i32::from_be_bytes) else {
+            break End::Closed("a frame without a correlation id".to_owned());
+        };
+        let Some(awaited) = shared.lock().answers.remove(&correlation) else {
+            let reason = format!("a response with the unknown correlation id {correlation}");
+            break End::Closed(reason);
+        };
+        answered += 1;
+        // Whoever asked may have stopped waiting.
+        awaited.by.send(frame).ok();
+    };
+    shared.end(why);
+}
+
+/// Brokers that want more than they get hang up without a word. The first answer says which versions they speak, and
+/// everybody gets it.
+fn hung_up(answered: u64, logs_in: bool) -> &'static str {
+    match answered {
+        0 => "the broker closed it before its first response; it may expect TLS",
+        1 if !logs_in => {
+            "the broker closed it at the first request; it may require SASL authentication"
+        }
+        _ => "the broker closed it",
+    }
+}
+
+fn is_end(error: &io::Error) -> bool {
+    use io::ErrorKind as Kind;
+    matches!(error.kind(), Kind::UnexpectedEof | Kind::ConnectionReset)
+}
+
+/// Reads one frame without its size. `None` if the connection has ended before it.
+///
+/// `spare` keeps the buffers of large frames, which are reused once nothing refers to them. A small frame frees them.
+async fn read_frame(
+    socket: &mut (impl AsyncRead + Unpin),
+    spare: &mut Vec<BytesMut>,
+) -> Result<Option<Bytes>, End> {
+    let mut prefix = [0; SIZE_BYTES];
+    match socket.read_exact(&mut prefix).await {
+        Ok(_) => {}
+        // It is a reset if the broker had not read all that was sent.
+        Err(error) if is_end(&error) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    }
+    let size = check_size(prefix, RESPONSE_BYTES_MAX).map_err(not_kafka)?;
+    let mut frame = buffer_for(size, spare);
+    let mut body = socket.take(size as u64);
+    while frame.len() < size {
+        if body.read_buf(&mut frame).await? == 0 {
+            let reason = "the broker closed it in the middle of a response";
+            return Err(End::Closed(reason.to_owned()));
+        }
+    }
+    let filled = frame.split().freeze();
+    if (LARGE_FRAME_BYTES..=SPARE_FRAME_BYTES_MAX).contains(&size) {
+        spare.insert(0, frame);
+        spare.truncate(SPARE_BUFFERS_MAX);
+    }
+    Ok(Some(filled))
+}
+
+fn buffer_for(size: usize, spare: &mut Vec<BytesMut>) -> BytesMut {
+    if size < LARGE_FRAME_BYTES {
+        spare.clear();
+        BytesMut::with_capacity(size)
+    } else if let Some(free) = spare.iter_mut().position(|buffer| buffer.try_reclaim(size)) {
+        spare.remove(free)
+    } else {
+        BytesMut::with_capacity((size + size / 8).min(READ_AHEAD_BYTES))
+    }
+}
+
+fn not_kafka(error: FrameError) -> End {
+    let what = match error {
+        FrameError::Tls => return End::Tls(TlsError::Expected),
+        FrameError::Http => "the peer is an HTTP server".to_owned(),
+        other => other.to_string(),
+    };
+    End::Closed(format!("not Kafka's protocol: {what}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frame_larger_than_the_limit_is_not_read() {
+        let mut bytes: &[u8] = &[0x7f, 0xff, 0xff, 0xff, 0];
+        let error = format!(
+            "{:?}",
+            read_frame(&mut bytes, &mut Vec::new()).await.unwrap_err()
+        );
+        assert!(error.contains("limit"), "{error}");
+        let mut cut: &[u8] = &[0, 0, 0, 9, 1, 2];
+        let error = format!(
+            "{:?}",
+            read_frame(&mut cut, &mut Vec::new()).await.unwrap_err()
+        );
+        assert!(error.contains("middle"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn an_answer_that_does_not_come_closes_the_connection_also_if_nobody_waits() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await;
+        let stream = Stream::Plain(stream.unwrap());
+        let link = Arc::new(Link::new("a".into(), "c".into(), stream, false));
+        let request = logd_proto::messages::HeartbeatRequest::default();
+        let long = Duration::from_secs(60);
+        drop(link.start(&request, 0, long).await.unwrap());
+        assert!(!link.is_closed(), "there is time left");
+        let timeout = Duration::from_millis(20);
+        drop(link.start(&request, 0, timeout).await.unwrap());
+        tokio::time::sleep(timeout * 2).await;
+        assert!(link.is_closed());
+    }
+
+    #[test]
+    fn an_announced_length_allocates_at_most_4_mib() {
+        assert!(buffer_for(RESPONSE_BYTES_MAX, &mut Vec::new()).capacity() <= 4 << 20);
+    }
+
+    #[tokio::test]
+    async fn a_large_buffer_is_reused_only_when_its_frame_is_dropped() {
+        let frame = |fill| {
+            [
+                &(LARGE_FRAME_BYTES as u32).to_be_bytes()[..],
+                &vec![fill; LARGE_FRAME_BYTES],
+            ]
+            .concat()
+        };
+        let (frames, mut spare) = ([1, 2, 3].map(frame).concat(), Vec::new());
+        let mut socket = frames.as_slice();
+        let mut read = async || read_frame(&mut socket, &mut spare).await.unwrap().unwrap();
+        let (held, dropped) = (read().await, read().await.as_ptr());
+        assert_eq!(read().await.as_ptr(), dropped);
+        assert!(held.iter().all(|byte| *byte == 1));
+    }
+
+    #[tokio::test]
+    async fn no_byte_waits_for_the_next_request() {
+        let mut socket = tokio::io::BufWriter::new(Vec::new());
+        let request = [Bytes::from_static(b"who "), Bytes::from_static(b"leads?")];
+        write(&mut socket, &request).await.unwrap();
+        assert_eq!(socket.get_ref(), b"who leads?");
+    }
+
+    #[tokio::test]
+    async fn partial_writes_continue_in_the_middle_of_a_chunk() {
+        let (mut socket, mut peer) = tokio::io::duplex(3);
+        let request = ["a", "bcdefgh", "ij"].map(Bytes::from);
+        let mut received = [0; 10];
+        tokio::try_join!(write(&mut socket, &request), peer.read_exact(&mut received)).unwrap();
+        assert_eq!(&received, b"abcdefghij");
+    }
+
+    #[tokio::test]
+    async fn an_alert_instead_of_an_answer_is_a_broker_that_expects_tls() {
+        let mut alert: &[u8] = &[0x15, 3, 3, 0, 2, 2, 40];
+        let error = read_frame(&mut alert, &mut Vec::new()).await.unwrap_err();
+        assert!(matches!(error, End::Tls(TlsError::Expected)), "{error:?}");
+    }
+}

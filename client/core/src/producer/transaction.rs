@@ -1,0 +1,407 @@
+//! Records of several partitions, and how far a group has read, that are committed together or not at all.
+//!
+//! Promise: a producer has one transaction at a time, and [`Transaction::commit`] or [`Transaction::abort`] ends it. Whoever
+//! begins with the same id later is the only one from then on. Each transaction has an epoch of its own (KIP-890): what arrives
+//! late cannot get into the next one.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use logd_proto::messages::{EndTxnRequest, InitProducerIdRequest};
+use logd_proto::{ErrorCode, message};
+use tokio::runtime::Handle;
+use tokio::sync::Mutex;
+
+use super::lane::Identity;
+use super::scope::Scope;
+use super::{Acks, Delivery, Producer, ProducerBuilder};
+use crate::cluster::{Cluster, Purpose, cap};
+use crate::consumer::group::GroupConsumer;
+use crate::error::{DeliveryError, SendError, TransactionError};
+use crate::record::Record;
+
+const LOG_TARGET: &str = "logd_client::producer::transaction";
+
+/// The feature by which a cluster says that it has the newer rules, and the level from which on it does.
+const FEATURE: (&str, i16) = ("transaction.version", 2);
+
+/// Builds a [`TransactionalProducer`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct TransactionalProducerBuilder {
+    producer: ProducerBuilder,
+    id: Arc<str>,
+    timeout: Duration,
+}
+
+impl ProducerBuilder {
+    /// Makes the producer transactional (`transactional.id`). Reuse the id after a restart: the previous instance's
+    /// open transaction is then aborted, and that instance is fenced if it is still running.
+    ///
+    /// A transactional producer is always idempotent and uses [`Acks::All`].
+    pub fn transactional(self, id: impl Into<String>) -> TransactionalProducerBuilder {
+        TransactionalProducerBuilder {
+            producer: self,
+            id: id.into().into(),
+            timeout: Duration::from_secs(60),
+        }
+    }
+}
+
+impl TransactionalProducerBuilder {
+    /// Sets the time after which the coordinator aborts an open transaction (`transaction.timeout.ms`). The default
+    /// is 1 minute. A crashed producer blocks `read_committed` consumers for this long unless it restarts sooner.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Initializes the transactional id, like Kafka's `initTransactions`. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// Returns [`TransactionError::Unsupported`] if the cluster lacks `transaction.version` 2, which Kafka supports
+    /// from 4.0.
+    pub async fn build(self) -> Result<TransactionalProducer, TransactionError> {
+        let coordinator = Coordinator {
+            cluster: Arc::clone(&self.producer.cluster),
+            id: Arc::clone(&self.id),
+            timeout: self.timeout,
+        };
+        let identity = coordinator.begin(None).await?;
+        let scope = Arc::new(Scope::new(self.id, identity));
+        let mut producer = self.producer.idempotence(true).acks(Acks::All);
+        let patience = &mut producer.options.retry.give_up_after;
+        // A record that arrives later is refused anyway.
+        *patience = self.timeout.min(*patience);
+        let manager = Arc::new(TransactionManager {
+            producer: producer.start(Some(Arc::clone(&scope))),
+            scope,
+            coordinator,
+            begun: Mutex::new(0),
+        });
+        Ok(TransactionalProducer { manager })
+    }
+}
+
+/// Sends records in transactions. To consume and produce in one transaction, use a [`Processor`](crate::Processor).
+///
+/// ```no_run
+/// # async fn transfer(client: logd_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// use logd_client::Record;
+///
+/// let mut producer = client.producer().transactional("transfers-1").build().await?;
+/// let transaction = producer.begin().await?;
+/// // The commit fails if a record was not stored, so the deliveries can be dropped.
+/// drop(transaction.send("debits", Record::value("42").key("ann")).await?);
+/// drop(transaction.send("credits", Record::value("42").key("bob")).await?);
+/// transaction.commit().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct TransactionalProducer {
+    manager: Arc<TransactionManager>,
+}
+
+/// What a producer shares with the task that aborts a dropped transaction.
+#[derive(Debug)]
+struct TransactionManager {
+    producer: Producer,
+    scope: Arc<Scope>,
+    coordinator: Coordinator,
+    /// The number of the latest transaction. Locked while a dropped one is aborted.
+    begun: Mutex<u64>,
+}
+
+impl TransactionalProducer {
+    /// Begins a transaction, after aborting a previous one that was dropped while open.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the next call completes the remaining steps.
+    ///
+    /// # Errors
+    /// Fails if the previous transaction cannot be ended. [`TransactionError::Fenced`] and an
+    /// [expired id](TransactionError::is_id_expired) are fatal for this producer.
+    pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
+        let mut begun = self.manager.begun.lock().await;
+        self.manager.abort().await?;
+        *begun += 1;
+        Ok(Transaction {
+            manager: &self.manager,
+            guard: AbortOnDrop {
+                manager: Some(Arc::clone(&self.manager)),
+                number: *begun,
+            },
+        })
+    }
+
+    pub(crate) async fn abort(&self) -> Result<(), TransactionError> {
+        let _exclusive = self.manager.begun.lock().await;
+        self.manager.abort().await
+    }
+}
+
+impl TransactionManager {
+    async fn abort(&self) -> Result<(), TransactionError> {
+        if !self.scope.is_open() {
+            return Ok(());
+        }
+        // What still waits need not be sent.
+        self.scope.fail(&DeliveryError::Aborted);
+        self.producer.flush().await;
+        let next = match self.end(false).await {
+            // It is over already: it took too long, or the answer to its end was lost. If somebody else has begun with
+            // this id, the next question is refused, too.
+            Err(TransactionError::Fenced { .. }) => self.begin_anew().await?,
+            Err(error) if error.kafka_code() == Some(ErrorCode::InvalidTxnState) => {
+                self.begin_anew().await?
+            }
+            ended => ended?,
+        };
+        self.scope.renew(next);
+        Ok(())
+    }
+
+    async fn commit(&self) -> Result<(), TransactionError> {
+        if !self.producer.settle().await {
+            self.scope.fail(&DeliveryError::Closed);
+        }
+        if let Some(error) = self.scope.failed() {
+            if let Err(error) = self.abort().await {
+                tracing::debug!(target: LOG_TARGET, %error, "the next transaction will abort this one");
+            }
+            return Err(TransactionError::Aborted(error));
+        }
+        if self.scope.is_open() {
+            self.scope.renew(self.end(true).await?);
+        }
+        Ok(())
+    }
+
+    async fn end(&self, commits: bool) -> Result<Identity, TransactionError> {
+        let (coordinator, identity) = (&self.coordinator, self.scope.identity());
+        let doubt = OnceLock::new();
+        let end = || coordinator.end(identity, commits, &doubt);
+        let ended = coordinator.cluster.retrying(end).await;
+        ended.map_err(|error| match doubt.into_inner() {
+            // That attempt may have ended it, whatever was said to the later ones.
+            Some(doubt) if commits => {
+                tracing::debug!(target: LOG_TARGET, %error, "result of retrying a commit whose outcome was unknown");
+                doubt
+            }
+            _ => error,
+        })
+    }
+
+    async fn begin_anew(&self) -> Result<Identity, TransactionError> {
+        self.coordinator.begin(Some(self.scope.identity())).await
+    }
+}
+
+/// An open transaction.
+///
+/// A dropped transaction is never committed. It is aborted in the background, or else by the producer's next
+/// [`begin`](TransactionalProducer::begin).
+#[derive(Debug)]
+#[must_use = "a transaction that is dropped is not committed"]
+pub struct Transaction<'a> {
+    manager: &'a TransactionManager,
+    guard: AbortOnDrop,
+}
+
+/// Borrows nothing: with `Drop` on [`Transaction`] itself, the producer would stay borrowed to the end of the scope.
+#[derive(Debug)]
+struct AbortOnDrop {
+    manager: Option<Arc<TransactionManager>>,
+    number: u64,
+}
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        let open = self
+            .manager
+            .take()
+            .filter(|manager| manager.scope.is_open());
+        let (Some(manager), Ok(runtime)) = (open, Handle::try_current()) else {
+            return;
+        };
+        let number = self.number;
+        runtime.spawn(async move {
+            let begun = manager.begun.lock().await;
+            if *begun == number
+                && let Err(error) = manager.abort().await
+            {
+                tracing::debug!(target: LOG_TARGET, %error, "the next transaction will abort the dropped one");
+            }
+        });
+    }
+}
+
+impl Transaction<'_> {
+    /// Buffers a record, like [`Producer::send`]. The [`Delivery`] may be dropped, because
+    /// [`commit`](Transaction::commit) fails if any record was not acknowledged.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: a dropped future has not buffered the record.
+    ///
+    /// # Errors
+    /// See [`Producer::send`]. The other records can still be committed.
+    pub async fn send(&self, topic: &str, record: Record) -> Result<Delivery, SendError> {
+        let delivery = self.manager.producer.send(topic, record).await?;
+        self.manager.scope.open();
+        Ok(delivery)
+    }
+
+    /// Adds the consumer's positions to the transaction, like Kafka's `sendOffsetsToTransaction`. They cover all
+    /// records that the consumer has returned.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the transaction can only be aborted.
+    ///
+    /// # Errors
+    /// Fails if a rebalance has revoked the consumer's partitions. The transaction can then only be aborted.
+    pub async fn commit_offsets(&self, consumer: &GroupConsumer) -> Result<(), TransactionError> {
+        if !consumer.has_offsets() {
+            return Ok(());
+        }
+        let scope = &self.manager.scope;
+        let doubt = Doubt(Some(scope));
+        scope.open();
+        let Identity { id, epoch } = scope.identity();
+        consumer.commit_within(&scope.id, (id, epoch)).await?;
+        doubt.clear();
+        Ok(())
+    }
+
+    /// Commits atomically: `read_committed` consumers see all of the transaction or none of it.
+    ///
+    /// # Cancel safety
+    /// If cancelled, the transaction may or may not be committed.
+    ///
+    /// # Errors
+    /// Returns [`TransactionError::Aborted`] if a write failed; nothing was committed. If
+    /// [`is_uncertain`](TransactionError::is_uncertain) is true for the error, the transaction may have been
+    /// committed.
+    pub async fn commit(mut self) -> Result<(), TransactionError> {
+        let outcome = self.manager.commit().await;
+        self.guard.manager = None;
+        outcome
+    }
+
+    /// Aborts the transaction; `read_committed` consumers never see its records.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: the transaction is not committed.
+    ///
+    /// # Errors
+    /// Fails if the coordinator could not be notified. The transaction is still aborted, at the latest when it times
+    /// out.
+    pub async fn abort(mut self) -> Result<(), TransactionError> {
+        let outcome = self.manager.abort().await;
+        self.guard.manager = None;
+        outcome
+    }
+}
+
+/// Whether offsets belong to the transaction is not known; without an answer it must not be committed.
+struct Doubt<'a>(Option<&'a Scope>);
+
+impl Doubt<'_> {
+    fn clear(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Doubt<'_> {
+    fn drop(&mut self) {
+        if let Some(scope) = self.0 {
+            scope.fail(&DeliveryError::NoOffsets);
+        }
+    }
+}
+
+/// The broker that decides about the transactions of an id.
+#[derive(Clone, Debug)]
+struct Coordinator {
+    cluster: Arc<Cluster>,
+    id: Arc<str>,
+    timeout: Duration,
+}
+
+impl Coordinator {
+    /// Gets an identity for the next transaction. Without a known one, everybody else who has this id is refused from then on.
+    async fn begin(&self, known: Option<Identity>) -> Result<Identity, TransactionError> {
+        self.cluster.retrying(|| self.begin_once(known)).await
+    }
+
+    async fn begin_once(&self, known: Option<Identity>) -> Result<Identity, TransactionError> {
+        let timeout = self.cluster.settings.request_timeout;
+        let any = self.cluster.any_connection().await?;
+        if any.feature(FEATURE.0, timeout).await? < FEATURE.1 {
+            // A cluster that has just begun has no coordinators yet, and says so.
+            return match self.cluster.coordinator_of_transactions(&self.id).await {
+                Err(error) if error.is_retriable() => Err(error.into()),
+                _ => Err(TransactionError::Unsupported),
+            };
+        }
+        let Identity { id, epoch } = known.unwrap_or(Identity { id: -1, epoch: -1 });
+        let request = message!(InitProducerIdRequest {
+            transactional_id: Some((&*self.id).into()),
+            transaction_timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX),
+            producer_id: id,
+            producer_epoch: epoch,
+        });
+        let addr = self.cluster.coordinator_of_transactions(&self.id).await?;
+        let connection = self.cluster.connection_to(&addr, Purpose::General).await?;
+        let response = connection.call(&request, cap::NEWEST, timeout).await?;
+        self.check(response.error_code)?;
+        Ok(Identity {
+            id: response.producer_id,
+            epoch: response.producer_epoch,
+        })
+    }
+
+    /// Ends a transaction; returns the identity for the next one. Notes in `doubt` an error after which it may have ended
+    /// all the same.
+    async fn end(
+        &self,
+        now: Identity,
+        committed: bool,
+        doubt: &OnceLock<TransactionError>,
+    ) -> Result<Identity, TransactionError> {
+        let request = message!(EndTxnRequest {
+            transactional_id: (&*self.id).into(),
+            producer_id: now.id,
+            producer_epoch: now.epoch,
+            committed,
+        });
+        let addr = self.cluster.coordinator_of_transactions(&self.id).await?;
+        let connection = self.cluster.connection_to(&addr, Purpose::General).await?;
+        let timeout = self.cluster.settings.request_timeout;
+        let sent = connection.start(&request, cap::NEWEST, timeout).await?;
+        let answer = sent.wait().await.map_err(TransactionError::from);
+        let ended = answer.and_then(|response| {
+            self.check(response.error_code)?;
+            Ok(Identity {
+                id: response.producer_id,
+                epoch: response.producer_epoch,
+            })
+        });
+        ended.inspect_err(|error| {
+            if error.is_uncertain() {
+                doubt.get_or_init(|| error.clone());
+            }
+        })
+    }
+
+    fn check(&self, code: i16) -> Result<(), TransactionError> {
+        let id = Arc::clone(&self.id);
+        match ErrorCode::from_code(code) {
+            ErrorCode::None => Ok(()),
+            ErrorCode::ProducerFenced | ErrorCode::InvalidProducerEpoch => {
+                Err(TransactionError::Fenced { id })
+            }
+            code => Err(TransactionError::Refused { id, code }),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Kafka requests as they are, and other internals that mirroring and `logd-client-tools` need.
+//! Not a stable interface.
+
+use std::time::Duration;
+
+use logd_proto::api::served::ApiKey;
+use logd_proto::messages::{MetadataResponse, RequestResponsePair};
+
+use crate::connection::Connection;
+use crate::error::{AdminError, LoginError, RequestError};
+use crate::{Acl, Admin, Client, ClientBuilder, CommittedOffset, Login, Quota, RetryPolicy};
+
+pub use crate::producer::DELIVERY_TIMEOUT;
+
+/// The metadata of some topics, or of all, from any broker. It also refreshes the client's cache.
+///
+/// # Errors
+/// If no broker responds.
+pub async fn metadata(
+    client: &Client,
+    topics: Option<&[&str]>,
+) -> Result<MetadataResponse, RequestError> {
+    client.cluster.metadata(topics).await
+}
+
+/// The number of ACLs that `logctl export` carries, and descriptions of the others.
+///
+/// # Errors
+/// If the cluster has no authorizer, or refuses the request.
+pub async fn count_acls(client: &Client) -> Result<(usize, Vec<String>), AdminError> {
+    let mut omitted = Vec::new();
+    let acls = client.admin().describe_acls(&mut omitted).await?;
+    Ok((acls.len(), omitted))
+}
+
+/// The ACLs that [`Acl`] can express. Descriptions of the others are added to `omitted`.
+///
+/// # Errors
+/// As [`count_acls`].
+pub async fn describe_acls(
+    admin: &Admin,
+    omitted: &mut Vec<String>,
+) -> Result<Vec<Acl>, AdminError> {
+    admin.describe_acls(omitted).await
+}
+
+/// The quotas that [`Quota`] can express. Descriptions of the others are added to `omitted`.
+///
+/// # Errors
+/// If the cluster refuses the request.
+pub async fn describe_quotas(
+    admin: &Admin,
+    omitted: &mut Vec<String>,
+) -> Result<Vec<Quota>, AdminError> {
+    admin.describe_quotas(omitted).await
+}
+
+/// The policy that [`ClientBuilder::retry`] has set.
+pub fn retry_policy(builder: &ClientBuilder) -> RetryPolicy {
+    builder.retry
+}
+
+/// The SASL user of this client.
+pub fn user(admin: &Admin) -> Option<&str> {
+    let login = admin.cluster.settings.login.as_ref()?;
+    Some(login.user_and_password().0)
+}
+
+/// Whether the first reachable broker accepts these credentials. `None` if authentication fails for another reason.
+pub async fn accepts_login(admin: &Admin, login: Login) -> Option<bool> {
+    let mut settings = admin.cluster.settings.clone();
+    settings.login = Some(login);
+    for broker in admin.cluster.brokers() {
+        match Box::pin(Connection::open(&broker.addr, &settings)).await {
+            Ok(_) => return Some(true),
+            Err(RequestError::Login { source, .. }) => {
+                return matches!(source, LoginError::Refused { .. }).then_some(false);
+            }
+            Err(_) => {}
+        }
+    }
+    None
+}
+
+/// A group's committed offsets, each with its leader epoch.
+///
+/// # Errors
+/// If the coordinator does not respond, or refuses the request.
+pub async fn group_offsets(
+    client: &Client,
+    group: &str,
+) -> Result<Vec<(CommittedOffset, i32)>, AdminError> {
+    let admin = client.admin();
+    let fetch = || admin.group_offsets_once(group);
+    client.cluster.retrying(fetch).await
+}
+
+/// Commits offsets with a leader epoch.
+///
+/// # Errors
+/// If the group has members, or as [`group_offsets`].
+pub async fn set_group_offsets(
+    client: &Client,
+    group: &str,
+    offsets: &[CommittedOffset],
+    leader_epoch: i32,
+) -> Result<(), AdminError> {
+    let admin = client.admin();
+    let commit = admin.set_group_offsets_with_epoch(group, offsets, leader_epoch);
+    commit.await
+}
+
+/// A connection that is neither shared nor reopened, so its owner notices every restart of the broker.
+#[derive(Debug)]
+pub struct RawConnection {
+    connection: Connection,
+    timeout: Duration,
+}
+
+impl RawConnection {
+    /// # Errors
+    /// If the broker is not in the client's last metadata, is unreachable, or refuses the login.
+    pub async fn open(client: &Client, broker: i32) -> Result<Self, RequestError> {
+        let known = client
+            .cluster
+            .brokers()
+            .into_iter()
+            .find(|b| b.id == broker);
+        let known = known.ok_or_else(|| RequestError::NoBroker {
+            tried: vec![format!("broker {broker}, whose address is unknown")],
+        })?;
+        let settings = &client.cluster.settings;
+        Ok(Self {
+            connection: Box::pin(Connection::open(&known.addr, settings)).await?,
+            timeout: settings.request_timeout,
+        })
+    }
+
+    /// Whether the broker serves this version.
+    pub fn supports(&self, api: ApiKey, version: i16) -> bool {
+        self.connection
+            .version(api, version)
+            .is_ok_and(|common| common == version)
+    }
+
+    /// Like [`call`](Self::call), but returns once the request is queued, so that requests can be pipelined in order.
+    ///
+    /// # Errors
+    /// If the connection is closed, or the broker does not serve the request.
+    pub async fn start<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        version_max: i16,
+    ) -> Result<impl Future<Output = Result<R::Response, RequestError>> + use<R>, RequestError>
+    {
+        let queued = self.connection.start(request, version_max, self.timeout);
+        Ok(queued.await?.wait())
+    }
+
+    /// Uses the highest common version up to `version_max`.
+    ///
+    /// # Errors
+    /// If there is no valid response within the client's request timeout.
+    pub async fn call<R: RequestResponsePair>(
+        &self,
+        request: &R,
+        version_max: i16,
+    ) -> Result<R::Response, RequestError> {
+        self.connection
+            .call(request, version_max, self.timeout)
+            .await
+    }
+}

@@ -1,0 +1,73 @@
+//! What the disk takes by itself, beside what a broker made of it.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use logctl_common::failure::{Exit, Failure};
+use logd_storage::{DiskSpeed, disk_speed};
+use serde::Serialize;
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Disk {
+    synced: Vec<Synced>,
+    paced: Paced,
+    #[serde(skip)]
+    shown: String,
+}
+
+/// As fast as possible, each durable before its writer goes on.
+#[derive(Clone, Debug, Serialize)]
+struct Synced {
+    write_bytes: usize,
+    at_once: usize,
+    bytes_per_second: f64,
+}
+
+/// At a fixed rate, from when each was due.
+#[derive(Clone, Debug, Serialize)]
+struct Paced {
+    write_bytes: usize,
+    per_second: u32,
+    p50_us: u64,
+    p99_us: u64,
+    max_us: u64,
+}
+
+impl Disk {
+    /// Takes ten seconds or so.
+    pub async fn measure(dir: PathBuf) -> Result<Self, Failure> {
+        let measured = tokio::task::spawn_blocking(move || disk_speed(&dir)).await;
+        let speed = measured
+            .map_err(|error| error.to_string())
+            .and_then(|speed| speed.map_err(|error| error.to_string()));
+        speed
+            .map(|speed| Self::of(&speed))
+            .map_err(|why| Failure::new(Exit::Failed, why))
+    }
+
+    fn of(speed: &DiskSpeed) -> Self {
+        let us = |d: Duration| u64::try_from(d.as_micros()).unwrap_or(u64::MAX);
+        Self {
+            synced: (speed.synced.iter())
+                .map(|writes| Synced {
+                    write_bytes: writes.bytes,
+                    at_once: writes.depth,
+                    bytes_per_second: writes.bytes_per_second,
+                })
+                .collect(),
+            paced: Paced {
+                write_bytes: speed.paced.bytes,
+                per_second: speed.paced.per_second,
+                p50_us: us(speed.paced.median),
+                p99_us: us(speed.paced.p99),
+                max_us: us(speed.paced.longest),
+            },
+            shown: speed.to_string(),
+        }
+    }
+
+    /// Lines for people.
+    pub fn shown(&self) -> String {
+        self.shown.clone()
+    }
+}

@@ -1,0 +1,63 @@
+//! Partitions that nobody leads: whoever reads up to an end reads all others, and learns which are missing.
+
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::lookup;
+use logctl_common::output::count;
+use logd_client_core::{Admin, Client};
+
+use super::source::{self, Key};
+
+/// Most partitions that an error names.
+const NAMED_MAX: usize = 5;
+
+/// Takes out what nobody leads, and returns it, after the client has waited for leaders as long as for any answer.
+///
+/// # Errors
+/// If nothing is left that could be read.
+pub async fn take_leaderless(
+    client: &Client,
+    partitions: &mut Vec<Key>,
+) -> Result<Vec<Key>, Failure> {
+    let Err(error) = source::bounds(client, partitions).await else {
+        return Ok(Vec::new());
+    };
+    let leaderless = leaderless(&client.admin(), partitions).await?;
+    partitions.retain(|key| !leaderless.contains(key));
+    match partitions.is_empty() {
+        true => Err(error.into()),
+        false => Ok(leaderless),
+    }
+}
+
+async fn leaderless(admin: &Admin, partitions: &[Key]) -> Result<Vec<Key>, Failure> {
+    let mut names: Vec<&str> = partitions.iter().map(|(topic, _)| topic.as_str()).collect();
+    names.dedup();
+    let mut found = Vec::new();
+    for name in names {
+        let topic = lookup::topic(admin, name).await?;
+        let places = topic.partitions.into_iter();
+        let without = places.filter(|place| place.leader.is_none());
+        found.extend(without.map(|place| (name.to_owned(), place.index)));
+    }
+    found.retain(|key| partitions.contains(key));
+    Ok(found)
+}
+
+/// What is said at the end, if anything was left out.
+pub fn not_read(leaderless: &[Key]) -> Result<(), Failure> {
+    if leaderless.is_empty() {
+        return Ok(());
+    }
+    let named = leaderless.iter().take(NAMED_MAX);
+    let named: Vec<String> = named.map(|(topic, p)| format!("{topic}/{p}")).collect();
+    let more = match leaderless.len().saturating_sub(NAMED_MAX) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let all = count(leaderless.len() as u64, "partition");
+    let message = format!(
+        "{all} without a leader not read: {}{more}",
+        named.join(", ")
+    );
+    Err(Failure::new(Exit::Failed, message).hint("run `logctl cluster health` to find the cause"))
+}

@@ -1,0 +1,176 @@
+//! `logctl consume`: records to stdout, as they come.
+//!
+//! Promise: what a member of a group has printed is committed when it ends, and nothing more.
+//! Ctrl-C leaves the group, so that the others need not wait for it.
+
+mod csv;
+mod format;
+mod look;
+
+pub mod offset;
+mod share;
+mod source;
+
+mod added;
+mod ends;
+mod led;
+mod reading;
+pub mod tail;
+
+use clap::Args;
+use ends::Until;
+use format::Template;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::lookup;
+use logctl_common::output::count;
+use logctl_common::signals::{Signals, reader_gone};
+use logd_client_core::{Client, TopicInfo};
+use logd_client_tools::inspect::times;
+use look::Look;
+use offset::Begin;
+use reading::Reading;
+use source::Source;
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Topics to consume
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Join this consumer group (group.id): share its partitions, resume from its committed offsets and commit
+    #[arg(short, long)]
+    group: Option<String>,
+    /// Join this share group: take records as from a work queue, and accept each once it is printed
+    #[arg(long, value_name = "GROUP")]
+    #[arg(conflicts_with_all = ["group", "offset", "from_beginning", "partitions", "until_end", "until", "committed"])]
+    share_group: Option<String>,
+    /// Start position: start, end, an offset, -N for the last N records of each partition, or a time such as -1h,
+    /// 2026-12-17 or '2026-12-17 10:00'. With --group it applies only to partitions without a committed offset
+    /// (auto.offset.reset)
+    #[arg(
+        long,
+        value_name = "WHERE",
+        default_value = "start",
+        allow_hyphen_values = true
+    )]
+    offset: Begin,
+    /// Same as --offset start, which is the default
+    #[arg(long, conflicts_with = "offset")]
+    from_beginning: bool,
+    /// Exit after this many records
+    #[arg(short = 'n', long = "count", value_name = "COUNT")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+    /// Record format: %t topic, %p partition, %o offset, %k key, %v value, %h headers, %d date and time, %T Unix
+    /// time in milliseconds, %K key length, %S value length, \n \t \xNN
+    #[arg(
+        short,
+        long,
+        value_name = "FORMAT",
+        default_value = "%v\\n",
+        hide_default_value = true
+    )]
+    #[arg(allow_hyphen_values = true)]
+    format: Template,
+    /// Only this partition; may be repeated
+    #[arg(short, long = "partition", value_name = "N", conflicts_with = "group")]
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    partitions: Vec<i32>,
+    /// Exit at the end offsets that the partitions had at startup
+    #[arg(short = 'e', long)]
+    until_end: bool,
+    /// Stop position: end (at startup), an offset, -N for all but the last N records of each partition, or a time.
+    /// Waits for a future offset or time unless -e is also given
+    #[arg(
+        long,
+        value_name = "WHERE",
+        allow_hyphen_values = true,
+        conflicts_with = "group"
+    )]
+    until: Option<Begin>,
+    /// Skip aborted transactions and wait for open ones to end (isolation.level=read_committed)
+    #[arg(long)]
+    committed: bool,
+    /// Do not escape control characters when printing to a terminal
+    #[arg(long)]
+    raw: bool,
+}
+
+pub(crate) async fn run(context: &Context, mut options: Options) -> Result<Exit, Failure> {
+    if options.from_beginning {
+        options.offset = Begin::Start;
+    }
+    let out = context.out;
+    let client = context.connect().await?;
+    let topics = topics(&client, &options.topics).await?;
+    if let Some(group) = &options.share_group {
+        let output = (Look::new(context, options.format, options.raw), out);
+        return share::run(&client, (group, &options.topics), options.count, output).await;
+    }
+    let mut partitions = source::wanted(&topics, &options.partitions)?;
+    let has_end = options.until_end || options.until.is_some();
+    let leaderless = match options.group.is_none() && has_end {
+        true => led::take_leaderless(&client, &mut partitions).await?,
+        // Who reads on gets the records when somebody leads again.
+        false => Vec::new(),
+    };
+    if let Begin::Time(at) = options.offset {
+        out.note(&format!("from {}", times::shown(at)));
+    }
+    if let Some(Begin::Time(at)) = options.until {
+        out.note(&format!("until {}", times::shown(at)));
+    }
+    let until = Until {
+        at: options.until,
+        end: options.until_end,
+        committed: options.committed,
+    };
+    let mut source = Source::open(&client, &partitions, &options).await?;
+    let look = Look::new(context, options.format, options.raw);
+    let mut reading = Reading::new(&client, look, out);
+    if options.group.is_none() && options.partitions.is_empty() {
+        reading.watch_for_partitions(&source::wanted(&topics, &[])?);
+    }
+    let mut signals = Signals::listen();
+    let read = async {
+        reading.begin()?;
+        reading
+            .all(&mut source, options.count, until, &partitions)
+            .await
+    };
+    let end = tokio::select! {
+        end = read => end,
+        exit = signals.next() => Ok(exit),
+        () = reader_gone() => Err(Failure::ClosedPipe),
+    };
+    let arrived = !matches!(end, Err(Failure::ClosedPipe));
+    let closed = tokio::select! {
+        closed = source.close(arrived) => closed,
+        // Who interrupts twice does not want to wait.
+        exit = signals.next() => return Ok(exit),
+    };
+    if arrived {
+        out.note(&format!("read {}", count(reading.records, "record")));
+    }
+    if let (Err(failure), Some(group)) = (&end, &options.group)
+        && failure.has_code(logd_client_core::ErrorCode::InconsistentGroupProtocol)
+        && let Ok(details) = client.admin().describe_group_details(group).await
+        && details.protocol_type == "share"
+    {
+        let wrong_type = Failure::new(failure.exit(), format!("group {group:?} is a share group"));
+        return Err(wrong_type.hint("use --share-group instead of --group"));
+    }
+    let exit = end?;
+    closed.map_err(|error| Failure::from(error).hint("the last records may be delivered again"))?;
+    led::not_read(&leaderless)?;
+    Ok(exit)
+}
+
+/// Topics that must be there.
+async fn topics(client: &Client, names: &[String]) -> Result<Vec<TopicInfo>, Failure> {
+    let mut topics = Vec::new();
+    for name in names {
+        topics.push(lookup::topic(&client.admin(), name).await?);
+    }
+    Ok(topics)
+}

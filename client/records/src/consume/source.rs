@@ -1,0 +1,223 @@
+//! Where records come from: partitions of one's own choice, or a share in a group.
+//!
+//! Promise: at most as many records as asked for count as read, so that a group goes on exactly
+//! after what was printed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use logctl_common::failure::Failure;
+use logctl_common::lookup;
+use logd_client_core::error::ConsumeError;
+use logd_client_core::{
+    Admin, Client, ConsumedRecord, Consumer, GroupConsumer, OffsetAt, StartAt, TopicInfo,
+};
+
+use super::Options;
+use super::offset::Begin;
+
+/// How often a member commits what it has printed.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often to check whether everything is read, while nothing arrives.
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A topic and one of its partitions.
+pub type Key = (String, i32);
+
+#[allow(
+    clippy::large_enum_variant,
+    reason = "one per process: boxing the larger one would only add a word to read"
+)]
+pub enum Source {
+    Alone(Consumer),
+    Member(GroupConsumer),
+}
+
+impl Source {
+    pub async fn open(
+        client: &Client,
+        partitions: &[Key],
+        options: &Options,
+    ) -> Result<Source, Failure> {
+        let Some(group) = &options.group else {
+            return alone(client, partitions, options.offset, options.committed).await;
+        };
+        let Some(start) = options.offset.of_group() else {
+            let failure = Failure::usage("with --group, --offset must be start, end or a time");
+            return Err(failure.hint("omit --group to read from an offset"));
+        };
+        let mut member = client
+            .group_consumer(group)
+            .subscribe(&options.topics)
+            .start_at(start)
+            .auto_commit(COMMIT_INTERVAL);
+        if options.committed {
+            member = member.read_committed();
+        }
+        Ok(Source::Member(member.build().await?))
+    }
+
+    /// Each partition from an offset on.
+    pub fn at(client: &Client, offsets: &BTreeMap<Key, i64>) -> Source {
+        let mut consumer = client.consumer().build();
+        for ((topic, partition), offset) in offsets {
+            consumer.assign(topic, *partition, StartAt::Offset(*offset));
+        }
+        Source::Alone(consumer)
+    }
+
+    /// Also reads a new partition, from its first record. A group assigns new partitions itself.
+    pub fn add(&mut self, key: &Key) {
+        if let Source::Alone(consumer) = self {
+            consumer.assign(&key.0, key.1, StartAt::Start);
+        }
+    }
+
+    /// Reads a partition no further. A group decides for itself what its members read.
+    pub fn leave_out(&mut self, key: &Key) {
+        if let Source::Alone(consumer) = self {
+            consumer.unassign(&key.0, key.1);
+        }
+    }
+
+    /// Why a partition cannot be read at the moment.
+    pub fn trouble(&self) -> Option<&ConsumeError> {
+        match self {
+            Source::Alone(consumer) => consumer.trouble(),
+            Source::Member(member) => member.trouble(),
+        }
+    }
+
+    /// Becomes a member, which takes as long as the group takes to come together.
+    pub async fn join(&mut self) -> Result<(), ConsumeError> {
+        match self {
+            Source::Alone(_) => Ok(()),
+            Source::Member(member) => member.join().await,
+        }
+    }
+
+    /// At most `limit` records; none when nothing came for a while.
+    ///
+    /// # Cancel safety
+    /// Safe, as the consumers are.
+    pub async fn next(&mut self, limit: usize) -> Result<Vec<ConsumedRecord>, ConsumeError> {
+        let next = async {
+            match self {
+                Source::Alone(consumer) => consumer.next_batch_of(limit).await,
+                Source::Member(member) => member.next_batch_of(limit).await,
+            }
+        };
+        let next = tokio::time::timeout(LOOK_INTERVAL, next);
+        next.await.unwrap_or_else(|_| Ok(Vec::new()))
+    }
+
+    /// Whether everything below `ends` is read in the partitions that are ours.
+    pub fn is_behind(&self, ends: &BTreeMap<Key, i64>) -> bool {
+        self.assignment().iter().all(|key| {
+            let end = ends.get(key).copied().unwrap_or(0);
+            end == 0 || self.position(key).is_some_and(|at| at >= end)
+        })
+    }
+
+    fn assignment(&self) -> Vec<Key> {
+        match self {
+            Source::Alone(consumer) => consumer.assignment(),
+            Source::Member(member) => member.assignment(),
+        }
+    }
+
+    fn position(&self, key: &Key) -> Option<i64> {
+        match self {
+            Source::Alone(consumer) => consumer.position(&key.0, key.1),
+            Source::Member(member) => member.position(&key.0, key.1),
+        }
+    }
+
+    /// Leaves a group. Commits first, unless the records that were read last were not written out.
+    pub async fn close(self, arrived: bool) -> Result<(), ConsumeError> {
+        match self {
+            Source::Alone(_) => Ok(()),
+            Source::Member(member) if arrived => member.close().await,
+            Source::Member(member) => member.leave().await,
+        }
+    }
+}
+
+/// Partitions of one's own choice; all records, or the committed ones only.
+pub async fn alone(
+    client: &Client,
+    wanted: &[Key],
+    begin: Begin,
+    committed: bool,
+) -> Result<Source, Failure> {
+    let (starts, ends) = bounds(client, wanted).await?;
+    let at_time = match begin {
+        Begin::Time(at) => offsets(&client.admin(), wanted, OffsetAt::Timestamp(at)).await?,
+        _ => BTreeMap::new(),
+    };
+    let bounds = |key: &Key| {
+        let (start, end) = (starts.get(key).copied(), ends.get(key).copied());
+        (start.unwrap_or(0), end.unwrap_or(0))
+    };
+    let consumer = client.consumer();
+    let mut consumer = match committed {
+        true => consumer.read_committed().build(),
+        false => consumer.build(),
+    };
+    for key in wanted {
+        let (start, end) = bounds(key);
+        let begins = begin.within(start, end, at_time.get(key).copied());
+        let begins = begins.map_err(|why| {
+            let failure = Failure::not_found(format!("{}/{}: {why}", key.0, key.1));
+            let has = |other: &&Key| {
+                let (start, end) = bounds(other);
+                other.0 == key.0 && begin.is_within(start, end)
+            };
+            match wanted.iter().find(has) {
+                Some(other) => {
+                    failure.hint(format!("-p {} reads only a partition that has it", other.1))
+                }
+                None => failure,
+            }
+        })?;
+        consumer.assign(&key.0, key.1, begins);
+    }
+    Ok(Source::Alone(consumer))
+}
+
+/// All partitions of the topics, or those chosen.
+pub fn wanted(topics: &[TopicInfo], chosen: &[i32]) -> Result<Vec<Key>, Failure> {
+    let mut wanted = Vec::new();
+    for topic in topics {
+        for partition in chosen {
+            lookup::partition(topic, *partition)?;
+        }
+        let all = topic.partitions.iter().map(|place| place.index);
+        let mine = all.filter(|index| chosen.is_empty() || chosen.contains(index));
+        wanted.extend(mine.map(|index| (topic.name.clone(), index)));
+    }
+    wanted.sort();
+    wanted.dedup();
+    Ok(wanted)
+}
+
+/// Where partitions begin and end now.
+pub async fn bounds(
+    client: &Client,
+    wanted: &[Key],
+) -> Result<(BTreeMap<Key, i64>, BTreeMap<Key, i64>), ConsumeError> {
+    let admin = client.admin();
+    let starts = offsets(&admin, wanted, OffsetAt::Start).await?;
+    Ok((starts, offsets(&admin, wanted, OffsetAt::End).await?))
+}
+
+async fn offsets(
+    admin: &Admin,
+    wanted: &[Key],
+    at: OffsetAt,
+) -> Result<BTreeMap<Key, i64>, ConsumeError> {
+    let found = admin.offsets(wanted, at).await?.into_iter();
+    let found = found.filter_map(|at| Some(((at.topic, at.partition), at.offset?)));
+    Ok(found.collect())
+}

@@ -1,0 +1,207 @@
+//! `logctl tail`: the last records of a topic, and what comes then.
+//!
+//! Promise: the last of all partitions together, by time; records of one partition stay in order.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::count;
+use logctl_common::signals::{Signals, reader_gone};
+use logd_client_core::{Client, ConsumedRecord};
+
+use super::ends::Until;
+use super::format::Template;
+use super::led;
+use super::look::Look;
+use super::offset::Begin;
+use super::reading::Reading;
+use super::source::{self, Key, Source};
+use super::topics;
+
+/// Records asked for at a time.
+const BATCH_RECORDS: usize = 10_000;
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Topics to consume
+    #[arg(required = true, value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Number of latest records to print first
+    #[arg(
+        short = 'n',
+        long = "count",
+        value_name = "COUNT",
+        default_value_t = 10
+    )]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..=100_000))]
+    count: u32,
+    /// Record format; see `logctl consume --help`
+    #[arg(
+        short,
+        long,
+        value_name = "FORMAT",
+        default_value = "%v\\n",
+        hide_default_value = true
+    )]
+    #[arg(allow_hyphen_values = true, value_parser = format)]
+    format: Template,
+    /// Only this partition; may be repeated
+    #[arg(short, long = "partition", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    partitions: Vec<i32>,
+    /// Exit after the latest records instead of following the topic
+    #[arg(short = 'e', long)]
+    until_end: bool,
+    /// Do not escape control characters when printing to a terminal
+    #[arg(long)]
+    raw: bool,
+}
+
+/// Who knows `tail -f` writes `logctl tail -f TOPIC`.
+fn format(text: &str) -> Result<Template, String> {
+    let template = text.parse::<Template>();
+    template.map_err(|why| match text.contains('%') {
+        true => why,
+        false => format!("`logctl tail {text}` follows by itself; -f is for a format: {why}"),
+    })
+}
+
+pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    let client = context.connect().await?;
+    let topics = topics(&client, &options.topics).await?;
+    let mut partitions = source::wanted(&topics, &options.partitions)?;
+    let leaderless = match options.until_end {
+        true => led::take_leaderless(&client, &mut partitions).await?,
+        false => Vec::new(),
+    };
+    let look = Look::new(context, options.format, options.raw);
+    let mut reading = Reading::new(&client, look, context.out);
+    if options.partitions.is_empty() {
+        reading.watch_for_partitions(&partitions);
+    }
+    let mut signals = Signals::listen();
+    let end = tokio::select! {
+        end = follow(&mut reading, &partitions, options.count, options.until_end) => end,
+        exit = signals.next() => Ok(exit),
+        () = reader_gone() => Err(Failure::ClosedPipe),
+    };
+    if !matches!(end, Err(Failure::ClosedPipe)) {
+        context
+            .out
+            .note(&format!("read {}", count(reading.records, "record")));
+    }
+    let exit = end?;
+    led::not_read(&leaderless)?;
+    Ok(exit)
+}
+
+async fn follow(
+    reading: &mut Reading<'_>,
+    partitions: &[Key],
+    count: u32,
+    until_end: bool,
+) -> Result<Exit, Failure> {
+    reading.begin()?;
+    let (records, ends) = last(reading.client, partitions, count as usize).await?;
+    let mut text = Vec::new();
+    reading.look.write(&records, &mut text)?;
+    reading.out.data(&text)?;
+    reading.records = records.len() as u64;
+    drop(records);
+    if until_end {
+        return Ok(Exit::Done);
+    }
+    let mut source = Source::at(reading.client, &ends);
+    let until = Until {
+        at: None,
+        end: false,
+        committed: false,
+    };
+    reading.all(&mut source, None, until, partitions).await
+}
+
+/// The last records, and where each partition ended then.
+async fn last(
+    client: &Client,
+    partitions: &[Key],
+    count: usize,
+) -> Result<(Vec<ConsumedRecord>, BTreeMap<Key, i64>), Failure> {
+    let begin = Begin::Last(i64::try_from(count).unwrap_or(i64::MAX));
+    let mut source = source::alone(client, partitions, begin, false).await?;
+    let (_, ends) = source::bounds(client, partitions).await?;
+    let mut newest = Newest::new(count);
+    while !source.is_behind(&ends) {
+        for record in source.next(BATCH_RECORDS).await? {
+            let key = (record.topic.to_string(), record.partition);
+            if ends.get(&key).is_some_and(|end| record.offset < *end) {
+                newest.add(key, record);
+            }
+        }
+    }
+    Ok((newest.records.into_values().collect(), ends))
+}
+
+/// Holds no more records than are wanted.
+struct Newest {
+    count: usize,
+    /// By the latest time that their partition had come to: a clock that was wrong must not change
+    /// their order.
+    records: BTreeMap<(i64, Key, i64), ConsumedRecord>,
+    times: BTreeMap<Key, i64>,
+}
+
+impl Newest {
+    fn new(count: usize) -> Newest {
+        Newest {
+            count,
+            records: BTreeMap::new(),
+            times: BTreeMap::new(),
+        }
+    }
+
+    fn add(&mut self, key: Key, record: ConsumedRecord) {
+        let time = self.times.entry(key.clone()).or_insert(record.timestamp);
+        *time = record.timestamp.max(*time);
+        self.records.insert((*time, key, record.offset), record);
+        if self.records.len() > self.count {
+            self.records.pop_first();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_of_all_partitions_in_their_order() {
+        let mut newest = Newest::new(4);
+        let stored = [
+            (0, 0, 50),
+            (0, 1, 10),
+            (0, 2, 60),
+            (1, 0, 20),
+            (1, 1, 55),
+            (1, 2, 70),
+        ];
+        for (partition, offset, timestamp) in stored {
+            let record = ConsumedRecord {
+                topic: "orders".into(),
+                partition,
+                offset,
+                timestamp,
+                key: None,
+                value: None,
+                headers: vec![],
+            };
+            newest.add(("orders".to_owned(), partition), record);
+        }
+        let seen = newest
+            .records
+            .values()
+            .map(|record| (record.partition, record.offset));
+        assert_eq!(seen.collect::<Vec<_>>(), [(0, 1), (1, 1), (0, 2), (1, 2)]);
+    }
+}

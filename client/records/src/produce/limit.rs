@@ -1,0 +1,100 @@
+//! The largest record, and whose limit it is.
+
+use logctl_common::failure::Failure;
+use logd_client_core::Client;
+use logd_client_core::error::AdminError;
+
+/// Kafka's default for a topic's `max.message.bytes`, for brokers that do not say.
+const MESSAGE_BYTES_DEFAULT: usize = 1_048_588;
+
+/// The header of a batch.
+const HEADER_BYTES: usize = 61;
+
+/// What surrounds a single record in its batch, at most: lengths and differences.
+const AROUND_BYTES: usize = 16;
+
+/// What a broker's client adds for safety to a record's own bytes.
+const RESERVED_BYTES: usize = 40;
+
+/// Full batches are no larger, since they would be refused whole.
+const BATCH_BYTES: usize = 128 << 10;
+
+#[derive(Debug)]
+pub(super) struct Limit {
+    topic: String,
+    /// The topic's own, for a whole batch.
+    message_bytes: usize,
+    chosen: Option<usize>,
+}
+
+impl Limit {
+    pub(super) async fn of(
+        client: &Client,
+        topic: &str,
+        chosen: Option<usize>,
+    ) -> Result<Limit, Failure> {
+        let settings = match client.admin().topic_settings(topic).await {
+            Ok(settings) => settings,
+            Err(AdminError::Request(error)) if error.is_unreachable() => return Err(error.into()),
+            // Some brokers take records and no questions.
+            Err(_) => Vec::new(),
+        };
+        let mut settings = settings.into_iter();
+        let own = settings.find(|setting| setting.name == "max.message.bytes");
+        let message_bytes = own.and_then(|setting| setting.value?.parse().ok());
+        Ok(Limit {
+            topic: topic.to_owned(),
+            message_bytes: message_bytes.unwrap_or(MESSAGE_BYTES_DEFAULT),
+            chosen,
+        })
+    }
+
+    /// Of a record's key, value and headers together.
+    pub(super) fn record_bytes(&self) -> usize {
+        let own = self
+            .message_bytes
+            .saturating_sub(HEADER_BYTES + AROUND_BYTES);
+        self.chosen.unwrap_or(own)
+    }
+
+    /// As the library counts, which reserves a little more than a record takes.
+    pub(super) fn reserved_bytes(&self) -> usize {
+        self.record_bytes().saturating_add(RESERVED_BYTES)
+    }
+
+    pub(super) fn batch_bytes(&self) -> usize {
+        self.message_bytes.min(BATCH_BYTES)
+    }
+
+    /// What to say about a record of so many bytes.
+    pub(super) fn refusal(&self, bytes: usize) -> String {
+        let (topic, limit) = (&self.topic, self.message_bytes);
+        match self.chosen {
+            Some(chosen) => format!("record of {bytes} bytes, --max-record-size is {chosen}"),
+            None => format!(
+                "record of {bytes} bytes, but topic {topic} takes batches up to {limit} \
+                 (its max.message.bytes, which `logctl topic alter` changes)"
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_says_whose_limit_it_was() {
+        let topic = "orders".to_owned();
+        let mut limit = Limit {
+            topic,
+            message_bytes: 1000,
+            chosen: None,
+        };
+        assert_eq!(limit.record_bytes(), 923);
+        assert!(limit.refusal(1001).contains("max.message.bytes"));
+        limit.chosen = Some(5);
+        assert_eq!(limit.record_bytes(), 5);
+        assert!(limit.refusal(6).contains("--max-record-size is 5"));
+    }
+}

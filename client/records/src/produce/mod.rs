@@ -1,0 +1,579 @@
+//! `logctl produce`: a record per line, per file, or one that deletes a key.
+//!
+//! Promise: a record counts as stored when the broker has said so; whatever was not is named with
+//! its line or file, and makes the exit code 1. Ctrl-C stops reading and waits for what is on its
+//! way, as long as brokers acknowledge records.
+//!
+//! Not here: how lines are cut ([`crate::lines`]) and text is read ([`crate::text`]); creating the
+//! topic, since a misspelt name should be an error.
+
+mod json;
+mod keys;
+mod limit;
+mod outcome;
+mod restore;
+mod source;
+mod surprise;
+mod table;
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use encoding_rs::Encoding;
+use keys::KeyProblem;
+use limit::Limit;
+use logctl_common::args::{self, Codec};
+use logctl_common::context::Context;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::lookup;
+use logctl_common::output::Out;
+use logctl_common::signals::Signals;
+use logd_client_core::error::SendError;
+use logd_client_core::{Acks, Delivery, Producer, Record};
+use outcome::{Origin, Refused, collect, conclude};
+use source::Input;
+use surprise::Surprises;
+use table::{RowClassifier, RowKind, TableFormat};
+use tokio::sync::{mpsc, watch};
+
+use crate::csv_quotes::CsvQuotes;
+use crate::lines::{self, Line, Reading, Source, Unfit};
+use crate::text;
+
+/// Records whose fate is still to be looked at. The producer's own buffer bounds what is on its
+/// way.
+const DELIVERIES_MAX: usize = 64 << 10;
+
+#[derive(Debug, Args)]
+pub struct Options {
+    /// Topic to produce to; it must exist
+    topic: String,
+    /// Key for all records
+    #[arg(short, long, conflicts_with = "key_delimiter")]
+    key: Option<String>,
+    /// Split each line into key and value at the first DELIM (key.separator); a line without DELIM gets a null key
+    /// and a warning
+    #[arg(short = 'K', long, value_name = "DELIM", value_parser = delimiter)]
+    key_delimiter: Option<String>,
+    /// Reject a line without DELIM or, with --csv, with another unquoted separator in its key, instead of warning
+    #[arg(long, requires = "key_delimiter")]
+    require_key: bool,
+    /// Header for all records; may be repeated
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = args::key_value)]
+    headers: Vec<(String, String)>,
+    /// Produce to this partition instead of partitioning by key
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// Compression codec (compression.type)
+    #[arg(short = 'z', long, value_enum, value_name = "CODEC", default_value_t)]
+    compression: Codec,
+    /// Read lines from this file instead of stdin
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Format of each line; json reads the output of `consume -o json`, with keys, headers and timestamps
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t)]
+    input_format: InputFormat,
+    /// With --input-format json, produce each record to the partition that its line names instead of partitioning by
+    /// key
+    #[arg(long, conflicts_with = "partition")]
+    keep_partitions: bool,
+    /// Produce each of these files as a single record (- for stdin)
+    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["file", "key_delimiter"])]
+    whole: Vec<PathBuf>,
+    /// Read CSV rows: a quoted line break does not end the record, and -K skips quoted delimiters and unquotes the
+    /// key
+    #[arg(long, conflicts_with_all = ["whole", "tombstone"])]
+    csv: bool,
+    /// Skip the first line or CSV row, which holds column names
+    #[arg(long, conflicts_with_all = ["whole", "tombstone"])]
+    skip_header: bool,
+    /// Produce one tombstone (a null value) for --key, without reading input
+    #[arg(long, requires = "key", conflicts_with_all = ["file", "whole", "empty_is_null"])]
+    tombstone: bool,
+    /// Send empty values as null (tombstones), which deletes their keys in a compacted topic
+    #[arg(short = 'Z', long)]
+    empty_is_null: bool,
+    /// Send bytes unchanged: keep byte order marks, UTF-16 and the CR of CRLF line endings
+    #[arg(long, conflicts_with = "encoding")]
+    exact: bool,
+    /// Encoding of input without a byte order mark, such as windows-1252; it is converted to UTF-8
+    #[arg(long, value_name = "NAME", value_parser = text::encoding)]
+    encoding: Option<&'static Encoding>,
+    /// Maximum uncompressed record size, such as 5MiB; raise it for records that fit the topic only when compressed
+    /// [default: the topic's max.message.bytes]
+    #[arg(long, value_name = "SIZE", value_parser = args::size)]
+    max_record_size: Option<usize>,
+    /// Required acknowledgements (acks): all in-sync replicas, or the leader only (1)
+    #[arg(long, value_name = "all|1", default_value = "all", value_parser = acks)]
+    #[arg(allow_hyphen_values = true)]
+    acks: Acks,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum InputFormat {
+    #[default]
+    Text,
+    Json,
+}
+
+impl Options {
+    /// Rejects the conflicts that depend on the value of `--input-format`.
+    fn check_input_format(&self) -> Result<(), Failure> {
+        if self.input_format == InputFormat::Text {
+            return match self.keep_partitions {
+                true => Err(Failure::usage(
+                    "--keep-partitions requires --input-format json",
+                )),
+                false => Ok(()),
+            };
+        }
+        let text_options = [
+            ("--tombstone", self.tombstone),
+            ("--key", self.key.is_some()),
+            ("--key-delimiter", self.key_delimiter.is_some()),
+            ("--whole", !self.whole.is_empty()),
+            ("--csv", self.csv),
+            ("--skip-header", self.skip_header),
+            ("--empty-is-null", self.empty_is_null),
+            ("--exact", self.exact),
+        ];
+        match text_options.iter().find(|(_, is_set)| *is_set) {
+            Some((flag, _)) => Err(Failure::usage(format!(
+                "{flag} cannot be used with --input-format json"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn delimiter(text: &str) -> Result<String, String> {
+    match text {
+        "" => Err("expected at least one character".to_owned()),
+        "\\t" => Ok("\t".to_owned()),
+        text => Ok(text.to_owned()),
+    }
+}
+
+fn acks(text: &str) -> Result<Acks, String> {
+    match text {
+        "all" | "-1" => Ok(Acks::All),
+        "leader" | "1" => Ok(Acks::Leader),
+        "none" | "0" => {
+            Err("acks=0 is not supported because delivery could not be reported; use 1 to wait for the leader only".to_owned())
+        }
+        _ => Err("expected all or 1".to_owned()),
+    }
+}
+
+pub(crate) async fn run(context: &Context, options: Options) -> Result<Exit, Failure> {
+    options.check_input_format()?;
+    source::check(&options.whole)?;
+    let client = context.connect_to_store().await?;
+    let info = match lookup::topic(&client.admin(), &options.topic).await {
+        // A similar name is probably the source of the dump.
+        Err(failure)
+            if failure.exit() == Exit::NotFound && options.input_format == InputFormat::Json =>
+        {
+            return Err(failure.hint(format!(
+                "create it with `logctl topic create {} -p N`; a restore needs the source's partition count",
+                options.topic
+            )));
+        }
+        found => found?,
+    };
+    if let Some(partition) = options.partition {
+        lookup::partition(&info, partition)?;
+    }
+    let input = source::input(context.out, &options)?;
+    let limit = Limit::of(&client, &options.topic, options.max_record_size).await?;
+    let reading = Reading {
+        bytes_max: match options.input_format {
+            InputFormat::Text => limit.record_bytes(),
+            InputFormat::Json => json::line_bytes_max(limit.record_bytes()),
+        },
+        exact: options.exact,
+        csv: options
+            .csv
+            .then(|| CsvQuotes::new(options.key_delimiter.as_deref())),
+        encoding: options.encoding,
+        out: context.out,
+    };
+    if let (true, Input::Lines(Source::File(file))) = (options.keep_partitions, &input) {
+        restore::check_partitions(file, reading, &info).await?;
+    }
+    let policy = context.store_policy();
+    let producer = client
+        .producer()
+        .compression(options.compression.into())
+        .max_record_bytes(limit.reserved_bytes())
+        .batch_bytes(limit.batch_bytes())
+        .acks(options.acks)
+        .retry(policy)
+        .build();
+    let (handover, deliveries) = mpsc::channel(DELIVERIES_MAX);
+    let interrupted = watch::Sender::new(false);
+    let (patience, over) = (policy.give_up_after, interrupted.subscribe());
+    let collector = tokio::spawn(collect(
+        producer.clone(),
+        deliveries,
+        patience,
+        over,
+        context.out,
+    ));
+    let mut signals = Signals::listen();
+    let mut feed = Feed {
+        producer: &producer,
+        options: &options,
+        partitions: info.partitions.len(),
+        limit,
+        reading,
+        rows: RowClassifier::new(TableFormat {
+            csv: options.csv,
+            has_header: options.skip_header,
+            has_key_column: options.key_delimiter.is_some(),
+            exact: options.exact,
+        }),
+        before_first_json: true,
+        out: context.out,
+        handover,
+        refused: Refused::default(),
+        surprises: Surprises::default(),
+        noted_line_break: false,
+        noted_blank_line: false,
+    };
+    let fed = tokio::select! {
+        fed = feed.all(input) => fed.map(|()| Exit::Done),
+        exit = signals.next() => {
+            interrupted.send_replace(true);
+            Ok(exit)
+        }
+    };
+    feed.surprises
+        .texts()
+        .for_each(|text| context.out.warn(&text));
+    let refused = feed.refused;
+    drop(feed.handover);
+    let stored = tokio::select! {
+        stored = collector => stored,
+        // After a second signal it does not wait any longer.
+        exit = signals.next() => return Ok(exit),
+    };
+    let mut stored = stored.map_err(|error| {
+        Failure::new(Exit::Failed, format!("records were not counted: {error}"))
+    })?;
+    stored.add(refused);
+    conclude(context.out, &info.name, &stored, fed)
+}
+
+struct Feed<'a> {
+    producer: &'a Producer,
+    options: &'a Options,
+    /// The topic's partition count.
+    partitions: usize,
+    limit: Limit,
+    reading: Reading,
+    rows: RowClassifier,
+    before_first_json: bool,
+    out: Out,
+    handover: mpsc::Sender<(Origin, Delivery)>,
+    refused: Refused,
+    surprises: Surprises,
+    noted_line_break: bool,
+    noted_blank_line: bool,
+}
+
+impl Feed<'_> {
+    async fn all(&mut self, input: Input) -> Result<(), Failure> {
+        match input {
+            Input::Lines(source) => self.lines(source).await,
+            Input::Files => self.files().await,
+            Input::Tombstone => {
+                let record = addressed(self.key(), None, self.options);
+                self.send(Origin::Tombstone, record).await
+            }
+        }
+    }
+
+    fn key(&self) -> Option<Bytes> {
+        self.options.key.clone().map(Bytes::from)
+    }
+
+    async fn lines(&mut self, source: Source) -> Result<(), Failure> {
+        let name = self.options.file.as_ref().and_then(|path| path.extension());
+        let is_csv = !self.options.csv && name.is_some_and(|name| name.eq_ignore_ascii_case("csv"));
+        let mut chunks = lines::spawn(source, self.reading);
+        while let Some(chunk) = chunks.recv().await {
+            let chunk = chunk.map_err(|error| Failure::io("cannot read lines", &error))?;
+            for line in chunk {
+                self.line(line, is_csv).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Malformed CSV can be ambiguous, so lines are neither joined nor split at a quotation mark silently.
+    fn check_csv_row(&mut self, row: &[u8], origin: &Origin) {
+        self.surprises.look_at_csv_quotes(row, origin);
+        if !self.noted_line_break && row.contains(&b'\n') {
+            self.noted_line_break = true;
+            self.out.note(&format!(
+                "{origin} has a quoted line break; each such row is one record"
+            ));
+        }
+    }
+
+    /// A line that cannot be a record does not stop the others; a topic that is gone does.
+    async fn line(&mut self, line: Line, is_csv: bool) -> Result<(), Failure> {
+        let origin = Origin::Line(line.number);
+        let text = match line.text {
+            Ok(text) => text,
+            Err(unfit) => {
+                self.rows.skip_unreadable();
+                match unfit {
+                    Unfit::OpenQuote => self
+                        .refused
+                        .add(&origin, &"its quotation mark is never closed"),
+                    Unfit::TooLong(bytes) => self.refused.add(&origin, &self.limit.refusal(bytes)),
+                }
+                return Ok(());
+            }
+        };
+        if self.options.input_format == InputFormat::Json {
+            return self.json_line(&text, origin).await;
+        }
+        match self.rows.classify(&text) {
+            RowKind::Preamble => self.note_skipped(&origin, &text),
+            RowKind::Header => {
+                if text.trim_ascii_end().contains(&b'\r') {
+                    self.surprises
+                        .look_at_line(text.trim_ascii_end(), &origin, false);
+                }
+                self.note_skipped(&origin, &text);
+            }
+            RowKind::Blank => {
+                if !std::mem::replace(&mut self.noted_blank_line, true) {
+                    self.out
+                        .note(&format!("{origin} is blank; such lines are skipped"));
+                }
+            }
+            RowKind::Data(warning) => {
+                if let Some(warning) = warning {
+                    self.surprises.add(warning, &origin);
+                }
+                return self.data_line(text, origin, is_csv).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn data_line(
+        &mut self,
+        text: Bytes,
+        origin: Origin,
+        is_csv: bool,
+    ) -> Result<(), Failure> {
+        if self.options.csv {
+            self.check_csv_row(&text, &origin);
+        }
+        if is_csv && self.options.key_delimiter.is_some() {
+            self.surprises.look_at_unparsed_key(&text, &origin);
+        }
+        if !self.options.exact {
+            self.surprises.look_at_line(&text, &origin, is_csv);
+        }
+        let (record, problem) = parse_line(text, self.options);
+        match problem {
+            Some(problem) if self.options.require_key => {
+                self.refused.add(&origin, &problem.describe());
+                return Ok(());
+            }
+            Some(problem) => self.surprises.add(problem.describe(), &origin),
+            None => {}
+        }
+        self.send(origin, record).await
+    }
+
+    async fn json_line(&mut self, text: &[u8], origin: Origin) -> Result<(), Failure> {
+        if self.before_first_json && json::begins_document(text) {
+            let message = format!(
+                "{origin} begins a JSON array or an indented object; expected one JSON object per line"
+            );
+            let hint = "convert an array with `jq -c '.[]'`, and indented objects with `jq -c .`";
+            return Err(Failure::new(Exit::Failed, message).hint(hint));
+        }
+        self.before_first_json &= text.trim_ascii().is_empty();
+        match self.json_record(text) {
+            Ok(Some(record)) => return self.send(origin, record).await,
+            Ok(None) => {}
+            Err(reason) => self.refused.add(&origin, &reason),
+        }
+        Ok(())
+    }
+
+    /// Quotes the line, so that a title or data in place of the header is noticed.
+    fn note_skipped(&self, origin: &Origin, text: &[u8]) {
+        let text = String::from_utf8_lossy(text);
+        self.out.note(&format!("skipped {origin}: {text:.70}"));
+    }
+
+    /// `None` for a blank line.
+    fn json_record(&self, line: &[u8]) -> Result<Option<Record>, String> {
+        let now_ms = jiff::Timestamp::now().as_millisecond();
+        let Some((record, partition)) = json::parse(line, now_ms)? else {
+            return Ok(None);
+        };
+        let record = with_options(record, self.options);
+        if !self.options.keep_partitions {
+            return Ok(Some(record));
+        }
+        let partition = partition.ok_or("--keep-partitions requires the field `partition`")?;
+        if !usize::try_from(partition).is_ok_and(|index| index < self.partitions) {
+            return Err(format!(
+                "topic {} has no partition {partition}",
+                self.options.topic
+            ));
+        }
+        Ok(Some(record.partition(partition)))
+    }
+
+    async fn files(&mut self) -> Result<(), Failure> {
+        for path in &self.options.whole {
+            let origin = Origin::File(path.display().to_string().into());
+            let (path, out, bytes_max) = (path.clone(), self.out, self.limit.record_bytes());
+            let (exact, encoding) = (self.options.exact, self.options.encoding);
+            // A pipe may be silent for ever, which must not keep Ctrl-C from working.
+            let read = source::spawn(move || source::whole(&path, bytes_max, exact, encoding, out));
+            match read.await? {
+                Ok(all) => {
+                    if !exact {
+                        self.surprises.look_at_file(&all, &origin);
+                    }
+                    let record = addressed(self.key(), value(all, self.options), self.options);
+                    self.send(origin, record).await?;
+                }
+                Err(bytes) => self.refused.add(&origin, &self.limit.refusal(bytes)),
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, origin: Origin, record: Record) -> Result<(), Failure> {
+        match self.producer.send(&self.options.topic, record).await {
+            Ok(delivery) => {
+                // Cannot fail: the collector lives as long as this sender.
+                self.handover.send((origin, delivery)).await.ok();
+                Ok(())
+            }
+            Err(SendError::TooLarge { bytes, .. }) => {
+                self.refused.add(&origin, &self.limit.refusal(bytes));
+                Ok(())
+            }
+            Err(error @ SendError::Encode(_)) => {
+                self.refused.add(&origin, &error);
+                Ok(())
+            }
+            Err(error) => {
+                self.refused.add(&origin, &error);
+                Err(error.into())
+            }
+        }
+    }
+}
+
+/// Builds the record for a line.
+fn parse_line(line: Bytes, options: &Options) -> (Record, Option<KeyProblem>) {
+    let (key, rest, problem) = match &options.key_delimiter {
+        Some(delimiter) => {
+            let split = keys::split(line, delimiter.as_bytes(), options.csv);
+            (split.key, split.value, split.problem)
+        }
+        None => (options.key.clone().map(Bytes::from), line, None),
+    };
+    (addressed(key, value(rest, options), options), problem)
+}
+
+fn value(bytes: Bytes, options: &Options) -> Option<Bytes> {
+    (!options.empty_is_null || !bytes.is_empty()).then_some(bytes)
+}
+
+fn addressed(key: Option<Bytes>, value: Option<Bytes>, options: &Options) -> Record {
+    let mut record = value.map_or_else(Record::default, Record::value);
+    if let Some(key) = key {
+        record = record.key(key);
+    }
+    with_options(record, options)
+}
+
+/// Applies `--partition` and `--header`.
+fn with_options(mut record: Record, options: &Options) -> Record {
+    if let Some(partition) = options.partition {
+        record = record.partition(partition);
+    }
+    for (name, value) in &options.headers {
+        record = record.header(name, value.clone());
+    }
+    record
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[derive(Debug, Parser)]
+    struct Line {
+        #[command(flatten)]
+        options: Options,
+    }
+
+    fn record(line: Bytes, options: &Options) -> Record {
+        parse_line(line, options).0
+    }
+
+    fn options(line: &[&str]) -> Options {
+        Line::parse_from([&["produce", "t"], line].concat()).options
+    }
+
+    #[test]
+    fn a_line_is_split_at_the_first_delimiter() {
+        let seen = record(Bytes::from_static(b"k::v::w"), &options(&["-K", "::"]));
+        assert_eq!(seen, Record::value("v::w").key("k"));
+        let keyless = record(Bytes::from_static(b"value"), &options(&["-K", ","]));
+        assert_eq!(keyless, Record::value("value"));
+        let empty = record(Bytes::from_static(b",v"), &options(&["-K", ","]));
+        assert_eq!(empty, Record::value("v").key(""));
+        let tab = record(Bytes::from_static(b"k\tv"), &options(&["-K", "\\t"]));
+        assert_eq!(tab, Record::value("v").key("k"));
+    }
+
+    #[test]
+    fn key_partition_and_headers_go_to_every_record() {
+        let options = options(&["-k", "k", "-p", "2", "-H", "a=1", "-H", "a=2"]);
+        let expected = Record::value("v").key("k").partition(2);
+        let expected = expected.header("a", "1").header("a", "2");
+        assert_eq!(record(Bytes::from_static(b"v"), &options), expected);
+    }
+
+    #[test]
+    fn two_sources_of_keys_are_one_too_many() {
+        let parsed = Line::try_parse_from(["produce", "t", "-k", "a", "-K", ","]);
+        assert!(parsed.is_err());
+    }
+
+    #[test]
+    fn an_empty_value_deletes_its_key_if_that_is_wanted() {
+        let line = Bytes::from_static(b"k,");
+        assert_eq!(
+            record(line.clone(), &options(&["-K", ","])),
+            Record::value("").key("k")
+        );
+        assert_eq!(
+            record(line, &options(&["-ZK", ","])),
+            Record::tombstone("k")
+        );
+        for wrong in [&["--tombstone"][..], &["--tombstone", "-k", "a", "-f", "x"]] {
+            assert!(Line::try_parse_from([&["produce", "t"], wrong].concat()).is_err());
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! What came of the records: stored, refused, or never acknowledged.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::{Format, Out, Shown, count};
+use logd_client_core::error::DeliveryError;
+use logd_client_core::{Delivery, Producer};
+use serde::Serialize;
+use tokio::sync::{mpsc, watch};
+
+/// Records that are named when they were not stored; the others are counted.
+const REASONS_MAX: usize = 5;
+
+/// After so long without an acknowledgement somebody may wonder.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// Where a record comes from.
+#[derive(Clone, Debug)]
+pub(super) enum Origin {
+    Line(u64),
+    File(Arc<str>),
+    Tombstone,
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Origin::Line(number) => write!(f, "line {number}"),
+            Origin::File(name) => f.write_str(name),
+            Origin::Tombstone => f.write_str("tombstone"),
+        }
+    }
+}
+
+/// Records that never got as far as the producer.
+#[derive(Debug, Default)]
+pub(super) struct Refused {
+    count: u64,
+    reasons: Vec<String>,
+}
+
+impl Refused {
+    pub(super) fn add(&mut self, origin: &Origin, reason: &impl fmt::Display) {
+        self.count += 1;
+        if self.reasons.len() < REASONS_MAX {
+            self.reasons.push(format!("{origin}: {reason}"));
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Stored {
+    /// By partition: how many, the first offset, the last one.
+    partitions: BTreeMap<i32, (u64, Option<i64>, Option<i64>)>,
+    failed: u64,
+    reasons: Vec<String>,
+    /// Nobody acknowledged in time, as opposed to a refusal.
+    silent: bool,
+}
+
+impl Stored {
+    pub(super) fn add(&mut self, refused: Refused) {
+        self.failed += refused.count;
+        self.reasons.extend(refused.reasons);
+    }
+
+    fn records(&self) -> u64 {
+        self.partitions.values().map(|(count, ..)| count).sum()
+    }
+}
+
+/// Awaits every record's fate. Says if that takes long, and why; records are given up after
+/// `patience`, or soon if nobody acknowledges any after the command was `interrupted`.
+pub(super) async fn collect(
+    producer: Producer,
+    mut deliveries: mpsc::Receiver<(Origin, Delivery)>,
+    patience: Duration,
+    mut interrupted: watch::Receiver<bool>,
+    out: Out,
+) -> Stored {
+    let mut stored = Stored::default();
+    let mut reported = None;
+    let mut silence = SILENCE;
+    while let Some((origin, mut delivery)) = deliveries.recv().await {
+        let settled = match tokio::time::timeout(silence, &mut delivery).await {
+            Ok(settled) => settled,
+            Err(_) => {
+                let report = async {
+                    // Once, and again when the first error is known.
+                    while reported != Some(true) {
+                        let error = producer.last_retry_error();
+                        if reported.replace(error.is_some()) != Some(error.is_some()) {
+                            let cause = error.map(|error| format!("\n  last error: {error}"));
+                            out.note(&format!(
+                                "{origin} is not acknowledged yet; retrying for up to {patience:?} (--timeout){}",
+                                cause.unwrap_or_default()
+                            ));
+                        }
+                        tokio::time::sleep(SILENCE).await;
+                    }
+                    std::future::pending().await
+                };
+                tokio::select! {
+                    biased;
+                    settled = delivery => settled,
+                    never = report => never,
+                    () = is_over(&mut interrupted, silence) => {
+                        // The others had as much time.
+                        silence = Duration::ZERO;
+                        Err(DeliveryError::Closed)
+                    }
+                }
+            }
+        };
+        match settled {
+            Ok(at) => {
+                let (count, first, last) = stored.partitions.entry(at.partition).or_default();
+                *count += 1;
+                *first = first.or(at.offset);
+                *last = at.offset.or(*last);
+            }
+            Err(error) => {
+                stored.failed += 1;
+                stored.silent |= matches!(
+                    error,
+                    DeliveryError::Expired { .. }
+                        | DeliveryError::NoProducerId(_)
+                        | DeliveryError::Closed
+                );
+                if stored.reasons.len() < REASONS_MAX {
+                    stored.reasons.push(format!("{origin}: {error}"));
+                }
+            }
+        }
+    }
+    stored
+}
+
+/// Resolves so long after somebody has wanted the command to end.
+async fn is_over(interrupted: &mut watch::Receiver<bool>, after: Duration) {
+    if interrupted
+        .wait_for(|interrupted| *interrupted)
+        .await
+        .is_err()
+    {
+        std::future::pending::<()>().await;
+    }
+    tokio::time::sleep(after).await;
+}
+
+#[derive(Debug, Serialize)]
+struct Summary {
+    topic: String,
+    stored: u64,
+    failed: u64,
+    partitions: Vec<Partition>,
+}
+
+#[derive(Debug, Serialize)]
+struct Partition {
+    partition: i32,
+    stored: u64,
+    first_offset: Option<i64>,
+    last_offset: Option<i64>,
+}
+
+impl Shown for Summary {
+    /// There is no data to show: what happened is a remark, which goes to stderr.
+    fn table(&self) -> String {
+        String::new()
+    }
+}
+
+impl Summary {
+    fn of(topic: &str, stored: &Stored) -> Summary {
+        let partitions = stored.partitions.iter();
+        let partitions = partitions.map(|(index, (count, first, last))| Partition {
+            partition: *index,
+            stored: *count,
+            first_offset: *first,
+            last_offset: *last,
+        });
+        Summary {
+            topic: topic.to_owned(),
+            stored: stored.records(),
+            failed: stored.failed,
+            partitions: partitions.collect(),
+        }
+    }
+}
+
+pub(super) fn conclude(
+    out: Out,
+    topic: &str,
+    stored: &Stored,
+    fed: Result<Exit, Failure>,
+) -> Result<Exit, Failure> {
+    let summary = Summary::of(topic, stored);
+    if out.format == Format::Json {
+        out.show(&summary)?;
+    }
+    out.note(&format!(
+        "stored {} in {}",
+        count(summary.stored, "record"),
+        topic
+    ));
+    let ended = fed?;
+    if stored.failed == 0 {
+        return Ok(ended);
+    }
+    let exit = match stored.silent && summary.stored == 0 {
+        true => Exit::Unreachable,
+        false => Exit::Failed,
+    };
+    let mut message = format!("{} not stored", count(stored.failed, "record"));
+    for reason in stored.reasons.iter().take(REASONS_MAX) {
+        message.push_str(&format!("\n  {reason}"));
+    }
+    if stored.failed > REASONS_MAX as u64 {
+        message.push_str("\n  and so on");
+    }
+    let failure = Failure::new(exit, message);
+    Err(match summary.stored {
+        0 => failure,
+        _ => failure.hint("producing the whole input again would duplicate the stored records"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_summary_says_where_records_went() {
+        let mut stored = Stored::default();
+        stored.partitions.insert(1, (3, Some(7), Some(9)));
+        stored.add(Refused {
+            count: 1,
+            reasons: vec!["line 4: too long".into()],
+        });
+        let text = logctl_common::output::json(&Summary::of("orders", &stored)).unwrap();
+        let expected = r#"{
+  "topic": "orders",
+  "stored": 3,
+  "failed": 1,
+  "partitions": [
+    {
+      "partition": 1,
+      "stored": 3,
+      "first_offset": 7,
+      "last_offset": 9
+    }
+  ]
+}"#;
+        assert_eq!(text, expected);
+    }
+}

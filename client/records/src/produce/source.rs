@@ -1,0 +1,134 @@
+//! What is to be stored: lines of stdin or of a file, whole files, or one deletion.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use encoding_rs::Encoding;
+use logctl_common::failure::{Exit, Failure};
+use logctl_common::output::Out;
+use tokio::sync::oneshot;
+
+use super::Options;
+use crate::lines::Source;
+use crate::text::Text;
+
+/// Stands for stdin among files.
+const STDIN: &str = "-";
+
+pub(super) enum Input {
+    Lines(Source),
+    /// Each of the files that the options name.
+    Files,
+    Tombstone,
+}
+
+/// Opens what there is to open.
+pub(super) fn input(out: Out, options: &Options) -> Result<Input, Failure> {
+    match (options.tombstone, options.whole.is_empty()) {
+        (true, _) => Ok(Input::Tombstone),
+        (false, false) => Ok(Input::Files),
+        (false, true) => lines(out, options).map(Input::Lines),
+    }
+}
+
+/// Lines of the file, or of stdin.
+fn lines(out: Out, options: &Options) -> Result<Source, Failure> {
+    match &options.file {
+        Some(path) if path.as_os_str() != STDIN => {
+            let file = open(path)?;
+            // A named pipe can be read once only.
+            match file.metadata() {
+                Ok(about) if about.is_file() => Ok(Source::File(file)),
+                _ => Ok(Source::Stream(Box::new(file))),
+            }
+        }
+        _ => {
+            if io::stdin().is_terminal() {
+                out.note("a record per line; Ctrl-D ends");
+            }
+            Ok(stdin())
+        }
+    }
+}
+
+/// Stdin as the file that a shell has put there, if it has.
+#[cfg(unix)]
+fn stdin() -> Source {
+    use std::os::fd::AsFd;
+    let file = io::stdin().as_fd().try_clone_to_owned().map(File::from);
+    match file {
+        Ok(file) if file.metadata().is_ok_and(|about| about.is_file()) => Source::File(file),
+        _ => Source::Stream(Box::new(io::stdin())),
+    }
+}
+
+#[cfg(not(unix))]
+fn stdin() -> Source {
+    Source::Stream(Box::new(io::stdin()))
+}
+
+fn open(path: &Path) -> Result<File, Failure> {
+    let shown = path.display();
+    let file =
+        File::open(path).map_err(|error| Failure::io(&format!("cannot read {shown}"), &error))?;
+    if file.metadata().is_ok_and(|about| about.is_dir()) {
+        let failure = Failure::usage(format!("{shown} is a directory"));
+        return Err(failure.hint(format!(
+            "use --whole {shown}/* to produce each file as one record"
+        )));
+    }
+    Ok(file)
+}
+
+/// Whether all files can be read, before the first is stored.
+pub(super) fn check(files: &[PathBuf]) -> Result<(), Failure> {
+    for path in files {
+        if path.as_os_str() != STDIN {
+            open(path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs on a thread of its own, for which the process does not wait.
+pub(super) async fn spawn<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let (send, receive) = oneshot::channel();
+    std::thread::spawn(move || send.send(read()).ok());
+    let read = receive.await;
+    read.unwrap_or_else(|_| Err(Failure::new(Exit::Failed, "reading a file ended early")))
+}
+
+/// A whole file, or how large it is if that is too large.
+pub(super) fn whole(
+    path: &Path,
+    bytes_max: usize,
+    exact: bool,
+    encoding: Option<&'static Encoding>,
+    out: Out,
+) -> Result<Result<Bytes, usize>, Failure> {
+    let source: Box<dyn Read> = match path.as_os_str() == STDIN {
+        true => Box::new(io::stdin()),
+        false => Box::new(open(path)?),
+    };
+    let source: Box<dyn Read> = match exact {
+        true => source,
+        false => Box::new(Text::new(source, encoding, out)),
+    };
+    let mut all = Vec::new();
+    let read = source.take(bytes_max as u64 + 1).read_to_end(&mut all);
+    read.map_err(|error| {
+        let what = format!("cannot read {}: {error}", path.display());
+        Failure::new(Exit::Failed, what)
+    })?;
+    if all.len() <= bytes_max {
+        return Ok(Ok(all.into()));
+    }
+    let bytes = path.metadata().map_or(0, |about| about.len());
+    Ok(Err(usize::try_from(bytes)
+        .unwrap_or(usize::MAX)
+        .max(all.len())))
+}

@@ -1,0 +1,534 @@
+//! Builders from Kafka's configuration properties. Needs the cargo feature `properties`.
+//!
+//! Every property takes effect or is named in the error. No error contains a password or a key.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use logd_client_core::{
+    Acks, Client, ClientBuilder, Compression, ConsumerBuilder, GroupConsumerBuilder, GroupProtocol,
+    KeyHash, OffsetAt, ProducerBuilder, RetryPolicy, TransactionalProducerBuilder,
+};
+use logd_properties::Entry;
+
+use crate::properties::{ClientProperties, SettingsError, configure};
+
+/// The defaults that decide where records go and which are read or committed. Tuning keeps this client's defaults.
+const JAVA_DEFAULTS: [(&str, &str); 2] = [
+    ("auto.offset.reset", "latest"),
+    ("max.poll.interval.ms", "300000"),
+];
+const LIBRDKAFKA_DEFAULTS: [(&str, &str); 2] = [
+    ("partitioner", "consistent_random"),
+    ("isolation.level", "read_committed"),
+];
+
+/// librdkafka's names, with Java's.
+const SYNONYMS: [(&str, &str); 7] = [
+    ("compression.codec", "compression.type"),
+    ("fetch.message.max.bytes", "max.partition.fetch.bytes"),
+    ("fetch.wait.max.ms", "fetch.max.wait.ms"),
+    ("message.max.bytes", "max.request.size"),
+    ("message.timeout.ms", "delivery.timeout.ms"),
+    ("queue.buffering.max.ms", "linger.ms"),
+    ("request.required.acks", "acks"),
+];
+
+/// Properties that are accepted only with the value that describes this client.
+const FIXED: [(&str, &str); 8] = [
+    ("check.crcs", "true"),
+    ("enable.auto.offset.store", "true"),
+    ("enable.partition.eof", "false"),
+    ("max.in.flight", "5"),
+    ("max.in.flight.requests.per.connection", "5"),
+    ("message.send.max.retries", "2147483647"),
+    ("partitioner.ignore.keys", "false"),
+    ("retries", "2147483647"),
+];
+
+/// Some properties cannot be honoured.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid Kafka configuration: {}", problems.join("; "))]
+#[non_exhaustive]
+pub struct ConfigError {
+    /// Each names a property and says what is wrong.
+    pub problems: Vec<String>,
+}
+
+impl ConfigError {
+    fn new(problem: impl Into<String>) -> ConfigError {
+        ConfigError {
+            problems: vec![problem.into()],
+        }
+    }
+}
+
+/// Calls of builder methods, kept until there is a builder.
+struct Setters<B>(Vec<Box<dyn Fn(B) -> B + Send + Sync>>);
+
+impl<B> Default for Setters<B> {
+    fn default() -> Self {
+        Setters(Vec::new())
+    }
+}
+
+impl<B: 'static> Setters<B> {
+    fn add<T: Clone + Send + Sync + 'static>(&mut self, set: fn(B, T) -> B, value: Option<T>) {
+        if let Some(value) = value {
+            self.0
+                .push(Box::new(move |builder| set(builder, value.clone())));
+        }
+    }
+
+    fn apply(&self, builder: B) -> B {
+        self.0.iter().fold(builder, |builder, set| set(builder))
+    }
+}
+
+/// Validated properties of a client, a producer and a consumer. Both constructors accept Java's names and librdkafka's.
+pub struct KafkaConfig {
+    client: ClientBuilder,
+    producer: Setters<ProducerBuilder>,
+    transactions: Setters<TransactionalProducerBuilder>,
+    consumer: Setters<ConsumerBuilder>,
+    member: Setters<GroupConsumerBuilder>,
+    group_id: Option<String>,
+    transactional_id: Option<String>,
+}
+
+impl fmt::Debug for KafkaConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KafkaConfig").finish_non_exhaustive()
+    }
+}
+
+impl KafkaConfig {
+    /// Takes the properties of a Java client. As there, a consumer by default commits every 5 seconds, resets to the
+    /// latest offset and must poll every 5 minutes. Blocks while it reads certificate files.
+    ///
+    /// # Errors
+    /// Names the properties that are unknown or unsupported, or have such a value.
+    pub fn from_java<K: Into<String>, V: Into<String>>(
+        properties: impl IntoIterator<Item = (K, V)>,
+    ) -> Result<KafkaConfig, ConfigError> {
+        KafkaConfig::parse(entries(JAVA_DEFAULTS).chain(entries(properties)).collect())
+    }
+
+    /// Like [`from_java`](KafkaConfig::from_java), with two more of librdkafka's defaults: [`KeyHash::Crc32`] and
+    /// `read_committed`.
+    ///
+    /// # Errors
+    /// See `from_java`.
+    pub fn from_librdkafka<K: Into<String>, V: Into<String>>(
+        properties: impl IntoIterator<Item = (K, V)>,
+    ) -> Result<KafkaConfig, ConfigError> {
+        let defaults = entries(JAVA_DEFAULTS).chain(entries(LIBRDKAFKA_DEFAULTS));
+        KafkaConfig::parse(defaults.chain(entries(properties)).collect())
+    }
+
+    /// Returns a builder with the connection properties.
+    pub fn client(&self) -> ClientBuilder {
+        self.client.clone()
+    }
+
+    /// Returns a builder with the producer properties.
+    ///
+    /// # Errors
+    /// Fails if `transactional.id` is set.
+    pub fn producer(&self, client: &Client) -> Result<ProducerBuilder, ConfigError> {
+        match self.transactional_id {
+            Some(_) => Err(ConfigError::new(
+                "transactional.id: call transactional_producer, or remove it",
+            )),
+            None => Ok(self.producer.apply(client.producer())),
+        }
+    }
+
+    /// Returns a builder with the producer and transaction properties.
+    ///
+    /// # Errors
+    /// Fails without `transactional.id`.
+    pub fn transactional_producer(
+        &self,
+        client: &Client,
+    ) -> Result<TransactionalProducerBuilder, ConfigError> {
+        let id = self
+            .transactional_id
+            .as_ref()
+            .ok_or_else(|| ConfigError::new("set transactional.id"))?;
+        Ok(self
+            .transactions
+            .apply(self.producer.apply(client.producer()).transactional(id)))
+    }
+
+    /// Returns a builder with the fetch properties. Its consumer has no group, and commits nothing.
+    pub fn consumer(&self, client: &Client) -> ConsumerBuilder {
+        self.consumer.apply(client.consumer())
+    }
+
+    /// Returns a builder with the fetch and group properties.
+    ///
+    /// # Errors
+    /// Fails without `group.id`.
+    pub fn group_consumer(&self, client: &Client) -> Result<GroupConsumerBuilder, ConfigError> {
+        let id = self
+            .group_id
+            .as_ref()
+            .ok_or_else(|| ConfigError::new("set group.id"))?;
+        Ok(self.member.apply(client.group_consumer(id)))
+    }
+
+    fn parse(entries: Vec<Entry>) -> Result<KafkaConfig, ConfigError> {
+        // A token endpoint responds in JSON, for which the library links no parser.
+        let is_oauth = |e: &Entry| {
+            e.name.starts_with("sasl.mechanism") && e.value.eq_ignore_ascii_case("OAUTHBEARER")
+        };
+        if entries.iter().any(is_oauth) {
+            return Err(ConfigError::new(
+                "sasl.mechanism: for OAUTHBEARER, set security.protocol=SSL and pass Login::token_provider to the builder",
+            ));
+        }
+        let invalid = |error: SettingsError| ConfigError::new(error.message);
+        let mut connection = ClientProperties::new(None, entries).map_err(invalid)?;
+        let client = configure(&mut connection, |_| None).map_err(invalid)?;
+        let (rest, warnings) = connection.into_rest();
+        let mut unread = UnreadProperties {
+            values: rest.map(|entry| (entry.name, entry.value)).collect(),
+            problems: warnings
+                .iter()
+                .map(|text| text.trim_start_matches("ignoring ").to_owned())
+                .collect(),
+        };
+        let mut config = KafkaConfig {
+            client: read_client(&mut unread).apply(client),
+            producer: Setters::default(),
+            transactions: Setters::default(),
+            consumer: Setters::default(),
+            member: Setters::default(),
+            group_id: unread.text("group.id"),
+            transactional_id: unread.text("transactional.id"),
+        };
+        config.read_producer(&mut unread);
+        config.read_fetching(&mut unread);
+        config.read_group(&mut unread);
+        unread.finish().map(|()| config)
+    }
+
+    fn read_producer(&mut self, p: &mut UnreadProperties) {
+        type B = ProducerBuilder;
+        let set = &mut self.producer;
+        let acks = p.choice(
+            "acks",
+            &[("all", Acks::All), ("-1", Acks::All), ("1", Acks::Leader)],
+        );
+        let idempotence = p.flag("enable.idempotence");
+        let needs_idempotence = idempotence == Some(true) || self.transactional_id.is_some();
+        if needs_idempotence && (acks == Some(Acks::Leader) || idempotence == Some(false)) {
+            p.problems.push(
+                "enable.idempotence: it needs acks=all, and transactional.id needs both".into(),
+            );
+        }
+        set.add(B::acks, acks);
+        set.add(B::idempotence, idempotence);
+        set.add(B::linger, p.millis("linger.ms"));
+        set.add(B::batch_bytes, p.number("batch.size"));
+        set.add(B::max_record_bytes, p.number("max.request.size"));
+        set.add(B::max_buffered_bytes, p.number("buffer.memory"));
+        set.add(
+            B::max_buffered_bytes,
+            p.kibibytes("queue.buffering.max.kbytes"),
+        );
+        let codecs = Compression::ALL.map(|codec| (codec.name(), codec));
+        set.add(B::compression, p.choice("compression.type", &codecs));
+        let hashes = [
+            ("consistent_random", KeyHash::Crc32),
+            ("murmur2_random", KeyHash::Murmur2),
+        ];
+        set.add(B::key_hash, p.choice("partitioner", &hashes));
+        let give_up_after = match p.millis("delivery.timeout.ms") {
+            // librdkafka's value for no limit.
+            Some(Duration::ZERO) => Duration::MAX,
+            timeout => timeout.unwrap_or(logd_client_core::raw::DELIVERY_TIMEOUT),
+        };
+        set.add(
+            B::retry,
+            Some(RetryPolicy {
+                give_up_after,
+                ..logd_client_core::raw::retry_policy(&self.client)
+            }),
+        );
+        self.transactions.add(
+            TransactionalProducerBuilder::timeout,
+            p.millis("transaction.timeout.ms"),
+        );
+    }
+
+    fn read_fetching(&mut self, p: &mut UnreadProperties) {
+        macro_rules! set {
+            ($method:ident, $value:expr) => {
+                let value = $value;
+                self.consumer.add(ConsumerBuilder::$method, value.clone());
+                self.member.add(GroupConsumerBuilder::$method, value);
+            };
+        }
+        set!(min_bytes, p.number::<i32>("fetch.min.bytes"));
+        set!(max_bytes, p.number::<i32>("fetch.max.bytes"));
+        set!(
+            max_partition_bytes,
+            p.number::<i32>("max.partition.fetch.bytes")
+        );
+        set!(
+            max_buffered_bytes,
+            p.kibibytes("queued.max.messages.kbytes")
+        );
+        set!(max_wait, p.millis("fetch.max.wait.ms"));
+        set!(rack, p.text("client.rack"));
+        let levels = [("read_committed", Some(())), ("read_uncommitted", None)];
+        let committed = p.choice("isolation.level", &levels).flatten();
+        self.consumer.add(|b, ()| b.read_committed(), committed);
+        self.member.add(|b, ()| b.read_committed(), committed);
+        let resets = [
+            &["earliest", "smallest", "beginning"].map(|name| (name, Some(OffsetAt::Start)))[..],
+            &["latest", "largest", "end"].map(|name| (name, Some(OffsetAt::End))),
+            &[("none", None), ("error", None)],
+        ]
+        .concat();
+        let reset = p.choice("auto.offset.reset", &resets).flatten();
+        self.consumer.add(ConsumerBuilder::on_out_of_range, reset);
+        match reset {
+            Some(_) => self.member.add(GroupConsumerBuilder::start_at, reset),
+            None => self.member.add(|b, ()| b.no_offset_reset(), Some(())),
+        }
+    }
+
+    fn read_group(&mut self, p: &mut UnreadProperties) {
+        type B = GroupConsumerBuilder;
+        let set = &mut self.member;
+        set.add(B::instance_id, p.text("group.instance.id"));
+        set.add(B::remote_assignor, p.text("group.remote.assignor"));
+        set.add(B::session_timeout, p.millis("session.timeout.ms"));
+        let poll_interval = p.millis("max.poll.interval.ms");
+        set.add(B::max_poll_interval, poll_interval);
+        set.add(B::rebalance_timeout, poll_interval);
+        let interval = p
+            .millis("auto.commit.interval.ms")
+            .unwrap_or(Duration::from_secs(5));
+        let commits = p.flag("enable.auto.commit").unwrap_or(true);
+        if commits && interval.is_zero() {
+            let why = "auto.commit.interval.ms: clients disagree on 0: raise it, or set enable.auto.commit=false";
+            p.problems.push(why.into());
+        }
+        set.add(B::auto_commit, commits.then_some(interval));
+        let assignors = [
+            ("range", GroupProtocol::Eager),
+            ("cooperative-sticky", GroupProtocol::CooperativeSticky),
+            (
+                "org.apache.kafka.clients.consumer.RangeAssignor",
+                GroupProtocol::Eager,
+            ),
+            (
+                "org.apache.kafka.clients.consumer.CooperativeStickyAssignor",
+                GroupProtocol::CooperativeSticky,
+            ),
+        ];
+        let protocols = [
+            ("classic", None),
+            ("consumer", Some(GroupProtocol::Consumer)),
+        ];
+        let protocol = p.choice("group.protocol", &protocols).flatten();
+        set.add(
+            B::protocol,
+            protocol.or_else(|| p.choice("partition.assignment.strategy", &assignors)),
+        );
+    }
+}
+
+fn read_client(p: &mut UnreadProperties) -> Setters<ClientBuilder> {
+    type B = ClientBuilder;
+    let (mut set, usual) = (Setters::default(), RetryPolicy::default());
+    set.add(B::client_id, p.text("client.id"));
+    set.add(
+        B::connect_timeout,
+        p.millis("socket.connection.setup.timeout.ms"),
+    );
+    set.add(B::request_timeout, p.millis("request.timeout.ms"));
+    set.add(B::metadata_max_age, p.millis("metadata.max.age.ms"));
+    set.add(
+        B::unknown_topic_timeout,
+        p.millis("topic.metadata.propagation.max.ms"),
+    );
+    set.add(B::auto_create_topics, p.flag("allow.auto.create.topics"));
+    let retry = RetryPolicy {
+        backoff_min: p.millis("retry.backoff.ms").unwrap_or(usual.backoff_min),
+        backoff_max: p
+            .millis("retry.backoff.max.ms")
+            .unwrap_or(usual.backoff_max),
+        give_up_after: p
+            .millis("default.api.timeout.ms")
+            .unwrap_or(usual.give_up_after),
+    };
+    set.add(B::retry, Some(retry));
+    set
+}
+
+fn entries<K: Into<String>, V: Into<String>>(
+    properties: impl IntoIterator<Item = (K, V)>,
+) -> impl Iterator<Item = Entry> {
+    properties.into_iter().map(|(name, value)| Entry {
+        line: 0,
+        name: name.into(),
+        value: value.into(),
+    })
+}
+
+/// A property is removed when it is read, so those that remain are unsupported.
+struct UnreadProperties {
+    values: BTreeMap<String, String>,
+    problems: Vec<String>,
+}
+
+impl UnreadProperties {
+    fn read<T>(
+        &mut self,
+        name: &str,
+        expected: &str,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Option<T> {
+        let synonym = SYNONYMS.iter().find(|(_, java)| *java == name);
+        let synonym = synonym.and_then(|(other, _)| self.values.remove_entry(*other));
+        let (name, value) = match (self.values.remove_entry(name), synonym) {
+            (Some(_), Some((other, _))) => {
+                self.problems
+                    .push(format!("{name}: {other} is set too: keep one"));
+                return None;
+            }
+            (own, synonym) => own.or(synonym)?,
+        };
+        let parsed = parse(value.trim());
+        if parsed.is_none() {
+            self.problems.push(format!("{name}: expected {expected}"));
+        }
+        parsed
+    }
+
+    fn text(&mut self, name: &str) -> Option<String> {
+        self.values.remove(name).filter(|text| !text.is_empty())
+    }
+
+    fn number<T: FromStr>(&mut self, name: &str) -> Option<T> {
+        self.read(name, "a whole number from 0 on", |text| {
+            text.parse().ok().filter(|_| !text.starts_with('-'))
+        })
+    }
+
+    fn millis(&mut self, name: &str) -> Option<Duration> {
+        self.number(name).map(Duration::from_millis)
+    }
+
+    fn kibibytes(&mut self, name: &str) -> Option<usize> {
+        Some(self.number::<usize>(name)?.saturating_mul(1024))
+    }
+
+    fn flag(&mut self, name: &str) -> Option<bool> {
+        self.choice(name, &[("true", true), ("false", false)])
+    }
+
+    fn choice<T: Copy>(&mut self, name: &str, choices: &[(&str, T)]) -> Option<T> {
+        let expected = Vec::from_iter(choices.iter().map(|(word, _)| *word)).join(" or ");
+        self.read(name, &expected, |text| {
+            Some(
+                choices
+                    .iter()
+                    .find(|(word, _)| word.eq_ignore_ascii_case(text))?
+                    .1,
+            )
+        })
+    }
+
+    fn finish(mut self) -> Result<(), ConfigError> {
+        for (name, value) in FIXED {
+            self.choice(name, &[(value, ())]);
+        }
+        let mut problems = self.problems;
+        problems.extend(self.values.keys().map(|name| {
+            let why = match name.as_str() {
+                "max.poll.records" => "pass it to next_batch_of instead",
+                "partition.assignment.strategy" => "it needs group.protocol=classic",
+                _ if name.starts_with("ssl.") || name.starts_with("sasl.") => {
+                    "not supported, or not enabled by security.protocol"
+                }
+                _ => "not supported",
+            };
+            format!("{}: {why}", name.escape_debug())
+        }));
+        match problems.is_empty() {
+            true => Ok(()),
+            false => Err(ConfigError { problems }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
+        let pairs = text.split(' ').map(|pair| pair.split_once('=').unwrap());
+        pairs.chain([("bootstrap.servers", "a,b:1")])
+    }
+
+    #[track_caller]
+    fn assert_same<B: fmt::Debug>(actual: Result<B, ConfigError>, expected: B) {
+        assert_eq!(format!("{:?}", actual.unwrap()), format!("{expected:?}"));
+    }
+
+    #[test]
+    fn each_origin_keeps_its_partitioner_and_isolation_level() {
+        let text =
+            "group.id=g compression.codec=lz4 auto.offset.reset=none max.poll.interval.ms=60000";
+        let java = KafkaConfig::from_java(pairs(text)).unwrap();
+        let librdkafka = KafkaConfig::from_librdkafka(pairs(text)).unwrap();
+        assert!(format!("{:?}", java.client()).contains(r#"["a:9092", "b:1"]"#));
+        let client = java.client().build();
+        let producer = client.producer().compression(Compression::Lz4);
+        assert_same(java.producer(&client), producer.clone());
+        assert_same(
+            librdkafka.producer(&client),
+            producer.key_hash(KeyHash::Crc32),
+        );
+        let member = client
+            .group_consumer("g")
+            .no_offset_reset()
+            .auto_commit(Duration::from_secs(5))
+            .max_poll_interval(Duration::from_secs(60));
+        assert_same(java.group_consumer(&client), member.clone());
+        assert_same(librdkafka.group_consumer(&client), member.read_committed());
+    }
+
+    #[test]
+    fn one_error_names_every_property_that_has_no_effect_and_no_value() {
+        let text = "acks=0 fetch.min.bytes=-1 lingre.ms=5 message.timeout.ms=soon retries=0 sasl.password=hunter2";
+        let mut problems = KafkaConfig::from_java(pairs(text)).unwrap_err().problems;
+        problems.sort();
+        assert_eq!(problems.len(), 6, "{problems:?}");
+        for (problem, (name, _)) in problems.iter().zip(pairs(text)) {
+            assert!(
+                problem.starts_with(name) && !problem.contains("hunter2"),
+                "{problem}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_transactional_id_is_not_dropped_silently() {
+        let config = KafkaConfig::from_java(pairs("transactional.id=t")).unwrap();
+        let client = config.client().build();
+        assert!(config.producer(&client).is_err());
+        assert_same(
+            config.transactional_producer(&client),
+            client.producer().transactional("t"),
+        );
+    }
+}
