@@ -21,7 +21,7 @@ fn rust_files(dir: &Path, found: &mut Vec<PathBuf>) {
             .file_name()
             .and_then(|n| n.to_str())
             .unwrap_or_default();
-        if path.is_dir() && !matches!(name, "target" | ".git" | "node_modules") {
+        if path.is_dir() && !matches!(name, "target" | ".git" | "node_modules" | "generated") {
             rust_files(&path, found);
         } else if path.extension().is_some_and(|e| e == "rs") {
             found.push(path);

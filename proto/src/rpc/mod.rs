@@ -1,4 +1,4 @@
-//! What brokers say to each other, over gRPC: types and stubs generated from `proto/*.proto`.
+//! What brokers say to each other, over gRPC: types and stubs generated from `proto/*.proto` by `logd-proto-codegen`.
 //!
 //! Invariant: fields are only added; [`PROTOCOL_VERSION`] rises when an old broker would misread.
 //!
@@ -32,7 +32,7 @@ pub const PROTOCOL_VERSION_MIN: u32 = 1;
     clippy::indexing_slicing
 )]
 pub mod v1 {
-    tonic::include_proto!("logd.rpc.v1");
+    include!("generated/logd.rpc.v1.rs");
 }
 
 /// The envelope and service of [`v1`] with the messages added since 7423c59. The encoding is the same.
@@ -48,7 +48,7 @@ pub mod v1 {
     clippy::indexing_slicing
 )]
 pub mod peer {
-    tonic::include_proto!("peer/logd.rpc.v1");
+    include!("generated/peer/logd.rpc.v1.rs");
 }
 
 /// What an operator asks of a cluster, version 1.
@@ -64,7 +64,7 @@ pub mod peer {
     clippy::indexing_slicing
 )]
 pub mod admin {
-    tonic::include_proto!("logd.admin.v1");
+    include!("generated/logd.admin.v1.rs");
 
     impl FailedReplica {
         /// The reason given for a leader that has writes waiting and commits none.
@@ -90,7 +90,7 @@ pub mod admin {
     clippy::indexing_slicing
 )]
 pub mod tunnel {
-    tonic::include_proto!("logd.tunnel.v1");
+    include!("generated/logd.tunnel.v1.rs");
 }
 
 /// Administration of the object store: access keys and buckets.
@@ -106,7 +106,7 @@ pub mod tunnel {
     clippy::indexing_slicing
 )]
 pub mod s3 {
-    tonic::include_proto!("logd.s3.v1");
+    include!("generated/logd.s3.v1.rs");
 }
 
 /// Tiered storage, backup and restore.
@@ -122,7 +122,7 @@ pub mod s3 {
     clippy::indexing_slicing
 )]
 pub mod backup {
-    tonic::include_proto!("logd.backup.v1");
+    include!("generated/logd.backup.v1.rs");
 }
 
 /// Mirroring from other clusters.
@@ -138,7 +138,7 @@ pub mod backup {
     clippy::indexing_slicing
 )]
 pub mod mirror {
-    tonic::include_proto!("logd.mirror.v1");
+    include!("generated/logd.mirror.v1.rs");
 }
 
 #[cfg(test)]

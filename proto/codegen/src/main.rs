@@ -1,15 +1,22 @@
-//! Compiles proto/*.proto in Rust, so that building needs no installed protoc.
+//! Compiles `proto/proto/*.proto` into `proto/src/rpc/generated/`, or into the directory given as the argument.
+//!
+//! Run `cargo run -p logd-proto-codegen --features compiler` after changing a `.proto` file.
+
+use std::path::{self, Path};
 
 type Error = Box<dyn std::error::Error>;
 
 fn main() -> Result<(), Error> {
-    println!("cargo::rerun-if-changed=proto");
-    generate_released_types()?;
-    generate_admin_services()?;
-    generate_peer_envelope()
+    let out_dir = std::env::args_os().nth(1).map(path::absolute).transpose()?;
+    let out_dir = out_dir.unwrap_or_else(|| "src/rpc/generated".into());
+    std::env::set_current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))?;
+    std::fs::create_dir_all(out_dir.join("peer"))?;
+    generate_released_types(&out_dir)?;
+    generate_admin_services(&out_dir)?;
+    generate_peer_envelope(&out_dir.join("peer"))
 }
 
-fn generate_released_types() -> Result<(), Error> {
+fn generate_released_types(out_dir: &Path) -> Result<(), Error> {
     /// The last field of `Envelope` in release 7423c59. `rpc::v1` stops there, because its enums are exhaustive.
     const LAST_RELEASED_BODY: i32 = 18;
 
@@ -24,13 +31,13 @@ fn generate_released_types() -> Result<(), Error> {
             .retain(|field| field.number() <= LAST_RELEASED_BODY);
     }
     // Record bytes and snapshots are passed on, not copied.
-    let config = tonic_prost_build::configure().bytes(".");
+    let config = tonic_prost_build::configure().out_dir(out_dir).bytes(".");
     Ok(config.compile_fds(descriptors)?)
 }
 
 /// The server traits get default methods, so that a new call breaks no implementation. Services with streams cannot
 /// have them: tonic would drop their associated types.
-fn generate_admin_services() -> Result<(), Error> {
+fn generate_admin_services(out_dir: &Path) -> Result<(), Error> {
     let files = [
         "proto/admin.proto",
         "proto/backup.proto",
@@ -38,17 +45,15 @@ fn generate_admin_services() -> Result<(), Error> {
         "proto/s3.proto",
     ];
     let descriptors = protox::compile(files, ["proto"])?;
-    let config = tonic_prost_build::configure().bytes(".");
+    let config = tonic_prost_build::configure().out_dir(out_dir).bytes(".");
     Ok(config
         .generate_default_stubs(true)
         .compile_fds(descriptors)?)
 }
 
 /// Generates the complete `Envelope` and the service that carries it. All other messages are those of `rpc::v1`.
-fn generate_peer_envelope() -> Result<(), Error> {
+fn generate_peer_envelope(out_dir: &Path) -> Result<(), Error> {
     let descriptors = protox::compile(["proto/broker.proto"], ["proto"])?;
-    let out_dir = std::path::Path::new(&std::env::var("OUT_DIR")?).join("peer");
-    std::fs::create_dir_all(&out_dir)?;
     let mut config = tonic_prost_build::configure()
         .out_dir(out_dir)
         .type_attribute(".logd.rpc.v1.Envelope.body", "#[non_exhaustive]");
