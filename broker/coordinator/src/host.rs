@@ -94,26 +94,28 @@ impl dyn Host {
     ///
     /// # Errors
     /// A message for the client, if the topic cannot be created now.
-    pub async fn ensure_topic(&self, spec: ServiceSpec) -> Result<TopicInfo, String> {
-        let (name, needed) = (spec.topic, spec.feature_level);
-        let level = self.feature_level();
-        if level < needed {
-            return Err(format!(
-                "{name} needs feature level {needed}, the cluster is at level {level}"
-            ));
-        }
-        if self.topic(name).is_none() {
-            self.create_topic(spec).await?;
-        }
-        match self.topic(name) {
-            Some(topic) if topic.internal => Ok(topic),
-            Some(_) => Err(format!(
-                "{name} exists as an ordinary topic; move its records elsewhere and delete it"
-            )),
-            None => Err(format!(
-                "{name} is not in this broker's metadata; try again"
-            )),
-        }
+    pub fn ensure_topic(&self, spec: ServiceSpec) -> BoxFuture<'_, Result<TopicInfo, String>> {
+        Box::pin(async move {
+            let (name, needed) = (spec.topic, spec.feature_level);
+            let level = self.feature_level();
+            if level < needed {
+                return Err(format!(
+                    "{name} needs feature level {needed}, the cluster is at level {level}"
+                ));
+            }
+            if self.topic(name).is_none() {
+                self.create_topic(spec).await?;
+            }
+            match self.topic(name) {
+                Some(topic) if topic.internal => Ok(topic),
+                Some(_) => Err(format!(
+                    "{name} exists as an ordinary topic; move its records elsewhere and delete it"
+                )),
+                None => Err(format!(
+                    "{name} is not in this broker's metadata; try again"
+                )),
+            }
+        })
     }
 }
 

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use logd_proto::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use logd_proto::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, OffsetFetchRequest, RequestResponsePair,
@@ -321,50 +322,52 @@ impl Admin {
     }
 
     /// Each with its leader epoch.
-    pub(crate) async fn group_offsets_once(
-        &self,
-        id: &str,
-    ) -> Result<Vec<(CommittedOffset, i32)>, AdminError> {
-        let coordinator = self.cluster.coordinator(id).await?;
-        let connection = self
-            .cluster
-            .connection_to(&coordinator, Purpose::General)
-            .await?;
-        let request = message!(OffsetFetchRequest {
-            group_id: id.into(),
-            topics: None,
-        });
-        let timeout = self.cluster.settings.request_timeout;
-        let response = connection
-            .call(&request, cap::OFFSET_FETCH, timeout)
-            .await?;
-        let subject = format!("group {id:?}");
-        AdminError::check(&subject, response.error_code, None)?;
-        let mut offsets = Vec::new();
-        for topic in response.topics {
-            for partition in topic.partitions {
-                AdminError::check(&subject, partition.error_code, None)?;
-                if partition.committed_offset < 0 {
-                    continue;
+    pub(crate) fn group_offsets_once<'a>(
+        &'a self,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<Vec<(CommittedOffset, i32)>, AdminError>> {
+        Box::pin(async move {
+            let coordinator = self.cluster.coordinator(id).await?;
+            let connection = self
+                .cluster
+                .connection_to(&coordinator, Purpose::General)
+                .await?;
+            let request = message!(OffsetFetchRequest {
+                group_id: id.into(),
+                topics: None,
+            });
+            let timeout = self.cluster.settings.request_timeout;
+            let response = connection
+                .call(&request, cap::OFFSET_FETCH, timeout)
+                .await?;
+            let subject = format!("group {id:?}");
+            AdminError::check(&subject, response.error_code, None)?;
+            let mut offsets = Vec::new();
+            for topic in response.topics {
+                for partition in topic.partitions {
+                    AdminError::check(&subject, partition.error_code, None)?;
+                    if partition.committed_offset < 0 {
+                        continue;
+                    }
+                    let offset = CommittedOffset {
+                        topic: topic.name.to_string(),
+                        partition: partition.partition_index,
+                        offset: partition.committed_offset,
+                        metadata: partition
+                            .metadata
+                            .map(|m| m.into_string())
+                            .unwrap_or_default(),
+                    };
+                    offsets.push((offset, partition.committed_leader_epoch));
                 }
-                let offset = CommittedOffset {
-                    topic: topic.name.to_string(),
-                    partition: partition.partition_index,
-                    offset: partition.committed_offset,
-                    metadata: partition
-                        .metadata
-                        .map(|m| m.into_string())
-                        .unwrap_or_default(),
-                };
-                offsets.push((offset, partition.committed_leader_epoch));
             }
-        }
-        if offsets.is_empty() {
-            let starts = self.share_start_offsets(&connection, id).await?;
-            offsets.extend(starts.into_iter().map(|start| (start, -1)));
-        }
-        offsets.sort_by(|(a, _), (b, _)| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        Ok(offsets)
+            if offsets.is_empty() {
+                let starts = self.share_start_offsets(&connection, id).await?;
+                offsets.extend(starts.into_iter().map(|start| (start, -1)));
+            }
+            offsets.sort_by(|(a, _), (b, _)| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+            Ok(offsets)
+        })
     }
 
     /// How long the broker may take; less than we are ready to wait for its answer.

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use logd_proto::messages::metadata_request::MetadataRequestTopic;
 use logd_proto::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
 use logd_proto::messages::{RequestResponsePair, metadata_response::MetadataResponseTopic};
@@ -283,8 +284,7 @@ impl Cluster {
         {
             return Err(error.clone());
         }
-        // What a handshake needs is large, and seldom needed.
-        match Box::pin(Connection::open(addr, &self.settings)).await {
+        match Connection::open(addr, &self.settings).await {
             Ok(opened) => {
                 let opened = Arc::new(opened);
                 *slot = Dialled::Open(Arc::clone(&opened));
@@ -317,12 +317,14 @@ impl Cluster {
     }
 
     /// A connection to whoever answers: a known broker or one of the bootstrap addresses.
-    pub async fn any_connection(&self) -> Result<Arc<Connection>, RequestError> {
-        let addrs = self.addrs();
-        let attempts = addrs
-            .iter()
-            .map(|addr| self.connection_to(addr, Purpose::General));
-        first_of(attempts, NEXT_AFTER).await.map_err(nobody)
+    pub fn any_connection(&self) -> BoxFuture<'_, Result<Arc<Connection>, RequestError>> {
+        Box::pin(async move {
+            let addrs = self.addrs();
+            let attempts = addrs
+                .iter()
+                .map(|addr| self.connection_to(addr, Purpose::General));
+            first_of(attempts, NEXT_AFTER).await.map_err(nobody)
+        })
     }
 
     /// Every address that may lead to a broker. Those to which a connection is open come first, but for brokers that seem to
@@ -382,23 +384,25 @@ impl Cluster {
         self.fetch_metadata(topics, false).await
     }
 
-    async fn fetch_metadata(
-        &self,
-        topics: Option<&[&str]>,
+    fn fetch_metadata<'a>(
+        &'a self,
+        topics: Option<&'a [&'a str]>,
         create: bool,
-    ) -> Result<MetadataResponse, RequestError> {
-        let named = |name: &&str| {
-            message!(MetadataRequestTopic {
-                name: Some((*name).into())
-            })
-        };
-        let request = message!(MetadataRequest {
-            topics: topics.map(|names| names.iter().map(named).collect()),
-            allow_auto_topic_creation: create,
-        });
-        let (_, response) = self.ask_whoever(&request, cap::NEWEST).await?;
-        self.absorb(&response);
-        Ok(response)
+    ) -> BoxFuture<'a, Result<MetadataResponse, RequestError>> {
+        Box::pin(async move {
+            let named = |name: &&str| {
+                message!(MetadataRequestTopic {
+                    name: Some((*name).into())
+                })
+            };
+            let request = message!(MetadataRequest {
+                topics: topics.map(|names| names.iter().map(named).collect()),
+                allow_auto_topic_creation: create,
+            });
+            let (_, response) = self.ask_whoever(&request, cap::NEWEST).await?;
+            self.absorb(&response);
+            Ok(response)
+        })
     }
 
     /// The metadata of the topics with these ids.
@@ -545,17 +549,23 @@ impl Cluster {
         self.find_coordinator(id, 1).await
     }
 
-    async fn find_coordinator(&self, key: &str, key_type: i8) -> Result<String, RequestError> {
-        let request = message!(FindCoordinatorRequest {
-            key: key.into(),
-            key_type,
-        });
-        let asked = self.ask_whoever(&request, cap::FIND_COORDINATOR);
-        let (connection, response) = asked.await?;
-        match ErrorCode::from_code(response.error_code) {
-            ErrorCode::None => Ok(join_host_port(&response.host, response.port)),
-            code => Err(connection.refused("FindCoordinator", code)),
-        }
+    fn find_coordinator<'a>(
+        &'a self,
+        key: &'a str,
+        key_type: i8,
+    ) -> BoxFuture<'a, Result<String, RequestError>> {
+        Box::pin(async move {
+            let request = message!(FindCoordinatorRequest {
+                key: key.into(),
+                key_type,
+            });
+            let asked = self.ask_whoever(&request, cap::FIND_COORDINATOR);
+            let (connection, response) = asked.await?;
+            match ErrorCode::from_code(response.error_code) {
+                ErrorCode::None => Ok(join_host_port(&response.host, response.port)),
+                code => Err(connection.refused("FindCoordinator", code)),
+            }
+        })
     }
 }
 

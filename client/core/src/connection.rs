@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use logd_proto::api::served::ApiKey;
 use logd_proto::messages::{ApiVersionsRequest, RequestResponsePair};
 use logd_proto::scram::Mechanism;
@@ -49,27 +50,32 @@ impl Connection {
     ///
     /// # Errors
     /// When there is no broker that speaks Kafka at `addr`, or it does not let us in.
-    pub async fn open(addr: &str, settings: &Settings) -> Result<Connection, RequestError> {
-        let Some(login) = &settings.login else {
-            return Connection::begin(addr, settings).await;
-        };
-        let refused = match Connection::enter(addr, settings, login, login.mechanism_first()).await
-        {
-            Err(RequestError::Login { addr, source }) => (addr, source),
-            done => return done,
-        };
-        // A broker that does not offer what was asked for says what it offers, and hangs up.
-        let offered = match &refused.1 {
-            LoginError::NotOffered { offered, .. } => login.mechanism_among(offered),
-            _ => None,
-        };
-        match offered {
-            Some(other) => Connection::enter(addr, settings, login, other).await,
-            None => Err(RequestError::Login {
-                addr: refused.0,
-                source: refused.1,
-            }),
-        }
+    pub fn open<'a>(
+        addr: &'a str,
+        settings: &'a Settings,
+    ) -> BoxFuture<'a, Result<Connection, RequestError>> {
+        Box::pin(async move {
+            let Some(login) = &settings.login else {
+                return Connection::begin(addr, settings).await;
+            };
+            let refused =
+                match Connection::enter(addr, settings, login, login.mechanism_first()).await {
+                    Err(RequestError::Login { addr, source }) => (addr, source),
+                    done => return done,
+                };
+            // A broker that does not offer what was asked for says what it offers, and hangs up.
+            let offered = match &refused.1 {
+                LoginError::NotOffered { offered, .. } => login.mechanism_among(offered),
+                _ => None,
+            };
+            match offered {
+                Some(other) => Connection::enter(addr, settings, login, other).await,
+                None => Err(RequestError::Login {
+                    addr: refused.0,
+                    source: refused.1,
+                }),
+            }
+        })
     }
 
     async fn begin(addr: &str, settings: &Settings) -> Result<Connection, RequestError> {

@@ -71,7 +71,7 @@ pub async fn accepts_login(admin: &Admin, login: Login) -> Option<bool> {
     let mut settings = admin.cluster.settings.clone();
     settings.login = Some(login);
     for broker in admin.cluster.brokers() {
-        match Box::pin(Connection::open(&broker.addr, &settings)).await {
+        match Connection::open(&broker.addr, &settings).await {
             Ok(_) => return Some(true),
             Err(RequestError::Login { source, .. }) => {
                 return matches!(source, LoginError::Refused { .. }).then_some(false);
@@ -131,7 +131,7 @@ impl RawConnection {
         })?;
         let settings = &client.cluster.settings;
         Ok(Self {
-            connection: Box::pin(Connection::open(&known.addr, settings)).await?,
+            connection: Connection::open(&known.addr, settings).await?,
             timeout: settings.request_timeout,
         })
     }

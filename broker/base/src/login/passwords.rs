@@ -6,6 +6,7 @@
 //! checks of the same user from the same address.
 
 use crate::access::Users;
+use futures_util::future::BoxFuture;
 use logd_proto::scram::Mechanism;
 use parking_lot::Mutex;
 use ring::hmac;
@@ -74,48 +75,50 @@ impl PasswordVerifier {
     ///
     /// # Errors
     /// If the user or password is wrong, or the queue is too long.
-    pub async fn verify(
-        &self,
-        users: &Arc<Users>,
-        user: &str,
-        password: &[u8],
-        mechanisms: &[Mechanism],
+    pub fn verify<'a>(
+        &'a self,
+        users: &'a Arc<Users>,
+        user: &'a str,
+        password: &'a [u8],
+        mechanisms: &'a [Mechanism],
         peer: IpAddr,
-    ) -> Result<Mechanism, PasswordError> {
-        let (source, deadline) = (source(peer), tokio::time::Instant::now() + QUEUE_TIMEOUT);
-        let name = crate::access::shortened(user).to_owned();
-        // The cache answers only in the user's turn, and a miss keeps the turn until it is checked or its time is up.
-        // Otherwise a full queue would let a client test guesses against the cache at no cost.
-        let _user_turn = until(deadline, self.by_user.enter((source, name))).await?;
-        let fingerprint = self.fingerprint(user, password);
-        let current = users.password_keys(user, mechanisms);
-        let current = current.map(|(mechanism, keys)| (mechanism, keys.stored));
-        let cached = fingerprint
-            .as_ref()
-            .and_then(|f| self.cache.lock().get(f).cloned());
-        if let Some((mechanism, _)) = cached.filter(|cached| Some(cached) == current.as_ref()) {
-            return Ok(mechanism);
-        }
-        let Ok(address_turn) = until(deadline, self.by_address.enter(source)).await else {
-            tokio::time::sleep_until(deadline).await;
-            return Err(PasswordError::Overloaded);
-        };
-        let thread = async { self.threads.clone().acquire_owned().await.ok() };
-        let thread = until(deadline, thread).await?;
-        let check = (users.clone(), user.to_owned(), password.to_vec());
-        let mechanisms = mechanisms.to_vec();
-        let checked = tokio::task::spawn_blocking(move || {
-            // Held by the thread, which goes on if the caller gives up.
-            let _turns = (address_turn, thread);
-            let (users, user, password) = check;
-            users.verify_password(&user, &password, &mechanisms)
-        });
-        let checked = checked.await.map_err(|_| PasswordError::Overloaded)?;
-        let mechanism = checked.ok_or(PasswordError::Wrong)?;
-        if let Some((fingerprint, (_, stored))) = fingerprint.zip(current) {
-            self.remember(fingerprint, mechanism, stored);
-        }
-        Ok(mechanism)
+    ) -> BoxFuture<'a, Result<Mechanism, PasswordError>> {
+        Box::pin(async move {
+            let (source, deadline) = (source(peer), tokio::time::Instant::now() + QUEUE_TIMEOUT);
+            let name = crate::access::shortened(user).to_owned();
+            // The cache answers only in the user's turn, and a miss keeps the turn until it is checked or its time is up.
+            // Otherwise a full queue would let a client test guesses against the cache at no cost.
+            let _user_turn = until(deadline, self.by_user.enter((source, name))).await?;
+            let fingerprint = self.fingerprint(user, password);
+            let current = users.password_keys(user, mechanisms);
+            let current = current.map(|(mechanism, keys)| (mechanism, keys.stored));
+            let cached = fingerprint
+                .as_ref()
+                .and_then(|f| self.cache.lock().get(f).cloned());
+            if let Some((mechanism, _)) = cached.filter(|cached| Some(cached) == current.as_ref()) {
+                return Ok(mechanism);
+            }
+            let Ok(address_turn) = until(deadline, self.by_address.enter(source)).await else {
+                tokio::time::sleep_until(deadline).await;
+                return Err(PasswordError::Overloaded);
+            };
+            let thread = async { self.threads.clone().acquire_owned().await.ok() };
+            let thread = until(deadline, thread).await?;
+            let check = (users.clone(), user.to_owned(), password.to_vec());
+            let mechanisms = mechanisms.to_vec();
+            let checked = tokio::task::spawn_blocking(move || {
+                // Held by the thread, which goes on if the caller gives up.
+                let _turns = (address_turn, thread);
+                let (users, user, password) = check;
+                users.verify_password(&user, &password, &mechanisms)
+            });
+            let checked = checked.await.map_err(|_| PasswordError::Overloaded)?;
+            let mechanism = checked.ok_or(PasswordError::Wrong)?;
+            if let Some((fingerprint, (_, stored))) = fingerprint.zip(current) {
+                self.remember(fingerprint, mechanism, stored);
+            }
+            Ok(mechanism)
+        })
     }
 
     fn fingerprint(&self, user: &str, password: &[u8]) -> Option<Fingerprint> {

@@ -366,14 +366,16 @@ impl TopicAdmin {
     }
 
     /// Creates topics; an answer comes once the partitions serve, or at the deadline.
-    pub async fn create_topics(
+    pub fn create_topics(
         &self,
         topics: Vec<NewTopic>,
         validate_only: bool,
         deadline: Duration,
-    ) -> Vec<Result<CreatedTopic, CreateTopicError>> {
-        self.create_topics_within(&|_| true, topics, validate_only, deadline)
-            .await
+    ) -> BoxFuture<'_, Vec<Result<CreatedTopic, CreateTopicError>>> {
+        Box::pin(async move {
+            self.create_topics_within(&|_| true, topics, validate_only, deadline)
+                .await
+        })
     }
 
     /// As [`Self::create_topics`]. Each valid topic is charged to `quota` before it is proposed.

@@ -4,6 +4,7 @@ use super::MESSAGE_BYTES_MAX;
 use super::address_book::{ADDRESS_HEADER, REFERRALS_HEADER};
 use super::connector::Connector;
 use super::endpoint::RpcError;
+use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::broker_client::BrokerClient;
 use logd_proto::rpc::v1::{
     IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
@@ -26,12 +27,17 @@ pub struct PeerClient {
 impl PeerClient {
     /// # Errors
     /// If nobody accepts at the address.
-    pub async fn connect(address: &str, connector: &Connector) -> Result<Self, RpcError> {
-        let (channel, _) = connector.channel(address).await?;
-        let broker = BrokerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        Ok(Self {
-            address: address.to_owned(),
-            broker,
+    pub fn connect<'a>(
+        address: &'a str,
+        connector: &'a Connector,
+    ) -> BoxFuture<'a, Result<Self, RpcError>> {
+        Box::pin(async move {
+            let (channel, _) = connector.channel(address).await?;
+            let broker = BrokerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            Ok(Self {
+                address: address.to_owned(),
+                broker,
+            })
         })
     }
 
@@ -53,13 +59,15 @@ impl PeerClient {
 
     /// # Errors
     /// No answer, or a refusal.
-    pub async fn identify(
+    pub fn identify(
         &self,
         request: IdentifyRequest,
         timeout: Duration,
-    ) -> Result<IdentifyResponse, RpcError> {
-        self.await_response(timeout, self.broker.clone().identify(request))
-            .await
+    ) -> BoxFuture<'_, Result<IdentifyResponse, RpcError>> {
+        Box::pin(async move {
+            self.await_response(timeout, self.broker.clone().identify(request))
+                .await
+        })
     }
 
     /// As [`PeerClient::identify`], and announces `own_address`. Also returns the broker's referrals.
@@ -87,29 +95,33 @@ impl PeerClient {
 
     /// # Errors
     /// No answer, or a refusal.
-    pub async fn join(
+    pub fn join(
         &self,
         request: JoinRequest,
         witness: bool,
         timeout: Duration,
-    ) -> Result<JoinResponse, RpcError> {
-        let mut request = tonic::Request::new(request);
-        if witness {
-            let value = tonic::metadata::MetadataValue::from_static("true");
-            request.metadata_mut().insert(WITNESS_HEADER, value);
-        }
-        self.await_response(timeout, self.broker.clone().join(request))
-            .await
+    ) -> BoxFuture<'_, Result<JoinResponse, RpcError>> {
+        Box::pin(async move {
+            let mut request = tonic::Request::new(request);
+            if witness {
+                let value = tonic::metadata::MetadataValue::from_static("true");
+                request.metadata_mut().insert(WITNESS_HEADER, value);
+            }
+            self.await_response(timeout, self.broker.clone().join(request))
+                .await
+        })
     }
 
     /// # Errors
     /// No answer, or a refusal.
-    pub async fn propose(
+    pub fn propose(
         &self,
         request: ProposeRequest,
         timeout: Duration,
-    ) -> Result<ProposeResponse, RpcError> {
-        self.await_response(timeout, self.broker.clone().propose(request))
-            .await
+    ) -> BoxFuture<'_, Result<ProposeResponse, RpcError>> {
+        Box::pin(async move {
+            self.await_response(timeout, self.broker.clone().propose(request))
+                .await
+        })
     }
 }

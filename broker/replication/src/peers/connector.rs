@@ -7,6 +7,7 @@
 use super::endpoint::{RpcError, endpoint, unreachable};
 use crate::config::start::TlsMode;
 use crate::tls::{Certificates, broker_names};
+use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use std::io;
@@ -64,21 +65,26 @@ impl Connector {
     }
 
     /// A connection, and whether it is encrypted.
-    pub(super) async fn channel(&self, address: &str) -> Result<(Channel, bool), RpcError> {
-        let plainly = async || {
-            let channel = endpoint(address)?.connect().await;
-            let channel = channel.map_err(|e| unreachable(address, &e))?;
-            Ok((channel, false))
-        };
-        let Some(security) = self.0.as_ref().filter(|_| self.mode() != TlsMode::Off) else {
-            return plainly().await;
-        };
-        match encrypted(address, security).await {
-            Ok(channel) => Ok((channel, true)),
-            Err(nobody @ RpcError::ConnectionRefused { .. }) => Err(nobody),
-            Err(_) if self.mode() == TlsMode::Optional => plainly().await,
-            Err(why) => Err(why),
-        }
+    pub(super) fn channel<'a>(
+        &'a self,
+        address: &'a str,
+    ) -> BoxFuture<'a, Result<(Channel, bool), RpcError>> {
+        Box::pin(async move {
+            let plainly = async || {
+                let channel = endpoint(address)?.connect().await;
+                let channel = channel.map_err(|e| unreachable(address, &e))?;
+                Ok((channel, false))
+            };
+            let Some(security) = self.0.as_ref().filter(|_| self.mode() != TlsMode::Off) else {
+                return plainly().await;
+            };
+            match encrypted(address, security).await {
+                Ok(channel) => Ok((channel, true)),
+                Err(nobody @ RpcError::ConnectionRefused { .. }) => Err(nobody),
+                Err(_) if self.mode() == TlsMode::Optional => plainly().await,
+                Err(why) => Err(why),
+            }
+        })
     }
 }
 

@@ -204,16 +204,18 @@ impl Peers {
     ///
     /// # Errors
     /// If no broker answers in time.
-    pub async fn announce(
-        &self,
-        address: &str,
+    pub fn announce<'a>(
+        &'a self,
+        address: &'a str,
         timeout: Duration,
-    ) -> Result<Vec<String>, RpcError> {
-        let client = PeerClient::connect(address, self.connector()).await?;
-        let caller = Some(self.0.handler.identity());
-        let own = self.0.address_book.own_address();
-        let response = client.announce(IdentifyRequest { caller }, own, timeout);
-        Ok(response.await?.1)
+    ) -> BoxFuture<'a, Result<Vec<String>, RpcError>> {
+        Box::pin(async move {
+            let client = PeerClient::connect(address, self.connector()).await?;
+            let caller = Some(self.0.handler.identity());
+            let own = self.0.address_book.own_address();
+            let response = client.announce(IdentifyRequest { caller }, own, timeout);
+            Ok(response.await?.1)
+        })
     }
 
     /// How brokers are reached that there is no link to.

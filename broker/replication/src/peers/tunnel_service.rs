@@ -6,6 +6,7 @@ use super::tunnel::{SEGMENT_BYTES_MAX, TunnelReceiver, TunnelSender, tunnel};
 use super::{PeerServerContext, PeerState, Peers};
 use crate::raft::DiskId;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use logd_proto::rpc::tunnel::Segment;
 use logd_proto::rpc::tunnel::tunnel_client::TunnelClient;
@@ -156,29 +157,33 @@ impl TunnelDialer {
         })
     }
 
-    async fn open_at(
-        &self,
+    fn open_at<'a>(
+        &'a self,
         peer: DiskId,
         connection: u64,
-        address: &str,
-    ) -> Result<(TunnelSender, TunnelReceiver), RpcError> {
-        let refused = |why| RpcError::Refused {
-            address: address.to_owned(),
-            why,
-        };
-        let channel = self.channel(connection, address).await?;
-        let (halves, outgoing, sink) = tunnel();
-        let mut request = Request::new(outgoing);
-        *request.metadata_mut() = caller_headers(&*self.peers.0.handler, peer).map_err(refused)?;
-        if !self.service.is_empty() {
-            let name = MetadataValue::from_static(self.service);
-            request.metadata_mut().insert(SERVICE_HEADER, name);
-        }
-        let mut client = TunnelClient::new(channel).max_decoding_message_size(SEGMENT_BYTES_MAX);
-        let response = client.open(request).await;
-        let response = response.map_err(|status| refused(status.message().to_owned()))?;
-        tokio::spawn(sink.drain(response.into_inner()));
-        Ok(halves)
+        address: &'a str,
+    ) -> BoxFuture<'a, Result<(TunnelSender, TunnelReceiver), RpcError>> {
+        Box::pin(async move {
+            let refused = |why| RpcError::Refused {
+                address: address.to_owned(),
+                why,
+            };
+            let channel = self.channel(connection, address).await?;
+            let (halves, outgoing, sink) = tunnel();
+            let mut request = Request::new(outgoing);
+            *request.metadata_mut() =
+                caller_headers(&*self.peers.0.handler, peer).map_err(refused)?;
+            if !self.service.is_empty() {
+                let name = MetadataValue::from_static(self.service);
+                request.metadata_mut().insert(SERVICE_HEADER, name);
+            }
+            let mut client =
+                TunnelClient::new(channel).max_decoding_message_size(SEGMENT_BYTES_MAX);
+            let response = client.open(request).await;
+            let response = response.map_err(|status| refused(status.message().to_owned()))?;
+            tokio::spawn(sink.drain(response.into_inner()));
+            Ok(halves)
+        })
     }
 
     async fn channel(&self, connection: u64, address: &str) -> Result<Channel, RpcError> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use futures_util::future::BoxFuture;
 use futures_util::future::{join_all, try_join_all};
 use logd_client_core::error::AdminError;
 use logd_client_core::{Admin, Login, NewTopic, TopicInfo, raw};
@@ -105,22 +106,26 @@ pub async fn export(admin: &Admin) -> Result<Export, AdminError> {
 ///
 /// # Errors
 /// The broker's error.
-pub async fn execute(admin: &Admin, change: &Change) -> Result<(), AdminError> {
-    match change {
-        Change::CreateTopic(topic) => admin.create_topic(&new_topic(&topic.value)).await.map(drop),
-        Change::AddPartitions { topic, to, .. } => {
-            admin.add_partitions(&topic.value, *to, false).await
+pub fn execute<'a>(admin: &'a Admin, change: &'a Change) -> BoxFuture<'a, Result<(), AdminError>> {
+    Box::pin(async move {
+        match change {
+            Change::CreateTopic(topic) => {
+                admin.create_topic(&new_topic(&topic.value)).await.map(drop)
+            }
+            Change::AddPartitions { topic, to, .. } => {
+                admin.add_partitions(&topic.value, *to, false).await
+            }
+            Change::AlterTopicConfig { topic, new, .. } => {
+                admin.alter_topic_settings(&topic.value, new, false).await
+            }
+            Change::DeleteTopic(name) => admin.delete_topic(name).await,
+            Change::SetUser { name, password, .. } => admin.set_user(name, &password.0).await,
+            Change::DeleteUser(name) => admin.delete_user(name).await,
+            Change::CreateAcls(acls) => admin.create_acls(acls).await,
+            Change::DeleteAcls(acls) => admin.delete_acls(acls).await,
+            Change::SetQuota { new, .. } => admin.replace_quota(new).await,
         }
-        Change::AlterTopicConfig { topic, new, .. } => {
-            admin.alter_topic_settings(&topic.value, new, false).await
-        }
-        Change::DeleteTopic(name) => admin.delete_topic(name).await,
-        Change::SetUser { name, password, .. } => admin.set_user(name, &password.0).await,
-        Change::DeleteUser(name) => admin.delete_user(name).await,
-        Change::CreateAcls(acls) => admin.create_acls(acls).await,
-        Change::DeleteAcls(acls) => admin.delete_acls(acls).await,
-        Change::SetQuota { new, .. } => admin.replace_quota(new).await,
-    }
+    })
 }
 
 /// Returns the broker's objection to a change of a topic.

@@ -5,6 +5,7 @@ use super::keys::{KeyError, KeySet};
 use super::ring_provider;
 use super::token::{TokenError, ValidToken, validate};
 use crate::config::start::OAuthConfig;
+use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::{Notify, watch};
@@ -118,30 +119,32 @@ fn unix_time() -> Duration {
 
 impl JwksRefresher {
     /// Never returns.
-    pub async fn run(self) {
-        let mut retry_delay = RELOAD_PAUSE;
-        loop {
-            self.state.send_modify(|state| state.started += 1);
-            let loaded = self.source.load().await;
-            self.log(&loaded);
-            let delay = match loaded {
-                Ok(_) => {
-                    retry_delay = RELOAD_PAUSE;
-                    self.interval
-                }
-                Err(_) => {
-                    retry_delay = RETRY_DELAY_MAX.min(retry_delay * 2);
-                    retry_delay.min(self.interval)
-                }
-            };
-            self.state.send_modify(|state| {
-                state.finished += 1;
-                state.failure = loaded.map(|keys| state.keys = Arc::new(keys)).err();
-            });
-            let pause = RELOAD_PAUSE.min(delay);
-            sleep(pause).await;
-            timeout(delay - pause, self.reload.notified()).await.ok();
-        }
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut retry_delay = RELOAD_PAUSE;
+            loop {
+                self.state.send_modify(|state| state.started += 1);
+                let loaded = self.source.load().await;
+                self.log(&loaded);
+                let delay = match loaded {
+                    Ok(_) => {
+                        retry_delay = RELOAD_PAUSE;
+                        self.interval
+                    }
+                    Err(_) => {
+                        retry_delay = RETRY_DELAY_MAX.min(retry_delay * 2);
+                        retry_delay.min(self.interval)
+                    }
+                };
+                self.state.send_modify(|state| {
+                    state.finished += 1;
+                    state.failure = loaded.map(|keys| state.keys = Arc::new(keys)).err();
+                });
+                let pause = RELOAD_PAUSE.min(delay);
+                sleep(pause).await;
+                timeout(delay - pause, self.reload.notified()).await.ok();
+            }
+        })
     }
 
     /// Logs only changes.

@@ -8,6 +8,7 @@ use super::run::{RunError, swap_durably};
 use super::{LogCleaner, Pace, WaitFor};
 use crate::partition::blockage::{Blockage, BlockageCause, StorageTask};
 use crate::raft::{off_the_loop, off_the_loop_in_steps};
+use futures_util::future::BoxFuture;
 use logd_storage::{BaseSegment, Kind, ReadError, RewriteError, Row, SegmentInfo};
 use std::ops::Range;
 use std::sync::Arc;
@@ -81,14 +82,16 @@ impl LogCleaner {
     ///
     /// # Errors
     /// If an index cannot be read.
-    pub async fn survey_garbage(
+    pub fn survey_garbage(
         &self,
         is_garbage: IsGarbage,
-    ) -> Result<GarbageSurvey, GarbageError> {
-        let cleaner = self.clone();
-        let survey = off_the_loop(move || cleaner.survey(&is_garbage)).await;
-        let survey = survey.map_err(|_| RunError::Stopped)?;
-        Ok(survey.map_err(RunError::Read)?)
+    ) -> BoxFuture<'_, Result<GarbageSurvey, GarbageError>> {
+        Box::pin(async move {
+            let cleaner = self.clone();
+            let survey = off_the_loop(move || cleaner.survey(&is_garbage)).await;
+            let survey = survey.map_err(|_| RunError::Stopped)?;
+            Ok(survey.map_err(RunError::Read)?)
+        })
     }
 
     /// Rewrites the segments of which a quarter is garbage, and calls `on_freed` with the bytes that
@@ -97,37 +100,39 @@ impl LogCleaner {
     ///
     /// # Errors
     /// If a segment cannot be read or written. Earlier rewrites stay.
-    pub async fn remove_garbage(
+    pub fn remove_garbage(
         &self,
         is_garbage: IsGarbage,
         held_after_ms: i64,
         bytes_per_second: u64,
         on_freed: impl Fn(u64) + Send + 'static,
-    ) -> Result<(), GarbageError> {
-        let cleaner = self.clone();
-        let work = async move {
-            let segments = cleaner.rewritable(&is_garbage, held_after_ms)?;
-            let merged_bytes_max = match cleaner.replica.disk.space().accepting {
-                true => u64::from(cleaner.replica.config().log_options().segment_bytes) / 2,
-                false => 0,
+    ) -> BoxFuture<'_, Result<(), GarbageError>> {
+        Box::pin(async move {
+            let cleaner = self.clone();
+            let work = async move {
+                let segments = cleaner.rewritable(&is_garbage, held_after_ms)?;
+                let merged_bytes_max = match cleaner.replica.disk.space().accepting {
+                    true => u64::from(cleaner.replica.config().log_options().segment_bytes) / 2,
+                    false => 0,
+                };
+                let runs = plan(&segments, merged_bytes_max);
+                let ends = runs
+                    .iter()
+                    .map(|run| segments[run.end - 1].info.next_offset);
+                if let Some(end) = ends.max() {
+                    cleaner.move_snapshot(end).await?;
+                }
+                let pace = Pace::new(bytes_per_second);
+                for run in runs {
+                    let run = &segments[run];
+                    cleaner.rewrite_without(run, &is_garbage, &pace).await?;
+                    on_freed(run.iter().map(|usage| usage.garbage).sum());
+                }
+                Ok::<(), RunError>(())
             };
-            let runs = plan(&segments, merged_bytes_max);
-            let ends = runs
-                .iter()
-                .map(|run| segments[run.end - 1].info.next_offset);
-            if let Some(end) = ends.max() {
-                cleaner.move_snapshot(end).await?;
-            }
-            let pace = Pace::new(bytes_per_second);
-            for run in runs {
-                let run = &segments[run];
-                cleaner.rewrite_without(run, &is_garbage, &pace).await?;
-                on_freed(run.iter().map(|usage| usage.garbage).sum());
-            }
-            Ok::<(), RunError>(())
-        };
-        let outcome = off_the_loop_in_steps(work).await;
-        Ok(outcome.unwrap_or(Err(RunError::Stopped))?)
+            let outcome = off_the_loop_in_steps(work).await;
+            Ok(outcome.unwrap_or(Err(RunError::Stopped))?)
+        })
     }
 
     /// Records how a round of garbage collection ended. Failures are reported once they persist.

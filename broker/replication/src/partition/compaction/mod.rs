@@ -74,33 +74,39 @@ pub struct Settings {
 
 /// Compacts what is due, round after round, until it is dropped. If the settings change during a
 /// run, the run ends and keeps what it has done; the next one uses the new settings.
-pub async fn keep(registry: Arc<Registry>, mut settings: watch::Receiver<Settings>, clock: Clock) {
-    let mut aside: HashMap<Key, Instant> = HashMap::new();
-    let mut waiting: HashMap<Key, Instant> = HashMap::new();
-    loop {
-        wait_for_round(&mut settings).await;
-        let now = Instant::now();
-        aside.retain(|_, until| *until > now);
-        for (partition, dirt) in due(&registry, &mut waiting, clock()) {
-            let key = key_of(&partition);
-            if aside.contains_key(&key) || !holds(&registry, &partition) {
-                continue;
-            }
-            match compact(&registry, &partition, dirt, &settings, clock()).await {
-                Ok(_) => observe(&partition, None),
-                Err(RunError::Stopped) => {}
-                // Deleted meanwhile.
-                Err(_) if !holds(&registry, &partition) => {}
-                Err(error) => {
-                    metrics::compaction_failed();
-                    warn!(topic = partition.topic(), partition = partition.index(), %error, "compaction put off");
-                    let blockage = Blockage::new(BlockageCause::Error, error.to_string());
-                    observe(&partition, Some(blockage));
-                    aside.insert(key, now + SET_ASIDE);
+pub fn keep(
+    registry: Arc<Registry>,
+    mut settings: watch::Receiver<Settings>,
+    clock: Clock,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut aside: HashMap<Key, Instant> = HashMap::new();
+        let mut waiting: HashMap<Key, Instant> = HashMap::new();
+        loop {
+            wait_for_round(&mut settings).await;
+            let now = Instant::now();
+            aside.retain(|_, until| *until > now);
+            for (partition, dirt) in due(&registry, &mut waiting, clock()) {
+                let key = key_of(&partition);
+                if aside.contains_key(&key) || !holds(&registry, &partition) {
+                    continue;
+                }
+                match compact(&registry, &partition, dirt, &settings, clock()).await {
+                    Ok(_) => observe(&partition, None),
+                    Err(RunError::Stopped) => {}
+                    // Deleted meanwhile.
+                    Err(_) if !holds(&registry, &partition) => {}
+                    Err(error) => {
+                        metrics::compaction_failed();
+                        warn!(topic = partition.topic(), partition = partition.index(), %error, "compaction put off");
+                        let blockage = Blockage::new(BlockageCause::Error, error.to_string());
+                        observe(&partition, Some(blockage));
+                        aside.insert(key, now + SET_ASIDE);
+                    }
                 }
             }
         }
-    }
+    })
 }
 
 fn observe(partition: &Partition, blockage: Option<Blockage>) {

@@ -20,6 +20,7 @@ use super::lease::LeaderLease;
 use super::replica::{LocalReplica, LogOffsets};
 use crate::raft::ReadThreads;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use logd_proto::fetch::AbortedTransaction;
 use logd_proto::record_batch::BatchError;
 use logd_storage::{Log, ReadPlan};
@@ -288,26 +289,31 @@ impl LogReader {
         })
     }
 
-    async fn read_from_disk(&self, read: &RangeRead) -> Result<RangeOutcome, ReadError> {
-        let from = read.offsets.start;
-        let (slices, next_offset) = load_slices(&self.replica.log, read).await?;
-        let batches = if read.committed_only {
-            let high_watermark = self.replica.progress.high_watermark();
-            let stable = self
-                .stable_batches(slices, next_offset, high_watermark)
-                .await;
-            if stable.is_err() {
-                // If the cause is damage, a verified read fences the log, which starts its repair.
-                Box::pin(self.slices(from, next_offset, usize::MAX)).await?;
-            }
-            stable?
-        } else {
-            StableBatches::all(slices, Vec::new())
-        };
-        Ok(RangeOutcome {
-            batches,
-            next_offset,
-            download: None,
+    fn read_from_disk<'a>(
+        &'a self,
+        read: &'a RangeRead,
+    ) -> BoxFuture<'a, Result<RangeOutcome, ReadError>> {
+        Box::pin(async move {
+            let from = read.offsets.start;
+            let (slices, next_offset) = load_slices(&self.replica.log, read).await?;
+            let batches = if read.committed_only {
+                let high_watermark = self.replica.progress.high_watermark();
+                let stable = self
+                    .stable_batches(slices, next_offset, high_watermark)
+                    .await;
+                if stable.is_err() {
+                    // If the cause is damage, a verified read fences the log, which starts its repair.
+                    Box::pin(self.slices(from, next_offset, usize::MAX)).await?;
+                }
+                stable?
+            } else {
+                StableBatches::all(slices, Vec::new())
+            };
+            Ok(RangeOutcome {
+                batches,
+                next_offset,
+                download: None,
+            })
         })
     }
 
