@@ -23,6 +23,7 @@ use super::reassignment::voters::{
 };
 use logd_base::config::live::DynamicConfig;
 use logd_base::metrics;
+use logd_proto::collect::CollectBTree;
 use logd_replication::partition::Registry;
 use logd_replication::peers::{FailureDetector, PeerState};
 use logd_replication::raft::{DiskId, Members, ProposeError};
@@ -442,15 +443,15 @@ fn next_quorum_step(
     me: DiskId,
     alive: impl Fn(DiskId) -> bool + Copy,
 ) -> Option<Step> {
-    let brokers: BTreeSet<DiskId> = view.brokers.values().map(|b| b.replica).collect();
+    let brokers: BTreeSet<DiskId> = view.brokers.values().map(|b| b.replica).collect_btree();
     let leaving = |b: &&BrokerInfo| view.duty(b.id) == Duty::Leaving;
     let leaving: BTreeSet<DiskId> = view
         .brokers
         .values()
         .filter(leaving)
         .map(|b| b.replica)
-        .collect();
-    let staying: BTreeSet<DiskId> = brokers.difference(&leaving).copied().collect();
+        .collect_btree();
+    let staying: BTreeSet<DiskId> = brokers.difference(&leaving).copied().collect_btree();
     let transferee = least_lagging_voter(now, |disk| staying.contains(&disk) && alive(disk));
     let witnesses = view.brokers.values().filter(|b| view.is_witness(b.id));
     let witnesses = witnesses.map(|b| b.replica).collect();

@@ -6,6 +6,7 @@
 //! response. A broker that is named as a leader is always listed.
 
 use super::metadata_client::MetadataClient;
+use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{FailureDetector, PeerState};
 use logd_replication::raft::DiskId;
 use std::collections::BTreeSet;
@@ -31,7 +32,7 @@ fn unreachable_brokers(brokers: &[(i32, Reachability)]) -> BTreeSet<i32> {
         return BTreeSet::new();
     }
     let dead = brokers.iter().filter(|(_, k)| *k == Reachability::Dead);
-    dead.map(|(node, _)| *node).collect()
+    dead.map(|(node, _)| *node).collect_btree()
 }
 
 /// Combines the registered brokers with the failure detector.

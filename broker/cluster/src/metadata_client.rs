@@ -12,6 +12,7 @@ use super::metadata::state::ClusterState;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::{self as rpc, ProposeRequest, ProposeResponse};
 use logd_replication::peers::{PeerAddress, PeerClient, Peers, RpcError};
@@ -183,7 +184,7 @@ impl MetadataClient {
                 let (node_id, rpc) = (b.id, b.rpc.clone());
                 (b.replica, PeerAddress { node_id, rpc })
             })
-            .collect()
+            .collect_btree()
     }
 
     /// Puts a command in the metadata log, whoever leads it, and waits until it is applied here.

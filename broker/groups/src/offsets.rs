@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use crate::event::{Fetched, Millis, Name, Producer, Token, Wanted};
 use crate::record::{CommittedOffset, Record, TopicId};
+use logd_proto::collect::CollectBTree;
 
 /// A topic's partition.
 pub(super) type Place = (Name, i32);
@@ -97,7 +98,8 @@ impl Offsets {
         let coming = self.on_their_way.values();
         let coming = coming.filter(|(staged_by, _)| staged_by.is_some());
         let coming = coming.flat_map(|(_, change)| change.iter().map(|(place, _)| place));
-        let mut unstable: BTreeSet<Place> = self.staged.keys().chain(coming).cloned().collect();
+        let mut unstable: BTreeSet<Place> =
+            self.staged.keys().chain(coming).cloned().collect_btree();
         if let Wanted::These(places) = &wanted
             && !unstable.is_empty()
         {
@@ -145,7 +147,7 @@ impl Offsets {
         let coming = self.coming();
         let coming = coming.map(|(place, offset)| (place, offset.as_ref()));
         let latest: BTreeMap<&Place, Option<&CommittedOffset>> =
-            committed.chain(staged).chain(coming).collect();
+            committed.chain(staged).chain(coming).collect_btree();
         let is_gone = |offset: Option<&CommittedOffset>| {
             offset.is_some_and(|offset| gone.contains(&offset.topic_id))
         };

@@ -11,6 +11,7 @@ use crate::{Name, PartitionId};
 use bytes::Bytes;
 use logd_base::config::start::ShareSettings;
 use logd_coordinator::Millis;
+use logd_proto::collect::CollectBTree;
 use logd_proto::{ErrorCode, Uuid};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -179,7 +180,8 @@ impl ShareGroup {
                 wanted
                     .topics
                     .retain(|t| self.topics.contains_key(&t.topic.into()));
-                let ids: BTreeSet<Uuid> = wanted.topics.iter().map(|t| t.topic.into()).collect();
+                let ids: BTreeSet<Uuid> =
+                    wanted.topics.iter().map(|t| t.topic.into()).collect_btree();
                 self.forget_topics(|id| ids.contains(id));
                 response.assignment = Some(wanted);
             }
@@ -373,7 +375,9 @@ impl ShareGroup {
         let initial = self.topics.iter();
         let initial =
             initial.flat_map(|(id, t)| (0..t.initial_partitions).map(|index| (*id, index)));
-        let all: BTreeSet<_> = initial.chain(self.partitions.keys().copied()).collect();
+        let all: BTreeSet<_> = initial
+            .chain(self.partitions.keys().copied())
+            .collect_btree();
         let entries = all.into_iter().map(|id| PartitionEntry {
             topic: id.0.into(),
             index: id.1,

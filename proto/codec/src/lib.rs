@@ -30,6 +30,8 @@ pub mod record_batch;
 pub mod share_fetch;
 
 pub mod assignor;
+#[doc(hidden)]
+pub mod collect;
 pub mod consumer_group_records;
 pub mod consumer_protocol;
 pub mod offsets_topic;

@@ -17,6 +17,7 @@ use crate::metadata::placement::{PlacementError, place};
 use crate::metadata::state::{ClusterState, Topic};
 use futures_util::future::BoxFuture;
 use logd_base::text::plural;
+use logd_proto::collect::CollectBTree;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tracing::info;
@@ -154,7 +155,7 @@ fn assigned(
                 "Broker {node} is a witness, which holds no partitions."
             ));
         }
-        if replicas.iter().collect::<BTreeSet<_>>().len() != width {
+        if replicas.iter().collect_btree::<BTreeSet<_>>().len() != width {
             return wrong(format!("{replicas:?} names a broker twice."));
         }
     }
@@ -176,7 +177,7 @@ impl TopicAdmin {
                 .iter()
                 .filter(|w| !seen.insert(&w.topic))
                 .map(|w| w.topic.clone())
-                .collect();
+                .collect_btree();
             let deadline = tokio::time::Instant::now() + deadline;
             let mut budget = PARTITIONS_PER_REQUEST_MAX;
             let mut answers = Vec::with_capacity(wanted.len());

@@ -20,6 +20,7 @@ use crate::metadata_client::QUORUM_TIMEOUT;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::{self as settings, ConfigOverrides, SettingError};
 use logd_base::text::plural;
+use logd_proto::collect::CollectBTree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tracing::{info, warn};
@@ -58,7 +59,7 @@ fn named(
     let changes = wanted.changes.into_iter();
     let changes: BTreeMap<String, ConfigChange> = changes
         .map(|(key, change)| (settings::name_of(&key).to_owned(), change))
-        .collect();
+        .collect_btree();
     let mut lists = BTreeMap::new();
     for (key, change) in &changes {
         if matches!(change, ConfigChange::Append(_) | ConfigChange::Subtract(_)) {
@@ -152,7 +153,7 @@ impl ConfigAdmin {
         let mut after = (*view.settings).clone();
         after.set(wanted.broker, altered_broker_config(&view.settings, wanted));
         let keys = wanted.alteration.changes.keys();
-        let named: BTreeSet<String> = keys.cloned().collect();
+        let named: BTreeSet<String> = keys.cloned().collect_btree();
         let kept = settings::check(&self.settings.snapshot(), wanted.broker, &named, &after)?;
         // All brokers must have the same value of this one.
         match wanted.broker.is_some() && kept.contains_key(MIN_INSYNC) {

@@ -22,6 +22,7 @@ use logd_base::config::replication::ClusterSize;
 use logd_base::config::topic::{SINGLE_COPY, TopicConfig};
 use logd_base::text::plural;
 use logd_proto::Uuid;
+use logd_proto::collect::CollectBTree;
 use logd_replication::partition::{Registry, epoch_of};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -199,7 +200,7 @@ pub(super) fn disks(state: &ClusterState, partitions: &[Vec<i32>]) -> BTreeMap<i
     let nodes = partitions.iter().flatten();
     nodes
         .filter_map(|node| Some((*node, state.brokers.get(node)?.replica)))
-        .collect()
+        .collect_btree()
 }
 
 /// Kafka's rules for names (`org.apache.kafka.common.internals.Topic`).

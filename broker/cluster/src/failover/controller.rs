@@ -8,6 +8,7 @@ use super::status::is_concerned;
 use crate::metadata::machine::METADATA_TOPIC;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use logd_replication::peers::{PeerState, PeerStates};
@@ -67,7 +68,7 @@ async fn campaign(host: &dyn FailoverHost, peer_states: &PeerStates) {
     let voting = statuses.iter().filter(|(_, status)| status.votes);
     let mut logs: BTreeMap<DiskId, (u64, u64)> = voting
         .filter_map(|(disk, status)| Some((*disk, status.last.map(|id| (id.term, id.index))?)))
-        .collect();
+        .collect_btree();
     logs.insert(host.disk(), before.last);
     let best = logs
         .iter()

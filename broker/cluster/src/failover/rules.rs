@@ -1,6 +1,7 @@
 //! What a replica does about the failover of its partition. Pure; `model` checks these functions exhaustively.
 
 use crate::metadata::failovers::Failover;
+use logd_proto::collect::CollectBTree;
 use logd_replication::partition::Pairing;
 use logd_replication::raft::{DiskId, Fence};
 use std::collections::BTreeSet;
@@ -63,7 +64,7 @@ pub(super) enum Obstacle {
 /// which also covers the joint membership that promotes a returning partner.
 pub(super) fn partner(disk: DiskId, voter_sets: &[BTreeSet<DiskId>]) -> Option<DiskId> {
     let voters = voter_sets.iter().flatten().copied();
-    let others: BTreeSet<DiskId> = voters.filter(|voter| *voter != disk).collect();
+    let others: BTreeSet<DiskId> = voters.filter(|voter| *voter != disk).collect_btree();
     let is_essential = voter_sets.iter().all(|voters| voters.contains(&disk));
     let only_other = others.first().filter(|_| others.len() == 1);
     only_other.copied().filter(|_| is_essential)

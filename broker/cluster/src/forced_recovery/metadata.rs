@@ -19,6 +19,7 @@ use crate::metadata::command::Command;
 use crate::metadata::machine::{METADATA_LOG, encode};
 use crate::replicas::generations::FORCE_PATIENCE;
 use futures_util::future::BoxFuture;
+use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{Connector, disk_id};
 use logd_replication::raft::{DiskId, Proposal, electorates, force_alone_saying};
 use logd_storage::{Disk, EntryId, Log, LogOptions};
@@ -253,13 +254,13 @@ async fn ask(
     by: &Connector,
 ) -> BTreeMap<String, Result<SeedIdentity, String>> {
     let peers = card.peers.values().map(|(_, address)| address);
-    let addresses: BTreeSet<&String> = peers.chain(seeds).collect();
+    let addresses: BTreeSet<&String> = peers.chain(seeds).collect_btree();
     let asked = addresses.into_iter().map(|address| async {
         let answer = identify(address, by, None).await;
         (address.clone(), answer)
     });
     let answers = futures_util::future::join_all(asked).await;
-    answers.into_iter().collect()
+    answers.into_iter().collect_btree()
 }
 
 fn voices(
@@ -340,7 +341,7 @@ impl fmt::Display for Plan {
         if matches!(unfinished, Some(PendingMetadataChange::Recovery { .. })) {
             writeln!(f, "a recovery from this disk has begun and is not finished")?;
         }
-        let voters: BTreeSet<DiskId> = self.voters.iter().flatten().copied().collect();
+        let voters: BTreeSet<DiskId> = self.voters.iter().flatten().copied().collect_btree();
         writeln!(f, "voters:")?;
         for disk in &voters {
             writeln!(f, "  {}", self.member(*disk))?;

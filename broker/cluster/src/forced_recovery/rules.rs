@@ -7,6 +7,7 @@
 //! Not here: what a disk does about it (`generations`), asking the brokers (`partition`, `operator`).
 
 use crate::metadata::recoveries::TERMS_APART;
+use logd_proto::collect::CollectBTree;
 use logd_replication::raft::DiskId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,7 +110,7 @@ fn majority(held: &[Held]) -> Option<Vec<i32>> {
         let like_it = |h: &&Held| h.votes && h.generation == candidate.generation;
         let voters = held.iter().filter(like_it);
         let voters = voters.filter(|h| h.last <= candidate.last);
-        voters.map(|h| (h.disk, h.node)).collect()
+        voters.map(|h| (h.disk, h.node)).collect_btree()
     };
     held.iter().filter(|h| h.votes).find_map(|known| {
         let able = able_with(known);
@@ -118,7 +119,7 @@ fn majority(held: &[Held]) -> Option<Vec<i32>> {
             2 * there > voters.len()
         };
         let elects = !known.electorates.is_empty() && known.electorates.iter().all(carried);
-        let voters: BTreeSet<DiskId> = known.electorates.iter().flatten().copied().collect();
+        let voters: BTreeSet<DiskId> = known.electorates.iter().flatten().copied().collect_btree();
         let nodes = voters.iter().filter_map(|v| able.get(v).copied());
         elects.then(|| nodes.collect())
     })

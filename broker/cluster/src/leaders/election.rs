@@ -19,6 +19,7 @@ use super::policy::election::{
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use logd_proto::Uuid;
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::v1 as rpc;
 use logd_replication::partition::{Partition, Registry};
 use logd_replication::peers::{
@@ -191,7 +192,10 @@ impl ElectionTask {
             self.note_restarts(&now, &mut starts);
             let silent = silence.update(&now, detector);
             let leaderless = self.leaderless_replicas(&now, &silent);
-            let keys: BTreeSet<_> = leaderless.iter().map(LeaderlessReplica::key).collect();
+            let keys: BTreeSet<_> = leaderless
+                .iter()
+                .map(LeaderlessReplica::key)
+                .collect_btree();
             timers.retain(|key, _| keys.contains(key));
             let any = !leaderless.is_empty();
             if any && self.host.may_vote() {

@@ -7,6 +7,7 @@ use crate::metadata::state::ClusterState;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use logd_proto::Uuid;
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use logd_replication::peers::{PeerStates, Peers};
@@ -136,7 +137,7 @@ impl LeaderTable {
             .iter()
             .filter(|((topic, _), _)| table.topics.contains(topic));
         let learners = current.flat_map(|(_, claim)| &claim.learners);
-        learners.copied().collect()
+        learners.copied().collect_btree()
     }
 
     /// Wakes whenever a claim was noted.
@@ -294,7 +295,7 @@ impl ClaimDeliveries {
         let alive = peer_states
             .iter()
             .filter_map(|(disk, s)| Some((*disk, s.connection()?)));
-        let alive: BTreeMap<DiskId, u64> = alive.collect();
+        let alive: BTreeMap<DiskId, u64> = alive.collect_btree();
         self.sent
             .retain(|disk, (connection, _)| alive.get(disk) == Some(connection));
         let free = alive.into_iter().filter(|(d, _)| !self.busy.contains(d));

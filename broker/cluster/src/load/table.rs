@@ -2,6 +2,7 @@
 
 use super::report::{BrokerLoad, LoadReport, LoadView};
 use crate::metadata::state::ClusterState;
+use logd_proto::collect::CollectBTree;
 use logd_replication::raft::DiskId;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ impl LoadTable {
 
     /// Forgets the disks that are not registered in `state`.
     pub(super) fn retain_registered(&self, state: &ClusterState) {
-        let disks: BTreeSet<DiskId> = state.brokers.values().map(|b| b.replica).collect();
+        let disks: BTreeSet<DiskId> = state.brokers.values().map(|b| b.replica).collect_btree();
         self.reported.lock().retain(|disk, _| disks.contains(disk));
     }
 

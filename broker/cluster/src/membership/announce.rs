@@ -6,6 +6,7 @@
 
 use super::discovery::{SEED_POLL_INTERVAL, SEED_TIMEOUT};
 use futures_util::future::join_all;
+use logd_proto::collect::CollectBTree;
 use logd_replication::peers::Peers;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -21,7 +22,7 @@ pub(crate) async fn announce_address(peers: &Peers, seeds: &[String]) -> Infalli
         let known = seeds.iter().cloned().chain(peers.addresses());
         let targets: BTreeSet<String> = known
             .chain(referrals.into_iter().take(REFERRALS_MAX))
-            .collect();
+            .collect_btree();
         let announced = targets.into_iter().map(|address| async move {
             let response = peers.announce(&address, SEED_TIMEOUT).await;
             response.unwrap_or_else(|error| {

@@ -12,6 +12,7 @@
 
 use crate::lineage::Lineage;
 use crate::metadata::level::FeatureLevel;
+use logd_proto::collect::CollectBTree;
 use logd_replication::raft::DiskId;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -109,7 +110,7 @@ pub(super) fn discovered_brokers(
 /// The seeds with older builds. They must register before a new cluster's feature level rises.
 pub(super) fn older_builds(build: FeatureLevel, responses: &SeedResponses) -> BTreeSet<DiskId> {
     let older = responding(responses).filter(|(_, seed)| seed.build < build);
-    older.map(|(_, seed)| seed.disk).collect()
+    older.map(|(_, seed)| seed.disk).collect_btree()
 }
 
 /// The decisions that need no discovery statuses: join, wait for a silent seed, or reject the seed list.
@@ -118,7 +119,7 @@ pub(super) fn decide_from_identities(responses: &SeedResponses) -> Option<Bootst
     let clusters: BTreeSet<&str> = members
         .clone()
         .map(|(_, seed)| seed.cluster_id.as_str())
-        .collect();
+        .collect_btree();
     if clusters.len() > 1 {
         let list: Vec<_> = members
             .map(|(address, seed)| format!("{address} to {}", seed.cluster_id))
@@ -152,7 +153,7 @@ pub(super) fn decide_bootstrap(
     let compares_seed_lists = others
         .clone()
         .any(|(_, _, s)| matches!(s, Some(Ok(DiscoveryStatus::Unsupported { .. }))));
-    let advertised: BTreeSet<&String> = own.seeds.iter().collect();
+    let advertised: BTreeSet<&String> = own.seeds.iter().collect_btree();
     let objection = |seed: &SeedIdentity, discovery: Option<&Result<DiscoveryStatus, String>>| {
         match discovery {
         _ if own.witness && seed.build < FeatureLevel::TWO_REPLICAS => {
@@ -166,7 +167,7 @@ pub(super) fn decide_bootstrap(
              or restart it with an empty data directory"
                 .to_owned(),
         ),
-        Some(Ok(_)) if compares_seed_lists => (seed.seeds.iter().collect::<BTreeSet<_>>() != advertised).then(|| {
+        Some(Ok(_)) if compares_seed_lists => (seed.seeds.iter().collect_btree::<BTreeSet<_>>() != advertised).then(|| {
             let seeds = seed.seeds.join(",");
             format!("its seeds are {seeds}: all must have the same list while one runs an older build")
         }),

@@ -13,6 +13,7 @@ use crate::lineage::{Lineage, MetadataSuperseded};
 use crate::metadata::command::{Answer, Refusal, UNASSIGNED};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::machine::{METADATA_LOG, Outgrown};
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::admin::admin_client::AdminClient;
 use logd_proto::rpc::admin::{self, DescribeSearchRequest};
 use logd_proto::rpc::v1::{self as rpc, IdentifyRequest, JoinRequest};
@@ -210,7 +211,7 @@ async fn request_statuses(
         (address.clone(), response)
     });
     let all = futures_util::future::join_all(requests).await;
-    all.into_iter().collect()
+    all.into_iter().collect_btree()
 }
 
 async fn request_status(address: &str, connector: &Connector) -> Result<DiscoveryStatus, String> {

@@ -5,6 +5,7 @@ use crate::leaders::table::LeaderTable;
 use crate::metadata::command::Duty;
 use crate::metadata_client::MetadataClient;
 use futures_util::future::join_all;
+use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{FailureDetector, Peers};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -44,7 +45,7 @@ impl BrokerLifecycle {
             let membership = MembershipFile {
                 cluster_id: self.metadata.cluster_id().to_owned(),
                 node_id: self.metadata.node_id(),
-                peers: peers.collect::<BTreeMap<_, _>>(),
+                peers: peers.collect_btree::<BTreeMap<_, _>>(),
                 lineage: self.metadata.lineage(),
                 unfinished: None,
             };

@@ -11,6 +11,7 @@ use crate::metadata::command::{Answer, BrokerInfo, Command, Refusal, UNASSIGNED}
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::machine::{Metadata, View};
 use crate::metadata_client::{MetadataClient, PROPOSAL_TIMEOUT, propose_locally};
+use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{PeerAddress, PeerState};
 use logd_replication::raft::{
     DiskId, Group, GroupSpec, Links, ProposeError, Throttle, Timers, unstamped,
@@ -97,7 +98,7 @@ fn addresses(membership: &MembershipFile) -> BTreeMap<DiskId, PeerAddress> {
         let (node_id, rpc) = (*node, rpc.clone());
         (*disk, PeerAddress { node_id, rpc })
     };
-    membership.peers.iter().map(address).collect()
+    membership.peers.iter().map(address).collect_btree()
 }
 
 /// The cluster's id; it becomes `id` unless there is one.

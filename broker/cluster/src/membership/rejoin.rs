@@ -15,6 +15,7 @@ use super::discovery::{
 use super::file::{MembershipFile, PendingMetadataChange};
 use crate::lineage::Lineage;
 use crate::metadata::machine::{METADATA_LOG, Outgrown};
+use logd_proto::collect::CollectBTree;
 use std::collections::BTreeSet;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -38,7 +39,7 @@ fn decide_rejoin(ours: &MembershipFile, responses: &SeedResponses) -> RejoinDeci
     let led: BTreeSet<Lineage> = recovered
         .filter(|(_, seed)| seed.metadata_led)
         .map(|(_, seed)| seed.lineage)
-        .collect();
+        .collect_btree();
     match (led.first(), led.len()) {
         (Some(lineage), 1) => RejoinDecision::Discard(*lineage),
         (None, _) => RejoinDecision::Wait(format!(

@@ -11,6 +11,7 @@ use super::command::{Alteration, Answer, Command, ConfigChange, Refusal};
 use super::level::{AboveLevel, FeatureLevel};
 use super::state::ClusterState;
 use logd_base::config::topic as topic_config;
+use logd_proto::collect::CollectBTree;
 use logd_replication::raft::DiskId;
 use std::collections::BTreeMap;
 
@@ -114,7 +115,7 @@ impl ClusterState {
     /// Brokers whose builds do not understand a level.
     fn older_than(&self, level: FeatureLevel) -> BTreeMap<i32, FeatureLevel> {
         let older = self.brokers.values().filter(|b| b.features < level);
-        older.map(|b| (b.id, b.features)).collect()
+        older.map(|b| (b.id, b.features)).collect_btree()
     }
 
     /// As [`Command::since`]. A `min.insync.replicas` above the majority of some topic's replicas
@@ -235,7 +236,7 @@ impl ClusterState {
 
     fn starts(&self) -> BTreeMap<DiskId, u64> {
         let brokers = self.brokers.values();
-        brokers.map(|b| (b.replica, b.start)).collect()
+        brokers.map(|b| (b.replica, b.start)).collect_btree()
     }
 
     pub(super) fn raise(&mut self, level: FeatureLevel, starts: &BTreeMap<DiskId, u64>) -> Answer {

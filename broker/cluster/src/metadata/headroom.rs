@@ -4,6 +4,7 @@
 //! relative to their shares: a burst of topics is spread in proportion, instead of going to the emptiest broker.
 
 use super::state::ClusterState;
+use logd_proto::collect::CollectBTree;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -111,7 +112,10 @@ impl Headroom {
                 leaders: traffic.max(SHARE_MIN),
             }
         };
-        let shares: BTreeMap<_, _> = brokers.iter().map(|(id, b)| (*id, share(b))).collect();
+        let shares: BTreeMap<_, _> = brokers
+            .iter()
+            .map(|(id, b)| (*id, share(b)))
+            .collect_btree();
         if shares.values().all(|share| share.replicas >= 1.0) {
             return Self::default();
         }

@@ -16,6 +16,7 @@ use logd_base::access::{AccessKeys, Acl, Quotas, Rules, Users};
 use logd_base::config::live::ConfigOverrides;
 use logd_base::config::topic::TopicConfig;
 use logd_proto::Uuid;
+use logd_proto::collect::CollectBTree;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -166,7 +167,11 @@ impl Topic {
             let recorded = self.born_on(index, *node);
             recorded.or_else(|| Some(state.brokers.get(node)?.replica))
         };
-        replicas.into_iter().flatten().filter_map(disk).collect()
+        replicas
+            .into_iter()
+            .flatten()
+            .filter_map(disk)
+            .collect_btree()
     }
 
     /// The disk that founds a partition's group: the preferred leader's.
@@ -325,8 +330,8 @@ impl ClusterState {
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let saved: Saved = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
         let brokers: BTreeMap<i32, BrokerInfo> =
-            saved.brokers.into_iter().map(|b| (b.id, b)).collect();
-        let everybody: BTreeSet<i32> = brokers.keys().copied().collect();
+            saved.brokers.into_iter().map(|b| (b.id, b)).collect_btree();
+        let everybody: BTreeSet<i32> = brokers.keys().copied().collect_btree();
         let mut unreaped = saved.unreaped.into_iter();
         let tombstones = saved.tombstones.into_iter().map(|t| {
             let left = unreaped.next().unwrap_or_else(|| everybody.clone());

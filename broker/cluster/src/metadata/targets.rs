@@ -6,6 +6,7 @@
 
 use super::command::{Answer, Duty, Move, MoveRefusal, Refusal, TopicId};
 use super::state::{ClusterState, Topic};
+use logd_proto::collect::CollectBTree;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ pub struct Moving {
 }
 
 fn set(replicas: &[i32]) -> BTreeSet<i32> {
-    replicas.iter().copied().collect()
+    replicas.iter().copied().collect_btree()
 }
 
 impl Topic {

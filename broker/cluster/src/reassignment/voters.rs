@@ -5,6 +5,7 @@
 //! Not here: who should be a member (`placement`, the brokers that have joined).
 
 use crate::leaders::policy::transfer::LAG_MAX;
+use logd_proto::collect::CollectBTree;
 use logd_replication::raft::{DiskId, Members};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,7 @@ pub fn next_step(
     if now.changing {
         return None;
     }
-    let members: BTreeSet<DiskId> = now.voters.union(&now.learners).copied().collect();
+    let members: BTreeSet<DiskId> = now.voters.union(&now.learners).copied().collect_btree();
     let wanted = voters.union(learners);
     if let Some(new) = wanted.copied().find(|r| !members.contains(r)) {
         return Some(Step::AddLearner(new));
@@ -62,7 +63,7 @@ pub fn partition_step(
     me: DiskId,
     alive: impl Fn(DiskId) -> bool,
 ) -> Option<Step> {
-    let voters: BTreeSet<DiskId> = wanted.iter().copied().collect();
+    let voters: BTreeSet<DiskId> = wanted.iter().copied().collect_btree();
     if now.changing || voters.is_empty() {
         return leave_joint(now, me);
     }
@@ -151,7 +152,7 @@ pub fn metadata_voters(
         .collect();
     candidates.sort_by_key(|r| (*r != me, !(votes(r) && alive(*r)), !votes(r), *r));
     let seated = candidates.iter().filter(|r| witnesses.contains(r));
-    let seated: BTreeSet<DiskId> = seated.copied().take(room / 2).collect();
+    let seated: BTreeSet<DiskId> = seated.copied().take(room / 2).collect_btree();
     candidates.sort_by_key(|r| (*r != me, !seated.contains(r)));
     candidates.truncate(room);
     if candidates.len() == room {

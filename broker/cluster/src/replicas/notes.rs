@@ -3,6 +3,7 @@
 //! Promise: a note that was written is there after a power loss, whole or as it was before.
 //! Not here: what a note says (`heal`, `generations`).
 
+use logd_proto::collect::CollectBTree;
 use logd_storage::LogKey;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -73,7 +74,7 @@ pub(super) fn forget_topics(
     folder: &str,
     topics: &BTreeSet<[u8; 16]>,
 ) -> io::Result<()> {
-    let topics: BTreeSet<String> = topics.iter().map(in_digits).collect();
+    let topics: BTreeSet<String> = topics.iter().map(in_digits).collect_btree();
     let notes = match fs::read_dir(data_dir.join(folder)) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         notes => notes?,

@@ -25,6 +25,7 @@ use crate::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_proto::Uuid;
+use logd_proto::collect::CollectBTree;
 use logd_replication::partition::{Partition, PartitionSpec, Registry, RemoteStorage};
 use logd_replication::peers::FailureDetector;
 use logd_replication::raft::{DiskId, Outlook};
@@ -89,7 +90,7 @@ pub fn diff(
     on_disk: &[LogKey],
 ) -> Vec<Action> {
     let key = |k: &LogKey| (Uuid::from_bytes(k.topic), k.partition as i32);
-    let lying: BTreeSet<(Uuid, i32)> = on_disk.iter().map(key).collect();
+    let lying: BTreeSet<(Uuid, i32)> = on_disk.iter().map(key).collect_btree();
     let mut actions = Vec::new();
     for topic in state.topics.values() {
         for (index, replicas) in topic.partitions.iter().enumerate() {
@@ -115,7 +116,7 @@ pub fn diff(
         .iter()
         .filter(|(topic, _)| dead(topic))
         .copied()
-        .collect();
+        .collect_btree();
     doomed.extend(lying.into_iter().filter(|(topic, _)| dead(topic)));
     actions.extend(
         doomed
@@ -377,7 +378,7 @@ impl ReplicaReconciler {
             let claim = self.leaders.get(&p.topic_id(), p.index());
             let_go(own, claim.as_ref())
         });
-        gone.map(|p| (p.topic_id(), p.index())).collect()
+        gone.map(|p| (p.topic_id(), p.index())).collect_btree()
     }
 
     fn opened(

@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
+use logd_proto::collect::CollectBTree;
 
 use crate::event::{Join, JoinReply, Millis, Name, Protocol, SyncReply, Ticket};
 use crate::record::MemberRecord;
@@ -134,7 +135,9 @@ pub(super) fn elect_protocol<'a>(
     offers: impl Iterator<Item = &'a [Protocol]> + Clone,
 ) -> Option<Name> {
     let names = |offer: &'a [Protocol]| offer.iter().map(|protocol| &protocol.name);
-    let sets = offers.clone().map(|o| names(o).collect::<BTreeSet<_>>());
+    let sets = offers
+        .clone()
+        .map(|o| names(o).collect_btree::<BTreeSet<_>>());
     let common = sets.reduce(|common, offered| &common & &offered)?;
     let mut votes: BTreeMap<&Name, usize> = BTreeMap::new();
     for choice in offers.filter_map(|offer| names(offer).find(|name| common.contains(name))) {

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use logd_proto::collect::CollectBTree;
 
 use super::rebalance::Change;
 use super::state::{ClassicGroup, Phase, STABLE_WITHOUT_SHARES};
@@ -53,7 +54,7 @@ impl ClassicGroup {
     }
 
     fn write_assignment(&mut self, now: Millis, assignments: Vec<(Name, Bytes)>, out: &mut Outbox) {
-        let shares: BTreeMap<Name, Bytes> = assignments.into_iter().collect();
+        let shares: BTreeMap<Name, Bytes> = assignments.into_iter().collect_btree();
         let has_share = |id| shares.get(id).is_some_and(|share| !share.is_empty());
         let since = match self.metadata.members.keys().any(has_share) {
             true => out.timestamp(now),

@@ -5,6 +5,7 @@ use crate::catalog::Catalog;
 use crate::event::{Commit, Name, OffsetToCommit, Refusal, Verdict};
 use crate::offsets::InUse;
 use logd_proto::Uuid;
+use logd_proto::collect::CollectBTree;
 use logd_proto::consumer_group_records::CurrentAssignment;
 use std::collections::BTreeSet;
 
@@ -86,7 +87,7 @@ fn belongs_to_deleted_topic(
         .offsets
         .iter()
         .filter(|at| !holds((Uuid::from_bytes(at.topic_id), at.partition)));
-    let indexes: BTreeSet<i32> = not_held.map(|at| at.partition).collect();
+    let indexes: BTreeSet<i32> = not_held.map(|at| at.partition).collect_btree();
     let mut held = current.assigned.keys().chain(current.revoking.keys());
     !indexes.is_empty()
         && held.any(|(topic, index)| indexes.contains(index) && catalog.name_of(topic).is_none())

@@ -10,6 +10,7 @@ use logd_base::access::{Operation, Resource};
 use logd_cluster::{
     AboveLevel, Alteration, BUILD, Cluster, ClusterState, ConfigChange, FeatureLevel,
 };
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 use logd_proto::messages::update_features_request::FeatureUpdateKey;
 use logd_proto::messages::update_features_response::UpdatableFeatureResult;
@@ -146,7 +147,7 @@ fn decide(view: &ClusterState, wanted: &FeatureUpdateKey) -> Result<Option<Featu
         ));
     }
     let older = view.brokers.values().filter(|b| b.features < level);
-    let older: BTreeMap<_, _> = older.map(|b| (b.id, b.features)).collect();
+    let older: BTreeMap<_, _> = older.map(|b| (b.id, b.features)).collect_btree();
     if !older.is_empty() {
         let above = AboveLevel {
             needed: level,

@@ -2,6 +2,7 @@
 
 use super::{Context, Services, errors};
 use logd_base::access::{Operation, Resource};
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
@@ -68,7 +69,7 @@ fn topics(services: &Services, request: DescribeLogDirsRequest) -> Vec<DescribeL
                 .into_iter()
                 .map(move |index| (topic.clone(), index))
         });
-        each.collect::<BTreeSet<(String, i32)>>()
+        each.collect_btree::<BTreeSet<(String, i32)>>()
     });
     let is_wanted = |p: &Partition| {
         let wanted = wanted.as_ref();

@@ -4,6 +4,7 @@
 use super::{Context, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{ClusterState, CreateTopicError, NewTopic, Topic};
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::metadata_request::MetadataRequestTopic;
 use logd_proto::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -130,7 +131,7 @@ fn told_of(
 ) -> Vec<MetadataResponseBroker> {
     if !away.is_empty() {
         let partitions = topics.iter().flat_map(|t| &t.partitions);
-        let leaders: BTreeSet<i32> = partitions.map(|p| p.leader_id).collect();
+        let leaders: BTreeSet<i32> = partitions.map(|p| p.leader_id).collect_btree();
         brokers.retain(|b| !away.contains(&b.node_id) || leaders.contains(&b.node_id));
     }
     brokers

@@ -6,6 +6,7 @@ use super::metadata::{self, is_legal};
 use super::{Context, Services, errors, operations};
 use logd_base::access::{Operation, Resource};
 use logd_cluster::{ClusterState, Topic};
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::describe_topic_partitions_request::Cursor;
 use logd_proto::messages::describe_topic_partitions_response::{
     Cursor as NextCursor, DescribeTopicPartitionsResponsePartition,
@@ -75,7 +76,7 @@ pub fn describe(
         false => services.may(context, Operation::Describe, Resource::topic(name)),
     };
     let denied = names.iter().filter(|name| !may(name)).cloned();
-    let denied: BTreeSet<StrBytes> = denied.collect();
+    let denied: BTreeSet<StrBytes> = denied.collect_btree();
     // Who names a topic is told that it is not allowed; who asks for all does not see it.
     names.retain(|name| !wants_all || !denied.contains(name));
     let known = |name: &StrBytes| view.topic(name).filter(|_| !denied.contains(name));

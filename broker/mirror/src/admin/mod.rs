@@ -11,6 +11,7 @@ use crate::filter::LinkFilter;
 use crate::status::{cluster_status, local_status};
 use futures_util::future::join_all;
 use logd_cluster::{FeatureLevel, LinkOptions, MirrorCommand, MirrorLink};
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::mirror::mirror_server::Mirror;
 use logd_proto::rpc::mirror::{self as api, LinkSpec, SourceCluster};
 use logd_service::OperatorPermission::{self, Alter, Describe};
@@ -83,7 +84,7 @@ async fn selected_topics(
     let all: BTreeSet<_> = view
         .mirrors_of(link)
         .map(|(topic, _)| topic.name.clone())
-        .collect();
+        .collect_btree();
     match selection.topics.iter().find(|name| !all.contains(*name)) {
         Some(name) => Err(Status::not_found(format!(
             "link {link} has no topic {name:?}"

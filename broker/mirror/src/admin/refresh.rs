@@ -12,6 +12,7 @@ use crate::sync::{
 };
 use futures_util::future::join_all;
 use logd_cluster::MirrorState;
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::mirror::{LinkStatus, PartitionStatus, TopicState, TopicStatus};
 use logd_proto::rpc::mirror_completeness::{Obstacle, ObstacleKind, obstacles, topic_obstacles};
 use std::collections::{BTreeMap, BTreeSet};
@@ -244,7 +245,7 @@ fn open_transactions(topics: &[TopicStatus]) -> BTreeMap<(String, i32), Option<i
         let partitions = topic.partitions.iter().filter(|p| p.has_open_transaction);
         partitions.map(move |p| ((topic.name.clone(), p.partition), p.end_offset))
     });
-    open.collect()
+    open.collect_btree()
 }
 
 /// Replaces the leaders' last known ends of the source. `before` is a status from before `ends` were read.
@@ -252,7 +253,7 @@ fn set_source_ends(topics: &mut [TopicStatus], before: &[TopicStatus], ends: &So
     let before: BTreeMap<_, _> = before
         .iter()
         .map(|topic| (&topic.name, &topic.partitions))
-        .collect();
+        .collect_btree();
     for topic in topics.iter_mut().filter(|topic| fetches(topic)) {
         let source_end = |index| ends.get(&(topic.name.clone(), index)).copied();
         let partition = topic.partitions.len() as i32;

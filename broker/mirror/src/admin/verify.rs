@@ -6,6 +6,7 @@ use crate::keys::compare_keys;
 use crate::reader::{Batches, DECOMPRESSED_BYTES_MAX, ReaderPair};
 use bytes::Bytes;
 use logd_client_core::OffsetAt;
+use logd_proto::collect::CollectBTree;
 use logd_proto::record_batch::{Marker, Records, verify_checksum};
 use logd_proto::rpc::mirror::{VerifyRequest, VerifyResponse};
 use std::collections::{BTreeMap, BTreeSet};
@@ -117,7 +118,7 @@ fn compare(sides: &[Batches; 2], offsets: Range<i64>, is_compacted: bool) -> Res
         .iter()
         .flat_map(|side| side.range(..offsets.end))
         .map(|(base, _)| *base)
-        .collect();
+        .collect_btree();
     for base in bases {
         let pair = sides.each_ref().map(|side| side.get(&base));
         for (side, batch) in ["source", "mirror"].into_iter().zip(pair) {

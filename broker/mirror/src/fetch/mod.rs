@@ -10,6 +10,7 @@ use crate::context::MirrorContext;
 use crate::error::Result;
 use crate::link::{Link, MirrorPartition};
 use crate::source::{Source, SourceTopics};
+use logd_proto::collect::CollectBTree;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +79,7 @@ async fn look_up(
     let names: BTreeSet<&str> = partitions
         .iter()
         .map(|partition| partition.local.topic())
-        .collect();
+        .collect_btree();
     let source = context.reconnect(link, kept).await?;
     let topics = source.topics(Some(&Vec::from_iter(names))).await?;
     Ok((source, topics))

@@ -3,6 +3,7 @@
 use crate::error::{MirrorError, Result};
 use crate::reader::{Batches, DECOMPRESSED_BYTES_MAX};
 use bytes::Bytes;
+use logd_proto::collect::CollectBTree;
 use logd_proto::record_batch::{Marker, Records};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -103,7 +104,7 @@ impl StaleRecords {
         self.candidates
             .into_iter()
             .map(|(_, offset)| offset)
-            .collect()
+            .collect_btree()
     }
 
     fn on_record(&mut self, record: KeyedOffset, is_candidate: bool, transaction: Option<i64>) {

@@ -4,6 +4,7 @@ use crate::error::Result;
 use crate::source::{Source, SourceTopic, SourceTopics};
 use logd_client_core::OffsetAt;
 use logd_cluster::{ClusterState, LinkOptions};
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::mirror::{Finding, TopicState, TopicStatus};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use std::collections::BTreeMap;
@@ -46,7 +47,7 @@ pub async fn stranded_records(
         .iter()
         .filter(|topic| topic.state() == TopicState::Promoted)
         .map(|topic| (topic.name.as_str(), topic))
-        .collect();
+        .collect_btree();
     let (names, mut stranded) = (
         promoted.keys().copied().collect(),
         BTreeMap::<String, i64>::new(),

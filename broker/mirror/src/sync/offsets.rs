@@ -10,6 +10,7 @@ use crate::source::{Source, SourceLeader, SourceTopics};
 use futures_util::future::join_all;
 use logd_client_core::{CommittedOffset, ErrorCode, TypedGroupListing, raw};
 use logd_cluster::{COPIED_OFFSET_EPOCH, ClusterState};
+use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::mirror::{GroupStatus, TopicState, TopicStatus};
 use logd_proto::rpc::mirror_completeness::ObstacleKind;
 use std::collections::{BTreeMap, BTreeSet};
@@ -170,7 +171,7 @@ impl OffsetSync {
             return Ok(report);
         }
         let (found, filter) = (source.topics(None).await?, LinkFilter::new(&link.options)?);
-        let mut selected: BTreeSet<&str> = found.0.keys().map(String::as_str).collect();
+        let mut selected: BTreeSet<&str> = found.0.keys().map(String::as_str).collect_btree();
         selected.retain(|name| {
             is_whole_link && filter.has_topic(name) && !link.deleted.contains(*name)
         });
@@ -198,7 +199,7 @@ impl OffsetSync {
             }
         }
         // For the same reason, groups that were copied before are looked up by name.
-        let mut groups: BTreeMap<_, _> = copier.local_groups.iter().collect();
+        let mut groups: BTreeMap<_, _> = copier.local_groups.iter().collect_btree();
         groups.extend(&copier.source_groups);
         groups.retain(|name, group| filter.has_group(name) && !is_share_group(group));
         self.0.retain(|name, _| groups.contains_key(name));
@@ -248,7 +249,9 @@ fn followed_topics<'a>(
         matches!(topic.state(), Mirroring | Prepared | Promoted)
             && source_of(view, found, &topic.name).is_some()
     });
-    followed.map(|topic| (topic.name.as_str(), topic)).collect()
+    followed
+        .map(|topic| (topic.name.as_str(), topic))
+        .collect_btree()
 }
 
 struct GroupCopier<'a> {
@@ -382,12 +385,12 @@ impl GroupCopier<'_> {
         let moved = offsets
             .iter()
             .filter(|at| matches!(here(at), Some((_, OffsetOwner::Group))));
-        let moved: BTreeSet<_> = moved.map(|at| &at.topic).collect();
+        let moved: BTreeSet<_> = moved.map(|at| &at.topic).collect_btree();
         let changed = offsets.iter().filter(|at| {
             seen.get(&(at.topic.clone(), at.partition))
                 .is_some_and(|seen| seen.source != at.offset)
         });
-        let changed: BTreeSet<_> = changed.map(|at| &at.topic).collect();
+        let changed: BTreeSet<_> = changed.map(|at| &at.topic).collect_btree();
         let mut commits = Vec::new();
         for source in offsets {
             let (topic, has_moved) = (

@@ -4,6 +4,7 @@ use crate::error::{MirrorError, Result};
 use logd_base::config::topic::TopicConfig;
 use logd_client_core::TopicSetting;
 use logd_cluster::Topic;
+use logd_proto::collect::CollectBTree;
 use std::collections::BTreeMap;
 
 /// Copied even if they are the source's defaults: with this cluster's, records could be deleted, refused or timed differently.
@@ -90,7 +91,7 @@ impl MirrorSettings {
             .overrides
             .iter()
             .map(|(name, value)| (name.clone(), Some(value.clone())));
-        let mut all: BTreeMap<_, _> = kept.collect();
+        let mut all: BTreeMap<_, _> = kept.collect_btree();
         all.extend(self.changes_since(&mirror.settings, &old.overrides));
         all.retain(|_, value| value.is_some());
         all
@@ -114,7 +115,7 @@ impl MirrorSettings {
             .filter(|name| before.get(*name) != self.copied.get(*name) && !is_local(name));
         changed
             .map(|name| (name.clone(), self.copied.get(name).cloned()))
-            .collect()
+            .collect_btree()
     }
 }
 

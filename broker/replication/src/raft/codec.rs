@@ -5,6 +5,7 @@
 
 use super::types::{LeaderId, LogId, Membership, RaftVote, StoredMembership, log_id};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use logd_proto::collect::CollectBTree;
 use openraft::impls::BasicNode;
 use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
@@ -74,7 +75,7 @@ pub(super) fn decode_membership(bytes: &[u8]) -> Result<Membership, CodecError> 
         .nodes
         .into_iter()
         .map(|(id, addr)| (id, BasicNode::new(addr)))
-        .collect();
+        .collect_btree();
     if wire.configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }

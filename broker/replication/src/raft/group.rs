@@ -10,6 +10,7 @@ use super::state_machine::{Apply, Machine, OwnerHandle, entry_id};
 use super::throttle::Throttle;
 use super::types::{DiskId, Proposal, Stamp, Timers, TypeConfig};
 use futures_util::future::BoxFuture;
+use logd_proto::collect::CollectBTree;
 use logd_storage::{Log, LogKey};
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -364,7 +365,7 @@ async fn initialize(
     let nodes: BTreeMap<_, _> = founders
         .into_iter()
         .map(|id| (id, BasicNode::default()))
-        .collect();
+        .collect_btree();
     let founded = raft.initialize(nodes).await;
     founded.map_err(|e| e.to_string())
 }

@@ -8,6 +8,7 @@ use super::group::Group;
 use super::proposal::{ProposeError, refused};
 use super::state_machine::Apply;
 use super::types::{DiskId, Membership, Payload, TypeConfig};
+use logd_proto::collect::CollectBTree;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -152,7 +153,7 @@ fn next_membership(
         .nodes()
         .filter(|(id, _)| votes(&after, id) || !votes(before, id))
         .map(|(id, node)| (*id, node.clone()))
-        .collect();
+        .collect_btree();
     Membership::new(after, nodes).map_err(|error| ProposeError::ChangeRefused(error.to_string()))
 }
 

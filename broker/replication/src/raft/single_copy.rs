@@ -12,6 +12,7 @@ use super::types::{
     CONTROLLER, DiskId, LeaderId, Membership, Payload, RaftEntry, RaftVote, TypeConfig, log_id,
 };
 use super::vote::vote_ignoring_lease;
+use logd_proto::collect::CollectBTree;
 use openraft::Raft;
 use openraft::entry::RaftEntry as _;
 use openraft::impls::BasicNode;
@@ -95,7 +96,7 @@ impl<A: Apply> Group<A> {
     /// If the group's core has ended, or refuses the entry.
     pub async fn continue_alone(&self, fence: &Fence) -> Result<(), ProposeError> {
         let node = |disk: &DiskId| (*disk, BasicNode::default());
-        let nodes: BTreeMap<_, _> = fence.members.iter().map(node).collect();
+        let nodes: BTreeMap<_, _> = fence.members.iter().map(node).collect_btree();
         let alone = Membership::new(vec![BTreeSet::from([self.replica])], nodes);
         let alone = alone.map_err(|error| ProposeError::ChangeRefused(error.to_string()))?;
         let term = next_term(&self.raft).await?;

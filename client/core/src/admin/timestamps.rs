@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures_util::future::join_all;
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::FetchRequest;
 use logd_proto::messages::fetch_request::{FetchPartition, FetchTopic};
 use logd_proto::messages::fetch_response::PartitionData;
@@ -49,7 +50,7 @@ impl Admin {
         if positions.is_empty() {
             return Vec::new();
         }
-        let names: BTreeSet<&str> = positions.iter().map(|at| at.0.as_str()).collect();
+        let names: BTreeSet<&str> = positions.iter().map(|at| at.0.as_str()).collect_btree();
         let names = Vec::from_iter(names);
         let metadata = match self.cluster.metadata(Some(&names)).await {
             Ok(metadata) => metadata,
@@ -163,7 +164,10 @@ impl Admin {
         leader: i32,
         lookups: &mut [Lookup],
     ) -> Result<(), RequestError> {
-        let partitions: BTreeSet<_> = lookups.iter().map(|l| (&*l.topic, l.partition)).collect();
+        let partitions: BTreeSet<_> = lookups
+            .iter()
+            .map(|l| (&*l.topic, l.partition))
+            .collect_btree();
         let wanted: Vec<_> = partitions
             .into_iter()
             .map(|(topic, partition)| (topic, partition, OffsetAt::Start))

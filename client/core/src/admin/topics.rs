@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::create_partitions_request::CreatePartitionsTopic;
 use logd_proto::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use logd_proto::messages::describe_configs_request::DescribeConfigsResource;
@@ -341,7 +342,7 @@ impl Admin {
             let subject = subject(*partition);
             (*partition, Err(AdminError::Missing { subject }))
         };
-        let mut told: BTreeMap<_, _> = before.keys().map(missing).collect();
+        let mut told: BTreeMap<_, _> = before.keys().map(missing).collect_btree();
         for answer in response.topics.into_iter().flat_map(|t| t.partitions) {
             let partition = answer.partition_index;
             let checked = AdminError::check(&subject(partition), answer.error_code, None);
@@ -354,7 +355,10 @@ impl Admin {
     /// concurrently, with the given timeout.
     pub async fn replica_sizes(&self, topics: &[TopicInfo], patience: Duration) -> ReplicaSizes {
         let partitions = || topics.iter().flat_map(|topic| &topic.partitions);
-        let brokers: BTreeSet<i32> = partitions().flat_map(|p| &p.replicas).copied().collect();
+        let brokers: BTreeSet<i32> = partitions()
+            .flat_map(|p| &p.replicas)
+            .copied()
+            .collect_btree();
         let named = topics.iter().map(|topic| {
             message!(DescribableLogDirTopic {
                 topic: topic.name.as_str().into(),

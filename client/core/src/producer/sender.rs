@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::InitProducerIdRequest;
 use logd_proto::record_batch::Compression;
 use logd_proto::{ErrorCode, message};
@@ -218,7 +219,7 @@ impl Sender {
             let mut due = self.shared.queues().due(now);
             due.sort_unstable_by_key(|(batch, _)| *batch);
             let retries = self.lanes.iter().filter(|(_, lane)| lane.has_retry());
-            let retries: BTreeSet<LaneKey> = retries.map(|(key, _)| key.clone()).collect();
+            let retries: BTreeSet<LaneKey> = retries.map(|(key, _)| key.clone()).collect_btree();
             // A request has one batch per partition, and takes the oldest first so that no partition starves.
             due.retain(|(_, key)| !retries.contains(key));
             let mut jobs: BTreeMap<i32, (usize, Vec<Item>)> = BTreeMap::new();

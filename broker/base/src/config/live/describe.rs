@@ -12,6 +12,7 @@ use crate::config::setting::{Applies, FIXED, Setting};
 use crate::config::start::{RawConfig, texts};
 use crate::config::topic::{ConfigEntry, Kind, Layer, Source, UNUSED, names_of_broker, of_broker};
 use crate::config::unused::{Unused, unused_of};
+use logd_proto::collect::CollectBTree;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every setting's value as text, by key: now, as the broker was started, and by default.
@@ -153,7 +154,7 @@ impl ConfigSnapshot {
 
     /// Settings without effect, but only those that were set.
     fn unused(&self) -> impl Iterator<Item = ConfigEntry> {
-        let names: BTreeSet<&String> = self.one.keys().chain(self.all.keys()).collect();
+        let names: BTreeSet<&String> = self.one.keys().chain(self.all.keys()).collect_btree();
         let unused = names.into_iter().filter_map(|name| unused_of(name));
         unused.map(|unused| self.describe_unused(unused))
     }

@@ -10,6 +10,7 @@ use crate::config::error::ConfigError;
 use crate::config::raw::{RawConfig, SECTION_NAMES, SETTINGS};
 use crate::config::setting::SettingValue;
 use crate::config::units::Unit;
+use logd_proto::collect::CollectBTree;
 use std::collections::BTreeMap;
 use std::path::Path;
 use toml::{Table, Value};
@@ -460,7 +461,7 @@ pub fn texts(raw: &RawConfig) -> BTreeMap<String, String> {
     let own = own.map(|(setting, value)| (setting.key.to_owned(), text_of(&value.get())));
     let kafka = raw.kafka_names.iter();
     let kafka = kafka.map(|(name, value)| (format!("{SECTION}.{name}"), value.clone()));
-    own.chain(kafka).collect()
+    own.chain(kafka).collect_btree()
 }
 
 fn text_of(value: &Value) -> String {

@@ -8,6 +8,7 @@ use logd_base::access::{Kind, Operation, Resource};
 use logd_base::config::group;
 use logd_base::config::live::name_of;
 use logd_cluster::{AlterBrokerError, AlterGroupError, AlterTopicError, Alteration, ConfigChange};
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::incremental_alter_configs_request::AlterableConfig;
 use logd_proto::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -193,7 +194,7 @@ fn told(wanted: &Wanted) -> String {
 fn twice(all: &[Wanted]) -> BTreeSet<(i8, StrBytes)> {
     let mut seen = BTreeSet::new();
     let keys = all.iter().map(|w| (w.kind, w.name.clone()));
-    keys.filter(|key| !seen.insert(key.clone())).collect()
+    keys.filter(|key| !seen.insert(key.clone())).collect_btree()
 }
 
 async fn check_permission(

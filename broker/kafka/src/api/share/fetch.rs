@@ -10,6 +10,7 @@ use logd_base::access::{CONSUMED, Kind, Operation};
 use logd_base::config::start::ShareSettings;
 use logd_base::metrics;
 use logd_proto::api::served::ApiKey;
+use logd_proto::collect::CollectBTree;
 use logd_proto::leader::NodeEndpoint;
 use logd_proto::messages::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
@@ -389,7 +390,7 @@ async fn serve_fetch(
     let results = ids.into_iter().zip(results);
     let mut results: BTreeMap<_, _> = results
         .filter(|(_, r)| epoch == INITIAL_EPOCH || has_news(r))
-        .collect();
+        .collect_btree();
     for id in confirmations.keys() {
         results
             .entry(*id)

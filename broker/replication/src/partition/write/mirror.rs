@@ -10,6 +10,7 @@ use crate::partition::replica::MirrorPhase;
 use crate::partition::state::{MIRROR_END, MIRROR_SKIP, PartitionState};
 use crate::raft::Proposal;
 use bytes::Bytes;
+use logd_proto::collect::CollectBTree;
 use logd_proto::record_batch::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -68,7 +69,7 @@ impl MirrorLog<'_> {
         let open = producers
             .iter()
             .filter_map(|(producer, transaction)| Some((producer.id, transaction.first_offset?)));
-        open.collect()
+        open.collect_btree()
     }
 
     /// Counts records that their producer will not send again.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use logd_proto::collect::CollectBTree;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -313,7 +314,7 @@ impl Task {
                     .filter(|_| window.is_full(queue.span))?,
             ))
         });
-        let full: BTreeMap<_, _> = full.collect();
+        let full: BTreeMap<_, _> = full.collect_btree();
         for (key, offset) in full
             .iter()
             .filter(|(key, offset)| self.stalled.0.get(key) == Some(offset))

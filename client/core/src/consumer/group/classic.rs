@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::join_group_request::JoinGroupRequestProtocol;
 use logd_proto::messages::sync_group_request::SyncGroupRequestAssignment;
 use logd_proto::messages::{
@@ -267,7 +268,7 @@ async fn compute_assignments(
         .iter()
         .flat_map(|s| &s.topics)
         .map(String::as_str)
-        .collect();
+        .collect_btree();
     let (cluster, topics) = (&membership.cluster, Vec::from_iter(topics));
     let counts = cluster
         .retrying(|| partition_counts(cluster, &topics))
@@ -315,7 +316,7 @@ async fn partition_counts(cluster: &Cluster, topics: &[&str]) -> Result<Counts, 
 }
 
 async fn subscribed_topics(membership: &Membership) -> Result<BTreeSet<String>, ConsumeError> {
-    let mut topics: BTreeSet<String> = membership.config.topics.iter().cloned().collect();
+    let mut topics: BTreeSet<String> = membership.config.topics.iter().cloned().collect_btree();
     if let Some(pattern) = &membership.pattern {
         let all = membership.cluster.metadata(None).await?.topics.into_iter();
         let names = all

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::consumer_group_heartbeat_request::TopicPartitions;
 use logd_proto::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use logd_proto::{ErrorCode, Uuid, message};
@@ -220,7 +221,7 @@ impl Session<'_> {
     }
 
     async fn resolve_names(&mut self) {
-        let ids: BTreeSet<Uuid> = self.target.iter().map(|(id, _)| *id).collect();
+        let ids: BTreeSet<Uuid> = self.target.iter().map(|(id, _)| *id).collect_btree();
         self.names.retain(|id, _| ids.contains(id));
         let unknown: Vec<Uuid> = ids
             .into_iter()

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use logd_proto::Uuid;
+use logd_proto::collect::CollectBTree;
 
 use super::config::Config;
 use crate::cluster::{Cluster, topic_info};
@@ -78,7 +79,7 @@ impl StartPolicy {
 
 /// Refreshes the topic ids of newly assigned partitions, because their topics may have been recreated.
 pub(super) async fn refresh_topics(cluster: &Cluster, partitions: &[PartitionKey]) {
-    let topics: BTreeSet<&str> = partitions.iter().map(|(topic, _)| &**topic).collect();
+    let topics: BTreeSet<&str> = partitions.iter().map(|(topic, _)| &**topic).collect_btree();
     if let Err(error) = cluster.metadata(Some(&Vec::from_iter(topics))).await {
         tracing::debug!(target: LOG_TARGET, %error, "using cached metadata for the new assignment");
     }

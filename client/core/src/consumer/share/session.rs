@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use logd_proto::collect::CollectBTree;
 use logd_proto::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic,
 };
@@ -232,7 +233,7 @@ impl Session<'_> {
     ) -> ShareFetchRequest {
         let added = wanted.keys().filter(|id| !self.partitions.contains_key(id));
         let mut named: BTreeMap<_, Vec<AcknowledgementBatch>> =
-            added.map(|id| (*id, Vec::new())).collect();
+            added.map(|id| (*id, Vec::new())).collect_btree();
         for Acknowledgement {
             partition,
             offset,
@@ -465,7 +466,7 @@ fn confirm(sent: Vec<Acknowledgement>, response: &ShareFetchResponse) -> Vec<Ack
             )
         })
     });
-    let codes: BTreeMap<_, _> = codes.collect();
+    let codes: BTreeMap<_, _> = codes.collect_btree();
     let mut counts: BTreeMap<_, usize> = BTreeMap::new();
     sent.iter()
         .for_each(|a| *counts.entry(a.partition).or_default() += 1);
