@@ -86,7 +86,7 @@ pub(super) fn disk_options(storage: &StorageConfig) -> DiskOptions {
     let wanted = DiskOptions::default();
     let segments_max = wanted.open_segments_max.min(mappable_segments());
     DiskOptions {
-        wal_file_bytes: storage.wal_file_bytes,
+        wal_file_bytes: storage.wal_file_bytes.next_multiple_of(1 << 20),
         wal_budget_bytes: storage.wal_budget_bytes,
         tail_budget_bytes: storage.tail_budget_bytes,
         reserve_bytes: storage.reserve_bytes,

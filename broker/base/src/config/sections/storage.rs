@@ -14,8 +14,8 @@ settings! {
     /// Disk space for the shared write-ahead log (WAL).
     wal_budget_bytes: u64 = 1 << 30, min 128 << 20;
 
-    /// Size of each new WAL file. A new broker allocates two at once, so small files suit
-    /// short-lived brokers in tests. They lower the throughput.
+    /// Size of each new WAL file, rounded up to whole MiB. A new broker allocates two at once, so
+    /// small files suit short-lived brokers in tests. They lower the throughput.
     wal_file_bytes: u64 = 64 << 20, range 1 << 20..=64 << 20;
 
     /// Memory for entries that have not yet been copied to their segments. What they leave caches
