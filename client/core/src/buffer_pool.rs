@@ -3,8 +3,12 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
+
+/// A client without records frees its spare buffers after this time.
+pub(crate) const TRIM_AFTER: Duration = Duration::from_secs(1);
 
 /// Applies however much the application lets a client buffer.
 const POOLED_BYTES_MAX: usize = 64 << 20;
@@ -23,7 +27,7 @@ pub(crate) struct BufferPool {
 #[derive(Default)]
 struct PoolState {
     free: Vec<Vec<u8>>,
-    /// The capacity of free and reused buffers. The latter count because they may be larger than their contents need.
+    /// The capacity of free and lent buffers. The latter count because they may be larger than their contents need.
     pooled_bytes: usize,
 }
 
@@ -73,13 +77,32 @@ pub(crate) struct BufferLease {
 }
 
 impl BufferLease {
-    /// Shares the filled buffer, which returns to the pool with its last reference.
+    /// Shares the filled buffer, which returns to the pool with its last reference. Beyond the limit, it is shrunk instead.
     pub fn freeze(mut self, buffer: Vec<u8>) -> Bytes {
         self.buffer = buffer;
-        match self.buffer.len() < self.buffer.capacity() / SPARSE_DIVISOR {
-            true => Bytes::copy_from_slice(&self.buffer),
-            false => Bytes::from_owner(self),
+        if self.buffer.len() < self.buffer.capacity() / SPARSE_DIVISOR {
+            return Bytes::copy_from_slice(&self.buffer);
         }
+        match self
+            .pool
+            .upgrade()
+            .is_some_and(|pool| self.recount(&mut pool.lock(), pool.limit))
+        {
+            true => Bytes::from_owner(self),
+            false => std::mem::take(&mut self.buffer).into_boxed_slice().into(),
+        }
+    }
+
+    /// Counts the buffer's present capacity, and returns whether the pool keeps it.
+    fn recount(&mut self, state: &mut PoolState, limit: usize) -> bool {
+        let (others, capacity) = (
+            state.pooled_bytes - self.pooled_bytes,
+            self.buffer.capacity(),
+        );
+        let is_kept = capacity >= BUFFER_BYTES_MIN && others + capacity <= limit;
+        self.pooled_bytes = if is_kept { capacity } else { 0 };
+        state.pooled_bytes = others + self.pooled_bytes;
+        is_kept
     }
 }
 
@@ -94,10 +117,8 @@ impl Drop for BufferLease {
         let Some(pool) = self.pool.upgrade() else {
             return;
         };
-        let (mut state, capacity) = (pool.lock(), self.buffer.capacity());
-        state.pooled_bytes -= self.pooled_bytes;
-        if capacity >= BUFFER_BYTES_MIN && state.pooled_bytes + capacity <= pool.limit {
-            state.pooled_bytes += capacity;
+        let mut state = pool.lock();
+        if self.recount(&mut state, pool.limit) {
             state.free.push(std::mem::take(&mut self.buffer));
         }
     }
@@ -122,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_covers_free_and_reused_buffers() {
+    fn the_limit_covers_free_and_lent_buffers() {
         let pool = BufferPool::new(2 * SIZE);
         let [first, rest @ ..] = [(); 4].map(|()| pool.take().1.freeze(vec![0; SIZE]));
         drop(first);

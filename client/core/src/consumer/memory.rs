@@ -3,12 +3,13 @@
 //! A fetch reserves memory before it is sent. Records share the buffers of their response, so the reservation lasts
 //! until the last of them has gone to the application.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
-use crate::buffer_pool::BufferPool;
+use crate::buffer_pool::{BufferPool, TRIM_AFTER};
 
 /// Assumed until a response has been decompressed.
 const INITIAL_EXPANSION: usize = 4;
@@ -27,6 +28,8 @@ pub(super) struct FetchMemory {
     /// Notified when a refused reservation may succeed.
     pub changed: Notify,
     buffers: Arc<BufferPool>,
+    /// When any broker last returned records.
+    received_at: Mutex<Instant>,
 }
 
 impl FetchMemory {
@@ -38,6 +41,7 @@ impl FetchMemory {
             has_backlog: AtomicBool::new(false),
             changed: Notify::new(),
             buffers: BufferPool::new(limit),
+            received_at: Mutex::new(Instant::now()),
         })
     }
 
@@ -104,7 +108,14 @@ impl Reservation {
                 .expansion
                 .store(1 + decoded.div_ceil(read), Ordering::Relaxed);
         }
-        if received == 0 {
+        let mut received_at = self
+            .memory
+            .received_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if received > 0 {
+            *received_at = Instant::now();
+        } else if received_at.elapsed() >= TRIM_AFTER {
             self.memory.buffers.trim();
         }
         self.memory.take(received + decoded)

@@ -23,6 +23,7 @@ use super::lane::{Flight, IN_FLIGHT_MAX, Identity, Lane, Verdict};
 use super::queues::LaneKey;
 use super::wire::{Answer, Answered, Item, Outcome, Terms, serve};
 use super::{Options, RecordMetadata, Shared};
+use crate::buffer_pool::TRIM_AFTER;
 use crate::cluster::{Cluster, cap};
 use crate::error::{DeliveryError, RequestError};
 use crate::telemetry;
@@ -35,9 +36,6 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 /// A batch with more invalid records fails as a whole, because isolating each takes several requests and a producer id.
 const ISOLATED_RECORDS_MAX: usize = 16;
-
-/// A producer without records frees its spare buffers after this time.
-const TRIM_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) enum Command {

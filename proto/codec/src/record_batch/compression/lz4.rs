@@ -1,13 +1,15 @@
 //! The LZ4 frames that Kafka's clients write, coded between the caller's buffers. The library's streams allocate two
 //! blocks for each frame and copy every byte through them.
 //!
-//! Output buffers are overwritten rather than cleared, so a reused one is not zeroed again.
+//! Output buffers are overwritten rather than cleared, so only what is added to a reused one is zeroed.
 
 use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
 
 /// The magic number, independent blocks without checksums, 64 KiB blocks, and the header's checksum.
 const HEADER: &[u8] = &[0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const BLOCK_BYTES: usize = 64 << 10;
+/// No byte of a block stands for more bytes than this.
+const EXPANSION_MAX: usize = 255;
 /// Set in the length of a block that is stored as it is.
 const UNCOMPRESSED: u32 = 1 << 31;
 const END_MARK: [u8; 4] = [0; 4];
@@ -47,7 +49,11 @@ pub(super) fn decode(frame: &[u8], limit: usize, buffer: &mut Vec<u8>) -> Option
         let (length, body) = rest.split_first_chunk::<4>()?;
         let length = u32::from_le_bytes(*length);
         let (block, following) = body.split_at_checked((length & !UNCOMPRESSED) as usize)?;
-        let output = grown(buffer, end, BLOCK_BYTES)?;
+        let output = grown(
+            buffer,
+            end,
+            block.len().saturating_mul(EXPANSION_MAX).min(BLOCK_BYTES),
+        )?;
         let bytes = if length & UNCOMPRESSED == 0 {
             decompress_into(block, output).ok()?
         } else {
