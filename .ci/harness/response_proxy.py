@@ -14,6 +14,7 @@ Fault = Callable[[int, bytes], bytes | None]
 
 def forward(source: socket.socket, target: socket.socket, change: Callable[[bytes], bytes | None]) -> None:
     with contextlib.suppress(OSError), source.makefile("rb") as stream:
+        target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         while len(size := stream.read(4)) == 4:
             frame = stream.read(int.from_bytes(size))
             if len(frame) < int.from_bytes(size) or (changed := change(frame)) is None:

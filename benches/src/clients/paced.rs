@@ -34,7 +34,7 @@ pub struct Pace {
 impl Pace {
     /// Records that are not measured. They last until the consumers have connected and all partitions know the producer.
     fn warm_up(self) -> usize {
-        1 + self.rate * 2 * CONNECT_TIME.as_millis() as usize / 1000
+        1 + self.rate * 3 * CONNECT_TIME.as_millis() as usize / 1000
     }
 
     fn records(self) -> usize {
@@ -86,6 +86,11 @@ impl Pace {
             };
             for reader in readers {
                 let arrivals = reader.join().ok().context("a consumer panicked")??;
+                if arrivals[0].1 > self.due(start, self.warm_up()) {
+                    eprintln!(
+                        "warning: a consumer connected late, which raises its p99 in this round"
+                    );
+                }
                 p99.consume.push(self.p99_ms(start, &arrivals));
             }
             Ok(p99)
