@@ -61,7 +61,7 @@ fn call_committer(log: &Arc<LogInner>, state: &mut State) {
 }
 
 fn is_durable(engine: &Engine, state: &State) -> bool {
-    state.last_op <= engine.durable_op.load(Ordering::Acquire)
+    state.last_op <= engine.wal.durable_op()
 }
 
 /// Decides for each waiting log whether its next entries go through the WAL or to a writer. Only the committer calls it,

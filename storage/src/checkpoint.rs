@@ -17,9 +17,8 @@ use crate::identity::replace;
 use crate::log::inner::{LogInner, Logs};
 use crate::log::state::Captured;
 use crate::segment::SegmentFile;
-use crate::sync::sync_segments;
 use crate::vfs::is_shortage;
-use crate::wal::{self, Position};
+use crate::wal::Position;
 use crate::workers::Workers;
 use parking_lot::Mutex;
 use std::io;
@@ -52,11 +51,11 @@ struct Images {
 pub(crate) fn take(workers: &Workers, logs: &Mutex<Logs>) -> Result<(), CheckpointError> {
     let engine = &workers.engine;
     refuse_if_gone(engine)?;
-    let position = *engine.position.lock();
+    let position = engine.wal.position();
     engine.count_placed_anew();
     let mut images = images(logs);
     let outcome = settle(workers, &mut images)
-        .and_then(|()| sync_segments(engine))
+        .and_then(|()| engine.sync_segments())
         .and_then(|()| {
             write(engine, position, &images).map_err(|source| CheckpointError::Io {
                 what: "write the checkpoint in",
@@ -71,18 +70,18 @@ pub(crate) fn take(workers: &Workers, logs: &Mutex<Logs>) -> Result<(), Checkpoi
             .for_each(|log| log.state.lock().unsaved = true);
         return outcome;
     }
-    engine.replays_from(position.sequence);
+    engine.wal.replays_from(position.sequence);
     images.growing.iter().for_each(|segment| segment.name());
     let budget = (engine.options.wal_budget_bytes / engine.options.wal_file_bytes) as usize;
     // Keeps as many files as were in use: the next checkpoint will need about as many, and a new
     // file must first be filled with zeros.
-    let spares = engine.shelf.lock().used_files().max(SPARES_MIN).min(budget);
-    let recycled = wal::recycle(&engine.wal_folder, &engine.shelf, position.file, spares);
-    engine.update_wal_used(&engine.shelf.lock());
+    let spares = engine.wal_files.used_files().max(SPARES_MIN).min(budget);
+    let recycled = engine.wal_files.recycle(position.file, spares);
+    engine.update_wal_used();
     engine.relieve();
     recycled.map_err(|source| CheckpointError::Io {
         what: "recycle the write-ahead log in",
-        path: engine.wal_folder.dir.clone(),
+        path: engine.wal_files.folder.dir.clone(),
         source,
     })?;
     engine.stats.checkpoints.fetch_add(1, Ordering::Relaxed);
@@ -94,7 +93,7 @@ pub(crate) fn take(workers: &Workers, logs: &Mutex<Logs>) -> Result<(), Checkpoi
 }
 
 fn refuse_if_gone(engine: &Engine) -> Result<(), CheckpointError> {
-    match (engine.poison_reason(), engine.is_closed()) {
+    match (engine.status.poison_reason(), engine.status.is_closed()) {
         (Some(reason), _) => Err(CheckpointError::Poisoned(reason)),
         (None, true) => Err(CheckpointError::Closed),
         (None, false) => Ok(()),
@@ -158,7 +157,9 @@ fn images(logs: &Mutex<Logs>) -> Images {
 fn settle(workers: &Workers, images: &mut Images) -> Result<(), CheckpointError> {
     let engine = &workers.engine;
     let gone = |gone| match gone {
-        Gone::Poisoned => CheckpointError::Poisoned(engine.poison_reason().unwrap_or_default()),
+        Gone::Poisoned => {
+            CheckpointError::Poisoned(engine.status.poison_reason().unwrap_or_default())
+        }
         Gone::Closed => CheckpointError::Closed,
         Gone::NoSpace => CheckpointError::Stalled,
     };
@@ -177,7 +178,7 @@ fn settle(workers: &Workers, images: &mut Images) -> Result<(), CheckpointError>
 /// Records that a new disk holds nothing. Files may be created before the first operation, and
 /// without a checkpoint they would look like the remains of lost logs.
 pub(crate) fn write_first(engine: &Engine) -> io::Result<()> {
-    let position = *engine.position.lock();
+    let position = engine.wal.position();
     write(engine, position, &Images::default())
 }
 

@@ -9,10 +9,12 @@ use crate::bypass::window::{WRITERS_MAX, WalWrite, WindowController, WriteWindow
 use crate::commit_queue::{CLOSED, Staged, fail};
 use crate::copy_queue::Job;
 use crate::engine::{Engine, Step};
+use crate::health::DiskWorker;
 use crate::segment::Copy;
 use crate::vfs::is_shortage;
+use crate::wal::Aligned;
 use crate::wal::group::{self, Operation};
-use crate::wal::{Aligned, Wal};
+use crate::wal::writer::Wal;
 use crate::{DiskOptions, EntryId, Pump, bypass};
 use parking_lot::Mutex;
 use std::io;
@@ -76,8 +78,8 @@ impl Committer {
 
     /// Dispatches the backlogs, and writes one group if anything is queued.
     pub fn step(&mut self, engine: &Engine) -> Step {
-        if engine.is_poisoned() {
-            self.abandon(&engine.poison_reason().unwrap_or_default());
+        if engine.status.is_poisoned() {
+            self.abandon(&engine.status.poison_reason().unwrap_or_default());
             return Step::Idle;
         }
         self.dispatch_backlogs(engine);
@@ -101,11 +103,11 @@ impl Committer {
         }
         let weight: usize = staged.iter().map(|s| s.operation.weight()).sum();
         let len = group::group_bytes(weight);
-        match self.wal.make_room(len, &engine.shelf) {
-            Ok(()) => engine.committer_full.store(false, Ordering::Release),
+        match self.wal.make_room(len, &engine.wal_files) {
+            Ok(()) => engine.status.set_lacks_space(DiskWorker::Committer, false),
             Err(e) if is_shortage(&e) => {
                 self.held = Some((first_op, staged));
-                engine.committer_full.store(true, Ordering::Release);
+                engine.status.set_lacks_space(DiskWorker::Committer, true);
                 return Step::NoSpace;
             }
             Err(e) => {
@@ -158,7 +160,7 @@ impl Committer {
             return;
         }
         if staged.iter().any(|s| s.operation.is_of_format_2()) {
-            engine.note_format_2(sequence);
+            engine.wal.note_format_2(sequence);
         }
         self.wal.end_group();
         let payload: usize = staged.iter().map(|s| s.operation.payload_len()).sum();
@@ -172,13 +174,12 @@ impl Committer {
             beside_extents,
         });
         engine.stats.synced(took, count, payload as u64, len as u64);
-        *engine.position.lock() = self.wal.position();
         engine
-            .durable_op
-            .store(first_op + count - 1, Ordering::Release);
+            .wal
+            .advance(self.wal.position(), first_op + count - 1);
         complete(engine, first_op, staged);
         self.keep_ahead(engine);
-        engine.progressed();
+        engine.progress.notify();
     }
 
     /// Fails a group that waits for space.
@@ -188,13 +189,9 @@ impl Committer {
     }
 
     fn keep_ahead(&self, engine: &Engine) {
-        let (has_grown, wants) = {
-            let shelf = engine.shelf.lock();
-            (engine.update_wal_used(&shelf), shelf.wants_preparing())
-        };
-        let is_urgent = has_grown && engine.is_checkpoint_urgent();
-        if wants || is_urgent || engine.has_placed_much() {
-            engine.call_keeper();
+        let is_urgent = engine.update_wal_used() && engine.is_checkpoint_urgent();
+        if engine.wal_files.wants_preparing() || is_urgent || engine.has_placed_much() {
+            engine.maintenance.notify();
         }
     }
 
@@ -275,13 +272,13 @@ pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
         // Inside the scope, because only a poisoned disk ends the writers.
         let _guard = engine.poison_on_panic("committer");
         let (mut step, mut writers) = (Step::Idle, 0);
-        while !engine.is_closed() {
+        while !engine.status.is_closed() {
             // After a group, backlogs that waited for it can be dispatched.
             if step == Step::Idle {
                 let has_work = || engine.bypass.has_news.load(Ordering::Acquire);
                 engine
                     .queue
-                    .wait(|| has_work() || engine.is_closed() || engine.is_poisoned());
+                    .wait(|| has_work() || engine.status.is_stopped());
             }
             step = committer.lock().step(engine);
             while writers < WRITERS_MAX && writers < engine.bypass.active_extents() {
@@ -295,7 +292,7 @@ pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
             match step {
                 // Others may free space, and nobody tells us.
                 Step::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
-                Step::Idle if engine.is_poisoned() => return,
+                Step::Idle if engine.status.is_poisoned() => return,
                 Step::Idle | Step::Moved => {}
             }
         }

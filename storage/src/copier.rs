@@ -10,9 +10,9 @@
 
 use crate::copy_queue::Job;
 use crate::engine::{Engine, Step};
+use crate::health::DiskWorker;
 use crate::log::inner::LogInner;
 use crate::segment::{Copy, SegmentFile, Written, damage};
-use crate::sync::sync_segments;
 use crate::tail_cache::{RETAIN_FOR, TailCache};
 use crate::trash;
 use crate::vfs::is_shortage;
@@ -47,7 +47,7 @@ impl Copier {
             held if held.is_empty() => engine.copies.take(),
             held => held,
         };
-        if jobs.is_empty() || engine.is_poisoned() {
+        if jobs.is_empty() || engine.status.is_poisoned() {
             self.clear_cache();
             return Step::Idle;
         }
@@ -64,13 +64,13 @@ impl Copier {
                 self.held.extend(jobs);
                 return self.free(engine);
             }
-            if engine.is_poisoned() {
+            if engine.status.is_poisoned() {
                 return Step::Idle;
             }
         }
-        engine.copier_full.store(false, Ordering::Release);
+        engine.status.set_lacks_space(DiskWorker::Copier, false);
         engine.relieve();
-        engine.progressed();
+        engine.progress.notify();
         Step::Moved
     }
 
@@ -95,8 +95,8 @@ impl Copier {
             self.held.splice(at..at, put_off);
         }
         engine
-            .copier_full
-            .store(!self.held.is_empty(), Ordering::Release);
+            .status
+            .set_lacks_space(DiskWorker::Copier, !self.held.is_empty());
         engine.relieve();
         if moved { Step::Moved } else { Step::NoSpace }
     }
@@ -140,7 +140,7 @@ impl Copier {
             Some(cache) => cache.insert(&batch.log, last_index, batch.copies.len(), bytes),
             None => batch.log.state.lock().evict(last_index),
         }
-        engine.tail_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        engine.budget.release(bytes);
         engine
             .stats
             .copied_bytes
@@ -150,8 +150,7 @@ impl Copier {
 
     fn fit_cache(&mut self, engine: &Engine) {
         if let Some(cache) = &mut self.cache {
-            let uncopied = engine.tail_bytes.load(Ordering::Relaxed);
-            cache.shrink_to(engine.options.tail_budget_bytes.saturating_sub(uncopied));
+            cache.shrink_to(engine.budget.cache_bytes());
         }
     }
 
@@ -211,10 +210,10 @@ fn write(engine: &Engine, batch: &Batch) -> io::Result<()> {
     };
     if let Some(written) = written {
         if written.created {
-            engine.dirty_dirs.lock().insert(batch.log.key);
+            engine.dirty.add_dir(batch.log.key);
         }
         if written.newly_dirty {
-            engine.dirty.lock().push(segment.clone());
+            engine.dirty.add_segment(segment.clone());
         }
         if !batch.log.wants_page_cache() {
             segment.evict_older(written_before);
@@ -225,15 +224,12 @@ fn write(engine: &Engine, batch: &Batch) -> io::Result<()> {
     Ok(())
 }
 
-/// Syncs segments if many are open, as each stays open until it is synced. With too many, the next
-/// one gets no descriptor. Then no checkpoint can end, because it waits for copies, and no segment
-/// is ever synced.
 fn sync_if_many(engine: &Engine) {
-    if engine.dirty.lock().len() * 2 < engine.options.open_segments_max {
+    if !engine.dirty.holds_too_many_descriptors() {
         return;
     }
     // A final error poisons the disk. A folder that finds no descriptor is left for the checkpoint.
-    if let Err(error) = sync_segments(engine) {
+    if let Err(error) = engine.sync_segments() {
         warn!(%error, "could not sync written segments: they stay open");
     }
 }
@@ -253,7 +249,7 @@ fn write_or_fence(segment: &Arc<SegmentFile>, batch: &Batch) -> io::Result<Optio
 
 fn trim(engine: &Engine, segment: &Arc<SegmentFile>) {
     match segment.trim() {
-        Ok(true) => engine.dirty.lock().push(segment.clone()),
+        Ok(true) => engine.dirty.add_segment(segment.clone()),
         Ok(false) => {}
         // Only space is lost: where the data ends does not depend on the file's length.
         Err(error) => {
@@ -278,14 +274,13 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
                     path = %segment.log_path.display(), %error,
                     "could not remove a dropped segment's files"
                 );
-                engine.note_failed_removal(segment.ledger_path.clone(), error);
+                engine
+                    .removals
+                    .record_failure(segment.ledger_path.clone(), error);
             }
-            let mut deferred = engine.deferred_removals.lock();
-            if segment.is_removal_deferred() {
-                deferred.insert(segment.id, Instant::now());
-            } else {
-                deferred.remove(&segment.id);
-            }
+            engine
+                .removals
+                .set_deferred(segment.id, segment.is_removal_deferred());
         }
         Job::Trash(log) => {
             let before = {
@@ -293,18 +288,19 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
                 state.all_segments().for_each(|s| s.file.drop_files_later());
                 state.deleted.unwrap_or(0)
             };
-            // Nobody needs them synced; holding them open would keep their space.
-            engine.dirty.lock().retain(|segment| !segment.is_dropped());
+            engine.dirty.forget_dropped();
             match trash::take(engine, log.key, before) {
                 Ok(()) => {
                     // The checkpoint that forgets the deletion must first sync the folder.
-                    engine.dirty_dirs.lock().insert(log.key);
-                    engine.call_keeper();
+                    engine.dirty.add_dir(log.key);
+                    engine.maintenance.notify();
                 }
                 Err(e) if is_shortage(&e) => return Some(Job::Trash(log)),
                 Err(error) => {
                     warn!(log = %log.key, %error, "could not remove a deleted log's files");
-                    engine.note_failed_removal(engine.log_dir(log.key), error);
+                    engine
+                        .removals
+                        .record_failure(engine.log_dir(log.key), error);
                 }
             }
         }
@@ -316,12 +312,10 @@ fn finish(engine: &Engine, job: Job) -> Option<Job> {
 pub(crate) fn run(engine: &Engine, copier: &Mutex<Copier>) {
     let _guard = engine.poison_on_panic("copier");
     let mut held = false;
-    while !engine.is_closed() {
+    while !engine.status.is_closed() {
         let expiry = copier.lock().expire_cache();
         if !held {
-            engine
-                .copies
-                .wait(expiry, || engine.is_closed() || engine.is_poisoned());
+            engine.copies.wait(expiry, || engine.status.is_stopped());
             let fit_cache = || copier.lock().fit_cache(engine);
             engine.copies.linger(|| engine.wants_copies(), fit_cache);
         }
@@ -333,7 +327,7 @@ pub(crate) fn run(engine: &Engine, copier: &Mutex<Copier>) {
         match step {
             // Others may free space, and nobody tells us.
             Step::NoSpace => std::thread::sleep(NO_SPACE_PAUSE),
-            Step::Idle if engine.is_poisoned() => return,
+            Step::Idle if engine.status.is_poisoned() => return,
             Step::Idle | Step::Moved => {}
         }
     }
@@ -411,7 +405,7 @@ mod tests {
             held: vec![Job::Trash(log.0.clone())],
             cache: None,
         };
-        engine.copier_full.store(true, Ordering::Release);
+        engine.status.set_lacks_space(DiskWorker::Copier, true);
         assert_eq!(copier.free(engine), Step::Moved);
         assert!(disk.space().accepting);
     }

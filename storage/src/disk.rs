@@ -11,7 +11,7 @@ mod tests;
 
 use crate::engine::{Engine, Gone};
 use crate::error::{CheckpointError, OpenError, OpenLogError, WriteError};
-use crate::health::DiskHealth;
+use crate::health::{DiskHealth, DiskWorker};
 use crate::identity::{self, DiskIdentity};
 use crate::log::Log;
 use crate::log::inner::{LogInner, Logs};
@@ -21,13 +21,13 @@ use crate::stats::DiskStats;
 use crate::vfs::{Vfs, is_shortage};
 use crate::wal::group::Operation;
 use crate::workers::Workers;
-use crate::{DiskOptions, LogKey, Pump, checkpoint, commit, copier, room, trash, wal};
+use crate::{DiskOptions, LogKey, Pump, checkpoint, commit, copier, room, trash};
 use parking_lot::{Mutex, MutexGuard};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
@@ -188,7 +188,7 @@ impl Disk {
     /// # Errors
     /// If the disk is gone, or the log is fenced.
     pub fn open_log(&self, key: LogKey, options: LogOptions) -> Result<Log, OpenLogError> {
-        match self.0.engine.check() {
+        match self.0.engine.status.check() {
             Ok(()) => {}
             Err(WriteError::Poisoned(reason)) => return Err(OpenLogError::Poisoned(reason)),
             Err(_) => return Err(OpenLogError::Closed),
@@ -218,7 +218,7 @@ impl Disk {
     /// [`Disk::leaving`] names it.
     pub fn delete_log(&self, key: LogKey) -> Result<(), WriteError> {
         let engine = &self.0.engine;
-        engine.check()?;
+        engine.status.check()?;
         let (log, op) = {
             let mut logs = self.0.logs.lock();
             let Some(log) = logs.get(&key).cloned() else {
@@ -264,8 +264,8 @@ impl Disk {
     pub fn space(&self) -> Space {
         let (free_bytes, total_bytes) = self.0.free_space();
         let engine = &self.0.engine;
-        let poisoned = engine.poison_reason();
-        let room = free_bytes >= engine.options.reserve_bytes.max(1) && !engine.is_full();
+        let poisoned = engine.status.poison_reason();
+        let room = free_bytes >= engine.options.reserve_bytes.max(1) && !engine.status.is_full();
         // Every append reads it, so it is written only when it changes.
         let had_room = &self.0.had_room;
         if had_room.load(Ordering::Relaxed) != room
@@ -285,8 +285,8 @@ impl Disk {
         let engine = &self.0.engine;
         let logs = self.0.logs.lock();
         DiskStats {
-            wal_used_bytes: engine.wal_used_bytes(),
-            tail_bytes: engine.tail_bytes.load(Ordering::Relaxed) as u64,
+            wal_used_bytes: engine.budget.wal_bytes(),
+            tail_bytes: engine.budget.tail_bytes() as u64,
             logs: logs.len() as u64,
             segments: logs
                 .values()
@@ -300,20 +300,13 @@ impl Disk {
     pub fn health(&self) -> DiskHealth {
         let engine = &self.0.engine;
         let elapsed = |since: Option<Instant>| since.map_or(Duration::ZERO, |at| at.elapsed());
-        let describe = |(path, error): (&PathBuf, &io::Error)| {
-            format!("cannot remove {}: {error}", path.display())
-        };
         DiskHealth {
             checkpoint_error: self.0.checkpoint_error.lock().clone(),
             checkpoint_running_for: elapsed(*self.0.checkpoint_began.lock()),
-            removal_error: engine
-                .failed_removals
-                .lock()
-                .first_key_value()
-                .map(describe),
-            removal_deferred_for: elapsed(engine.deferred_removals.lock().values().min().copied()),
-            saturated_for: elapsed(engine.saturated_since()),
-            is_wal_full: engine.is_wal_full(),
+            removal_error: engine.removals.first_failure(),
+            removal_deferred_for: elapsed(engine.removals.deferred_since()),
+            saturated_for: elapsed(engine.budget.saturated_since()),
+            is_wal_full: engine.budget.is_wal_full(),
         }
     }
 
@@ -321,8 +314,8 @@ impl Disk {
     /// completes nothing. An operation that waits for free space does not count. This does no I/O.
     pub fn oldest_pending_write(&self) -> Option<u64> {
         let engine = &self.0.engine;
-        let next = engine.durable_op.load(Ordering::Acquire) + 1;
-        let lacks_space = engine.committer_full.load(Ordering::Acquire);
+        let next = engine.wal.durable_op() + 1;
+        let lacks_space = engine.status.lacks_space(DiskWorker::Committer);
         let is_pending = next <= engine.queue.last_op() || engine.bypass.has_unstarted();
         let queued = (is_pending && !lacks_space).then_some(next);
         queued.into_iter().chain(engine.bypass.oldest_write()).min()
@@ -330,7 +323,7 @@ impl Disk {
 
     /// More is staged than memory or the write-ahead log's budget allow for: hold new data back.
     pub fn is_saturated(&self) -> bool {
-        self.0.engine.is_saturated()
+        self.0.engine.budget.is_saturated()
     }
 
     /// Calls `f` once the disk is not saturated, or is gone.
@@ -360,7 +353,7 @@ impl Disk {
 
     /// Is called once, when the disk has failed and takes nothing any more.
     pub fn on_fatal(&self, f: Box<dyn Fn(&str) + Send + Sync>) {
-        self.0.engine.set_on_fatal(f);
+        self.0.engine.status.set_on_fatal(f);
     }
 
     /// Is called after each durable write of the write-ahead log, on the committer's thread, with its time and its
@@ -388,7 +381,7 @@ impl Disk {
                 source,
             }
         })?;
-        match engine.needs_format_2() {
+        match engine.wal.needs_format_2() {
             true => Ok(()),
             false => self.0.change_format(identity::FORMAT_OLDEST),
         }
@@ -398,7 +391,7 @@ impl Disk {
 impl DiskInner {
     fn leaving(&self) -> MutexGuard<'_, BTreeMap<LogKey, u64>> {
         let mut leaving = self.leaving.lock();
-        let durable = self.engine.durable_op.load(Ordering::Acquire);
+        let durable = self.engine.wal.durable_op();
         leaving.retain(|_, op| *op > durable);
         leaving
     }
@@ -406,7 +399,9 @@ impl DiskInner {
     fn wait_durable(&self, op: u64) -> Result<(), WriteError> {
         let engine = &self.engine;
         self.workers.wait_durable(op).map_err(|gone| match gone {
-            Gone::Poisoned => WriteError::Poisoned(engine.poison_reason().unwrap_or_default()),
+            Gone::Poisoned => {
+                WriteError::Poisoned(engine.status.poison_reason().unwrap_or_default())
+            }
             Gone::Closed => WriteError::Closed,
             Gone::NoSpace => WriteError::NoSpace,
         })
@@ -509,11 +504,7 @@ impl DiskInner {
         if is_due && let Err(error) = self.checkpoint() {
             warn!(%error, "checkpoint put off");
         }
-        wal::release_spares(
-            &self.engine.wal_folder,
-            &self.engine.shelf,
-            self.missing_bytes(),
-        );
+        self.engine.wal_files.release_spares(self.missing_bytes());
         is_due
     }
 
@@ -550,7 +541,7 @@ const REMOVAL: Duration = Duration::from_millis(20);
 fn keep(engine: &Engine, disk: &Weak<DiskInner>) {
     let _guard = engine.poison_on_panic("keeper");
     let mut last = Instant::now();
-    while !engine.is_closed() && !engine.is_poisoned() {
+    while !engine.status.is_stopped() {
         prepare_ahead(engine);
         let Some(inner) = disk.upgrade() else { return };
         let now = Instant::now();
@@ -558,37 +549,25 @@ fn keep(engine: &Engine, disk: &Weak<DiskInner>) {
             last = now;
         }
         drop(inner);
-        clear_failed_removal(engine);
+        engine.removals.forget_removed(&*engine.fs);
         let removes = trash::empty(engine, REMOVAL);
-        let mut call = engine.keeper_call.lock();
-        if !std::mem::take(&mut *call) {
-            let left = engine
-                .options
-                .checkpoint_every
-                .saturating_sub(last.elapsed());
-            // An overdue checkpoint has nothing to do while nobody writes, so this is not checked
-            // often.
-            let nap = match removes {
-                true => REMOVAL,
-                false if left.is_zero() => NAP_MAX,
-                false => left.clamp(NAP_MIN, NAP_MAX),
-            };
-            engine.keeper_wake.wait_for(&mut call, nap);
-            *call = false;
-        }
-    }
-}
-
-/// Ends the report of a file that has been removed since.
-fn clear_failed_removal(engine: &Engine) {
-    let paths: Vec<PathBuf> = engine.failed_removals.lock().keys().cloned().collect();
-    for removed in paths.iter().filter(|path| !engine.fs.exists(path)) {
-        engine.failed_removals.lock().remove(removed);
+        let left = engine
+            .options
+            .checkpoint_every
+            .saturating_sub(last.elapsed());
+        // An overdue checkpoint has nothing to do while nobody writes, so this is not checked
+        // often.
+        let nap = match removes {
+            true => REMOVAL,
+            false if left.is_zero() => NAP_MAX,
+            false => left.clamp(NAP_MIN, NAP_MAX),
+        };
+        engine.maintenance.wait(nap);
     }
 }
 
 fn prepare_ahead(engine: &Engine) {
-    match wal::prepare_ahead(&engine.wal_folder, &engine.shelf, true) {
+    match engine.wal_files.prepare_ahead(true) {
         Ok(()) => {}
         Err(error) if is_shortage(&error) => {
             debug!(%error, "could not prepare the next write-ahead file");
@@ -596,7 +575,7 @@ fn prepare_ahead(engine: &Engine) {
         // A sync may have failed, and those are never tried again.
         Err(error) => engine.poison(format!(
             "making a file ready in {}: {error}",
-            engine.wal_folder.dir.display()
+            engine.wal_files.folder.dir.display()
         )),
     }
 }

@@ -1,28 +1,31 @@
-//! What every part of an open disk shares: queues, the fault, counters, how to wait.
+//! The parts that the logs and threads of an open disk share, and the steps that involve several of them.
 //!
-//! Promise: a fault is set once, told once, and from then on nothing is accepted.
-//! Lock order: a log's state, then a queue. The committer and the copier take a log's state only while
-//! they hold no queue.
-//! Not here: the table of logs and the threads (see `disk`).
+//! Lock order: a log's state, then the lock of one part. The committer and the copier take a log's state only while they
+//! hold no queue.
 
+use crate::backpressure::{CapacityCallback, WriteBudget};
 use crate::bypass::queue::BypassQueue;
 use crate::commit_queue::{CLOSED, CommitQueue};
 use crate::copy_queue::CopyQueue;
-use crate::error::WriteError;
+use crate::dirty_files::DirtyFiles;
+use crate::error::CheckpointError;
+use crate::health::{DiskStatus, DiskWorker, PendingRemovals};
 use crate::identity::FORMAT_FILE;
 use crate::log::inner::LogInner;
 use crate::segment::open_files::OpenFiles;
 use crate::segment::{Origin, SegmentFile};
+use crate::signal::{ProgressSignal, WakeSignal};
 use crate::stats::Stats;
 use crate::vfs::{Open, Vfs};
-use crate::wal::{Position, Shelf, WalFolder};
+use crate::wal::Position;
+use crate::wal::pool::WalFilePool;
+use crate::wal::progress::WalProgress;
 use crate::{DiskIdentity, DiskOptions, LogKey, Pump};
-use parking_lot::{Condvar, Mutex};
-use std::collections::{BTreeMap, BTreeSet};
+use parking_lot::Mutex;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tracing::{error, warn};
@@ -31,79 +34,41 @@ use tracing::{error, warn};
 /// this.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// How many times its budget what is staged may take before nobody may stage more.
-const SWAMPED: usize = 4;
-/// Only appends up to this size may use a saturated disk's reserve, and one log only this fraction of the tail budget.
-const RESERVE_APPEND_BYTES_MAX: usize = 32 << 10;
-const RESERVE_SHARE_DIVISOR: usize = 64;
 /// A checkpoint is due after so many bytes went straight to segments: a start after a crash has their rows to apply.
 const PLACED_BYTES_MAX: u64 = 512 << 20;
-const FAILED_REMOVALS_MAX: usize = 64;
 
-pub(crate) type OnFatal = Box<dyn Fn(&str) + Send + Sync>;
 /// Told the time of each durable write and its bytes, padding included.
 pub(crate) type OnSync = Box<dyn Fn(Duration, u64) + Send + Sync>;
-type Relief = Box<dyn FnOnce() + Send>;
 
 pub(crate) struct Engine {
     pub fs: Arc<dyn Vfs>,
     pub root: PathBuf,
     pub options: DiskOptions,
     pub identity: DiskIdentity,
+    pub status: DiskStatus,
+    pub budget: WriteBudget,
     pub queue: CommitQueue,
     pub bypass: BypassQueue<LogInner>,
     pub copies: CopyQueue,
-    pub shelf: Mutex<Shelf>,
-    pub wal_folder: Arc<WalFolder>,
-    /// Where the next group goes, as of the last one that is durable.
-    pub position: Mutex<Position>,
-    /// Operations up to this number are durable.
-    pub durable_op: AtomicU64,
-    /// Bytes staged and not yet in their segments.
-    pub tail_bytes: AtomicUsize,
-    /// Bytes admitted since the disk became saturated.
-    reserve_used_bytes: AtomicUsize,
-    /// Written since their last sync.
-    pub dirty: Mutex<Vec<Arc<SegmentFile>>>,
-    /// Logs whose folder has new names that are not synced.
-    pub dirty_dirs: Mutex<BTreeSet<LogKey>>,
-    /// Held while the contents of `dirty` and `dirty_dirs` are synced.
-    pub syncing: Mutex<()>,
+    pub wal: WalProgress,
+    pub wal_files: WalFilePool,
+    pub dirty: DirtyFiles,
+    pub open_files: Arc<OpenFiles>,
+    pub removals: PendingRemovals,
     /// Held by all code except the copier while it creates files, and while a deleted log's files
     /// move away.
     pub making: Mutex<()>,
-    pub open_files: Arc<OpenFiles>,
+    pub stats: Stats,
+    pub on_sync: OnceLock<OnSync>,
+    pub progress: ProgressSignal,
+    /// A WAL file is to be prepared, or a checkpoint is due.
+    pub maintenance: WakeSignal,
     next_segment: AtomicU64,
     opened: Instant,
-    pub stats: Stats,
     /// Large writes go straight to their segments.
     placing: AtomicBool,
     /// `placed_bytes` of the statistics at the last checkpoint.
     placed_before: AtomicU64,
-    /// The last group that needs format 2, if there is any, and the first one that a recovery would read.
-    format_2_until: AtomicU64,
-    replay_from: AtomicU64,
-    /// The committer waits for free space: nothing becomes durable.
-    pub committer_full: AtomicBool,
-    /// The copier waits for free space: what is durable stays in memory.
-    pub copier_full: AtomicBool,
-    closed: AtomicBool,
-    fault: Mutex<Option<String>>,
-    poisoned: AtomicBool,
-    on_fatal: Mutex<Option<OnFatal>>,
-    pub on_sync: OnceLock<OnSync>,
-    /// Who waits for the saturation to end, and since when.
-    relief: Mutex<Vec<(Instant, Relief)>>,
-    /// Paths that could not be removed, for as long as they exist.
-    pub failed_removals: Mutex<BTreeMap<PathBuf, io::Error>>,
-    /// Dropped segments that a snapshot transfer keeps, by ID, and since when.
-    pub deferred_removals: Mutex<BTreeMap<u64, Instant>>,
-    progress: Mutex<()>,
-    moved: Condvar,
-    waiting: AtomicUsize,
-    /// The keeper should look: a file is to be prepared, a checkpoint is due.
-    pub keeper_call: Mutex<bool>,
-    pub keeper_wake: Condvar,
 }
 
 impl fmt::Debug for Engine {
@@ -138,7 +103,8 @@ pub(crate) enum Gone {
 /// Where a disk goes on after recovery.
 pub(crate) struct Resume {
     pub next_op: u64,
-    pub shelf: Shelf,
+    pub position: Position,
+    pub wal_files: WalFilePool,
 }
 
 /// See [`Engine::poison_on_panic`].
@@ -164,53 +130,30 @@ impl Engine {
         identity: DiskIdentity,
         resume: Resume,
     ) -> Arc<Self> {
-        let wal_folder = Arc::new(WalFolder {
-            fs: fs.clone(),
-            dir: root.join("wal"),
-            disk: identity.id,
-            file_bytes: options.wal_file_bytes,
-        });
         Arc::new(Self {
-            fs,
             root: root.to_owned(),
             identity,
+            status: DiskStatus::default(),
+            budget: WriteBudget::new(&options),
             queue: CommitQueue::new(resume.next_op),
             bypass: BypassQueue::new(),
             copies: CopyQueue::new(options.tail_budget_bytes),
-            shelf: Mutex::new(resume.shelf),
-            wal_folder,
-            position: Mutex::default(),
-            durable_op: AtomicU64::new(resume.next_op - 1),
-            tail_bytes: AtomicUsize::new(0),
-            reserve_used_bytes: AtomicUsize::new(0),
-            dirty: Mutex::default(),
-            dirty_dirs: Mutex::default(),
-            syncing: Mutex::default(),
-            making: Mutex::default(),
+            wal: WalProgress::new(resume.position, resume.next_op - 1),
+            wal_files: resume.wal_files,
+            dirty: DirtyFiles::new(fs.clone(), root, &options),
             open_files: Arc::new(OpenFiles::new(options.open_segments_max)),
+            removals: PendingRemovals::default(),
+            making: Mutex::default(),
+            stats: Stats::default(),
+            on_sync: OnceLock::new(),
+            progress: ProgressSignal::default(),
+            maintenance: WakeSignal::default(),
             // The start's number makes it unique for ever without being written anywhere.
             next_segment: AtomicU64::new(identity.start << 32),
             opened: Instant::now(),
-            stats: Stats::default(),
             placing: AtomicBool::new(false),
             placed_before: AtomicU64::new(0),
-            format_2_until: AtomicU64::new(0),
-            replay_from: AtomicU64::new(0),
-            committer_full: AtomicBool::new(false),
-            copier_full: AtomicBool::new(false),
-            closed: AtomicBool::new(false),
-            fault: Mutex::default(),
-            poisoned: AtomicBool::new(false),
-            on_fatal: Mutex::default(),
-            on_sync: OnceLock::new(),
-            relief: Mutex::default(),
-            failed_removals: Mutex::default(),
-            deferred_removals: Mutex::default(),
-            progress: Mutex::default(),
-            moved: Condvar::new(),
-            waiting: AtomicUsize::new(0),
-            keeper_call: Mutex::new(false),
-            keeper_wake: Condvar::new(),
+            fs,
             options,
         })
     }
@@ -253,60 +196,27 @@ impl Engine {
         )
     }
 
-    /// Refuses writes on a disk that failed or is closed.
-    pub fn check(&self) -> Result<(), WriteError> {
-        if self.poisoned.load(Ordering::Acquire) {
-            Err(WriteError::Poisoned(
-                self.poison_reason().unwrap_or_default(),
-            ))
-        } else if self.is_closed() {
-            Err(WriteError::Closed)
-        } else {
-            Ok(())
-        }
-    }
-
-    pub fn poison_reason(&self) -> Option<String> {
-        self.fault.lock().clone()
-    }
-
-    pub fn is_poisoned(&self) -> bool {
-        self.poisoned.load(Ordering::Acquire)
-    }
-
     /// Takes the disk out of service for good and fails everything that waits. The caller holds no log's state.
     pub fn poison(&self, reason: String) {
-        {
-            let mut fault = self.fault.lock();
-            if fault.is_some() {
-                return;
-            }
+        if self.status.set_failure(&reason) {
             error!(disk = %self.root.display(), reason, "the disk failed: nothing is accepted any more");
-            *fault = Some(reason.clone());
-            self.poisoned.store(true, Ordering::Release);
+            self.fail_pending(&reason);
+            self.status.report_failure();
+            self.wake_all();
         }
-        self.fail_pending(&reason);
-        if let Some(tell) = self.on_fatal.lock().as_ref() {
-            tell(&reason);
-        }
-        self.wake_all();
     }
 
-    pub fn set_on_fatal(&self, f: OnFatal) {
-        let mut on_fatal = self.on_fatal.lock();
-        if let Some(reason) = self.poison_reason() {
-            f(&reason);
+    /// Makes what was written to segments so far durable.
+    pub fn sync_segments(&self) -> Result<(), CheckpointError> {
+        match self.status.poison_reason() {
+            Some(reason) => Err(CheckpointError::Poisoned(reason)),
+            None => self.dirty.sync(|reason| self.poison(reason)),
         }
-        *on_fatal = Some(f);
-    }
-
-    pub fn is_closed(&self) -> bool {
-        self.closed.load(Ordering::Acquire)
     }
 
     /// Ends the threads after what they are doing; what is queued fails.
     pub fn shut(&self) {
-        self.closed.store(true, Ordering::Release);
+        self.status.close();
         self.fail_pending(CLOSED);
         self.wake_all();
     }
@@ -321,21 +231,8 @@ impl Engine {
     fn wake_all(&self) {
         self.queue.wake();
         self.copies.wake();
-        self.call_keeper();
-        self.progressed();
-    }
-
-    pub fn call_keeper(&self) {
-        *self.keeper_call.lock() = true;
-        self.keeper_wake.notify_one();
-    }
-
-    /// Wakes those who wait for progress.
-    pub fn progressed(&self) {
-        if self.waiting.load(Ordering::SeqCst) > 0 {
-            let _guard = self.progress.lock();
-            self.moved.notify_all();
-        }
+        self.maintenance.notify();
+        self.progress.notify();
     }
 
     /// Waits until `met`, unless the worker it depends on is out of space. Without threads it calls
@@ -343,47 +240,31 @@ impl Engine {
     pub fn wait_until(
         &self,
         met: impl Fn() -> bool,
-        full: &AtomicBool,
+        worker: DiskWorker,
         pump: impl Fn() -> bool,
     ) -> Result<(), Gone> {
-        self.waiting.fetch_add(1, Ordering::SeqCst);
-        let outcome = loop {
-            if met() {
-                break Ok(());
+        let manual = self.options.pump == Pump::Manual;
+        while !met() {
+            if let Some(gone) = self.gone() {
+                return Err(gone);
             }
-            if self.is_poisoned() {
-                break Err(Gone::Poisoned);
-            }
-            if self.is_closed() {
-                break Err(Gone::Closed);
-            }
-            let manual = self.options.pump == Pump::Manual;
             let moved = manual && pump();
-            if !moved && !met() && (manual || full.load(Ordering::Acquire)) {
-                break Err(self.gone().unwrap_or(Gone::NoSpace));
+            if !moved && !met() && (manual || self.status.lacks_space(worker)) {
+                return Err(self.gone().unwrap_or(Gone::NoSpace));
             }
             if !manual {
-                let mut guard = self.progress.lock();
-                if !met() {
-                    self.moved.wait_for(&mut guard, LOOK_AGAIN);
-                }
+                self.progress.wait_unless(&met, LOOK_AGAIN);
             }
-        };
-        self.waiting.fetch_sub(1, Ordering::SeqCst);
-        outcome
+        }
+        Ok(())
     }
 
     fn gone(&self) -> Option<Gone> {
-        match (self.is_poisoned(), self.is_closed()) {
+        match (self.status.is_poisoned(), self.status.is_closed()) {
             (true, _) => Some(Gone::Poisoned),
             (false, true) => Some(Gone::Closed),
             (false, false) => None,
         }
-    }
-
-    /// Some of what was accepted waits for free space.
-    pub fn is_full(&self) -> bool {
-        self.committer_full.load(Ordering::Acquire) || self.copier_full.load(Ordering::Acquire)
     }
 
     /// While the guard lives, a panic takes the disk out of service: a worker that is gone must not be
@@ -395,74 +276,24 @@ impl Engine {
         }
     }
 
-    /// More is staged than memory or the log's budget allow for: callers should hold new data back.
-    pub fn is_saturated(&self) -> bool {
-        self.tail_bytes.load(Ordering::Relaxed) > self.options.tail_budget_bytes
-            || self.is_wal_full()
-    }
-
-    /// The active file alone never fills the WAL, because no checkpoint can free it.
-    pub fn is_wal_full(&self) -> bool {
-        let limit = self.options.wal_budget_bytes / 4 * 3;
-        self.wal_used_bytes() > limit.max(self.options.wal_file_bytes)
-    }
-
     /// Whether a checkpoint that begins now would free a WAL file.
     pub fn can_free_wal(&self) -> bool {
-        let active = self.position.lock().file;
-        self.shelf.lock().has_file_before(active)
+        self.wal_files.has_file_before(self.wal.position().file)
     }
 
-    /// Publishes the WAL's size, and returns whether it has grown. Taking the locked shelf keeps a stale size from
-    /// overwriting a newer one.
-    pub fn update_wal_used(&self, shelf: &Shelf) -> bool {
-        let used = shelf.used_bytes();
-        self.stats.wal_used_bytes.swap(used, Ordering::Relaxed) < used
-    }
-
-    /// Whether a saturated disk still takes an append of `bytes` to a log with `uncopied_bytes` in memory. The reserve is a
-    /// quarter of the tail budget. It is refilled only when the saturation ends, so the appends that wait get their turn.
-    pub fn take_from_reserve(&self, bytes: usize, uncopied_bytes: u64) -> bool {
-        let budget = self.options.tail_budget_bytes;
-        let take = |used: usize| Some(used + bytes).filter(|used| *used <= budget / 4);
-        let used = &self.reserve_used_bytes;
-        bytes <= RESERVE_APPEND_BYTES_MAX
-            && uncopied_bytes + bytes as u64 <= (budget / RESERVE_SHARE_DIVISOR) as u64
-            && self.wal_used_bytes() <= self.options.wal_budget_bytes / 8 * 7
-            && used
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
-                .is_ok()
-    }
-
-    /// Far more is staged than memory allows for, because not all who write hold their data back.
-    pub fn is_swamped(&self) -> bool {
-        let most = self.options.tail_budget_bytes.saturating_mul(SWAMPED);
-        self.tail_bytes.load(Ordering::Relaxed) > most
-    }
-
-    /// Whether a light log with `uncopied_bytes` in memory may exceed the hard limit. All such logs share one more budget.
-    pub fn exempts_from_hard_limit(&self, uncopied_bytes: u64) -> bool {
-        let budget = self.options.tail_budget_bytes;
-        uncopied_bytes <= (budget / RESERVE_SHARE_DIVISOR) as u64
-            && self.tail_bytes.load(Ordering::Relaxed) <= budget.saturating_mul(SWAMPED + 1)
+    /// Charges the WAL's size to the budget, and returns whether it has grown.
+    pub fn update_wal_used(&self) -> bool {
+        self.wal_files
+            .with_used_bytes(|bytes| self.budget.set_wal_bytes(bytes))
     }
 
     /// Somebody waits for progress, or memory grows faster than it is given back.
     pub fn wants_copies(&self) -> bool {
-        self.waiting.load(Ordering::SeqCst) > 0
-            || self.tail_bytes.load(Ordering::Relaxed) > self.options.tail_budget_bytes / 2
-            || self.is_closed()
-            || self.is_poisoned()
+        self.progress.has_waiters() || self.budget.is_copy_urgent() || self.status.is_stopped()
     }
 
-    pub fn wal_used_bytes(&self) -> u64 {
-        self.stats.wal_used_bytes.load(Ordering::Relaxed)
-    }
-
-    /// The write-ahead log has grown enough for a checkpoint. True well before new data is held
-    /// back, so that the checkpoint's syncs run beside the writes and nobody waits for them.
     pub fn is_checkpoint_urgent(&self) -> bool {
-        self.wal_used_bytes() > self.options.wal_budget_bytes / 4 || self.has_placed_much()
+        self.budget.is_checkpoint_urgent() || self.has_placed_much()
     }
 
     pub fn places(&self) -> bool {
@@ -503,48 +334,20 @@ impl Engine {
         self.placed_before.store(placed, Ordering::Relaxed);
     }
 
-    pub fn note_format_2(&self, sequence: u64) {
-        self.format_2_until.fetch_max(sequence, Ordering::AcqRel);
-    }
-
-    /// A recovery would begin with this group from now on.
-    pub fn replays_from(&self, sequence: u64) {
-        self.replay_from.store(sequence, Ordering::Release);
-    }
-
-    /// Whether an older build could recover what is there now.
-    pub fn needs_format_2(&self) -> bool {
-        let until = self.format_2_until.load(Ordering::Acquire);
-        until > 0 && until >= self.replay_from.load(Ordering::Acquire)
-    }
-
-    pub fn note_failed_removal(&self, path: PathBuf, error: io::Error) {
-        let mut failed = self.failed_removals.lock();
-        if failed.len() < FAILED_REMOVALS_MAX {
-            failed.insert(path, error);
-        }
-    }
-
-    pub fn saturated_since(&self) -> Option<Instant> {
-        self.relief.lock().first().map(|(since, _)| *since)
-    }
-
-    pub fn when_relieved(&self, f: Relief) {
-        if self.is_saturated() && self.check().is_ok() {
-            self.relief.lock().push((Instant::now(), f));
-            // The saturation may have ended between the check and the push.
+    pub fn when_relieved(&self, callback: CapacityCallback) {
+        if self.budget.is_saturated() && !self.status.is_stopped() {
+            self.budget.add_waiter(callback);
+            // The saturation may have ended since the check.
             self.relieve();
         } else {
-            f();
+            callback();
         }
     }
 
-    /// Calls those who wait for relief, if there is room again or the disk is gone.
+    /// Wakes the writers that wait for capacity, if there is some or the disk has stopped.
     pub fn relieve(&self) {
-        if !self.is_saturated() || self.check().is_err() {
-            self.reserve_used_bytes.store(0, Ordering::Relaxed);
-            let waiting = std::mem::take(&mut *self.relief.lock());
-            waiting.into_iter().for_each(|(_, f)| f());
+        if !self.budget.is_saturated() || self.status.is_stopped() {
+            self.budget.wake_waiters();
         }
     }
 }

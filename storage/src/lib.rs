@@ -23,6 +23,7 @@
 //! be rewritten with fewer records (see `log::rewrite`). All numbers are little-endian.
 
 mod append_rate;
+mod backpressure;
 mod bypass;
 mod checkpoint;
 mod codec;
@@ -30,6 +31,7 @@ mod commit;
 mod commit_queue;
 mod copier;
 mod copy_queue;
+mod dirty_files;
 mod disk;
 mod disk_speed;
 mod engine;
@@ -44,9 +46,9 @@ mod recovery;
 pub mod retention;
 mod room;
 mod segment;
+mod signal;
 mod staged;
 mod stats;
-mod sync;
 mod tail_cache;
 mod trash;
 mod types;

@@ -252,7 +252,7 @@ impl Log {
         let mut state = self.0.to_write()?;
         check_entries(&state, &entries)?;
         let (staged, sealed) = self.0.stage_entries(&mut state, entries, checksums, done);
-        engine.tail_bytes.fetch_add(bytes, Ordering::Relaxed);
+        engine.budget.charge(bytes);
         self.0.append_rate.record(bytes, || engine.uptime());
         bypass::enqueue(&self.0, &mut state, staged, bytes as u64);
         drop(state);
@@ -402,7 +402,7 @@ impl Log {
 
     /// Several times as much is staged on its disk as memory allows for: refuse what can be sent again.
     pub fn is_swamped(&self) -> bool {
-        self.0.engine.is_swamped()
+        self.0.engine.budget.is_over_hard_limit()
     }
 
     /// Whether the log has recently taken bulk data: more than about 128 KiB per second, not counting the first 4 KiB of
@@ -415,7 +415,11 @@ impl Log {
     /// memory have a higher limit.
     pub fn should_refuse_append(&self) -> bool {
         let engine = &self.0.engine;
-        let is_exempt = || engine.exempts_from_hard_limit(self.0.state.lock().uncopied_bytes());
+        let is_exempt = || {
+            engine
+                .budget
+                .exempts_from_hard_limit(self.0.state.lock().uncopied_bytes())
+        };
         self.is_swamped() && (self.is_heavy() || !is_exempt())
     }
 
@@ -423,8 +427,10 @@ impl Log {
     /// appends to a log that has little in memory draw on a reserve, so the logs that saturate a disk do not delay the others.
     pub fn try_admit(&self, bytes: usize) -> bool {
         let engine = &self.0.engine;
-        !engine.is_saturated()
-            || engine.take_from_reserve(bytes, self.0.state.lock().uncopied_bytes())
+        !engine.budget.is_saturated()
+            || engine
+                .budget
+                .take_from_reserve(bytes, self.0.state.lock().uncopied_bytes())
     }
 
     /// Ends the growing segment: the next entry starts a new one.

@@ -21,15 +21,15 @@ use crate::segment::{Copy, Origin};
 use crate::types::BLOCK_BYTES;
 use crate::vfs::Vfs;
 use crate::wal::group::{HEADER_BYTES, Operation, to_entry};
+use crate::wal::pool::{UsedWalFile, WalFilePool};
 use crate::wal::reader::{Found, WalFiles, io_error};
-use crate::wal::{Position, Shelf, Used};
+use crate::wal::{Position, WalFolder};
 use crate::workers::Workers;
 use crate::{DiskOptions, EntryId, Kind, LogKey, checkpoint};
 use bytes::Bytes;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tracing::{info, warn};
 
 /// How far recovery is.
@@ -86,24 +86,27 @@ pub(crate) fn recover(
     let next_number = (files.highest + 1).max(from.file);
     let used = needed.into_iter().map(|number| {
         let bytes = files.len(number)?;
-        Ok(Used { number, bytes })
+        Ok(UsedWalFile { number, bytes })
     });
     let used = used.collect::<Result<_, OpenError>>()?;
-    let shelf = Shelf::new(next_number, used, files.reusable());
-    let engine = Engine::new(
-        fs.clone(),
-        root,
-        options,
-        identity,
-        Resume { next_op, shelf },
-    );
-    let workers = Workers::new(engine.clone(), chain.end.sequence);
-    // Until the first group is written, a checkpoint points at the file that will get it.
-    *engine.position.lock() = Position {
-        sequence: chain.end.sequence,
-        file: next_number,
-        at: BLOCK_BYTES as u64,
+    let folder = Arc::new(WalFolder {
+        fs: fs.clone(),
+        dir: root.join("wal"),
+        disk: identity.id,
+        file_bytes: options.wal_file_bytes,
+    });
+    let resume = Resume {
+        next_op,
+        // Until the first group is written, a checkpoint points at the file that will get it.
+        position: Position {
+            sequence: chain.end.sequence,
+            file: next_number,
+            at: BLOCK_BYTES as u64,
+        },
+        wal_files: WalFilePool::new(folder, next_number, used, files.reusable()),
     };
+    let engine = Engine::new(fs.clone(), root, options, identity, resume);
+    let workers = Workers::new(engine.clone(), chain.end.sequence);
     if is_new {
         checkpoint::write_first(&engine).map_err(io_error("write", &path))?;
     }
@@ -186,7 +189,8 @@ fn make_durable(engine: &Engine, files: &WalFiles, last: &Found) -> Result<(), O
     let path = files.path(last.file);
     match files.bytes(last)? {
         Some(bytes) => engine
-            .wal_folder
+            .wal_files
+            .folder
             .write_again(last.file, last.at, &bytes)
             .map_err(io_error("write", &path)),
         None => Ok(()),
@@ -276,7 +280,7 @@ impl Replay<'_> {
                 ),
             })?;
             if operations.iter().any(|(_, o)| o.is_of_format_2()) {
-                self.engine.note_format_2(found.header.sequence);
+                self.engine.wal.note_format_2(found.header.sequence);
             }
             for (op, (key, operation)) in (found.header.first_op..).zip(operations) {
                 self.bytes += operation.payload_len() as u64;
@@ -384,9 +388,7 @@ impl Replay<'_> {
                 });
                 let tail = state.push(&entry, row.length, row.payload_crc, file);
                 self.short.extend(self.placed.note(key, &tail, placed));
-                engine
-                    .tail_bytes
-                    .fetch_add(tail.row.length as usize, Ordering::Relaxed);
+                engine.budget.charge(tail.row.length as usize);
                 state.durable = Some(row.id());
                 let copy = Copy {
                     segment: tail.file,
@@ -491,7 +493,7 @@ impl Replay<'_> {
     /// Copies replayed entries to segments when there are many: the log may be larger than memory.
     fn drain(&self) {
         let engine = self.engine;
-        while engine.tail_bytes.load(Ordering::Relaxed) > engine.options.tail_budget_bytes / 2 {
+        while engine.budget.is_copy_urgent() {
             if !self.workers.copier.lock().step(engine).moved() {
                 return;
             }

@@ -10,7 +10,6 @@ pub(crate) struct Stats {
     pub operations: AtomicU64,
     pub payload_bytes: AtomicU64,
     pub wal_bytes: AtomicU64,
-    pub wal_used_bytes: AtomicU64,
     pub copied_bytes: AtomicU64,
     pub placed_bytes: AtomicU64,
     pub checkpoints: AtomicU64,

@@ -59,7 +59,7 @@ pub(crate) fn empty(engine: &Engine, time: Duration) -> bool {
         }
         if let Err(error) = engine.fs.remove_dir_all(&dir) {
             warn!(log, %error, "could not remove a deleted log from the trash");
-            engine.note_failed_removal(dir, error);
+            engine.removals.record_failure(dir, error);
         }
     }
     false

@@ -4,7 +4,8 @@ use crate::bypass::backlog::LastOperation;
 use crate::commit::Committer;
 use crate::copier::Copier;
 use crate::engine::{Engine, Gone};
-use crate::wal::Wal;
+use crate::health::DiskWorker;
+use crate::wal::writer::Wal;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +19,7 @@ pub(crate) struct Workers {
 impl Workers {
     /// `sequence` is the number of the next WAL group.
     pub fn new(engine: Arc<Engine>, sequence: u64) -> Self {
-        let wal = Wal::new(engine.wal_folder.clone(), sequence);
+        let wal = Wal::new(engine.wal_files.folder.clone(), sequence);
         Self {
             committer: Mutex::new(Committer::new(wal, &engine.options)),
             copier: Mutex::default(),
@@ -36,15 +37,15 @@ impl Workers {
     /// Waits until operations up to this number are durable.
     pub fn wait_durable(&self, op: u64) -> Result<(), Gone> {
         let engine = &self.engine;
-        let is_durable = || engine.durable_op.load(Ordering::Acquire) >= op;
-        engine.wait_until(is_durable, &engine.committer_full, || self.pump_once())
+        let is_durable = || engine.wal.durable_op() >= op;
+        engine.wait_until(is_durable, DiskWorker::Committer, || self.pump_once())
     }
 
     /// Waits until an operation in a backlog has entered the commit queue, and returns its number.
     pub fn wait_numbered(&self, op: &LastOperation) -> Result<u64, Gone> {
         let engine = &self.engine;
         let is_numbered = || op.get().is_some();
-        engine.wait_until(is_numbered, &engine.committer_full, || self.pump_once())?;
+        engine.wait_until(is_numbered, DiskWorker::Committer, || self.pump_once())?;
         op.get().copied().ok_or(Gone::Closed)
     }
 
@@ -52,6 +53,6 @@ impl Workers {
     pub fn wait_copied(&self, mark: &AtomicBool) -> Result<(), Gone> {
         let engine = &self.engine;
         let is_reached = || mark.load(Ordering::Acquire);
-        engine.wait_until(is_reached, &engine.copier_full, || self.pump_once())
+        engine.wait_until(is_reached, DiskWorker::Copier, || self.pump_once())
     }
 }

@@ -93,7 +93,7 @@ fn a_failing_checkpoint_is_reported_until_one_succeeds() {
     fs.inject(Fault::Descriptors(true));
     assert!(disk.0.reclaim_wal(Duration::ZERO));
     let health = disk.health();
-    assert!(health.is_wal_full && disk.0.engine.saturated_since().is_some());
+    assert!(health.is_wal_full && disk.0.engine.budget.saturated_since().is_some());
     assert!(health.checkpoint_error.unwrap().contains("/data"));
     fs.inject(Fault::Descriptors(false));
     assert_writes_resume(&disk);
@@ -202,7 +202,7 @@ fn dropped_segments_stay_until_their_last_transfer_ends() {
             position: 0,
         };
         assert_eq!(transfer.piece(want, 10).unwrap()[..], [1]);
-        assert_eq!(disk.0.engine.deferred_removals.lock().len(), 2);
+        assert!(disk.0.engine.removals.deferred_since().is_some());
     }
     run_until_idle(&disk);
     assert_eq!(disk.health(), DiskHealth::default());

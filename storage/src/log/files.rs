@@ -277,7 +277,7 @@ impl Incoming {
         }
         if self.growing.is_none() {
             let of = &self.log;
-            of.0.engine.check()?;
+            of.0.engine.status.check()?;
             let files = NewFiles::create(of, image.base_offset, image.base_index)?;
             self.growing = Some(files);
         }

@@ -81,7 +81,7 @@ impl LogInner {
 
     /// The state, if the log may be changed.
     pub fn to_write(&self) -> Result<MutexGuard<'_, State>, WriteError> {
-        self.engine.check()?;
+        self.engine.status.check()?;
         let state = self.state.lock();
         if state.deleted.is_some() {
             Err(WriteError::Deleted)

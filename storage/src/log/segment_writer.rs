@@ -67,7 +67,7 @@ pub(super) struct SegmentWriter {
 
 impl SegmentWriter {
     pub fn create(log: &Log, base_offset: i64, base_index: u64) -> Result<Self, RewriteError> {
-        log.0.engine.check()?;
+        log.0.engine.status.check()?;
         let files = NewFiles::create(log, base_offset, base_index)?;
         let header = LedgerHeader {
             layout: Layout::Sparse,

@@ -39,7 +39,7 @@ impl Log {
     ) -> Result<(), WriteError> {
         let base = files.as_ref().map_or_else(Bytes::new, Incoming::encoded);
         self.0.check_size(snapshot.len() + base.len())?;
-        self.0.engine.check()?;
+        self.0.engine.status.check()?;
         let state = self.0.state.lock();
         if state.deleted.is_some() {
             return Err(WriteError::Deleted);

@@ -136,7 +136,7 @@ impl Placed {
             }
             if let Some(file) = growing.filter(|file| !file.is_dropped()) {
                 match file.cut_behind() {
-                    Ok(true) => engine.dirty.lock().push(file),
+                    Ok(true) => engine.dirty.add_segment(file),
                     Ok(false) => {}
                     // Only space is lost: where the data ends does not depend on the file's length.
                     Err(e) if is_shortage(&e) => {}

@@ -1,0 +1,131 @@
+//! The segments and directories that were written since their last sync. A failed sync is never retried.
+
+use crate::error::CheckpointError;
+use crate::segment::SegmentFile;
+use crate::vfs::{Vfs, is_shortage};
+use crate::{DiskOptions, LogKey, Pump};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Syncs of segments in flight at once: enough to keep a disk busy, few enough to leave room for others.
+const SYNC_THREADS: usize = 4;
+
+type SyncResult = Result<(), (PathBuf, io::Error)>;
+
+pub(crate) struct DirtyFiles {
+    fs: Arc<dyn Vfs>,
+    logs_dir: PathBuf,
+    options: DiskOptions,
+    segments: Mutex<Vec<Arc<SegmentFile>>>,
+    /// Logs whose directory has entries that are not synced.
+    dirs: Mutex<BTreeSet<LogKey>>,
+    /// Why a sync failed. Locked during a sync, so that the next caller also waits for the files which that one took.
+    failure: Mutex<Option<String>>,
+}
+
+impl DirtyFiles {
+    pub fn new(fs: Arc<dyn Vfs>, root: &Path, options: &DiskOptions) -> Self {
+        Self {
+            fs,
+            logs_dir: root.join("logs"),
+            options: options.clone(),
+            segments: Mutex::default(),
+            dirs: Mutex::default(),
+            failure: Mutex::default(),
+        }
+    }
+
+    pub fn add_segment(&self, segment: Arc<SegmentFile>) {
+        self.segments.lock().push(segment);
+    }
+
+    pub fn add_dir(&self, key: LogKey) {
+        self.dirs.lock().insert(key);
+    }
+
+    /// Dropped segments need no sync, and their open files would keep their space.
+    pub fn forget_dropped(&self) {
+        self.segments.lock().retain(|segment| !segment.is_dropped());
+    }
+
+    /// Dirty segments stay open. If they took every descriptor, a checkpoint would wait forever for the next copy.
+    pub fn holds_too_many_descriptors(&self) -> bool {
+        self.segments.lock().len() * 2 >= self.options.open_segments_max
+    }
+
+    /// Makes everything durable that was added before the call. Calls `poison` if an error is final.
+    pub fn sync(&self, poison: impl FnOnce(String)) -> Result<(), CheckpointError> {
+        let mut failure = self.failure.lock();
+        if let Some(reason) = failure.clone() {
+            return Err(CheckpointError::Poisoned(reason));
+        }
+        let segments = std::mem::take(&mut *self.segments.lock());
+        let dirs = std::mem::take(&mut *self.dirs.lock());
+        self.sync_files(&segments, &dirs).map_err(|(path, source)| {
+            if is_shortage(&source) {
+                // A directory could not be opened, so it was not synced either.
+                self.dirs.lock().extend(dirs);
+            } else {
+                let reason = format!("syncing {}: {source}", path.display());
+                *failure = Some(reason.clone());
+                poison(reason);
+            }
+            CheckpointError::Io {
+                what: "sync",
+                path,
+                source,
+            }
+        })
+    }
+
+    fn sync_files(&self, segments: &[Arc<SegmentFile>], dirs: &BTreeSet<LogKey>) -> SyncResult {
+        self.sync_each(segments)?;
+        self.sync_dirs(dirs)
+    }
+
+    fn sync_each(&self, segments: &[Arc<SegmentFile>]) -> SyncResult {
+        if self.options.pump == Pump::Manual {
+            return for_each(segments, SegmentFile::sync);
+        }
+        let outcome = Mutex::new(Ok(()));
+        std::thread::scope(|scope| {
+            for chunk in segments.chunks(segments.len().div_ceil(SYNC_THREADS).max(1)) {
+                scope.spawn(|| {
+                    if let Err(error) = for_each(chunk, SegmentFile::sync) {
+                        *outcome.lock() = Err(error);
+                    }
+                });
+            }
+        });
+        outcome.into_inner()
+    }
+
+    fn sync_dirs(&self, dirs: &BTreeSet<LogKey>) -> SyncResult {
+        if dirs.is_empty() {
+            return Ok(());
+        }
+        for key in dirs {
+            let dir = self.logs_dir.join(key.to_string());
+            match self.fs.sync_dir(&dir) {
+                // A deleted log's directory has no entries left that could be lost.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                outcome => outcome.map_err(|error| (dir, error))?,
+            }
+        }
+        let synced = self.fs.sync_dir(&self.logs_dir);
+        synced.map_err(|error| (self.logs_dir.clone(), error))
+    }
+}
+
+fn for_each(
+    segments: &[Arc<SegmentFile>],
+    action: impl Fn(&SegmentFile) -> io::Result<()>,
+) -> SyncResult {
+    for segment in segments {
+        action(segment).map_err(|error| (segment.log_path.clone(), error))?;
+    }
+    Ok(())
+}
