@@ -34,13 +34,28 @@ use logd_replication::peers::Peers;
 use logd_replication::raft::DiskId;
 use logd_storage::Disk;
 use parking_lot::Mutex;
+use std::borrow::Borrow;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 /// The cluster as one broker takes part in it. Each part holds only what it uses, and none refers back to this.
-pub struct Cluster {
+///
+/// The trait object saves compile time: rustc would visit every part's types to prove each `async_trait` method `Send`.
+pub struct Cluster(Box<dyn Borrow<ClusterParts> + Send + Sync>);
+
+impl Deref for Cluster {
+    type Target = ClusterParts;
+
+    fn deref(&self) -> &ClusterParts {
+        (*self.0).borrow()
+    }
+}
+
+/// The fields of a [`Cluster`].
+pub struct ClusterParts {
     pub metadata: Arc<MetadataClient>,
     pub peers: Peers,
     pub leaders: Arc<LeaderTable>,
@@ -128,7 +143,7 @@ impl Cluster {
             settings: settings.clone(),
             planning: planning.clone(),
         });
-        Self {
+        Self(Box::new(ClusterParts {
             controller: Arc::new(Controller {
                 metadata: metadata.clone(),
                 liveness: liveness.clone(),
@@ -210,7 +225,7 @@ impl Cluster {
             leaders: leaders.clone(),
             registry: registry.clone(),
             settings: settings.clone(),
-        }
+        }))
     }
 
     /// The latest committed metadata that this broker has applied.

@@ -52,7 +52,7 @@ pub use failover::{
 pub use forced_recovery::metadata::{Rescue, RescueError, RescueRefusal};
 pub use forced_recovery::partition::{PartitionRecovery, RecoverError};
 pub use forced_recovery::rules::{Choice, Held, RecoveryRefusal, decide as decide_recovery};
-pub use handle::Cluster;
+pub use handle::{Cluster, ClusterParts};
 pub use identity::BrokerIdentity;
 pub use leaders::claims::ClaimQueue;
 pub use leaders::disk_monitor::{SyncLatencies, monitor_slow_disk, monitor_stalled_disk};

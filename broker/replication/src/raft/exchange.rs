@@ -11,6 +11,7 @@
 
 use super::candidacy::{Candidacy, FENCED, Vetted};
 use super::files::{Inbox, Travelling};
+use super::handle::RaftHandle;
 use super::parcels::Parcels;
 use super::role::RoleCell;
 use super::room::{
@@ -18,8 +19,7 @@ use super::room::{
 };
 use super::runtime::{Scheduler, off_the_loop};
 use super::snapshot_install::install_snapshot;
-use super::state_machine::Machine;
-use super::types::{DiskId, Timers, TypeConfig};
+use super::types::{DiskId, Timers};
 use super::vote::vote_ignoring_lease;
 use super::wire;
 use futures_util::future::BoxFuture;
@@ -120,7 +120,7 @@ impl Exchange {
         &self,
         spec: Registration,
         log: Log,
-        raft: Raft<TypeConfig, Machine>,
+        raft: RaftHandle,
         role: Arc<RoleCell>,
         inbox: Inbox,
     ) {
@@ -203,7 +203,7 @@ struct GroupEndpoint {
     parcels: Parcels,
     replica: DiskId,
     generation: u32,
-    raft: Raft<TypeConfig, Machine>,
+    raft: RaftHandle,
     role: Arc<RoleCell>,
     candidacy: Candidacy,
     timers: Timers,

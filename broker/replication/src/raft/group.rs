@@ -1,6 +1,7 @@
 //! A handle to one group: open it, propose to it, see who leads it, compact it, close it.
 
 use super::exchange::{Exchange, Registration};
+use super::handle::RaftHandle;
 use super::log_store::LogStore;
 use super::network::{Network, Transport};
 use super::proposal::{Pending, ProposeError};
@@ -72,7 +73,7 @@ pub enum OpenError {
 pub struct Group<A: Apply> {
     name: String,
     pub(super) replica: DiskId,
-    pub(super) raft: Raft<TypeConfig, Machine>,
+    pub(super) raft: RaftHandle,
     pub(super) server_metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
     pub(super) machine: Machine,
     pub(crate) proposals: Arc<ProposalQueue>,
@@ -128,7 +129,7 @@ impl<A: Apply> Group<A> {
             log: log.clone(),
         };
         let started = start_core(&spec, network, store, machine.clone()).await;
-        let raft = started.map_err(raft_error)?;
+        let raft = RaftHandle::new(started.map_err(raft_error)?);
         let exchange = spec.links.exchange.clone();
         let proposals = ProposalQueue::new(raft.clone(), log.clone(), exchange.scheduler.clone());
         let inbox = machine.inbox().clone();
@@ -167,9 +168,14 @@ impl<A: Apply> Group<A> {
     ///
     /// # Errors
     /// If the group is founded already, or its core has ended.
-    pub async fn found_late(&self, founders: BTreeSet<DiskId>) -> Result<(), ProposeError> {
-        let founded = initialize(&self.raft, founders).await;
-        founded.map_err(ProposeError::ChangeRefused)
+    pub fn found_late(
+        &self,
+        founders: BTreeSet<DiskId>,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let founded = initialize(&self.raft, founders).await;
+            founded.map_err(ProposeError::ChangeRefused)
+        })
     }
 
     pub fn role(&self) -> Role {
@@ -279,37 +285,40 @@ impl<A: Apply> Group<A> {
     ///
     /// # Errors
     /// [`ProposeError::Stopped`] if the group's core has ended.
-    pub async fn compact(&self) -> Result<(), ProposeError> {
-        let stopped = |e: openraft::errors::Fatal<TypeConfig>| ProposeError::Stopped(e.to_string());
-        self.machine.inbox().sweep();
-        let Some(point) = self.machine.point() else {
-            return Ok(());
-        };
-        let cut = self.machine.log().bounds().purged;
-        if cut.is_none_or(|cut| cut.index < point.index) {
-            // A restart must find a state that is no older than what is purged.
-            let kept = self.machine.keep_state();
-            kept.map_err(|e| ProposeError::Stopped(e.to_string()))?;
-        }
-        self.raft.trigger().snapshot().await.map_err(stopped)?;
-        self.raft
-            .trigger()
-            .purge_log(point.index)
-            .await
-            .map_err(stopped)?;
-        // A purge only takes entries that are in the log's files by then, and openraft asks for it
-        // once, so this asks again. It does not wait: on a full disk it is the caller that frees space,
-        // and the next round looks again.
-        let purged = self.raft.metrics().borrow_watched().purged;
-        let log = self.machine.log();
-        let Some(upto) = purged.as_ref().map(entry_id).filter(|upto| {
-            let cut = log.bounds().purged;
-            cut.is_none_or(|cut| cut.index < upto.index)
-        }) else {
-            return Ok(());
-        };
-        let cut = log.purge_to(upto, Box::new(|_| {}));
-        cut.map_err(|e| ProposeError::Stopped(e.to_string()))
+    pub fn compact(&self) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let stopped =
+                |e: openraft::errors::Fatal<TypeConfig>| ProposeError::Stopped(e.to_string());
+            self.machine.inbox().sweep();
+            let Some(point) = self.machine.point() else {
+                return Ok(());
+            };
+            let cut = self.machine.log().bounds().purged;
+            if cut.is_none_or(|cut| cut.index < point.index) {
+                // A restart must find a state that is no older than what is purged.
+                let kept = self.machine.keep_state();
+                kept.map_err(|e| ProposeError::Stopped(e.to_string()))?;
+            }
+            self.raft.trigger().snapshot().await.map_err(stopped)?;
+            self.raft
+                .trigger()
+                .purge_log(point.index)
+                .await
+                .map_err(stopped)?;
+            // A purge only takes entries that are in the log's files by then, and openraft asks for it
+            // once, so this asks again. It does not wait: on a full disk it is the caller that frees space,
+            // and the next round looks again.
+            let purged = self.raft.metrics().borrow_watched().purged;
+            let log = self.machine.log();
+            let Some(upto) = purged.as_ref().map(entry_id).filter(|upto| {
+                let cut = log.bounds().purged;
+                cut.is_none_or(|cut| cut.index < upto.index)
+            }) else {
+                return Ok(());
+            };
+            let cut = log.purge_to(upto, Box::new(|_| {}));
+            cut.map_err(|e| ProposeError::Stopped(e.to_string()))
+        })
     }
 
     /// Whether the log has no entry of earlier terms left: a replica that is sent it begins with a
@@ -347,11 +356,13 @@ impl<A: Apply> Group<A> {
     }
 
     /// Stops the group's tasks. Proposals still queued get no answer.
-    pub async fn close(&self) {
-        self.exchange.close(&self.key);
-        if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(group = self.name, %error, "a group's task ended badly");
-        }
+    pub fn close(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.exchange.close(&self.key);
+            if let Err(error) = self.raft.shutdown().await {
+                tracing::warn!(group = self.name, %error, "a group's task ended badly");
+            }
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use super::group::Group;
 use super::proposal::{ProposeError, refused};
 use super::state_machine::Apply;
 use super::types::{DiskId, Membership, Payload, TypeConfig};
+use futures_util::future::BoxFuture;
 use logd_proto::collect::CollectBTree;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -80,9 +81,11 @@ impl<A: Apply> Group<A> {
     }
 
     /// Returns whether this replica has applied the entry at `index` within `timeout`.
-    pub async fn wait_applied(&self, index: u64, timeout: Duration) -> bool {
-        let wait = self.raft.wait(Some(timeout));
-        wait.applied_index_at_least(Some(index), "").await.is_ok()
+    pub fn wait_applied(&self, index: u64, timeout: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let wait = self.raft.wait(Some(timeout));
+            wait.applied_index_at_least(Some(index), "").await.is_ok()
+        })
     }
 
     /// Adds a learner: a replica that is written to, but does not vote.
@@ -133,10 +136,15 @@ impl<A: Apply> Group<A> {
             .await
     }
 
-    async fn change(&self, change: ChangeMembers<DiskId, BasicNode>) -> Result<(), ProposeError> {
-        self.check_majority().await?;
-        let changed = self.raft.change_membership(change, false).await;
-        changed.map(drop).map_err(change_refused)
+    fn change(
+        &self,
+        change: ChangeMembers<DiskId, BasicNode>,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            self.check_majority().await?;
+            let changed = self.raft.change_membership(change, false).await;
+            changed.map(drop).map_err(change_refused)
+        })
     }
 }
 

@@ -15,6 +15,7 @@ mod exchange;
 mod files;
 mod force;
 mod group;
+mod handle;
 mod lane;
 mod leadership;
 mod log_store;

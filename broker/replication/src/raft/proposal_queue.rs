@@ -7,13 +7,12 @@
 //! and no cancelled caller leaves a gap. openraft still checks each proposal's term.
 
 use super::countdown::Countdown;
+use super::handle::RaftHandle;
 use super::proposal::{Pending, ProposeError, UnresolvedProposals, WriteReply};
 use super::runtime::Scheduler;
-use super::state_machine::Machine;
-use super::types::{CommittedLeaderId, EntryKind, Proposal, TypeConfig};
+use super::types::{CommittedLeaderId, EntryKind, Proposal};
 use crate::metrics;
 use logd_storage::Log;
-use openraft::Raft;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +24,7 @@ const COLLECTED_MAX: usize = 1_024;
 const DELAY_MAX: Duration = Duration::from_millis(100);
 
 pub(crate) struct ProposalQueue {
-    raft: Raft<TypeConfig, Machine>,
+    raft: RaftHandle,
     log: Log,
     scheduler: Arc<Scheduler>,
     unresolved: UnresolvedProposals,
@@ -69,11 +68,7 @@ struct QueuedProposal {
 }
 
 impl ProposalQueue {
-    pub(super) fn new(
-        raft: Raft<TypeConfig, Machine>,
-        log: Log,
-        scheduler: Arc<Scheduler>,
-    ) -> Arc<Self> {
+    pub(super) fn new(raft: RaftHandle, log: Log, scheduler: Arc<Scheduler>) -> Arc<Self> {
         Arc::new(Self {
             raft,
             log,

@@ -3,7 +3,7 @@
 use super::state_machine::Machine;
 use super::types::TypeConfig;
 use openraft::Raft;
-use openraft::errors::Fatal;
+use openraft::errors::RaftError;
 use openraft::raft::{VoteRequest, VoteResponse};
 
 /// Handles a vote request as part of a leadership transfer. Terms and logs are compared as usual.
@@ -13,7 +13,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 pub(super) async fn vote_ignoring_lease(
     raft: &Raft<TypeConfig, Machine>,
     mut request: VoteRequest<TypeConfig>,
-) -> Result<VoteResponse<TypeConfig>, Fatal<TypeConfig>> {
+) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
     let current = raft.with_raft_state(|state| *state.vote_ref()).await?;
     request.leadership_transfer_from = Some(current);
     raft.vote(request).await

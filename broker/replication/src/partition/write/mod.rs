@@ -27,6 +27,7 @@ use super::state::PartitionState;
 use crate::metrics;
 use crate::raft::{Countdown, Pending, Proposal, ProposeError};
 use activity::{WaitingWrite, WriteStage};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -252,30 +253,32 @@ impl LogWriter {
     ///
     /// # Errors
     /// [`AppendError::NotLeader`] in any other leader epoch; otherwise as [`Self::append_from`].
-    pub async fn append_in_epoch(
+    pub fn append_in_epoch(
         &self,
         epoch: i32,
         batch: ValidBatch,
         class: WriteClass,
-    ) -> Result<i64, AppendError> {
-        let _waiting = self.activity.waiting_write(WriteStage::Proposed);
-        let is_user_data = class == WriteClass::UserData;
-        if is_user_data {
-            self.check_capacity(batch.bytes.len()).await?;
-        }
-        let lock = self.lock_appends().await;
-        let term = self.write_term().await?;
-        if self.replica.epoch_of(term) != epoch {
-            return Err(self.not_leader());
-        }
-        self.check_replicas(is_user_data)?;
-        let pending = self.propose(batch.proposal(), term).await?;
-        drop(lock);
-        let base_offset = pending.await.map_err(|e| self.append_error(e))?.base_offset;
-        if is_user_data {
-            self.wait_for_min_isr(base_offset).await?;
-        }
-        Ok(base_offset)
+    ) -> BoxFuture<'_, Result<i64, AppendError>> {
+        Box::pin(async move {
+            let _waiting = self.activity.waiting_write(WriteStage::Proposed);
+            let is_user_data = class == WriteClass::UserData;
+            if is_user_data {
+                self.check_capacity(batch.bytes.len()).await?;
+            }
+            let lock = self.lock_appends().await;
+            let term = self.write_term().await?;
+            if self.replica.epoch_of(term) != epoch {
+                return Err(self.not_leader());
+            }
+            self.check_replicas(is_user_data)?;
+            let pending = self.propose(batch.proposal(), term).await?;
+            drop(lock);
+            let base_offset = pending.await.map_err(|e| self.append_error(e))?.base_offset;
+            if is_user_data {
+                self.wait_for_min_isr(base_offset).await?;
+            }
+            Ok(base_offset)
+        })
     }
 
     /// Makes all replicas forget the expired producers, if this one leads.
