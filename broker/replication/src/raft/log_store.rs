@@ -251,7 +251,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {
-        self.clone()
+        // Only the first reader serves the startup.
+        let reader = self.clone();
+        self.skips_startup_lease = false;
+        reader
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
