@@ -18,6 +18,8 @@ pub(crate) struct WriteBudget {
     options: DiskOptions,
     /// Payload that was appended and is not yet in its segments.
     tail_bytes: AtomicUsize,
+    /// Memory beyond the tail budget, which grows with the number of recently written logs.
+    allowance_bytes: AtomicUsize,
     wal_bytes: AtomicU64,
     /// Bytes admitted since the disk became saturated.
     reserve_used_bytes: AtomicUsize,
@@ -56,7 +58,12 @@ impl WriteBudget {
 
     /// The bytes that count against the tail budget.
     fn charged_bytes(&self) -> usize {
-        self.tail_bytes()
+        let allowance = self.allowance_bytes.load(Ordering::Relaxed);
+        self.tail_bytes().saturating_sub(allowance)
+    }
+
+    pub fn set_allowance(&self, bytes: usize) {
+        self.allowance_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// What uncopied entries leave of the tail budget.

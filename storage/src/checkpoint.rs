@@ -53,6 +53,7 @@ pub(crate) fn take(workers: &Workers, logs: &Mutex<Logs>) -> Result<(), Checkpoi
     refuse_if_gone(engine)?;
     let position = engine.wal.position();
     engine.count_placed_anew();
+    engine.copies.forget_idle_logs();
     let mut images = images(logs);
     let outcome = settle(workers, &mut images)
         .and_then(|()| engine.sync_segments())

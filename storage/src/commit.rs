@@ -206,14 +206,45 @@ impl Committer {
 /// Tells the logs, then the waiters, in order; then hands entries on to the copier.
 fn complete(engine: &Engine, first_op: u64, staged: Vec<Staged>) {
     note_durable(first_op, &staged);
-    let mut jobs = Vec::with_capacity(staged.len());
-    for mut one in staged {
-        if let Some(done) = one.done.take() {
+    let mut entries = Vec::with_capacity(staged.len());
+    for one in staged {
+        if let Some(done) = one.done {
             done(Ok(()));
         }
-        add_jobs(&mut jobs, one);
+        let mut removals: Vec<Job> = one.dropped.into_iter().map(Job::Drop).collect();
+        match (one.operation, one.segment) {
+            (
+                Operation::Entry {
+                    row, head, body, ..
+                },
+                Some(segment),
+            ) => {
+                // A control entry's payload is not stored in the segment.
+                let (head, body) = match row.length {
+                    0 => Default::default(),
+                    _ => (head, body),
+                };
+                entries.push((
+                    one.log,
+                    Copy {
+                        segment,
+                        row,
+                        head,
+                        body,
+                    },
+                ));
+            }
+            (Operation::Delete, _) => removals.push(Job::Trash(one.log)),
+            _ => {}
+        }
+        if !removals.is_empty() {
+            engine
+                .copies
+                .push_entries(entries.drain(..), &engine.budget);
+            engine.copies.push(removals);
+        }
     }
-    engine.copies.push(jobs);
+    engine.copies.push_entries(entries, &engine.budget);
 }
 
 fn note_durable(first_op: u64, staged: &[Staged]) {
@@ -233,36 +264,6 @@ fn note_durable(first_op: u64, staged: &[Staged]) {
                 .lock()
                 .became_durable(id, first_op + at as u64);
         }
-    }
-}
-
-fn add_jobs(jobs: &mut Vec<Job>, staged: Staged) {
-    let drops = staged.dropped.into_iter().map(Job::Drop);
-    match (staged.operation, staged.segment) {
-        (
-            Operation::Entry {
-                row, head, body, ..
-            },
-            Some(segment),
-        ) => {
-            let copy = Copy {
-                segment,
-                row,
-                head: if row.length > 0 {
-                    head
-                } else {
-                    Default::default()
-                },
-                body: if row.length > 0 {
-                    body
-                } else {
-                    Default::default()
-                },
-            };
-            jobs.push(Job::Copy(staged.log, copy));
-        }
-        (Operation::Delete, _) => jobs.extend(drops.chain([Job::Trash(staged.log)])),
-        _ => jobs.extend(drops),
     }
 }
 

@@ -1,18 +1,17 @@
 //! Copies durable entries from memory to their segments, off the path of the acknowledgement.
 //!
-//! Promise: entries of a segment are written in order, one call per segment and round; a full disk
+//! Promise: entries of a segment are written in order; a full disk
 //! keeps them in memory until there is space. Nothing here is durable before a checkpoint has
 //! synced it, but writing it to the medium is begun, so that the checkpoint has less to do.
-//! A round waits for more entries, so that a segment gets many of them in one write.
+//! Entries arrive in runs (see `copy_runs`), so that a segment gets many of them in one write.
 //! Files of dropped segments are removed here too: only here is it certain that nothing is being
 //! written to them.
 //! Not here: what is present (see `log::state`).
 
-use crate::copy_queue::Job;
+use crate::copy_queue::{Job, LogRun};
 use crate::engine::{Engine, Step};
 use crate::health::DiskWorker;
-use crate::log::inner::LogInner;
-use crate::segment::{Copy, SegmentFile, Written, damage};
+use crate::segment::{SegmentFile, Written, damage};
 use crate::tail_cache::{RETAIN_FOR, TailCache};
 use crate::trash;
 use crate::vfs::is_shortage;
@@ -26,11 +25,8 @@ use tracing::warn;
 
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(100);
 
-/// What one segment gets in a round.
-struct Batch {
-    log: Arc<LogInner>,
-    copies: Vec<Copy>,
-}
+/// Runs of a segment are merged into one write up to this size.
+const WRITE_BYTES_MAX: usize = 512 << 10;
 
 #[derive(Default)]
 pub(crate) struct Copier {
@@ -41,8 +37,14 @@ pub(crate) struct Copier {
 }
 
 impl Copier {
-    /// One round: what is queued, by segment. A drop ends a round, so that it comes after its copies.
+    /// A round that includes the runs which could still grow.
     pub fn step(&mut self, engine: &Engine) -> Step {
+        engine.copies.close_runs();
+        self.round(engine)
+    }
+
+    /// One round: what is queued, by segment. A drop ends a round, so that it comes after its copies.
+    pub fn round(&mut self, engine: &Engine) -> Step {
         let jobs = match std::mem::take(&mut self.held) {
             held if held.is_empty() => engine.copies.take(),
             held => held,
@@ -54,8 +56,7 @@ impl Copier {
         self.fit_cache(engine);
         let mut jobs = VecDeque::from(jobs);
         while !jobs.is_empty() {
-            let (batches, order) = gather(&mut jobs);
-            if !self.write_all(engine, batches, &order) {
+            if !self.write_all(engine, gather(&mut jobs)) {
                 self.held.extend(jobs);
                 return self.free(engine);
             }
@@ -102,29 +103,18 @@ impl Copier {
     }
 
     /// False if there was no space: what is left to write is then held.
-    fn write_all(
-        &mut self,
-        engine: &Engine,
-        mut batches: HashMap<u64, Batch>,
-        order: &[u64],
-    ) -> bool {
-        for (at, id) in order.iter().enumerate() {
-            let Some(batch) = batches.remove(id) else {
-                continue;
-            };
-            match write(engine, &batch) {
-                Ok(()) => self.release(engine, &batch),
+    fn write_all(&mut self, engine: &Engine, runs: Vec<LogRun>) -> bool {
+        let mut runs = runs.into_iter();
+        while let Some(run) = runs.next() {
+            match write(engine, &run) {
+                Ok(()) => self.release(engine, &run),
                 Err(e) if is_shortage(&e) => {
-                    self.hold(batch);
-                    for id in &order[at + 1..] {
-                        if let Some(batch) = batches.remove(id) {
-                            self.hold(batch);
-                        }
-                    }
+                    self.held
+                        .extend([run].into_iter().chain(runs).map(Job::Copy));
                     return false;
                 }
                 Err(e) => {
-                    engine.poison(format!("writing a segment of log {}: {e}", batch.log.key));
+                    engine.poison(format!("writing a segment of log {}: {e}", run.log.key));
                     return true;
                 }
             }
@@ -133,12 +123,12 @@ impl Copier {
     }
 
     /// Moves copied entries into the cache, which gets what the uncopied ones leave of the tail budget.
-    fn release(&mut self, engine: &Engine, batch: &Batch) {
-        let bytes: usize = batch.copies.iter().map(|c| c.row.length as usize).sum();
-        let last_index = batch.copies.last().map_or(0, |c| c.row.index);
+    fn release(&mut self, engine: &Engine, run: &LogRun) {
+        let bytes = run.payload_bytes;
+        let last_index = run.copies.last().map_or(0, |c| c.row.index);
         match &mut self.cache {
-            Some(cache) => cache.insert(&batch.log, last_index, batch.copies.len(), bytes),
-            None => batch.log.state.lock().evict(last_index),
+            Some(cache) => cache.insert(&run.log, last_index, run.copies.len(), bytes),
+            None => run.log.state.lock().evict(last_index),
         }
         engine.budget.release(bytes);
         engine
@@ -170,52 +160,46 @@ impl Copier {
         cache.expire(now);
         (!cache.is_empty()).then_some(now + RETAIN_FOR)
     }
-
-    fn hold(&mut self, batch: Batch) {
-        let Batch { log, copies } = batch;
-        self.held
-            .extend(copies.into_iter().map(|c| Job::Copy(log.clone(), c)));
-    }
 }
 
-/// Takes copies from the front, up to the first job of another sort.
-fn gather(jobs: &mut VecDeque<Job>) -> (HashMap<u64, Batch>, Vec<u64>) {
-    let mut batches: HashMap<u64, Batch> = HashMap::new();
-    let mut order = Vec::new();
-    while let Some(Job::Copy(..)) = jobs.front() {
-        if let Some(Job::Copy(log, copy)) = jobs.pop_front() {
-            let id = copy.segment.id;
-            let batch = batches.entry(id).or_insert_with(|| {
-                order.push(id);
-                Batch {
-                    log,
-                    copies: Vec::new(),
-                }
-            });
-            batch.copies.push(copy);
+/// Takes runs from the front, up to the first job of another sort, and merges those of a segment.
+fn gather(jobs: &mut VecDeque<Job>) -> Vec<LogRun> {
+    let (mut runs, mut latest) = (Vec::<LogRun>::new(), HashMap::<_, usize>::new());
+    while let Some(Job::Copy(_)) = jobs.front()
+        && let Some(Job::Copy(run)) = jobs.pop_front()
+    {
+        match latest.get(&run.segment_id()).map(|at| &mut runs[*at]) {
+            Some(earlier) if earlier.payload_bytes + run.payload_bytes <= WRITE_BYTES_MAX => {
+                earlier.payload_bytes += run.payload_bytes;
+                earlier.copies.extend(run.copies);
+            }
+            _ => {
+                latest.insert(run.segment_id(), runs.len());
+                runs.push(run);
+            }
         }
     }
-    (batches, order)
+    runs
 }
 
-fn write(engine: &Engine, batch: &Batch) -> io::Result<()> {
-    let Some(segment) = batch.copies.first().map(|c| c.segment.clone()) else {
+fn write(engine: &Engine, run: &LogRun) -> io::Result<()> {
+    let Some(segment) = run.copies.first().map(|c| c.segment.clone()) else {
         return Ok(());
     };
     let written_before = segment.written_bytes();
     let written = if segment.is_dropped() {
         None
     } else {
-        write_or_fence(&segment, batch)?
+        write_or_fence(&segment, run)?
     };
     if let Some(written) = written {
         if written.created {
-            engine.dirty.add_dir(batch.log.key);
+            engine.dirty.add_dir(run.log.key);
         }
         if written.newly_dirty {
             engine.dirty.add_segment(segment.clone());
         }
-        if !batch.log.wants_page_cache() {
+        if !run.log.wants_page_cache() {
             segment.evict_older(written_before);
         }
         trim(engine, &segment);
@@ -235,12 +219,12 @@ fn sync_if_many(engine: &Engine) {
 }
 
 /// `None` if somebody else removed the files: that fences this log and does not fail the disk.
-fn write_or_fence(segment: &Arc<SegmentFile>, batch: &Batch) -> io::Result<Option<Written>> {
-    match segment.write(&batch.copies) {
+fn write_or_fence(segment: &Arc<SegmentFile>, run: &LogRun) -> io::Result<Option<Written>> {
+    match segment.write(&run.copies) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             let missing = damage(&segment.log_path, 0, "the segment's files are missing");
             segment.drop_files_later();
-            batch.log.fence(&missing);
+            run.log.fence(&missing);
             Ok(None)
         }
         other => other.map(Some),
@@ -314,14 +298,17 @@ pub(crate) fn run(engine: &Engine, copier: &Mutex<Copier>) {
     let mut held = false;
     while !engine.status.is_closed() {
         let expiry = copier.lock().expire_cache();
-        if !held {
-            engine.copies.wait(expiry, || engine.status.is_stopped());
-            let fit_cache = || copier.lock().fit_cache(engine);
-            engine.copies.linger(|| engine.wants_copies(), fit_cache);
+        let (is_urgent, is_stopped) = (
+            || engine.budget.is_copy_urgent(),
+            || engine.status.is_stopped(),
+        );
+        if !held && !engine.copies.wait_for_round(expiry, is_urgent, is_stopped) && !is_stopped() {
+            copier.lock().fit_cache(engine);
+            continue;
         }
         let (step, holds_back) = {
             let mut copier = copier.lock();
-            (copier.step(engine), copier.holds_back())
+            (copier.round(engine), copier.holds_back())
         };
         held = holds_back;
         match step {

@@ -1,8 +1,11 @@
-//! The copier's jobs, and when its next round is due.
+//! The copier's jobs, and when its next round is due. The jobs of one log keep their order.
 
+use crate::LogKey;
+use crate::backpressure::WriteBudget;
+use crate::copy_runs::{CopyRun, OpenRuns};
 use crate::log::inner::LogInner;
 use crate::segment::{Copy, SegmentFile};
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -10,15 +13,19 @@ use std::time::{Duration, Instant};
 
 /// How long a copy waits for others. A round costs two system calls per segment, however few its entries are.
 const COPY_LINGER: Duration = Duration::from_millis(500);
+/// With many open runs, they wait this long for each one, which limits the rate of short writes.
+const LINGER_PER_RUN: Duration = Duration::from_millis(2);
 /// How long a job waits that frees space, or completes a segment that a purge may need.
 const CLEANUP_LINGER: Duration = Duration::from_millis(50);
 /// Jobs of one round: enough for long writes, few enough that memory is given back soon.
-const ROUND_JOBS_MAX: usize = 32_768;
+const ROUND_JOBS_MAX: usize = 1_024;
 /// A lingering copier checks the memory use this many times per tail budget of queued payloads.
 const MEMORY_CHECKS_PER_BUDGET: usize = 16;
 
+pub(crate) type LogRun = CopyRun<Arc<LogInner>>;
+
 pub(crate) enum Job {
-    Copy(Arc<LogInner>, Copy),
+    Copy(LogRun),
     Seal(Arc<SegmentFile>),
     Drop(Arc<SegmentFile>),
     /// The files of a deleted log.
@@ -41,10 +48,12 @@ impl Job {
         }
     }
 
-    fn payload_bytes(&self) -> usize {
+    /// The log whose entries must be copied first. `None` stands for all logs.
+    fn log(&self) -> Option<LogKey> {
         match self {
-            Job::Copy(_, copy) => copy.row.length as usize,
-            _ => 0,
+            Job::Copy(CopyRun { log, .. }) | Job::Trash(log) => Some(log.key),
+            Job::Seal(segment) | Job::Drop(segment) => Some(segment.key),
+            Job::Mark(_) => None,
         }
     }
 }
@@ -53,30 +62,62 @@ impl Job {
 struct PendingJobs {
     jobs: VecDeque<Job>,
     /// When the next round starts at the latest. Meaningless without jobs.
-    due: Option<Instant>,
+    jobs_due: Option<Instant>,
+    /// The memory of the runs that were closed since the last round began.
+    closed_bytes: usize,
+    runs: OpenRuns<Arc<LogInner>>,
+    /// Since when there have been open runs. Meaningless without any.
+    runs_since: Option<Instant>,
     /// Payload queued since the copier's last memory check.
     unchecked_bytes: usize,
 }
 
 impl PendingJobs {
-    /// Returns whether the next round is due earlier than before.
-    fn add(&mut self, jobs: Vec<Job>, now: Instant) -> bool {
-        let before = self.due();
-        let mut linger = COPY_LINGER;
-        for job in &jobs {
-            linger = linger.min(job.linger());
-            self.unchecked_bytes += job.payload_bytes();
+    /// Queues a job behind the entries that it depends on.
+    fn add(&mut self, job: Job, now: Instant) {
+        match job.log() {
+            Some(key) => {
+                let run = self.runs.close(key);
+                self.add_runs(run, now);
+            }
+            None => self.close_runs(0, now),
         }
-        self.jobs.extend(jobs);
-        if self.jobs.len() >= ROUND_JOBS_MAX {
-            linger = Duration::ZERO;
+        self.enqueue(job, now);
+    }
+
+    fn add_runs(&mut self, runs: impl IntoIterator<Item = LogRun>, now: Instant) {
+        for run in runs {
+            self.closed_bytes += run.memory_bytes();
+            self.enqueue(Job::Copy(run), now);
         }
-        self.due = before.into_iter().chain([now + linger]).min();
-        self.due != before
+    }
+
+    /// Makes the longest runs due at once, until the others take at most `bytes`.
+    fn close_runs(&mut self, bytes: usize, now: Instant) {
+        if self.runs.memory_bytes() > bytes {
+            let runs = self.runs.shrink_to(bytes);
+            self.add_runs(runs, now);
+            self.jobs_due = Some(now);
+        }
+    }
+
+    fn enqueue(&mut self, job: Job, now: Instant) {
+        let due = now + job.linger();
+        self.jobs_due = Some(self.jobs_due().map_or(due, |before| before.min(due)));
+        self.jobs.push_back(job);
+    }
+
+    fn jobs_due(&self) -> Option<Instant> {
+        self.jobs_due.filter(|_| !self.jobs.is_empty())
+    }
+
+    fn runs_due(&self) -> Option<Instant> {
+        let since = self.runs_since.filter(|_| self.runs.count() > 0)?;
+        Some(since + COPY_LINGER.max(LINGER_PER_RUN * self.runs.count() as u32))
     }
 
     fn due(&self) -> Option<Instant> {
-        self.due.filter(|_| !self.jobs.is_empty())
+        self.jobs_due().into_iter().chain(self.runs_due()).min()
     }
 }
 
@@ -84,32 +125,86 @@ pub(crate) struct CopyQueue {
     pending: Mutex<PendingJobs>,
     changed: Condvar,
     unchecked_bytes_max: usize,
+    /// What the open runs may take of the tail budget, and the closed ones before a round starts.
+    share_bytes: usize,
+    bytes_per_log: usize,
 }
 
 impl CopyQueue {
-    pub fn new(tail_budget_bytes: usize) -> Self {
+    pub fn new(tail_budget_bytes: usize, bytes_per_log: usize) -> Self {
         Self {
             pending: Mutex::default(),
             changed: Condvar::new(),
             unchecked_bytes_max: tail_budget_bytes / MEMORY_CHECKS_PER_BUDGET,
+            share_bytes: tail_budget_bytes / 4,
+            bytes_per_log,
         }
     }
 
-    pub fn push(&self, jobs: Vec<Job>) {
-        if jobs.is_empty() {
-            return;
-        }
+    /// Wakes the copier if the change makes a round or a memory check due earlier.
+    fn update(&self, change: impl FnOnce(&mut PendingJobs, Instant)) {
         let mut pending = self.pending.lock();
-        let is_earlier = pending.add(jobs, Instant::now());
-        if is_earlier || pending.unchecked_bytes > self.unchecked_bytes_max {
+        let before = pending.due();
+        change(&mut pending, Instant::now());
+        if before.is_none()
+            || pending.due() < before
+            || pending.unchecked_bytes > self.unchecked_bytes_max
+        {
             drop(pending);
             self.changed.notify_one();
         }
     }
 
+    pub fn push(&self, jobs: Vec<Job>) {
+        if !jobs.is_empty() {
+            self.update(|pending, now| jobs.into_iter().for_each(|job| pending.add(job, now)));
+        }
+    }
+
+    /// Adds durable entries to their runs. Open runs alone never saturate `budget`.
+    pub fn push_entries(
+        &self,
+        entries: impl IntoIterator<Item = (Arc<LogInner>, Copy)>,
+        budget: &WriteBudget,
+    ) {
+        self.update(|pending, now| {
+            if pending.runs.count() == 0 {
+                pending.runs_since = Some(now);
+            }
+            let mut closed = Vec::new();
+            for (log, copy) in entries {
+                pending.unchecked_bytes += copy.row.length as usize;
+                pending.runs.add(log, copy, &mut closed);
+            }
+            pending.add_runs(closed, now);
+            if pending.closed_bytes > self.share_bytes {
+                pending.jobs_due = Some(now);
+            }
+            let allowance = self
+                .bytes_per_log
+                .saturating_mul(pending.runs.active_logs());
+            budget.set_allowance(allowance);
+            let limit = self.share_bytes.saturating_add(allowance);
+            if pending.runs.memory_bytes() > limit {
+                pending.close_runs(limit - limit / 16, now);
+            }
+        });
+    }
+
+    /// Turns all open runs into jobs.
+    pub fn close_runs(&self) {
+        self.update(|pending, now| pending.close_runs(0, now));
+    }
+
+    /// Called once per checkpoint.
+    pub fn forget_idle_logs(&self) {
+        self.pending.lock().runs.forget_idle();
+    }
+
     /// Starts a round at once. The flag is set when all jobs that are queued now are done; counting
     /// jobs would not tell, because a later one may be done first.
     pub fn mark(&self) -> Arc<AtomicBool> {
+        self.close_runs();
         // On a full disk, the previous caller's mark may still be queued.
         if let Some(Job::Mark(reached)) = self.pending.lock().jobs.back() {
             return reached.clone();
@@ -131,30 +226,42 @@ impl CopyQueue {
     /// The jobs of one round.
     pub fn take(&self) -> Vec<Job> {
         let mut pending = self.pending.lock();
-        pending.unchecked_bytes = 0;
+        (pending.unchecked_bytes, pending.closed_bytes) = (0, 0);
         let count = pending.jobs.len().min(ROUND_JOBS_MAX);
         pending.jobs.drain(..count).collect()
     }
 
-    /// Sleeps until a job is queued, `over` or the deadline.
-    pub fn wait(&self, deadline: Option<Instant>, over: impl Fn() -> bool) {
+    /// Sleeps until a round is due, which it is at once if there are jobs and it `is_urgent`. Returns false before that
+    /// if the copier should check the memory, at the deadline, or if it `is_stopped`.
+    pub fn wait_for_round(
+        &self,
+        deadline: Option<Instant>,
+        is_urgent: impl Fn() -> bool,
+        is_stopped: impl Fn() -> bool,
+    ) -> bool {
         let mut pending = self.pending.lock();
-        let is_idle = |pending: &mut PendingJobs| pending.jobs.is_empty() && !over();
-        match deadline {
-            Some(at) => _ = self.changed.wait_while_until(&mut pending, is_idle, at),
-            None => self.changed.wait_while(&mut pending, is_idle),
-        }
-    }
-
-    /// Sleeps until the next round is due or `over`. Calls `check_memory`, without the queue's lock, as payloads arrive.
-    pub fn linger(&self, over: impl Fn() -> bool, check_memory: impl Fn()) {
-        let mut pending = self.pending.lock();
-        while let Some(due) = pending.due().filter(|due| Instant::now() < *due && !over()) {
-            if pending.unchecked_bytes > self.unchecked_bytes_max {
+        loop {
+            let now = Instant::now();
+            let has_passed = |at: Option<Instant>| at.is_some_and(|at| at <= now);
+            if has_passed(pending.runs_due()) {
+                pending.close_runs(0, now);
+            }
+            if pending
+                .jobs_due()
+                .is_some_and(|due| due <= now || is_urgent())
+            {
+                return true;
+            }
+            if pending.unchecked_bytes > self.unchecked_bytes_max
+                || has_passed(deadline)
+                || is_stopped()
+            {
                 pending.unchecked_bytes = 0;
-                MutexGuard::unlocked(&mut pending, &check_memory);
-            } else {
-                self.changed.wait_until(&mut pending, due);
+                return false;
+            }
+            match pending.due().into_iter().chain(deadline).min() {
+                Some(at) => _ = self.changed.wait_until(&mut pending, at),
+                None => self.changed.wait(&mut pending),
             }
         }
     }
@@ -170,7 +277,6 @@ mod tests {
     use super::*;
     use crate::vfs::SimFs;
     use crate::{Disk, DiskOptions, Entry, EntryId, Kind, Log, LogKey, LogOptions, Pump};
-    use std::cell::Cell;
 
     fn open() -> (Disk, Log) {
         let options = DiskOptions {
@@ -211,28 +317,20 @@ mod tests {
     #[test]
     fn the_most_urgent_job_decides_when_a_round_is_due() {
         let (disk, log) = open();
-        let copy = || {
-            queue_copy(&disk, &log);
-            log.0.engine.copies.take()
-        };
         let segment = log.0.engine.new_segment(log.key(), 0, 0);
-        let seal = || Job::Seal(segment.clone());
-        let (mut pending, now) = (PendingJobs::default(), Instant::now());
-        for (jobs, linger) in [
-            (vec![seal()], CLEANUP_LINGER),
-            (vec![Job::Drop(segment.clone())], CLEANUP_LINGER),
-            (vec![Job::Trash(log.0.clone())], CLEANUP_LINGER),
-            (vec![Job::Mark(Arc::default())], Duration::ZERO),
-            (
-                (1..ROUND_JOBS_MAX).map(|_| seal()).collect(),
-                Duration::ZERO,
-            ),
+        for (job, linger) in [
+            (Job::Seal(segment.clone()), CLEANUP_LINGER),
+            (Job::Drop(segment), CLEANUP_LINGER),
+            (Job::Trash(log.0.clone()), CLEANUP_LINGER),
+            (Job::Mark(Arc::default()), Duration::ZERO),
         ] {
-            assert!(pending.add(copy(), now));
+            queue_copy(&disk, &log);
+            let mut pending = log.0.engine.copies.pending.lock();
+            let now = pending.runs_since.unwrap();
             assert_eq!(pending.due(), Some(now + COPY_LINGER));
-            assert!(pending.add(jobs, now));
-            assert!(!pending.add(copy(), now + CLEANUP_LINGER));
+            pending.add(job, now);
             assert_eq!(pending.due(), Some(now + linger));
+            assert!(matches!(pending.jobs.make_contiguous(), [Job::Copy(_), _]));
             pending.jobs.clear();
         }
     }
@@ -241,10 +339,11 @@ mod tests {
     fn queued_payloads_make_a_lingering_copier_check_the_memory() {
         let (disk, log) = open();
         queue_copy(&disk, &log);
-        let (queue, checked) = (&log.0.engine.copies, Cell::new(false));
-        queue.pending.lock().due = Some(Instant::now() + Duration::from_secs(60));
-        queue.linger(|| checked.get(), || checked.set(true));
-        assert!(checked.get());
+        let queue = &log.0.engine.copies;
+        queue.pending.lock().runs_since = Some(Instant::now() + Duration::from_secs(60));
+        assert!(!queue.wait_for_round(None, || true, || false));
+        queue.pending.lock().runs_since = Instant::now().checked_sub(COPY_LINGER);
+        assert!(queue.wait_for_round(None, || false, || false));
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::stats::DiskStats;
 use crate::vfs::{Vfs, is_shortage};
 use crate::wal::group::Operation;
 use crate::workers::Workers;
-use crate::{DiskOptions, LogKey, Pump, checkpoint, commit, copier, room, trash};
+use crate::{DiskOptions, DiskTuning, LogKey, Pump, checkpoint, commit, copier, room, trash};
 use parking_lot::{Mutex, MutexGuard};
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -97,6 +97,20 @@ impl Disk {
         options: DiskOptions,
         progress: &dyn Fn(RecoveryProgress),
     ) -> Result<Disk, OpenError> {
+        Self::open_tuned(fs, root, options, DiskTuning::default(), progress)
+    }
+
+    /// Like [`Disk::open`], with further settings.
+    ///
+    /// # Errors
+    /// As [`Disk::open`].
+    pub fn open_tuned(
+        fs: Arc<dyn Vfs>,
+        root: &Path,
+        options: DiskOptions,
+        tuning: DiskTuning,
+        progress: &dyn Fn(RecoveryProgress),
+    ) -> Result<Disk, OpenError> {
         let failed = |what: &'static str| {
             move |source| OpenError::Io {
                 what,
@@ -127,7 +141,8 @@ impl Disk {
                 .map_err(failed("create folders in"))?;
         }
         fs.sync_dir(root).map_err(failed("sync"))?;
-        let (workers, logs) = recovery::recover(fs, root, options, identity, format, progress)?;
+        let (workers, logs) =
+            recovery::recover(fs, root, options, tuning, identity, format, progress)?;
         workers.copier.lock().start_caching();
         let inner = DiskInner {
             engine: workers.engine.clone(),

@@ -20,7 +20,7 @@ use crate::vfs::{Open, Vfs};
 use crate::wal::Position;
 use crate::wal::pool::WalFilePool;
 use crate::wal::progress::WalProgress;
-use crate::{DiskIdentity, DiskOptions, LogKey, Pump};
+use crate::{DiskIdentity, DiskOptions, DiskTuning, LogKey, Pump};
 use parking_lot::Mutex;
 use std::fmt;
 use std::io;
@@ -127,6 +127,7 @@ impl Engine {
         fs: Arc<dyn Vfs>,
         root: &Path,
         options: DiskOptions,
+        tuning: DiskTuning,
         identity: DiskIdentity,
         resume: Resume,
     ) -> Arc<Self> {
@@ -137,7 +138,7 @@ impl Engine {
             budget: WriteBudget::new(&options),
             queue: CommitQueue::new(resume.next_op),
             bypass: BypassQueue::new(),
-            copies: CopyQueue::new(options.tail_budget_bytes),
+            copies: CopyQueue::new(options.tail_budget_bytes, tuning.tail_bytes_per_log),
             wal: WalProgress::new(resume.position, resume.next_op - 1),
             wal_files: resume.wal_files,
             dirty: DirtyFiles::new(fs.clone(), root, &options),
@@ -285,11 +286,6 @@ impl Engine {
     pub fn update_wal_used(&self) -> bool {
         self.wal_files
             .with_used_bytes(|bytes| self.budget.set_wal_bytes(bytes))
-    }
-
-    /// Somebody waits for progress, or memory grows faster than it is given back.
-    pub fn wants_copies(&self) -> bool {
-        self.progress.has_waiters() || self.budget.is_copy_urgent() || self.status.is_stopped()
     }
 
     pub fn is_checkpoint_urgent(&self) -> bool {

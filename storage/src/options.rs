@@ -60,3 +60,11 @@ impl Default for DiskOptions {
         }
     }
 }
+
+/// Further settings, for [`crate::Disk::open_tuned`]. The default turns them off.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct DiskTuning {
+    /// Memory beyond the tail budget for each recently written log, so that its entries can be copied in long runs.
+    pub tail_bytes_per_log: usize,
+}

@@ -23,7 +23,7 @@ use crate::wal::pool::{UsedWalFile, WalFilePool};
 use crate::wal::reader::{Chain, Found, WalFiles, io_error};
 use crate::wal::{Position, WalFolder};
 use crate::workers::Workers;
-use crate::{DiskOptions, checkpoint};
+use crate::{DiskOptions, DiskTuning, checkpoint};
 use bytes::Bytes;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -109,6 +109,7 @@ pub(crate) fn recover(
     fs: Arc<dyn Vfs>,
     root: &Path,
     options: DiskOptions,
+    tuning: DiskTuning,
     identity: DiskIdentity,
     format: u32,
     progress: &dyn Fn(RecoveryProgress),
@@ -129,7 +130,7 @@ pub(crate) fn recover(
         file_bytes: options.wal_file_bytes,
     });
     let resume = scan.resume(folder)?;
-    let engine = Engine::new(fs.clone(), root, options, identity, resume);
+    let engine = Engine::new(fs.clone(), root, options, tuning, identity, resume);
     let workers = Workers::new(engine.clone(), chain.end.sequence);
     if is_new {
         checkpoint::write_first(&engine).map_err(io_error("write", &path))?;

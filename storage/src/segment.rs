@@ -235,6 +235,10 @@ impl SegmentFile {
                 .compare_exchange(u64::MAX, rows, Ordering::AcqRel, Ordering::Acquire);
     }
 
+    pub fn is_sealed(&self) -> bool {
+        self.final_rows.load(Ordering::Acquire) != u64::MAX
+    }
+
     fn is_complete(&self) -> bool {
         self.written_rows() >= self.final_rows.load(Ordering::Acquire)
     }

@@ -35,12 +35,8 @@ pub(crate) struct ProgressSignal {
 }
 
 impl ProgressSignal {
-    pub fn has_waiters(&self) -> bool {
-        self.waiters.load(Ordering::SeqCst) > 0
-    }
-
     pub fn notify(&self) {
-        if self.has_waiters() {
+        if self.waiters.load(Ordering::SeqCst) > 0 {
             let _guard = self.lock.lock();
             self.changed.notify_all();
         }

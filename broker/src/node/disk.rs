@@ -8,7 +8,7 @@ use crate::cluster::SyncLatencies;
 use crate::config::start::{Config, StorageConfig};
 use crate::metrics;
 use logd_storage::vfs::RealFs;
-use logd_storage::{Disk, DiskOptions, RecoveryProgress};
+use logd_storage::{Disk, DiskOptions, DiskTuning, RecoveryProgress};
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -31,6 +31,8 @@ pub(super) async fn open_disk(
 ) -> Result<(Disk, Failed), StartError> {
     let path = config.node.data_dir.clone();
     let options = disk_options(&config.storage);
+    let mut tuning = DiskTuning::default();
+    tuning.tail_bytes_per_log = config.storage.tail_bytes_per_replica;
     let (begun, phase) = (Instant::now(), health.clone());
     let opening = tokio::task::spawn_blocking(move || {
         let said = Cell::new(begun);
@@ -46,9 +48,11 @@ pub(super) async fn open_disk(
                 info!("{now}");
             }
         };
-        Disk::open(Arc::new(RealFs), &path, options, &progress).map_err(|source| StartError::Disk {
-            path,
-            source: Box::new(source),
+        Disk::open_tuned(Arc::new(RealFs), &path, options, tuning, &progress).map_err(|source| {
+            StartError::Disk {
+                path,
+                source: Box::new(source),
+            }
         })
     });
     let disk = opening.await??;

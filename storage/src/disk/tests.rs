@@ -1,5 +1,7 @@
 //! Writes resume under any settings, and what a disk holds stays within its limits.
 
+mod io_counts;
+
 use super::*;
 use crate::vfs::{Fault, RealFs, SimFs};
 use crate::{Entry, EntryId, Kind, Part, Want};
@@ -55,7 +57,8 @@ fn append(log: &Log, bytes: usize) {
 fn run_until_idle(disk: &Disk) {
     let has_worked = || {
         prepare_ahead(&disk.0.engine);
-        disk.pump() || disk.0.reclaim_wal(NAP_MAX)
+        let copy = || disk.0.workers.copier.lock().round(&disk.0.engine).moved();
+        disk.pump_wal() || copy() || disk.0.reclaim_wal(NAP_MAX)
     };
     assert!((0..1_000).any(|_| !has_worked()), "the work never ends");
 }

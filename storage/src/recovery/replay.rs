@@ -284,7 +284,9 @@ impl<'a> Replay<'a> {
             head: tail.head,
             body: tail.body,
         };
-        self.engine.copies.push(vec![Job::Copy(log.clone(), copy)]);
+        self.engine
+            .copies
+            .push_entries([(log.clone(), copy)], &self.engine.budget);
     }
 
     fn begin_segment(&mut self, key: LogKey, id: u64, base_index: u64, base_offset: i64) {

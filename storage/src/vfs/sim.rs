@@ -90,6 +90,14 @@ struct Disk {
     ruins_blocks: bool,
     syncs_whole_files: bool,
     reserves_nothing: bool,
+    counts: IoCounts,
+}
+
+#[derive(Debug, Default, Clone, Copy)]
+pub(crate) struct IoCounts {
+    pub buffered_writes: usize,
+    pub written_bytes: usize,
+    pub file_syncs: usize,
 }
 
 /// The simulated file system. Clones share the disk.
@@ -165,6 +173,11 @@ impl SimFs {
     #[cfg(test)]
     pub(crate) fn reserve_nothing(&self) {
         self.disk.lock().reserves_nothing = true;
+    }
+
+    #[cfg(test)]
+    pub(crate) fn counts(&self) -> IoCounts {
+        self.disk.lock().counts
     }
 
     /// The disk hangs as long as this is held.
@@ -269,6 +282,8 @@ impl Disk {
         self.room_for(inode, pos + bytes.len())?;
         let cut = self.operation()?;
         self.syncs += u64::from(durable);
+        self.counts.buffered_writes += usize::from(!durable);
+        self.counts.written_bytes += bytes.len();
         let fails = durable && !cut && self.sync_error_at == Some(self.syncs);
         let keep: Vec<bool> = sectors(pos, bytes.len())
             .map(|_| (cut || fails) && self.coin())
@@ -330,6 +345,7 @@ impl Disk {
     fn sync(&mut self, inode: u64) -> io::Result<()> {
         let cut = self.operation()?;
         self.syncs += 1;
+        self.counts.file_syncs += 1;
         let fails = self.sync_error_at == Some(self.syncs);
         let Some(file) = self.inodes.get_mut(&inode) else {
             return Err(io::ErrorKind::NotFound.into());

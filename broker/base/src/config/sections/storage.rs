@@ -22,6 +22,10 @@ settings! {
     /// recently copied entries.
     tail_budget_bytes: usize = 32 << 20, min 1 << 20, kind Kind::Long;
 
+    /// Further memory for each recently written replica, so that its entries reach their segment in
+    /// few, large writes.
+    tail_bytes_per_replica: usize = 24 << 10, range 0..=65_536;
+
     /// Free disk space below which Produce requests are rejected.
     reserve_bytes: u64 = 256 << 20;
 

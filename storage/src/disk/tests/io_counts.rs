@@ -1,0 +1,53 @@
+//! The writes and syncs that a workload costs.
+
+use super::*;
+
+/// A broker with 10,000 partitions, 20,000 descriptors and default budgets, at a scale of 1 to 40.
+#[test]
+fn many_logs_are_written_in_long_runs() {
+    const LOGS: usize = 250;
+    /// They fill a quarter of the WAL's budget, which starts a checkpoint.
+    const BATCHES: usize = 24 * LOGS;
+    let options = DiskOptions {
+        wal_file_bytes: 8 << 20,
+        wal_budget_bytes: 1 << 30,
+        tail_budget_bytes: (32 << 20) / 40,
+        open_segments_max: LOGS / 2,
+        ..options()
+    };
+    let tuning = DiskTuning {
+        tail_bytes_per_log: 24 << 10,
+    };
+    let fs = SimFs::new(1);
+    let disk = Disk::open_tuned(
+        Arc::new(fs.clone()),
+        "/data".as_ref(),
+        options,
+        tuning,
+        &|_| {},
+    )
+    .unwrap();
+    run_until_idle(&disk);
+    let before = fs.counts();
+    for batch in 0..BATCHES {
+        append(&log_of(&disk, (batch % LOGS) as u32), 1_024);
+        if batch % 25 == 24 {
+            assert!(disk.pump_wal() && !disk.is_saturated());
+            disk.0.workers.copier.lock().round(&disk.0.engine);
+        }
+    }
+    assert!(
+        disk.stats().copied_bytes > 0,
+        "the memory limit was reached"
+    );
+    disk.checkpoint().unwrap();
+    let writes = fs.counts().buffered_writes - before.buffered_writes;
+    assert!(writes * 100 < BATCHES * 15, "{writes} writes");
+    drop(disk);
+    fs.reboot();
+    let disk = open(&fs, super::options());
+    for partition in 0..LOGS as u32 {
+        let entries = log_of(&disk, partition).entries(0, 99, usize::MAX).unwrap();
+        assert!(entries.iter().map(|entry| entry.body[0]).eq(0..24));
+    }
+}
