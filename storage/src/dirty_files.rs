@@ -2,7 +2,7 @@
 
 use crate::error::CheckpointError;
 use crate::segment::SegmentFile;
-use crate::vfs::{Vfs, is_shortage};
+use crate::vfs::{FileSystemSync, Vfs, is_shortage};
 use crate::{DiskOptions, LogKey, Pump};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -13,11 +13,16 @@ use std::sync::Arc;
 /// Syncs of segments in flight at once: enough to keep a disk busy, few enough to leave room for others.
 const SYNC_THREADS: usize = 4;
 
+/// From so many dirty segments on, one sync of the file system replaces their two each.
+const SYNCFS_SEGMENTS_MIN: usize = 256;
+
 type SyncResult = Result<(), (PathBuf, io::Error)>;
 
 pub(crate) struct DirtyFiles {
     fs: Arc<dyn Vfs>,
     logs_dir: PathBuf,
+    /// Opened before the first write, so that it sees every writeback error.
+    file_system: Option<Box<dyn FileSystemSync>>,
     options: DiskOptions,
     segments: Mutex<Vec<Arc<SegmentFile>>>,
     /// Logs whose directory has entries that are not synced.
@@ -27,15 +32,21 @@ pub(crate) struct DirtyFiles {
 }
 
 impl DirtyFiles {
-    pub fn new(fs: Arc<dyn Vfs>, root: &Path, options: &DiskOptions) -> Self {
+    pub fn new(fs: Arc<dyn Vfs>, root: &Path, options: &DiskOptions, syncfs: bool) -> Self {
+        let logs_dir = root.join("logs");
         Self {
+            file_system: syncfs.then(|| fs.open_file_system(&logs_dir)).flatten(),
             fs,
-            logs_dir: root.join("logs"),
+            logs_dir,
             options: options.clone(),
             segments: Mutex::default(),
             dirs: Mutex::default(),
             failure: Mutex::default(),
         }
+    }
+
+    pub fn has_syncfs(&self) -> bool {
+        self.file_system.is_some()
     }
 
     pub fn add_segment(&self, segment: Arc<SegmentFile>) {
@@ -51,9 +62,10 @@ impl DirtyFiles {
         self.segments.lock().retain(|segment| !segment.is_dropped());
     }
 
-    /// Dirty segments stay open. If they took every descriptor, a checkpoint would wait forever for the next copy.
+    /// Without `syncfs`, dirty segments stay open. If they took every descriptor, a checkpoint would wait forever
+    /// for the next copy.
     pub fn holds_too_many_descriptors(&self) -> bool {
-        self.segments.lock().len() * 2 >= self.options.open_segments_max
+        !self.has_syncfs() && self.segments.lock().len() * 2 >= self.options.open_segments_max
     }
 
     /// Makes everything durable that was added before the call. Calls `poison` if an error is final.
@@ -82,8 +94,27 @@ impl DirtyFiles {
     }
 
     fn sync_files(&self, segments: &[Arc<SegmentFile>], dirs: &BTreeSet<LogKey>) -> SyncResult {
-        self.sync_each(segments)?;
-        self.sync_dirs(dirs)
+        let needs_syncfs = || {
+            let is_needed = segments.len() >= SYNCFS_SEGMENTS_MIN
+                || segments.iter().any(|s| s.needs_file_system_sync());
+            self.file_system.as_ref().filter(|_| is_needed)
+        };
+        let mut file_system = needs_syncfs();
+        if file_system.is_none() {
+            for_each(segments, SegmentFile::start_writeback)?;
+            self.sync_each(segments)?;
+            // A segment may have been closed before its turn.
+            file_system = needs_syncfs();
+        }
+        let Some(file_system) = file_system else {
+            return self.sync_dirs(dirs);
+        };
+        segments.iter().for_each(|s| s.begin_file_system_sync());
+        file_system.sync().map_err(|error| {
+            let error = format!("{error}, for some file on this file system (see storage.syncfs)");
+            (self.logs_dir.clone(), io::Error::other(error))
+        })?;
+        for_each(segments, SegmentFile::finish_sync)
     }
 
     fn sync_each(&self, segments: &[Arc<SegmentFile>]) -> SyncResult {

@@ -131,6 +131,8 @@ impl Engine {
         identity: DiskIdentity,
         resume: Resume,
     ) -> Arc<Self> {
+        let dirty = DirtyFiles::new(fs.clone(), root, &options, tuning.syncfs);
+        let open_files = OpenFiles::new(options.open_segments_max, dirty.has_syncfs());
         Arc::new(Self {
             root: root.to_owned(),
             identity,
@@ -141,8 +143,8 @@ impl Engine {
             copies: CopyQueue::new(options.tail_budget_bytes, tuning.tail_bytes_per_log),
             wal: WalProgress::new(resume.position, resume.next_op - 1),
             wal_files: resume.wal_files,
-            dirty: DirtyFiles::new(fs.clone(), root, &options),
-            open_files: Arc::new(OpenFiles::new(options.open_segments_max)),
+            dirty,
+            open_files: Arc::new(open_files),
             removals: PendingRemovals::default(),
             making: Mutex::default(),
             stats: Stats::default(),

@@ -67,4 +67,7 @@ impl Default for DiskOptions {
 pub struct DiskTuning {
     /// Memory beyond the tail budget for each recently written log, so that its entries can be copied in long runs.
     pub tail_bytes_per_log: usize,
+    /// Sync many segments with one `syncfs(2)` where that is reliable. It also waits for other programs' writes to the
+    /// file system, and their errors fail the disk.
+    pub syncfs: bool,
 }

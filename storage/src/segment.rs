@@ -87,6 +87,8 @@ struct Handles {
     ledger_map: Option<Mapped>,
     /// [`OpenFiles`] has the segment in its queue.
     is_registered: bool,
+    /// The files were closed with unsynced writes. A sync through new descriptors could miss their loss.
+    was_closed_dirty: bool,
 }
 
 /// Snapshot transfers that need a segment's files.
@@ -361,8 +363,8 @@ impl SegmentFile {
             };
             let log = self.fs.open(&self.log_path, how)?;
             let ledger = self.fs.open(&self.ledger_path, how)?;
-            handles.log_allocated = log.len()?;
-            handles.ledger_allocated = ledger.len()?;
+            handles.log_allocated = handles.log_allocated.max(log.len()?);
+            handles.ledger_allocated = handles.ledger_allocated.max(ledger.len()?);
             handles.log = Some(log);
             handles.ledger = Some(ledger);
             handles.writable = true;
@@ -429,12 +431,40 @@ impl SegmentFile {
         Ok(fresh)
     }
 
-    /// Makes what was written durable. An error is final: see the head of `checkpoint`.
+    /// Starts to write back what a sync would have to, if the files are open.
+    pub fn start_writeback(&self) -> io::Result<()> {
+        let files = {
+            let handles = self.handles.lock();
+            handles.log.clone().zip(handles.ledger.clone())
+        };
+        let Some((log, ledger)) = files else {
+            return Ok(());
+        };
+        log.begin_sync(self.begun_bytes.load(Ordering::Relaxed)..self.written_bytes())?;
+        ledger.begin_sync(0..row_at(self.written_rows()))
+    }
+
+    pub fn needs_file_system_sync(&self) -> bool {
+        self.handles.lock().was_closed_dirty
+    }
+
+    /// The caller then syncs the file system, and calls [`Self::finish_sync`].
+    pub fn begin_file_system_sync(&self) {
+        let mut handles = self.handles.lock();
+        handles.was_closed_dirty = false;
+        self.dirty.swap(false, Ordering::AcqRel);
+    }
+
+    /// Makes what was written durable, unless it [needs a sync of the file system](Self::needs_file_system_sync). An error
+    /// is final: see the head of `checkpoint`.
     pub fn sync(&self) -> io::Result<()> {
         let (log, ledger) = {
             // Files without the mark may be closed: it goes only with the files in hand.
             let handles = self.handles.lock();
-            if self.is_dropped() || !self.dirty.swap(false, Ordering::AcqRel) {
+            if self.is_dropped()
+                || handles.was_closed_dirty
+                || !self.dirty.swap(false, Ordering::AcqRel)
+            {
                 return Ok(());
             }
             (handles.log.clone(), handles.ledger.clone())
@@ -450,8 +480,12 @@ impl SegmentFile {
             ));
         };
         log.sync_data()?;
-        self.check_synchronous_writes()?;
         ledger.sync_data()?;
+        self.finish_sync()
+    }
+
+    pub fn finish_sync(&self) -> io::Result<()> {
+        self.check_synchronous_writes()?;
         if self.trimmed.load(Ordering::Acquire) {
             self.let_go();
         }
@@ -468,14 +502,21 @@ impl SegmentFile {
         }
     }
 
-    /// Closes everything if nothing is waiting to be synced: a later error would go unseen otherwise.
+    /// Closes the files and maps, unless a writeback error could then go unseen.
     pub fn close_idle(&self) -> bool {
         let mut handles = self.handles.lock();
         // In this order: a write that ends in between has left the other mark.
-        if self.writing.load(Ordering::Acquire) || self.is_dirty() {
+        if self.writing.load(Ordering::Acquire)
+            || (self.is_dirty() && !self.open_files.closes_dirty)
+        {
             return false;
         }
-        *handles = Handles::default();
+        *handles = Handles {
+            was_closed_dirty: self.is_dirty(),
+            log_allocated: handles.log_allocated,
+            ledger_allocated: handles.ledger_allocated,
+            ..Handles::default()
+        };
         true
     }
 

@@ -1,6 +1,6 @@
 //! The file system as storage needs it: real, and one that loses power.
 //!
-//! Promise: nothing in this crate reaches a disk but through these two traits, so a simulated disk sees
+//! Promise: nothing in this crate reaches a disk but through these traits, so a simulated disk sees
 //! every write and every sync.
 //! Not here: what the bytes mean.
 
@@ -101,6 +101,20 @@ pub trait Vfs: Send + Sync + Debug {
     /// # Errors
     /// As `open(2)` and `flock(2)`.
     fn is_locked(&self, path: &Path) -> io::Result<bool>;
+    /// A handle that syncs everything in a directory and its subdirectories. `None` where that could miss a write or an
+    /// error.
+    fn open_file_system(&self, _dir: &Path) -> Option<Box<dyn FileSystemSync>> {
+        None
+    }
+}
+
+/// See [`Vfs::open_file_system`].
+pub trait FileSystemSync: Send + Sync + Debug {
+    /// Makes all files and directories durable, open or not.
+    ///
+    /// # Errors
+    /// As `syncfs(2)`: any writeback on the file system has failed since this handle was opened. An error is final.
+    fn sync(&self) -> io::Result<()>;
 }
 
 /// An open file. All positions are absolute: there is no cursor to share.

@@ -33,6 +33,7 @@ pub(super) async fn open_disk(
     let options = disk_options(&config.storage);
     let mut tuning = DiskTuning::default();
     tuning.tail_bytes_per_log = config.storage.tail_bytes_per_replica;
+    tuning.syncfs = config.storage.syncfs;
     let (begun, phase) = (Instant::now(), health.clone());
     let opening = tokio::task::spawn_blocking(move || {
         let said = Cell::new(begun);

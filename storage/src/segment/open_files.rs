@@ -1,7 +1,8 @@
 //! How many segments are open at once: maps and descriptors are finite, partitions are many.
 //!
 //! Promise: beyond the limit, the segment that was not used for longest is closed, unless it still has
-//! something to sync. Not here: opening, which segments do themselves when they are read or written.
+//! something to sync through its own descriptors.
+//! Not here: opening, which segments do themselves when they are read or written.
 
 use crate::mmap::MapCounter;
 use crate::segment::SegmentFile;
@@ -18,14 +19,17 @@ const MAPS_PER_SEGMENT: usize = 3;
 #[derive(Debug)]
 pub(crate) struct OpenFiles {
     limit: usize,
+    /// A sync of the file system is available, which also covers closed files.
+    pub closes_dirty: bool,
     pub maps: MapCounter,
     queue: Mutex<VecDeque<Weak<SegmentFile>>>,
 }
 
 impl OpenFiles {
-    pub fn new(limit: usize) -> Self {
+    pub fn new(limit: usize, closes_dirty: bool) -> Self {
         Self {
             limit,
+            closes_dirty,
             maps: MapCounter::default(),
             queue: Mutex::default(),
         }
@@ -40,8 +44,8 @@ impl OpenFiles {
     pub fn opened(&self, segment: &Arc<SegmentFile>) {
         let mut queue = self.queue.lock();
         queue.push_back(Arc::downgrade(segment));
-        // The first pass may only clear the marks of use. The copier syncs when half the limit is dirty, so closable
-        // segments are never rare.
+        // The first pass may only clear the marks of use. Closable segments are never rare: if dirty ones must stay
+        // open, the copier syncs when they reach half the limit.
         for _ in 0..2 * queue.len() {
             if queue.len() <= self.limit {
                 return;
@@ -104,7 +108,7 @@ mod tests {
             rows: 0,
             bytes: 0,
         };
-        let (fs, open_files) = (Arc::new(SimFs::new(1)), Arc::new(OpenFiles::new(10)));
+        let (fs, open_files) = (Arc::new(SimFs::new(1)), Arc::new(OpenFiles::new(10, false)));
         let segment = SegmentFile::new(fs, open_files, Path::new("/data"), KEY, origin);
         let over = AtomicBool::new(false);
         let outcome = std::thread::scope(|scope| {
@@ -116,7 +120,9 @@ mod tests {
             let mut rounds = 0..20_000;
             let outcome = rounds.try_for_each(|index| -> io::Result<()> {
                 segment.write(&[copy(&segment, index)])?;
-                segment.sync()
+                segment.sync()?;
+                assert!(!segment.needs_file_system_sync());
+                Ok(())
             });
             over.store(true, Ordering::Relaxed);
             outcome

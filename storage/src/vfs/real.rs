@@ -1,9 +1,10 @@
 //! The operating system's file system.
 
-use super::{Mapped, Open, Vfs, VfsFile, is_shortage};
+use super::{FileSystemSync, Mapped, Open, Vfs, VfsFile, is_shortage};
 use crate::mmap::begin_sync;
 use rustix::fs::{
-    Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, statvfs,
+    Advice, FallocateFlags, FlockOperation, OFlags, fadvise, fallocate, flock, fstatfs, statvfs,
+    syncfs,
 };
 use rustix::io::{ReadWriteFlags, pwritev2};
 use std::any::Any;
@@ -11,7 +12,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -54,6 +55,23 @@ fn open(path: &Path, how: Open) -> io::Result<File> {
         options.custom_flags((OFlags::DIRECT | DSYNC).bits() as i32);
     }
     options.open(path)
+}
+
+/// `syncfs` reports failed writeback since Linux 5.8, but a failed journal commit or cache flush only since 5.17.
+fn syncfs_reports_errors(kernel_release: &str) -> bool {
+    let mut numbers = kernel_release
+        .split(['.', '-'])
+        .map_while(|part| part.parse::<u32>().ok());
+    numbers.next().zip(numbers.next()) >= Some((5, 17))
+}
+
+impl FileSystemSync for RealFile {
+    fn sync(&self) -> io::Result<()> {
+        syncfs(&self.0).map_err(|error| of_sync(error.into()))?;
+        // Without a journal, `syncfs` writes ext4's last metadata after the cache flush. It also succeeds on a file system
+        // that an error has made read-only.
+        self.0.sync_all().map_err(of_sync)
+    }
 }
 
 impl Vfs for RealFs {
@@ -117,6 +135,19 @@ impl Vfs for RealFs {
             .open(path)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
+    }
+
+    fn open_file_system(&self, dir: &Path) -> Option<Box<dyn FileSystemSync>> {
+        const EXT4_AND_XFS: [rustix::fs::FsWord; 2] = [0xef53, 0x5846_5342];
+        let file = File::open(dir).ok()?;
+        let device = file.metadata().ok()?.dev();
+        // A subdirectory may be a mount point, or a link to another file system.
+        let is_inside =
+            |name: &String| fs::metadata(dir.join(name)).is_ok_and(|m| m.dev() == device);
+        let is_reliable = EXT4_AND_XFS.contains(&fstatfs(&file).ok()?.f_type)
+            && syncfs_reports_errors(rustix::system::uname().release().to_str().ok()?)
+            && self.read_dir(dir).ok()?.iter().all(is_inside);
+        is_reliable.then(|| Box::new(RealFile(file)) as _)
     }
 
     fn is_locked(&self, path: &Path) -> io::Result<bool> {
@@ -289,6 +320,18 @@ mod tests {
         assert!(!is_shortage(&fails(NO_SPACE, 9_000)), "it has gone on");
         let unsupported = fails(rustix::io::Errno::OPNOTSUPP.raw_os_error(), 0);
         assert_eq!(unsupported.kind(), io::ErrorKind::Unsupported);
+    }
+
+    #[test]
+    fn syncfs_is_used_only_where_it_misses_nothing() {
+        let releases = ["", "4.18.0-553", "5.8.0", "5.17-rc8", "6.1.0-18-amd64"];
+        assert_eq!(
+            releases.map(syncfs_reports_errors),
+            [false, false, false, true, true]
+        );
+        let dir = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("/proc", dir.path().join("elsewhere")).unwrap();
+        assert!(RealFs.open_file_system(dir.path()).is_none());
     }
 
     #[test]

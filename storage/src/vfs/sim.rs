@@ -9,7 +9,7 @@
 mod file;
 mod room;
 
-use super::{Open, Vfs, VfsFile};
+use super::{FileSystemSync, Open, Vfs, VfsFile};
 use file::SimFile;
 use parking_lot::{Mutex, MutexGuard};
 use std::any::Any;
@@ -55,6 +55,17 @@ struct Inode {
     pending: Vec<Pending>,
 }
 
+impl Inode {
+    fn flush(&mut self) {
+        for change in std::mem::take(&mut self.pending) {
+            match change {
+                Pending::Write { pos, bytes } => put(&mut self.durable, pos, &bytes),
+                Pending::Len(len) => resize(&mut self.durable, len),
+            }
+        }
+    }
+}
+
 #[derive(Debug)]
 enum Pending {
     Write { pos: usize, bytes: Vec<u8> },
@@ -91,6 +102,8 @@ struct Disk {
     syncs_whole_files: bool,
     reserves_nothing: bool,
     counts: IoCounts,
+    /// Writes were lost, and no sync of the file system has reported it.
+    has_writeback_error: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -98,6 +111,7 @@ pub(crate) struct IoCounts {
     pub buffered_writes: usize,
     pub written_bytes: usize,
     pub file_syncs: usize,
+    pub file_system_syncs: usize,
 }
 
 /// The simulated file system. Clones share the disk.
@@ -178,6 +192,17 @@ impl SimFs {
     #[cfg(test)]
     pub(crate) fn counts(&self) -> IoCounts {
         self.disk.lock().counts
+    }
+
+    /// Background writeback loses the unsynced writes of all files. As for files that were closed and evicted, only a sync
+    /// of the file system reports it.
+    #[cfg(test)]
+    pub(crate) fn fail_writeback(&self) {
+        let mut disk = self.disk.lock();
+        disk.inodes
+            .values_mut()
+            .for_each(|file| file.pending.clear());
+        disk.has_writeback_error = true;
     }
 
     /// The disk hangs as long as this is held.
@@ -358,12 +383,31 @@ impl Disk {
             file.pending.clear();
             return Err(io::Error::from_raw_os_error(EIO));
         }
-        for change in std::mem::take(&mut file.pending) {
-            match change {
-                Pending::Write { pos, bytes } => put(&mut file.durable, pos, &bytes),
-                Pending::Len(len) => resize(&mut file.durable, len),
-            }
+        file.flush();
+        Ok(())
+    }
+
+    /// If it fails, some files lose their unsynced writes for good.
+    fn sync_file_system(&mut self) -> io::Result<()> {
+        if self.operation()? {
+            return Err(power_is_off());
         }
+        self.syncs += 1;
+        self.counts.file_system_syncs += 1;
+        let fails = self.sync_error_at == Some(self.syncs);
+        let mut inodes = std::mem::take(&mut self.inodes);
+        for file in inodes.values_mut() {
+            if fails && self.coin() {
+                file.pending.clear();
+            }
+            file.flush();
+        }
+        self.inodes = inodes;
+        if std::mem::take(&mut self.has_writeback_error) || fails {
+            return Err(io::Error::from_raw_os_error(EIO));
+        }
+        self.changes.clear();
+        self.durable_names = self.names.clone();
         Ok(())
     }
 
@@ -444,6 +488,7 @@ impl Disk {
         self.locks.clear();
         (self.power_at, self.sync_error_at, self.off) = (None, None, false);
         self.descriptors_gone = false;
+        self.has_writeback_error = false;
         self.boot += 1;
     }
 
@@ -532,6 +577,12 @@ fn sectors(pos: usize, len: usize) -> impl Iterator<Item = std::ops::Range<usize
         start = piece.end;
         Some(piece)
     })
+}
+
+impl FileSystemSync for SimFs {
+    fn sync(&self) -> io::Result<()> {
+        self.of_process()?.sync_file_system()
+    }
 }
 
 impl Vfs for SimFs {
@@ -692,6 +743,11 @@ impl Vfs for SimFs {
             path: path.to_owned(),
             boot: disk.boot,
         }))
+    }
+
+    fn open_file_system(&self, _dir: &Path) -> Option<Box<dyn FileSystemSync>> {
+        self.of_process().ok()?.descriptor().ok()?;
+        Some(Box::new(self.process()))
     }
 
     fn is_locked(&self, path: &Path) -> io::Result<bool> {

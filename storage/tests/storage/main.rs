@@ -19,4 +19,5 @@ mod placed;
 mod recovery;
 mod repeated_power_cuts;
 mod restart;
+mod syncfs;
 mod tail_cache;

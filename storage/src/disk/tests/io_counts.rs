@@ -4,7 +4,7 @@ use super::*;
 
 /// A broker with 10,000 partitions, 20,000 descriptors and default budgets, at a scale of 1 to 40.
 #[test]
-fn many_logs_are_written_in_long_runs() {
+fn many_logs_are_written_in_long_runs_and_synced_together() {
     const LOGS: usize = 250;
     /// They fill a quarter of the WAL's budget, which starts a checkpoint.
     const BATCHES: usize = 24 * LOGS;
@@ -17,6 +17,7 @@ fn many_logs_are_written_in_long_runs() {
     };
     let tuning = DiskTuning {
         tail_bytes_per_log: 24 << 10,
+        syncfs: true,
     };
     let fs = SimFs::new(1);
     let disk = Disk::open_tuned(
@@ -40,7 +41,15 @@ fn many_logs_are_written_in_long_runs() {
         disk.stats().copied_bytes > 0,
         "the memory limit was reached"
     );
+    let syncs = || {
+        (
+            fs.counts().file_syncs - before.file_syncs,
+            fs.counts().file_system_syncs,
+        )
+    };
+    assert_eq!(syncs(), (0, 0));
     disk.checkpoint().unwrap();
+    assert_eq!(syncs(), (1, 1), "the checkpoint's file, and all others");
     let writes = fs.counts().buffered_writes - before.buffered_writes;
     assert!(writes * 100 < BATCHES * 15, "{writes} writes");
     drop(disk);
@@ -50,4 +59,39 @@ fn many_logs_are_written_in_long_runs() {
         let entries = log_of(&disk, partition).entries(0, 99, usize::MAX).unwrap();
         assert!(entries.iter().map(|entry| entry.body[0]).eq(0..24));
     }
+}
+
+#[test]
+fn a_write_lost_while_its_segment_was_closed_fails_the_checkpoint() {
+    let fs = SimFs::new(1);
+    let options = DiskOptions {
+        open_segments_max: 1,
+        ..options()
+    };
+    let tuning = DiskTuning {
+        syncfs: true,
+        ..DiskTuning::default()
+    };
+    let disk = Disk::open_tuned(
+        Arc::new(fs.clone()),
+        "/data".as_ref(),
+        options,
+        tuning,
+        &|_| {},
+    )
+    .unwrap();
+    let log = log_of(&disk, 0);
+    append(&log, 100);
+    disk.pump();
+    assert!(log.0.state.lock().segments[0].file.close_idle());
+    fs.fail_writeback();
+    append(&log, 100);
+    disk.pump();
+    assert!(disk.checkpoint().is_err() && disk.space().poisoned.is_some());
+    assert!(disk.checkpoint().is_err());
+    assert_eq!(fs.counts().file_system_syncs, 1, "it is not retried");
+    drop(disk);
+    fs.reboot();
+    let disk = open(&fs, super::options());
+    assert_eq!(log_of(&disk, 0).entries(0, 9, 999).unwrap().len(), 2);
 }

@@ -37,6 +37,11 @@ settings! {
     /// segments.
     write_once: bool = true;
 
+    /// Checkpoints flush many segments with one `syncfs` call (ext4 or XFS, Linux 5.17 or later). Turn
+    /// it off if other programs write heavily to the same file system: the call waits for their
+    /// writes, and their I/O errors stop the broker.
+    syncfs: bool = true;
+
     /// Interval between checks for segments past their retention.
     retention_check_interval_ms: u64 = 300_000, range 100..=YEAR_MS,
         alias "log.retention.check.interval.ms", dynamic
