@@ -1,7 +1,7 @@
 //! The WAL bypass: large appends are written to their segments by a pool of threads, beside the group commit.
 //!
-//! Such an append waits in its log's [`Backlog`] instead of the commit queue, so other logs' groups overtake it. It enters
-//! the queue, and gets its operation numbers, once its payload is durable in the segment or must go through the WAL after all.
+//! Such an append, like any of a heavy log, waits in its log's [`Backlog`] instead of the commit queue, so light logs overtake
+//! it. It enters the queue, and gets its operation numbers, once its payload is durable in the segment or has its turn in the WAL.
 //!
 //! - An entry is marked as placed only after its payload is durable, so a payload that does not match its entry is corruption.
 //! - An extent is written only while all earlier operations of its log are durable. The WAL then has the partial block that
@@ -16,12 +16,12 @@ mod extent;
 pub(crate) mod queue;
 #[cfg(test)]
 mod tests;
-pub(crate) mod window;
 
 use crate::commit_queue::Staged;
 use crate::engine::Engine;
 use crate::log::inner::LogInner;
 use crate::log::state::{State, TailEntry};
+use crate::scheduler::window::WriteWindow;
 use crate::vfs::is_shortage;
 use backlog::Route;
 use bytes::Bytes;
@@ -29,14 +29,14 @@ use extent::Extent;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use window::WriteWindow;
 
-/// Queues an append of `bytes` of payload: for the next group, or in the backlog if it may become part of an extent.
+/// Queues an append of `bytes` of payload: for the next group, or in the backlog if its log is heavy or it may become
+/// part of an extent.
 pub(crate) fn enqueue(log: &Arc<LogInner>, state: &mut State, staged: Vec<Staged>, bytes: u64) {
     let engine = &log.engine;
     let is_idle = is_durable(engine, state);
     let is_large = state.backlog.count_bytes(bytes, is_idle) >= engine.options.placed_bytes_min;
-    if state.backlog.is_empty() && !(is_large && engine.places()) {
+    if state.backlog.is_empty() && !(is_large && engine.places()) && !log.is_heavy() {
         return state.number(engine.queue.push(staged));
     }
     state.unsaved = true;
@@ -64,39 +64,58 @@ fn is_durable(engine: &Engine, state: &State) -> bool {
     state.last_op <= engine.wal.durable_op()
 }
 
-/// Decides for each waiting log whether its next entries go through the WAL or to a writer. Only the committer calls it,
-/// before each group.
+/// Decides for each waiting log whether its next entries go through the WAL or to a writer. The logs share the group's
+/// quota, and those that get nothing of it come first the next time. Only the committer calls it, before each group.
 pub(crate) fn dispatch(engine: &Engine, may_bypass: bool, window: WriteWindow) {
-    for log in engine.bypass.take_waiting(window) {
+    let waiting = engine.bypass.take_waiting();
+    if waiting.is_empty() {
+        return;
+    }
+    let (mut quota, mut served) = (engine.scheduler.group_quota(), Vec::new());
+    for (at, log) in waiting.iter().enumerate() {
         let mut state = log.state.lock();
+        let (share, mut taken) = (quota.div_ceil(waiting.len() - at), 0);
         loop {
-            match state.backlog.route(&engine.options, window) {
+            let (count, is_extent) = match state.backlog.route(&engine.options, window) {
                 None => break state.backlog.is_listed = false,
                 Some(Route::Extent(_)) if may_bypass => {
                     let is_ready = is_durable(engine, &state);
-                    break list(&log, &mut state, is_ready);
+                    break list(log, &mut state, is_ready);
                 }
-                // This makes the disk busy, so the rest is decided after the group.
-                Some(Route::Extent(count)) => {
-                    log.release(&mut state, count);
-                    break list(&log, &mut state, false);
-                }
-                Some(Route::Wal(count)) => log.release(&mut state, count),
+                Some(_) if share == 0 => break list(log, &mut state, false),
+                Some(_) if taken >= share => break served.push(log),
+                Some(Route::Extent(count)) => (count, true),
+                Some(Route::Wal(count)) => (count, false),
+            };
+            let (count, bytes) = state.backlog.prefix(count, share - taken);
+            log.release(&mut state, count);
+            taken += bytes;
+            // This makes the disk busy, so the rest is decided after the group.
+            if is_extent && engine.places() {
+                break served.push(log);
             }
         }
+        quota = quota.saturating_sub(taken);
+    }
+    for log in served {
+        list(log, &mut log.state.lock(), false);
     }
 }
 
-/// Writes the next extent that is ready. False if there is none, or the window is full.
-pub(crate) fn write_next(engine: &Engine) -> bool {
-    let Some(log) = take_ready(engine) else {
-        return false;
-    };
+/// Writes the next extent that is ready, once the window admits it, and returns its size.
+pub(crate) fn write_next(engine: &Engine) -> Option<u64> {
+    let log = take_ready(engine)?;
+    // The committer may need `extent_write`, so the wait comes first. The backlog can change meanwhile.
+    let expected = begin_write(&log).map_or(0, |extent| extent.bytes());
+    let mut permit = engine.scheduler.admit_write(expected);
     let writing = log.extent_write.lock();
-    let written = begin_write(&log).map(|extent| (write_extent(&extent, &log), extent));
-    drop(writing);
+    let extent = begin_write(&log);
+    let bytes = extent.as_ref().map_or(0, Extent::bytes);
+    permit.resize(bytes);
+    let written = extent.map(|extent| (write_extent(&extent, &log), extent));
+    drop((writing, permit));
     end_write(&log, written);
-    true
+    Some(bytes)
 }
 
 fn take_ready(engine: &Engine) -> Option<Arc<LogInner>> {
@@ -105,7 +124,7 @@ fn take_ready(engine: &Engine) -> Option<Arc<LogInner>> {
 
 /// `None` if another operation has emptied the backlog since the log became ready.
 fn begin_write(log: &LogInner) -> Option<Extent> {
-    let window = log.engine.bypass.window();
+    let window = log.engine.scheduler.window();
     let state = log.state.lock();
     match state.backlog.route(&log.engine.options, window)? {
         Route::Extent(count) if is_durable(&log.engine, &state) => state.backlog.extent(count),

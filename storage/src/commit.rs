@@ -5,11 +5,11 @@
 //! Large appends reach the queue only after their payloads are in their segments (see `bypass`).
 //! Not here: files (see `wal`), bytes (see `wal::group`), what goes to segments afterwards (see `copier`).
 
-use crate::bypass::window::{WRITERS_MAX, WalWrite, WindowController, WriteWindow};
 use crate::commit_queue::{CLOSED, Staged, fail};
 use crate::copy_queue::Job;
 use crate::engine::{Engine, Step};
 use crate::health::DiskWorker;
+use crate::scheduler::window::{WRITERS_MAX, WalWrite};
 use crate::segment::Copy;
 use crate::vfs::is_shortage;
 use crate::wal::Aligned;
@@ -35,7 +35,6 @@ pub(crate) struct Committer {
     pace: Pace,
     /// Since when extents have been in flight without a group. That time counts towards the next group's.
     bypassing_since: Option<Instant>,
-    window: WindowController,
 }
 
 /// Whether the disk is busy: then writing less gains time, and waiting for one more sync costs none. On a disk that syncs at
@@ -72,7 +71,6 @@ impl Committer {
             held: None,
             pace: Pace::default(),
             bypassing_since: None,
-            window: WindowController::default(),
         }
     }
 
@@ -82,13 +80,13 @@ impl Committer {
             self.abandon(&engine.status.poison_reason().unwrap_or_default());
             return Step::Idle;
         }
-        self.dispatch_backlogs(engine);
+        let dispatched = self.dispatch_backlogs(engine);
         let (first_op, staged) = match self.held.take() {
             Some(held) => held,
             None => engine.queue.take(self.group_bytes_max),
         };
         if staged.is_empty() {
-            return Step::Idle;
+            return dispatched;
         }
         let began = self.bypassing_since.take().unwrap_or_else(Instant::now);
         let mut bytes = 0;
@@ -120,12 +118,14 @@ impl Committer {
         Step::Moved
     }
 
-    fn dispatch_backlogs(&mut self, engine: &Engine) {
+    /// Without threads, it also writes one window of extents.
+    fn dispatch_backlogs(&mut self, engine: &Engine) -> Step {
+        let (window, mut step) = (engine.scheduler.window(), Step::Idle);
         let is_bypassing = || engine.bypass.active_extents() > 0;
         match engine.options.pump {
             Pump::Threads => {
                 let is_busy = self.pace.is_busy || is_bypassing();
-                bypass::dispatch(engine, engine.places() && is_busy, self.window.window());
+                bypass::dispatch(engine, engine.places() && is_busy, window);
                 if is_bypassing() {
                     self.bypassing_since.get_or_insert_with(Instant::now);
                 }
@@ -133,17 +133,24 @@ impl Committer {
             // Without a clock or threads, so that a simulation can be repeated.
             Pump::Manual => {
                 let is_busy = !self.wal.sequence.is_multiple_of(3);
-                bypass::dispatch(engine, engine.places() && is_busy, WriteWindow::default());
-                while bypass::write_next(engine) {}
+                bypass::dispatch(engine, engine.places() && is_busy, window);
+                let mut written = 0;
+                while written <= window.bytes() / 2
+                    && let Some(bytes) = bypass::write_next(engine)
+                {
+                    (written, step) = (written + bytes, Step::Moved);
+                }
             }
         }
+        step
     }
 
     fn write(&mut self, engine: &Engine, first_op: u64, staged: Vec<Staged>, len: usize) {
         let buffer = self.buffer.get(len.min(self.group_bytes_max));
         let operations = staged.iter().map(|s| (s.log.key, &s.operation));
         let (seed, sequence) = (self.wal.seed(), self.wal.sequence);
-        let beside_extents = engine.bypass.active_extents() > 0;
+        let beside_bulk =
+            engine.bypass.active_extents() > 0 || engine.scheduler.has_bulk_in_flight();
         let mut took = Duration::ZERO;
         let write = |piece: &[u8]| {
             let began = Instant::now();
@@ -165,13 +172,15 @@ impl Committer {
         self.wal.end_group();
         let payload: usize = staged.iter().map(|s| s.operation.payload_len()).sum();
         let count = staged.len() as u64;
-        let has_payload = |s: &Staged| matches!(s.operation, Operation::Entry { placed: None, .. });
-        self.window.record(&WalWrite {
-            ended: Instant::now(),
+        let is_light = |s: &&Staged| {
+            matches!(s.operation, Operation::Entry { placed: None, .. }) && !s.log.is_heavy()
+        };
+        let light = staged.iter().filter(is_light);
+        engine.scheduler.record(&WalWrite {
             took,
             bytes: len,
-            has_payload: staged.iter().any(has_payload),
-            beside_extents,
+            light_bytes: light.map(|s| s.operation.weight()).sum(),
+            beside_bulk,
         });
         engine.stats.synced(took, count, payload as u64, len as u64);
         engine
@@ -285,7 +294,7 @@ pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
             while writers < WRITERS_MAX && writers < engine.bypass.active_extents() {
                 let writer = std::thread::Builder::new().name("logd-writer".into());
                 if writer.spawn_scoped(scope, || bypass::run(engine)).is_err() {
-                    while writers == 0 && bypass::write_next(engine) {}
+                    while writers == 0 && bypass::write_next(engine).is_some() {}
                     break;
                 }
                 writers += 1;

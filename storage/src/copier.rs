@@ -190,6 +190,13 @@ fn write(engine: &Engine, run: &LogRun) -> io::Result<()> {
     let written = if segment.is_dropped() {
         None
     } else {
+        // On a saturated disk, light logs gain more from the memory that this frees.
+        if !engine.budget.is_saturated() {
+            let end = run.copies.last().map_or(0, |c| c.row.end_position());
+            engine
+                .scheduler
+                .admit_writeback(segment.writeback_bytes(end));
+        }
         write_or_fence(&segment, run)?
     };
     if let Some(written) = written {

@@ -1,6 +1,7 @@
 //! The segments and directories that were written since their last sync. A failed sync is never retried.
 
 use crate::error::CheckpointError;
+use crate::scheduler::DiskScheduler;
 use crate::segment::SegmentFile;
 use crate::vfs::{FileSystemSync, Vfs, is_shortage};
 use crate::{DiskOptions, LogKey, Pump};
@@ -69,39 +70,52 @@ impl DirtyFiles {
     }
 
     /// Makes everything durable that was added before the call. Calls `poison` if an error is final.
-    pub fn sync(&self, poison: impl FnOnce(String)) -> Result<(), CheckpointError> {
+    pub fn sync(
+        &self,
+        scheduler: &DiskScheduler,
+        poison: impl FnOnce(String),
+    ) -> Result<(), CheckpointError> {
         let mut failure = self.failure.lock();
         if let Some(reason) = failure.clone() {
             return Err(CheckpointError::Poisoned(reason));
         }
         let segments = std::mem::take(&mut *self.segments.lock());
         let dirs = std::mem::take(&mut *self.dirs.lock());
-        self.sync_files(&segments, &dirs).map_err(|(path, source)| {
-            if is_shortage(&source) {
-                // A directory could not be opened, so it was not synced either.
-                self.dirs.lock().extend(dirs);
-            } else {
-                let reason = format!("syncing {}: {source}", path.display());
-                *failure = Some(reason.clone());
-                poison(reason);
-            }
-            CheckpointError::Io {
-                what: "sync",
-                path,
-                source,
-            }
-        })
+        self.sync_files(scheduler, &segments, &dirs)
+            .map_err(|(path, source)| {
+                if is_shortage(&source) {
+                    // A directory could not be opened, so it was not synced either.
+                    self.dirs.lock().extend(dirs);
+                } else {
+                    let reason = format!("syncing {}: {source}", path.display());
+                    *failure = Some(reason.clone());
+                    poison(reason);
+                }
+                CheckpointError::Io {
+                    what: "sync",
+                    path,
+                    source,
+                }
+            })
     }
 
-    fn sync_files(&self, segments: &[Arc<SegmentFile>], dirs: &BTreeSet<LogKey>) -> SyncResult {
+    fn sync_files(
+        &self,
+        scheduler: &DiskScheduler,
+        segments: &[Arc<SegmentFile>],
+        dirs: &BTreeSet<LogKey>,
+    ) -> SyncResult {
         let needs_syncfs = || {
             let is_needed = segments.len() >= SYNCFS_SEGMENTS_MIN
                 || segments.iter().any(|s| s.needs_file_system_sync());
             self.file_system.as_ref().filter(|_| is_needed)
         };
         let mut file_system = needs_syncfs();
+        if file_system.is_none() || scheduler.protects() {
+            let admit = |bytes| scheduler.admit_writeback(bytes);
+            for_each(segments, |segment| segment.start_writeback(admit))?;
+        }
         if file_system.is_none() {
-            for_each(segments, SegmentFile::start_writeback)?;
             self.sync_each(segments)?;
             // A segment may have been closed before its turn.
             file_system = needs_syncfs();

@@ -12,6 +12,7 @@ use crate::error::CheckpointError;
 use crate::health::{DiskStatus, DiskWorker, PendingRemovals};
 use crate::identity::FORMAT_FILE;
 use crate::log::inner::LogInner;
+use crate::scheduler::DiskScheduler;
 use crate::segment::open_files::OpenFiles;
 use crate::segment::{Origin, SegmentFile};
 use crate::signal::{ProgressSignal, WakeSignal};
@@ -27,7 +28,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tracing::{error, warn};
 
 /// Waiters look again after this long even if nobody wakes them: a lost wake-up costs no more than
@@ -47,6 +48,7 @@ pub(crate) struct Engine {
     pub identity: DiskIdentity,
     pub status: DiskStatus,
     pub budget: WriteBudget,
+    pub scheduler: DiskScheduler,
     pub queue: CommitQueue,
     pub bypass: BypassQueue<LogInner>,
     pub copies: CopyQueue,
@@ -64,7 +66,6 @@ pub(crate) struct Engine {
     /// A WAL file is to be prepared, or a checkpoint is due.
     pub maintenance: WakeSignal,
     next_segment: AtomicU64,
-    opened: Instant,
     /// Large writes go straight to their segments.
     placing: AtomicBool,
     /// `placed_bytes` of the statistics at the last checkpoint.
@@ -153,20 +154,12 @@ impl Engine {
             maintenance: WakeSignal::default(),
             // The start's number makes it unique for ever without being written anywhere.
             next_segment: AtomicU64::new(identity.start << 32),
-            opened: Instant::now(),
+            scheduler: DiskScheduler::new(options.pump),
             placing: AtomicBool::new(false),
             placed_before: AtomicU64::new(0),
             fs,
             options,
         })
-    }
-
-    /// Without threads, each WAL group counts as a millisecond, so that a simulation can be repeated.
-    pub fn uptime(&self) -> Duration {
-        match self.options.pump {
-            Pump::Threads => self.opened.elapsed(),
-            Pump::Manual => Duration::from_millis(self.stats.groups.load(Ordering::Relaxed)),
-        }
     }
 
     pub fn log_dir(&self, key: LogKey) -> PathBuf {
@@ -213,7 +206,9 @@ impl Engine {
     pub fn sync_segments(&self) -> Result<(), CheckpointError> {
         match self.status.poison_reason() {
             Some(reason) => Err(CheckpointError::Poisoned(reason)),
-            None => self.dirty.sync(|reason| self.poison(reason)),
+            None => self
+                .dirty
+                .sync(&self.scheduler, |reason| self.poison(reason)),
         }
     }
 

@@ -46,6 +46,7 @@ mod options;
 mod recovery;
 pub mod retention;
 mod room;
+mod scheduler;
 mod segment;
 mod signal;
 mod staged;

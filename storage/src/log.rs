@@ -253,7 +253,7 @@ impl Log {
         check_entries(&state, &entries)?;
         let (staged, sealed) = self.0.stage_entries(&mut state, entries, checksums, done);
         engine.budget.charge(bytes);
-        self.0.append_rate.record(bytes, || engine.uptime());
+        self.0.append_rate.record(bytes, || engine.scheduler.now());
         bypass::enqueue(&self.0, &mut state, staged, bytes as u64);
         drop(state);
         engine.copies.push(sealed);

@@ -303,6 +303,12 @@ impl SegmentFile {
         log.begin_sync(range)
     }
 
+    /// The bytes whose writeback a write up to `end` will start.
+    pub fn writeback_bytes(&self, end: u64) -> u64 {
+        to_begin(self.begun_bytes.load(Ordering::Relaxed), end)
+            .map_or(0, |range| range.end - range.start)
+    }
+
     /// What is not in the `.log` yet. Payloads that an earlier run placed have no bytes here.
     fn write_payloads(&self, log: &dyn VfsFile, copies: &[Copy]) -> io::Result<()> {
         let stored = self.stored_bytes.load(Ordering::Relaxed);
@@ -431,8 +437,8 @@ impl SegmentFile {
         Ok(fresh)
     }
 
-    /// Starts to write back what a sync would have to, if the files are open.
-    pub fn start_writeback(&self) -> io::Result<()> {
+    /// Starts to write back what a sync would have to, if the files are open. Calls `admit` with about that size first.
+    pub fn start_writeback(&self, admit: impl FnOnce(u64)) -> io::Result<()> {
         let files = {
             let handles = self.handles.lock();
             handles.log.clone().zip(handles.ledger.clone())
@@ -440,7 +446,12 @@ impl SegmentFile {
         let Some((log, ledger)) = files else {
             return Ok(());
         };
-        log.begin_sync(self.begun_bytes.load(Ordering::Relaxed)..self.written_bytes())?;
+        let (begun, written) = (
+            self.begun_bytes.load(Ordering::Relaxed),
+            self.written_bytes(),
+        );
+        admit(written.saturating_sub(begun) + 2 * BLOCK_BYTES as u64);
+        log.begin_sync(begun..written)?;
         ledger.begin_sync(0..row_at(self.written_rows()))
     }
 

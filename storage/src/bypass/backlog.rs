@@ -1,8 +1,8 @@
 //! A log's appends that are readable but not yet in the commit queue.
 
 use super::extent::Extent;
-use super::window::WriteWindow;
 use crate::DiskOptions;
+use crate::scheduler::window::WriteWindow;
 use crate::segment::ledger::Row;
 use crate::staged::StagedOperation;
 use crate::wal::group::{DESCRIPTOR_BYTES, Operation};
@@ -123,6 +123,18 @@ impl Backlog {
         }
         let first_end = self.staged.iter().position(|s| !s.shares_group_with_next)?;
         Some(Route::Wal(extent_count.max(first_end + 1)))
+    }
+
+    /// The operations and bytes of the first whole appends that reach `bytes_min`, among the first `count_max` operations.
+    pub(super) fn prefix(&self, count_max: usize, bytes_min: usize) -> (usize, usize) {
+        let (mut count, mut bytes) = (0, 0);
+        for staged in self.staged.range(..count_max) {
+            (count, bytes) = (count + 1, bytes + staged.operation.weight());
+            if bytes >= bytes_min && !staged.shares_group_with_next {
+                break;
+            }
+        }
+        (count, bytes)
     }
 
     pub(super) fn extent(&self, operations: usize) -> Option<Extent> {

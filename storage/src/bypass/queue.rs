@@ -1,6 +1,5 @@
 //! The logs that have a backlog. Each waits for the committer's decision, is ready for a writer, or is being written.
 
-use super::window::WriteWindow;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,14 +18,7 @@ struct BypassLists<L> {
     ready: VecDeque<Arc<L>>,
     /// Oldest first, beside the number of the next operation when the write began.
     writing: Vec<(Arc<L>, u64)>,
-    window: WriteWindow,
     is_closed: bool,
-}
-
-impl<L> BypassLists<L> {
-    fn can_start(&self) -> bool {
-        !self.ready.is_empty() && self.writing.len() < self.window.extents()
-    }
 }
 
 impl<L> BypassQueue<L> {
@@ -36,7 +28,6 @@ impl<L> BypassQueue<L> {
                 waiting: Vec::new(),
                 ready: VecDeque::new(),
                 writing: Vec::new(),
-                window: WriteWindow::default(),
                 is_closed: false,
             }),
             can_start: Condvar::new(),
@@ -61,10 +52,6 @@ impl<L> BypassQueue<L> {
         self.lists.lock().writing.first().map(|(_, op)| *op)
     }
 
-    pub(super) fn window(&self) -> WriteWindow {
-        self.lists.lock().window
-    }
-
     /// Lists a log as ready or waiting, which ends its write if it had one. False if the queue is closed.
     pub(super) fn push(&self, log: &Arc<L>, is_ready: bool) -> bool {
         let mut lists = self.lists.lock();
@@ -74,30 +61,23 @@ impl<L> BypassQueue<L> {
         }
         if is_ready {
             lists.ready.push_back(log.clone());
-            if lists.can_start() {
-                self.can_start.notify_one();
-            }
+            self.can_start.notify_one();
         } else {
             lists.waiting.push(log.clone());
         }
         true
     }
 
-    /// Sets the window, and hands the waiting logs to the committer.
-    pub(super) fn take_waiting(&self, window: WriteWindow) -> Vec<Arc<L>> {
+    /// Hands the waiting logs to the committer.
+    pub(super) fn take_waiting(&self) -> Vec<Arc<L>> {
         self.has_news.store(false, Ordering::Release);
-        let mut lists = self.lists.lock();
-        lists.window = window;
-        if lists.can_start() {
-            self.can_start.notify_one();
-        }
-        std::mem::take(&mut lists.waiting)
+        std::mem::take(&mut self.lists.lock().waiting)
     }
 
-    /// Hands the next ready log to a writer, unless the window is full.
+    /// Hands the next ready log to a writer.
     pub(super) fn take_ready(&self, next_op: u64) -> Option<Arc<L>> {
         let mut lists = self.lists.lock();
-        let log = lists.can_start().then(|| lists.ready.pop_front())??;
+        let log = lists.ready.pop_front()?;
         lists.writing.push((log.clone(), next_op));
         Some(log)
     }
@@ -105,7 +85,7 @@ impl<L> BypassQueue<L> {
     /// Sleeps until an extent can start. False if the queue is closed.
     pub(super) fn wait_ready(&self) -> bool {
         let mut lists = self.lists.lock();
-        let is_idle = |lists: &mut BypassLists<L>| !lists.can_start() && !lists.is_closed;
+        let is_idle = |lists: &mut BypassLists<L>| lists.ready.is_empty() && !lists.is_closed;
         self.can_start.wait_while(&mut lists, is_idle);
         !lists.is_closed
     }

@@ -175,6 +175,7 @@ impl Outgoing {
         }
         let to = length.min(from.saturating_add(bytes_max.max(1)));
         let map = self.log.0.noted(map)?;
+        let _permit = self.log.0.engine.scheduler.admit_read((to - from) as u64);
         self.log.0.noted(load(path, &map, from..to))?;
         Ok(map.slice(from..to))
     }

@@ -48,7 +48,7 @@ impl LogInner {
     }
 
     pub fn is_heavy(&self) -> bool {
-        self.append_rate.is_heavy(|| self.engine.uptime())
+        self.append_rate.is_heavy(|| self.engine.scheduler.now())
     }
 
     pub fn wants_page_cache(&self) -> bool {

@@ -114,6 +114,8 @@ impl NewFiles {
         let block = BLOCK_BYTES as u64;
         // The last block still grows, and would be written twice.
         let whole = written.start / block * block..written.end / block * block;
+        let scheduler = &self.log_of.0.engine.scheduler;
+        scheduler.admit_writeback(whole.end - whole.start);
         let begun = self.log.begin_sync(whole);
         begun.map_err(|source| self.sync_failed(&self.segment.log_path, source))
     }

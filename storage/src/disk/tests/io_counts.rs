@@ -95,3 +95,48 @@ fn a_write_lost_while_its_segment_was_closed_fails_the_checkpoint() {
     let disk = open(&fs, super::options());
     assert_eq!(log_of(&disk, 0).entries(0, 9, 999).unwrap().len(), 2);
 }
+
+fn open_for_bulk(fs: &SimFs) -> Disk {
+    let options = DiskOptions {
+        wal_file_bytes: 8 << 20,
+        pump: Pump::Manual,
+        ..DiskOptions::default()
+    };
+    open(fs, options)
+}
+
+#[test]
+fn a_light_append_waits_for_little_and_heavy_logs_take_turns() {
+    for (batch_bytes, write_once) in [
+        (16 << 10, false),
+        (16 << 10, true),
+        (500 << 10, false),
+        (500 << 10, true),
+    ] {
+        let fs = SimFs::new(1);
+        let disk = open_for_bulk(&fs);
+        if write_once {
+            disk.write_once().unwrap();
+        }
+        let [light, heavy @ ..] = [0, 1, 2, 3, 4, 5, 6].map(|partition| log_of(&disk, partition));
+        append(&light, 100);
+        disk.pump();
+        for log in &heavy {
+            (0..(1 << 20) / batch_bytes).for_each(|_| append(log, batch_bytes));
+        }
+        let is_durable = |log: &Log| log.bounds().durable == log.bounds().last;
+        for group in 0..14 {
+            let before = fs.counts().written_bytes;
+            append(&light, 100);
+            assert!(disk.pump_wal() && is_durable(&light));
+            let bytes = fs.counts().written_bytes - before;
+            assert!(
+                bytes <= 2 << 20,
+                "{bytes} beside {batch_bytes}, {write_once}"
+            );
+            let turns = if write_once { 6 } else { 3 };
+            assert!(group + 1 < turns || heavy.iter().all(|log| log.bounds().durable.is_some()));
+        }
+        assert!(heavy.iter().all(is_durable));
+    }
+}

@@ -1,10 +1,10 @@
-//! Limits the extents in flight so that they do not delay other logs' WAL writes.
+//! Sizes the window of bulk I/O so that it does not delay other logs' WAL writes.
 //!
 //! A flush waits for the bytes that the device has accepted before it, so their amount decides the latency of small appends.
 //! The window shrinks while WAL writes take several times as long as on the idle device. A device with such a queue is
 //! close to its throughput already.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Each extent costs a flush: with half of this, a saturated disk lost a fifth of its throughput.
 const EXTENT_BYTES_MIN: u64 = 1_000_000;
@@ -20,10 +20,7 @@ const TARGET_MIN: Duration = Duration::from_millis(2);
 const BULK_TARGET_MIN: Duration = Duration::from_millis(50);
 
 /// The time of a larger WAL write depends on its own size.
-const SMALL_GROUP_BYTES_MAX: usize = 64 << 10;
-
-/// How long the lower target holds after a small append.
-const PROTECT_FOR: Duration = Duration::from_secs(1);
+pub(super) const SMALL_GROUP_BYTES_MAX: usize = 64 << 10;
 
 /// The bytes that may be in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,32 +33,33 @@ impl Default for WriteWindow {
 }
 
 impl WriteWindow {
+    pub const MIN: Self = Self(EXTENT_BYTES_MIN);
+
     /// An extent ends with the entry that reaches this size.
-    pub(super) fn extent_bytes(self) -> u64 {
+    pub fn extent_bytes(self) -> u64 {
         (self.0 / 2).clamp(EXTENT_BYTES_MIN, EXTENT_BYTES_MAX)
     }
 
-    pub(super) fn extents(self) -> usize {
-        (self.0 / self.extent_bytes()) as usize
+    pub fn bytes(self) -> u64 {
+        self.0
     }
 }
 
 /// One write of the WAL.
 pub(crate) struct WalWrite {
-    pub ended: Instant,
     pub took: Duration,
     pub bytes: usize,
-    /// It carried the payload of an entry, and not only the descriptors of extents.
-    pub has_payload: bool,
-    pub beside_extents: bool,
+    /// The part that is entries of light logs.
+    pub light_bytes: usize,
+    /// The window was in use when it began.
+    pub beside_bulk: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct WindowController {
     window: WriteWindow,
-    /// The moving average of small WAL writes without extents in flight.
+    /// The moving average of small WAL writes without bulk I/O in flight.
     idle_latency: Option<Duration>,
-    protects_until: Option<Instant>,
 }
 
 impl WindowController {
@@ -69,22 +67,19 @@ impl WindowController {
         self.window
     }
 
-    pub fn record(&mut self, write: &WalWrite) {
+    /// `protects`: light logs are active, so groups are short and the lower target holds.
+    pub fn record(&mut self, write: &WalWrite, protects: bool) {
         let is_small = write.bytes <= SMALL_GROUP_BYTES_MAX;
-        if is_small && write.has_payload {
-            self.protects_until = Some(write.ended + PROTECT_FOR);
-        }
-        if is_small && !write.beside_extents {
+        if is_small && !write.beside_bulk {
             let average = self.idle_latency.unwrap_or(write.took);
             // One stall must not raise the target for long.
             self.idle_latency = Some((average * 15 + write.took.min(average * 2)) / 16);
         }
-        let protects = self.protects_until.is_some_and(|at| write.ended < at);
         let target = match self.idle_latency.map(|idle| idle * SLOWDOWN_MAX) {
             Some(target) if protects => target.max(TARGET_MIN),
             target => target.unwrap_or_default().max(BULK_TARGET_MIN),
         };
-        if is_small && write.beside_extents {
+        if (is_small || protects) && write.beside_bulk {
             let bytes = match write.took > target {
                 true => self.window.0 / 4 * 3,
                 false => self.window.0 + self.window.0 / 16,
@@ -101,7 +96,6 @@ mod tests {
     /// A device that takes a fixed time for a flush, plus the time for the window's bytes.
     struct Device {
         controller: WindowController,
-        now: Instant,
         flush: Duration,
         bytes_per_second: f64,
     }
@@ -110,7 +104,6 @@ mod tests {
         fn new(flush_micros: u64, bytes_per_second: f64) -> Self {
             let mut device = Self {
                 controller: WindowController::default(),
-                now: Instant::now(),
                 flush: Duration::from_micros(flush_micros),
                 bytes_per_second,
             };
@@ -118,17 +111,18 @@ mod tests {
             device
         }
 
-        fn write(&mut self, has_payload: bool, beside_extents: bool) -> Duration {
-            let ahead = self.controller.window.0 * u64::from(beside_extents);
+        fn write(&mut self, protects: bool, beside_bulk: bool) -> Duration {
+            let ahead = self.controller.window.0 * u64::from(beside_bulk);
             let took = self.flush + Duration::from_secs_f64(ahead as f64 / self.bytes_per_second);
-            self.now += took;
-            self.controller.record(&WalWrite {
-                ended: self.now,
-                took,
-                bytes: 4_096,
-                has_payload,
-                beside_extents,
-            });
+            self.controller.record(
+                &WalWrite {
+                    took,
+                    bytes: 4_096,
+                    light_bytes: 0,
+                    beside_bulk,
+                },
+                protects,
+            );
             took
         }
     }
@@ -162,11 +156,8 @@ mod tests {
         let mut device = Device::new(400, 400e6);
         (0..100).for_each(|_| _ = device.write(true, true));
         let window = device.controller.window();
-        assert_eq!(
-            (window.extents(), window.extent_bytes()),
-            (1, EXTENT_BYTES_MIN)
-        );
+        assert_eq!(window, WriteWindow::MIN);
         (0..1_000).for_each(|_| _ = device.write(false, true));
-        assert_eq!(device.controller.window().extents(), WRITERS_MAX);
+        assert_eq!(device.controller.window(), WriteWindow::default());
     }
 }

@@ -1,0 +1,250 @@
+//! Limits the bulk I/O that a light log's WAL write can find ahead of it on the device.
+//!
+//! Extents always share a window of bytes in flight. While light logs are active, writeback and cold reads share it too,
+//! and a WAL group takes little from heavy logs. The window admits in order of arrival, so nothing starves.
+//!
+//! The scheduler only delays I/O: no durability rule depends on it. Its lock is the last in the lock order.
+
+pub(crate) mod window;
+
+use crate::Pump;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use window::{SMALL_GROUP_BYTES_MAX, WalWrite, WindowController, WriteWindow};
+
+/// Light logs count as active for so long after an append.
+const PROTECT_FOR: Duration = Duration::from_secs(1);
+
+/// What a WAL group takes from backlogs while light logs are active, and otherwise.
+const PROTECTED_QUOTA_BYTES: usize = 512 << 10;
+const QUOTA_BYTES: usize = 4 << 20;
+
+/// The kernel does not say when writeback ends. It counts as in flight until the next WAL flush, or for this long.
+const WRITEBACK_TIME: Duration = Duration::from_millis(4);
+
+/// I/O starts after this long even if the window is full, so that one hung read does not stop the writes.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Times are those of [`DiskScheduler::now`].
+#[derive(Default)]
+struct SchedulerState {
+    controller: WindowController,
+    protects_until: Duration,
+    permit_bytes: u64,
+    writeback_bytes: u64,
+    writeback_until: Duration,
+    /// The tickets of the threads that wait for the window, oldest first.
+    waiters: VecDeque<u64>,
+    next_ticket: u64,
+}
+
+impl SchedulerState {
+    fn in_flight(&mut self, now: Duration) -> u64 {
+        if now >= self.writeback_until {
+            self.writeback_bytes = 0;
+        }
+        self.permit_bytes + self.writeback_bytes
+    }
+
+    fn admits(&mut self, bytes: u64, now: Duration) -> bool {
+        let in_flight = self.in_flight(now);
+        in_flight == 0 || in_flight + bytes / 2 <= self.controller.window().bytes()
+    }
+
+    fn add_writeback(&mut self, bytes: u64, now: Duration) {
+        if now >= self.writeback_until {
+            (self.writeback_bytes, self.writeback_until) = (0, now + WRITEBACK_TIME);
+        }
+        self.writeback_bytes += bytes;
+    }
+
+    fn record(&mut self, write: &WalWrite, now: Duration) {
+        match write.light_bytes {
+            1..=SMALL_GROUP_BYTES_MAX => self.protects_until = now + PROTECT_FOR,
+            // The light logs together are the bulk load, and would only wait for their own writeback.
+            PROTECTED_QUOTA_BYTES.. => self.protects_until = now,
+            _ => {}
+        }
+        self.writeback_until = now;
+        self.controller.record(write, now < self.protects_until);
+    }
+}
+
+/// With [`Pump::Manual`] it never waits and depends on no real time, so that a simulation can be repeated.
+pub(crate) struct DiskScheduler {
+    pump: Pump,
+    opened: Instant,
+    groups: AtomicU64,
+    state: Mutex<SchedulerState>,
+    changed: Condvar,
+}
+
+/// Bytes of the window, until it is dropped.
+pub(crate) struct IoPermit<'a> {
+    scheduler: &'a DiskScheduler,
+    bytes: u64,
+}
+
+impl IoPermit<'_> {
+    pub fn resize(&mut self, bytes: u64) {
+        let mut state = self.scheduler.state.lock();
+        state.permit_bytes = state.permit_bytes - self.bytes + bytes;
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for IoPermit<'_> {
+    fn drop(&mut self) {
+        self.resize(0);
+        self.scheduler.changed.notify_all();
+    }
+}
+
+impl DiskScheduler {
+    pub fn new(pump: Pump) -> Self {
+        Self {
+            pump,
+            opened: Instant::now(),
+            groups: AtomicU64::new(0),
+            state: Mutex::default(),
+            changed: Condvar::new(),
+        }
+    }
+
+    /// The time since the disk was opened. Without threads, each WAL group counts as a millisecond.
+    pub fn now(&self) -> Duration {
+        match self.pump {
+            Pump::Threads => self.opened.elapsed(),
+            Pump::Manual => Duration::from_millis(self.groups.load(Ordering::Relaxed)),
+        }
+    }
+
+    pub fn record(&self, write: &WalWrite) {
+        self.groups.fetch_add(1, Ordering::Relaxed);
+        self.state.lock().record(write, self.now());
+        self.changed.notify_all();
+    }
+
+    /// Whether light logs are active.
+    pub fn protects(&self) -> bool {
+        self.now() < self.state.lock().protects_until
+    }
+
+    pub fn has_bulk_in_flight(&self) -> bool {
+        self.state.lock().in_flight(self.now()) > 0
+    }
+
+    /// The bytes that the next WAL group takes from backlogs.
+    pub fn group_quota(&self) -> usize {
+        match self.protects() {
+            true => PROTECTED_QUOTA_BYTES,
+            false => QUOTA_BYTES,
+        }
+    }
+
+    pub fn window(&self) -> WriteWindow {
+        match self.pump {
+            Pump::Threads => self.state.lock().controller.window(),
+            Pump::Manual if self.protects() => WriteWindow::MIN,
+            Pump::Manual => WriteWindow::default(),
+        }
+    }
+
+    /// Blocks until a synchronous write may start.
+    pub fn admit_write(&self, bytes: u64) -> IoPermit<'_> {
+        self.wait_for_window(bytes).permit_bytes += bytes;
+        IoPermit {
+            scheduler: self,
+            bytes,
+        }
+    }
+
+    /// Blocks until a read may start. However long it is, it leaves half the window to others.
+    pub fn admit_read(&self, bytes: u64) -> Option<IoPermit<'_>> {
+        self.protects()
+            .then(|| self.admit_write(bytes.min(self.window().bytes() / 2)))
+    }
+
+    /// Blocks until writeback may be started.
+    pub fn admit_writeback(&self, bytes: u64) {
+        if bytes > 0 && self.protects() {
+            self.wait_for_window(bytes).add_writeback(bytes, self.now());
+        }
+    }
+
+    fn wait_for_window(&self, bytes: u64) -> MutexGuard<'_, SchedulerState> {
+        let mut state = self.state.lock();
+        if self.pump == Pump::Manual {
+            return state;
+        }
+        let (ticket, deadline) = (state.next_ticket, self.now() + WAIT_MAX);
+        state.next_ticket += 1;
+        state.waiters.push_back(ticket);
+        loop {
+            let (now, is_first) = (self.now(), state.waiters.front() == Some(&ticket));
+            if now >= deadline || (is_first && state.admits(bytes, now)) {
+                break;
+            }
+            let until = match is_first && state.writeback_bytes > 0 {
+                true => state.writeback_until,
+                false => deadline,
+            };
+            self.changed.wait_for(&mut state, until.saturating_sub(now));
+        }
+        state.waiters.retain(|other| *other != ticket);
+        self.changed.notify_all();
+        state
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn slow_write(light_bytes: usize) -> WalWrite {
+        WalWrite {
+            took: Duration::from_secs(1),
+            bytes: 4_096,
+            light_bytes,
+            beside_bulk: true,
+        }
+    }
+
+    #[test]
+    fn extents_and_writeback_share_the_window_until_a_flush_or_a_timeout() {
+        let (mut state, now) = (SchedulerState::default(), Duration::ZERO);
+        (0..20).for_each(|_| state.record(&slow_write(100), now));
+        assert!(
+            state.admits(99 << 20, now),
+            "an empty window takes anything"
+        );
+        state.permit_bytes = 500_000;
+        for flushes in [true, false] {
+            state.add_writeback(500_000, now);
+            assert!(!state.admits(100_000, now));
+            if flushes {
+                state.record(&slow_write(100), now);
+            }
+            let later = now + WRITEBACK_TIME * u32::from(!flushes);
+            assert!(state.admits(100_000, later) && !state.admits(2 << 20, later));
+        }
+    }
+
+    #[test]
+    fn only_a_modest_light_load_is_protected() {
+        let scheduler = DiskScheduler::new(Pump::Manual);
+        for (light_bytes, groups, protects) in [
+            (0, 1, false),
+            (100, 1, true),
+            (0, 999, true),
+            (0, 1, false),
+            (100, 1, true),
+            (1 << 20, 1, false),
+        ] {
+            (0..groups).for_each(|_| scheduler.record(&slow_write(light_bytes)));
+            assert_eq!(scheduler.protects(), protects);
+        }
+    }
+}
