@@ -582,7 +582,7 @@ fn keep(engine: &Engine, disk: &Weak<DiskInner>) {
 }
 
 fn prepare_ahead(engine: &Engine) {
-    match engine.wal_files.prepare_ahead(true) {
+    match engine.wal_files.prepare_ahead(&engine.scheduler) {
         Ok(()) => {}
         Err(error) if is_shortage(&error) => {
             debug!(%error, "could not prepare the next write-ahead file");

@@ -27,11 +27,16 @@ const WRITEBACK_TIME: Duration = Duration::from_millis(4);
 /// I/O starts after this long even if the window is full, so that one hung read does not stop the writes.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// After a larger group, the WAL counts as busy for so long.
+const BUSY_GROUP_BYTES: usize = 128 << 10;
+const BUSY_FOR: Duration = Duration::from_millis(250);
+
 /// Times are those of [`DiskScheduler::now`].
 #[derive(Default)]
 struct SchedulerState {
     controller: WindowController,
     protects_until: Duration,
+    wal_busy_until: Duration,
     permit_bytes: u64,
     writeback_bytes: u64,
     writeback_until: Duration,
@@ -66,6 +71,9 @@ impl SchedulerState {
             // The light logs together are the bulk load, and would only wait for their own writeback.
             PROTECTED_QUOTA_BYTES.. => self.protects_until = now,
             _ => {}
+        }
+        if write.bytes > BUSY_GROUP_BYTES {
+            self.wal_busy_until = now + BUSY_FOR;
         }
         self.writeback_until = now;
         self.controller.record(write, now < self.protects_until);
@@ -159,6 +167,13 @@ impl DiskScheduler {
             scheduler: self,
             bytes,
         }
+    }
+
+    /// Blocks until a piece of a new WAL file may be zeroed. `None` while the WAL is busy: zeros speed up small groups,
+    /// but double the cost of large ones.
+    pub fn admit_zeroing(&self, bytes: u64) -> Option<IoPermit<'_>> {
+        let is_idle = self.now() >= self.state.lock().wal_busy_until;
+        is_idle.then(|| self.admit_write(bytes))
     }
 
     /// Blocks until a read may start. However long it is, it leaves half the window to others.

@@ -16,6 +16,7 @@ pub(crate) mod writer;
 
 use crate::codec::{Put, crc, u32_at, u64_at};
 use crate::mmap::AlignedBuf;
+use crate::scheduler::DiskScheduler;
 use crate::types::BLOCK_BYTES;
 use crate::vfs::{Open, Vfs, VfsFile};
 use std::io::{self, IoSlice};
@@ -162,9 +163,14 @@ impl WalFolder {
         Ok(())
     }
 
-    /// Makes a file of this number: a spare one if there is one, else a new one, zeroed if there is time. An error
+    /// Makes a file of this number: a spare one if there is one, else a new one, zeroed while `zero` admits it. An error
     /// leaves the spare, and nothing else.
-    fn prepare(&self, number: u64, spare: Option<&Path>, zero: bool) -> io::Result<WalFile> {
+    fn prepare(
+        &self,
+        number: u64,
+        spare: Option<&Path>,
+        zero: Option<&DiskScheduler>,
+    ) -> io::Result<WalFile> {
         let path = self.path(number);
         let recycled = match spare.map(|spare| self.fs.rename(spare, &path)) {
             // It is not there any more: a new one does as well.
@@ -199,7 +205,7 @@ impl WalFolder {
         number: u64,
         path: &Path,
         recycled: bool,
-        zero: bool,
+        zero: Option<&DiskScheduler>,
     ) -> io::Result<WalFile> {
         let (file, direct) = self.open(path, !recycled)?;
         if file.len()? < self.file_bytes {
@@ -210,8 +216,8 @@ impl WalFolder {
             file,
             direct,
         };
-        if zero && !recycled {
-            self.zero(&wal_file)?;
+        if let Some(scheduler) = zero.filter(|_| !recycled) {
+            self.zero(&wal_file, scheduler)?;
         }
         self.begin(&wal_file, self.file_bytes)?;
         self.fs.sync_dir(&self.dir)?;
@@ -238,12 +244,15 @@ impl WalFolder {
     }
 
     /// A write into allocated but never written blocks costs a second write for the file system's
-    /// metadata.
-    fn zero(&self, file: &WalFile) -> io::Result<()> {
+    /// metadata. Such blocks read as zeros too, so this can stop anywhere.
+    fn zero(&self, file: &WalFile, scheduler: &DiskScheduler) -> io::Result<()> {
         let mut zeroes = Aligned::default();
         let mut at = 0;
         while at < self.file_bytes {
             let len = PIECE_BYTES.min((self.file_bytes - at) as usize);
+            let Some(_permit) = scheduler.admit_zeroing(len as u64) else {
+                break;
+            };
             let piece = zeroes.get(len);
             piece.fill(0);
             if file.direct {

@@ -1,6 +1,7 @@
 //! The life cycle of WAL files: prepared, in use until a checkpoint frees them, then spare.
 
 use super::{WalFile, WalFolder};
+use crate::scheduler::DiskScheduler;
 use crate::types::BLOCK_BYTES;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -84,7 +85,7 @@ impl WalFilePool {
         let files = &mut *self.files.lock();
         let file = match files.prepared.take() {
             Some(file) => file,
-            None => prepare_next(&self.folder, files, false)?,
+            None => prepare_next(&self.folder, files)?,
         };
         let number = file.number;
         assert!(number > files.newest, "files are written in their order");
@@ -101,7 +102,7 @@ impl WalFilePool {
     }
 
     /// Gets the next file ready, so that the committer need not.
-    pub fn prepare_ahead(&self, zero: bool) -> io::Result<()> {
+    pub fn prepare_ahead(&self, scheduler: &DiskScheduler) -> io::Result<()> {
         let (number, spare) = {
             let mut files = self.files.lock();
             if files.prepared.is_some() {
@@ -116,7 +117,9 @@ impl WalFilePool {
             // To try would take all that is left, if only for a moment, and others need some of it.
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let prepared = self.folder.prepare(number, spare.as_deref(), zero);
+        let prepared = self
+            .folder
+            .prepare(number, spare.as_deref(), Some(scheduler));
         let mut files = self.files.lock();
         match prepared {
             // The committer has already used a higher number: groups in this file would be read out of
@@ -182,9 +185,9 @@ impl WalFilePool {
     }
 }
 
-fn prepare_next(folder: &WalFolder, files: &mut PooledFiles, zero: bool) -> io::Result<WalFile> {
+fn prepare_next(folder: &WalFolder, files: &mut PooledFiles) -> io::Result<WalFile> {
     let spare = files.spares.pop();
-    let prepared = folder.prepare(files.next_number, spare.as_deref(), zero);
+    let prepared = folder.prepare(files.next_number, spare.as_deref(), None);
     match prepared {
         Ok(_) => files.next_number += 1,
         Err(_) => keep_spare(folder, files, spare),
@@ -214,6 +217,10 @@ mod tests {
 
     const FILE_BYTES: u64 = 64 << 10;
 
+    fn idle() -> DiskScheduler {
+        DiskScheduler::new(crate::Pump::Manual)
+    }
+
     fn folder(fs: Arc<dyn Vfs>) -> WalFolder {
         let dir = PathBuf::from("/data/wal");
         fs.create_dir_all(&dir).unwrap();
@@ -228,7 +235,7 @@ mod tests {
     /// What the keeper and the committer do for a next file.
     fn both_try(folder: &Arc<WalFolder>, pool: &WalFilePool) -> [io::Error; 2] {
         let mut wal = Wal::new(folder.clone(), 1);
-        let ahead = pool.prepare_ahead(true).unwrap_err();
+        let ahead = pool.prepare_ahead(&idle()).unwrap_err();
         [ahead, wal.make_room(100, pool).unwrap_err()]
     }
 
@@ -244,7 +251,7 @@ mod tests {
             assert!(fs.files().is_empty(), "{:?}", fs.files());
         }
         fs.inject(Fault::Space(FILE_BYTES));
-        pool.prepare_ahead(true).unwrap();
+        pool.prepare_ahead(&idle()).unwrap();
         assert_eq!(fs.files().len(), 1);
     }
 
@@ -253,7 +260,7 @@ mod tests {
         let fs = SimFs::new(1);
         let folder = Arc::new(folder(Arc::new(fs.clone())));
         let pool = WalFilePool::new(folder.clone(), 1, Vec::new(), Vec::new());
-        pool.prepare_ahead(true).unwrap();
+        pool.prepare_ahead(&idle()).unwrap();
         let prepared = pool.files.lock().prepared.take().unwrap();
         retire(&folder, &mut pool.files.lock(), prepared.number).unwrap();
         let spare = fs.files();
@@ -265,7 +272,7 @@ mod tests {
         }
         fs.inject(Fault::Descriptors(false));
         fs.inject(Fault::Space(0));
-        pool.prepare_ahead(true).unwrap();
+        pool.prepare_ahead(&idle()).unwrap();
         assert_eq!(fs.files().len(), 1);
     }
 

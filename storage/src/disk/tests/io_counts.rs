@@ -140,3 +140,16 @@ fn a_light_append_waits_for_little_and_heavy_logs_take_turns() {
         assert!(heavy.iter().all(is_durable));
     }
 }
+
+#[test]
+fn a_wal_file_is_zeroed_only_while_groups_are_small() {
+    for (bytes, is_zeroed) in [(1_000, true), (200_000, false)] {
+        let fs = SimFs::new(1);
+        let disk = open_for_bulk(&fs);
+        append(&log_of(&disk, 0), bytes);
+        disk.pump_wal();
+        prepare_ahead(&disk.0.engine);
+        assert!(!disk.0.engine.wal_files.wants_preparing());
+        assert_eq!(fs.counts().written_bytes > 1 << 20, is_zeroed);
+    }
+}
