@@ -82,6 +82,9 @@ pub(crate) fn dispatch(engine: &Engine, may_bypass: bool, window: WriteWindow) {
                     let is_ready = is_durable(engine, &state);
                     break list(log, &mut state, is_ready);
                 }
+                Some(Route::Wal(count)) if may_bypass && lingers(log, &mut state, count) => {
+                    break list(log, &mut state, false);
+                }
                 Some(_) if share == 0 => break list(log, &mut state, false),
                 Some(_) if taken >= share => break served.push(log),
                 Some(Route::Extent(count)) => (count, true),
@@ -100,6 +103,15 @@ pub(crate) fn dispatch(engine: &Engine, may_bypass: bool, window: WriteWindow) {
     for log in served {
         list(log, &mut log.state.lock(), false);
     }
+}
+
+/// While extents keep the device busy, a heavy log's short backlog waits, so that it may be written once instead of twice.
+/// The end of an extent wakes the committer, so this needs no timer.
+fn lingers(log: &LogInner, state: &mut State, count: usize) -> bool {
+    let engine = &log.engine;
+    log.is_heavy()
+        && engine.bypass.active_extents() > 0
+        && state.backlog.lingers(count, engine.scheduler.now())
 }
 
 /// Writes the next extent that is ready, once the window admits it, and returns its size.

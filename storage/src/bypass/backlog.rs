@@ -11,10 +11,14 @@ use std::collections::VecDeque;
 use std::collections::vec_deque::Drain;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 /// An append within these limits goes into one group, so that a crash leaves all of it or nothing.
 const WHOLE_APPEND_OPERATIONS_MAX: usize = 256;
 const WHOLE_APPEND_BYTES_MAX: u64 = 512 << 10;
+
+/// How long a backlog that is too short for an extent may wait to become one.
+const LINGER: Duration = Duration::from_millis(10);
 
 type Staged = StagedOperation<()>;
 
@@ -36,6 +40,8 @@ pub(crate) struct Backlog {
     released: u64,
     /// Payload appended since the log was last idle or released something.
     recent_bytes: u64,
+    /// When it was first held back since its last release, on the scheduler's clock.
+    lingers_since: Option<Duration>,
     /// A checkpoint waits for the number of the operation that brings `released` to this count.
     awaited: Option<(u64, LastOperation)>,
     /// The log is in the `BypassQueue`.
@@ -125,6 +131,12 @@ impl Backlog {
         Some(Route::Wal(extent_count.max(first_end + 1)))
     }
 
+    /// Whether its first `count` operations, which are too few for an extent, should wait for more.
+    pub(super) fn lingers(&mut self, count: usize, now: Duration) -> bool {
+        let can_grow = count == self.len() && self.staged.back().and_then(bypassing_row).is_some();
+        can_grow && now < *self.lingers_since.get_or_insert(now) + LINGER
+    }
+
     /// The operations and bytes of the first whole appends that reach `bytes_min`, among the first `count_max` operations.
     pub(super) fn prefix(&self, count_max: usize, bytes_min: usize) -> (usize, usize) {
         let (mut count, mut bytes) = (0, 0);
@@ -187,6 +199,7 @@ impl Backlog {
         let op = enqueue(self.staged.drain(..count));
         self.released += count as u64;
         self.recent_bytes = 0;
+        self.lingers_since = None;
         if let Some((at, number)) = self.awaited.take_if(|(at, _)| *at <= self.released) {
             // A queue that refuses operations does not number them; the checkpoint then fails.
             number.get_or_init(|| op.saturating_sub(self.released - at));

@@ -192,6 +192,32 @@ fn a_small_append_is_durable_while_an_earlier_extent_is_in_flight() {
 }
 
 #[test]
+fn a_short_heavy_backlog_waits_to_grow_only_beside_an_extent_and_not_for_long() {
+    let (disk, bulk) = open(&SimFs::new(1));
+    disk.write_once().unwrap();
+    let (engine, log) = (
+        &bulk.0.engine,
+        disk.open_log(OTHER, LogOptions::default()).unwrap(),
+    );
+    append_sized(&log, 100_000);
+    while disk.pump() {}
+    let is_held = || {
+        append_sized(&log, 400);
+        assert!(start_extent(engine).is_none());
+        !log.0.state.lock().backlog.is_empty()
+    };
+    assert!(!is_held());
+    while disk.pump() {}
+    append_sized(&bulk, 100_000);
+    let _in_flight = start_extent(engine).unwrap();
+    assert!(is_held());
+    let later = engine.scheduler.now() + std::time::Duration::from_millis(10);
+    assert!(!log.0.state.lock().backlog.lingers(1, later));
+    append_sized(&log, 400);
+    assert_eq!(start_extent(engine).unwrap().1.unwrap().operations, 2);
+}
+
+#[test]
 fn an_extent_waits_until_the_wal_has_the_block_that_it_shares() {
     let (disk, log) = open(&SimFs::new(1));
     disk.write_once().unwrap();
