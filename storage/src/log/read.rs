@@ -79,6 +79,8 @@ impl ReadPlan {
     /// # Errors
     /// If a payload cannot be read, or does not match its checksum: the slices must not be used.
     pub fn warm(&self) -> Result<(), ReadError> {
+        let scheduler = self.cold.first().map(|piece| &piece.log.0.engine.scheduler);
+        let _permit = scheduler.and_then(|scheduler| scheduler.admit_read(self.bytes as u64));
         for piece in &self.cold {
             piece.map.prefetch(piece.bytes.clone());
         }

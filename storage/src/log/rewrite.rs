@@ -107,8 +107,13 @@ impl BaseEntries {
             return Ok((row, Bytes::new()));
         };
         let range = row.position as usize..row.end_position() as usize;
+        let mut _permit = None;
         if range.end > self.ahead {
             let to = (range.end + PIECE_BYTES).min(map.len());
+            if !map.resident(range.start.min(to)..to) {
+                let scheduler = &self.of.log.0.engine.scheduler;
+                _permit = scheduler.admit_read(PIECE_BYTES as u64);
+            }
             map.prefetch(range.start..to);
             self.ahead = to;
         }
