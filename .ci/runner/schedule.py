@@ -67,6 +67,7 @@ MERGE = (
     Stage("sasl", 50),
     Stage("containers", 50),
     Stage("helm", 50),
+    compiles("generated", 60, after=("build",)),
     compiles("clippy", 500, after=("build",)),
     Stage("first-steps", 10, target="debug"),  # mounts an overlay on Cargo's directory, which must not change meanwhile
 )
