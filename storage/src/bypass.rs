@@ -106,7 +106,6 @@ pub(crate) fn dispatch(engine: &Engine, may_bypass: bool, window: WriteWindow) {
 }
 
 /// While extents keep the device busy, a heavy log's short backlog waits, so that it may be written once instead of twice.
-/// The end of an extent wakes the committer, so this needs no timer.
 fn lingers(log: &LogInner, state: &mut State, count: usize) -> bool {
     let engine = &log.engine;
     log.is_heavy()

@@ -5,6 +5,7 @@
 //! Large appends reach the queue only after their payloads are in their segments (see `bypass`).
 //! Not here: files (see `wal`), bytes (see `wal::group`), what goes to segments afterwards (see `copier`).
 
+use crate::bypass::backlog::LINGER;
 use crate::commit_queue::{CLOSED, Staged, fail};
 use crate::copy_queue::Job;
 use crate::engine::{Engine, Step};
@@ -286,9 +287,10 @@ pub(crate) fn run(engine: &Engine, committer: &Mutex<Committer>) {
             // After a group, backlogs that waited for it can be dispatched.
             if step == Step::Idle {
                 let has_work = || engine.bypass.has_news.load(Ordering::Acquire);
+                let timeout = engine.bypass.has_unstarted().then_some(LINGER / 2);
                 engine
                     .queue
-                    .wait(|| has_work() || engine.status.is_stopped());
+                    .wait(timeout, || has_work() || engine.status.is_stopped());
             }
             step = committer.lock().step(engine);
             while writers < WRITERS_MAX && writers < engine.bypass.active_extents() {

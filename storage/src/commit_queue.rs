@@ -8,6 +8,7 @@ use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// What waiters are told when the disk is closed before their operation was written.
 pub(crate) const CLOSED: &str = "the disk was closed";
@@ -84,11 +85,13 @@ impl CommitQueue {
         (first_op, queue.staged.drain(..count).collect())
     }
 
-    /// Sleeps until something is queued or `over`.
-    pub fn wait(&self, over: impl Fn() -> bool) {
+    /// Sleeps until something is queued, `over` or the timeout.
+    pub fn wait(&self, timeout: Option<Duration>, over: impl Fn() -> bool) {
         let mut queue = self.queue.lock();
-        while queue.staged.is_empty() && !over() {
-            self.filled.wait(&mut queue);
+        let is_idle = |queue: &mut Queue| queue.staged.is_empty() && !over();
+        match timeout {
+            Some(timeout) => _ = self.filled.wait_while_for(&mut queue, is_idle, timeout),
+            None => self.filled.wait_while(&mut queue, is_idle),
         }
     }
 

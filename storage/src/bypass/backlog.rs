@@ -18,7 +18,7 @@ const WHOLE_APPEND_OPERATIONS_MAX: usize = 256;
 const WHOLE_APPEND_BYTES_MAX: u64 = 512 << 10;
 
 /// How long a backlog that is too short for an extent may wait to become one.
-const LINGER: Duration = Duration::from_millis(10);
+pub(crate) const LINGER: Duration = Duration::from_millis(10);
 
 type Staged = StagedOperation<()>;
 
