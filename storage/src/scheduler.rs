@@ -58,6 +58,13 @@ impl SchedulerState {
         in_flight == 0 || in_flight + bytes / 2 <= self.controller.window().bytes()
     }
 
+    /// A quarter of the window needs no turn: one thread starts many short writebacks, and each would wait for every
+    /// extent and read.
+    fn fits_writeback_share(&self, bytes: u64, now: Duration) -> bool {
+        let started = self.writeback_bytes * u64::from(now < self.writeback_until);
+        started + bytes <= self.controller.window().bytes() / 4
+    }
+
     fn add_writeback(&mut self, bytes: u64, now: Duration) {
         if now >= self.writeback_until {
             (self.writeback_bytes, self.writeback_until) = (0, now + WRITEBACK_TIME);
@@ -162,7 +169,7 @@ impl DiskScheduler {
 
     /// Blocks until a synchronous write may start.
     pub fn admit_write(&self, bytes: u64) -> IoPermit<'_> {
-        self.wait_for_window(bytes).permit_bytes += bytes;
+        self.wait_for_window(bytes, false).permit_bytes += bytes;
         IoPermit {
             scheduler: self,
             bytes,
@@ -185,11 +192,12 @@ impl DiskScheduler {
     /// Blocks until writeback may be started.
     pub fn admit_writeback(&self, bytes: u64) {
         if bytes > 0 && self.protects() {
-            self.wait_for_window(bytes).add_writeback(bytes, self.now());
+            self.wait_for_window(bytes, true)
+                .add_writeback(bytes, self.now());
         }
     }
 
-    fn wait_for_window(&self, bytes: u64) -> MutexGuard<'_, SchedulerState> {
+    fn wait_for_window(&self, bytes: u64, is_writeback: bool) -> MutexGuard<'_, SchedulerState> {
         let mut state = self.state.lock();
         if self.pump == Pump::Manual {
             return state;
@@ -199,10 +207,11 @@ impl DiskScheduler {
         state.waiters.push_back(ticket);
         loop {
             let (now, is_first) = (self.now(), state.waiters.front() == Some(&ticket));
-            if now >= deadline || (is_first && state.admits(bytes, now)) {
+            let has_share = is_writeback && state.fits_writeback_share(bytes, now);
+            if has_share || now >= deadline || (is_first && state.admits(bytes, now)) {
                 break;
             }
-            let until = match is_first && state.writeback_bytes > 0 {
+            let until = match (is_first || is_writeback) && now < state.writeback_until {
                 true => state.writeback_until,
                 false => deadline,
             };
@@ -238,11 +247,12 @@ mod tests {
         state.permit_bytes = 500_000;
         for flushes in [true, false] {
             state.add_writeback(500_000, now);
-            assert!(!state.admits(100_000, now));
+            assert!(!state.admits(100_000, now) && !state.fits_writeback_share(1, now));
             if flushes {
                 state.record(&slow_write(100), now);
             }
             let later = now + WRITEBACK_TIME * u32::from(!flushes);
+            assert!(state.fits_writeback_share(100_000, later));
             assert!(state.admits(100_000, later) && !state.admits(2 << 20, later));
         }
     }

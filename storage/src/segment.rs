@@ -446,10 +446,9 @@ impl SegmentFile {
         let Some((log, ledger)) = files else {
             return Ok(());
         };
-        let (begun, written) = (
-            self.begun_bytes.load(Ordering::Relaxed),
-            self.written_bytes(),
-        );
+        let written = self.written_bytes();
+        let whole = written - written % BLOCK_BYTES as u64;
+        let begun = self.begun_bytes.fetch_max(whole, Ordering::Relaxed);
         admit(written.saturating_sub(begun) + 2 * BLOCK_BYTES as u64);
         log.begin_sync(begun..written)?;
         ledger.begin_sync(0..row_at(self.written_rows()))
