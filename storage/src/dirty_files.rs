@@ -165,12 +165,13 @@ impl DirtyFiles {
     }
 }
 
+/// An error is final, so it must not look like a shortage.
 fn for_each(
     segments: &[Arc<SegmentFile>],
     action: impl Fn(&SegmentFile) -> io::Result<()>,
 ) -> SyncResult {
     for segment in segments {
-        action(segment).map_err(|error| (segment.log_path.clone(), error))?;
+        action(segment).map_err(|error| (segment.log_path.clone(), io::Error::other(error)))?;
     }
     Ok(())
 }

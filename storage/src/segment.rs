@@ -404,14 +404,23 @@ impl SegmentFile {
 
     /// Gives back the space behind the last entry of a complete segment: no map reaches behind it,
     /// see [`Self::map`]. True if there is something to sync that was not before.
-    pub fn trim(&self) -> io::Result<bool> {
+    pub fn trim(self: &Arc<Self>) -> io::Result<bool> {
         if !self.is_complete() || self.is_dropped() {
             return Ok(false);
         }
+        let (bytes, rows) = (self.written_bytes(), self.written_rows());
+        self.alone(|| {
+            if self.handles.lock().log_allocated > bytes {
+                // Reopens the files if they were closed.
+                self.make_room(bytes, rows)?;
+            }
+            self.trim_open_files(bytes, rows)
+        })
+    }
+
+    fn trim_open_files(&self, bytes: u64, rows: u64) -> io::Result<bool> {
         let mut handles = self.handles.lock();
         let mut fresh = false;
-        let bytes = self.written_bytes.load(Ordering::Acquire);
-        let rows = self.written_rows();
         if handles.writable {
             let Handles {
                 log,

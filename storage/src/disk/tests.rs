@@ -152,6 +152,19 @@ fn light_logs_are_refused_later_than_heavy_ones() {
     assert_eq!(refused(), [false, false]);
 }
 
+#[test]
+fn a_segment_that_is_sealed_while_closed_frees_its_preallocated_space() {
+    let disk = open(&SimFs::new(1), options());
+    let log = log_of(&disk, 0);
+    append(&log, 100);
+    disk.checkpoint().unwrap();
+    assert!(log.0.state.lock().segments[0].file.close_idle());
+    let before = disk.space().free_bytes;
+    log.roll();
+    disk.pump();
+    assert!(disk.space().free_bytes > before + 60_000);
+}
+
 /// Segments of one entry of one byte, which is its offset.
 fn log_with_segments(disk: &Disk, count: usize) -> (Log, EntryId) {
     let log = log_of(disk, 0);
