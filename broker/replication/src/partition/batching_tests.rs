@@ -197,3 +197,14 @@ async fn a_new_term_refuses_collected_batches_even_if_their_request_has_gone() {
     assert!(refusal.is_certain());
     assert_eq!(partition.offsets().log_end, 1);
 }
+
+/// A coordinator that reloads relies on it, and so does a leadership transfer.
+#[tokio::test(start_paused = true)]
+async fn waiting_for_the_commit_includes_collected_batches() {
+    let (disk, partition) = open_paused().await;
+    set_scheduler_busy(true);
+    let _batches = [append(&partition, 0).await, append(&partition, 1).await];
+    let _pump = pumping(&disk);
+    assert!(partition.wait_until_committed(Duration::from_secs(1)).await);
+    assert_eq!(partition.offsets().high_watermark, 2);
+}

@@ -311,12 +311,18 @@ impl Partition {
         self.replica.progress.watch()
     }
 
-    /// Waits until everything that the log holds now is committed; false on timeout.
+    /// Waits until everything that was proposed so far is committed; false on timeout.
     pub async fn wait_until_committed(&self, timeout: Duration) -> bool {
-        let end = self.offsets().log_end;
-        let mut high_watermark = self.watch_high_watermark();
-        let committed = high_watermark.wait_for(|offset| *offset >= end);
-        matches!(tokio::time::timeout(timeout, committed).await, Ok(Ok(_)))
+        let committed = async {
+            self.raft().proposals.flush().await;
+            let end = self.offsets().log_end;
+            let mut high_watermark = self.watch_high_watermark();
+            high_watermark
+                .wait_for(|offset| *offset >= end)
+                .await
+                .is_ok()
+        };
+        tokio::time::timeout(timeout, committed).await == Ok(true)
     }
 
     /// Counts what clients move in and out of the topic.
@@ -429,11 +435,7 @@ impl Partition {
         is_eligible: impl Fn(DiskId) -> bool,
     ) -> Result<(), ProposeError> {
         let _no_appends_meanwhile = self.writer.lock_appends().await;
-        let drain = async {
-            self.raft().proposals.flush().await;
-            self.wait_until_committed(DRAIN_TIMEOUT).await
-        };
-        let _ = tokio::time::timeout(DRAIN_TIMEOUT, drain).await;
+        self.wait_until_committed(DRAIN_TIMEOUT).await;
         match self.raft().heir_in_order(preferred, is_eligible).await {
             Some(transferee) => self.raft().hand_over(transferee).await,
             None => Err(ProposeError::ChangeRefused(

@@ -3,7 +3,7 @@
 //! A Raft round costs nearly the same for one entry as for many. So while the scheduler is busy, small batches that find a
 //! round in flight are collected until it ends, and share the next.
 //!
-//! While a collection exists, every proposal joins it, and only its task submits. So nothing overtakes a collected batch,
+//! While a collection exists, every proposal joins it, and only its task submits. So no proposal overtakes a collected batch,
 //! and no cancelled caller leaves a gap. openraft still checks each proposal's term.
 
 use super::countdown::Countdown;
