@@ -41,7 +41,7 @@ fn a_plan_needs_io_until_every_index_that_it_searches_is_in_memory() {
     assert!(log.can_plan_without_io(0, usize::MAX), "the tail has all");
     while disk.pump() {}
     disk.close().unwrap();
-    drop((log, disk));
+    drop(log);
 
     let (log, _disk) = open();
     log.append(vec![entry(30)], Box::new(|_| {})).unwrap();
