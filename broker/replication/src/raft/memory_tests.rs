@@ -8,8 +8,9 @@ use allocation_counter::{AllocationInfo, measure, opt_out};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::v1::{GroupMessage, group_message::Kind};
-use logd_storage::vfs::SimFs;
+use logd_storage::vfs::{RealFs, SimFs, Vfs};
 use logd_storage::{Disk, DiskOptions, LogKey, LogOptions, Pump};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
@@ -44,27 +45,21 @@ struct Replicas {
 }
 
 impl Replicas {
-    fn start() -> Self {
+    fn start(fs: fn() -> Arc<dyn Vfs>, roots: [&Path; 3]) -> Self {
         super::seed_randomness(1);
         let runtime = Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
             .unwrap();
-        let disks = [1, 2, 3].map(|seed| {
+        let disks = roots.map(|root| {
             // The cache of recent entries belongs to the disk, not to a replica.
             let options = DiskOptions {
                 pump: Pump::Manual,
                 tail_budget_bytes: 16 << 10,
                 ..disk_options()
             };
-            Disk::open(
-                Arc::new(SimFs::new(seed)),
-                "/data".as_ref(),
-                options,
-                &|_| {},
-            )
-            .unwrap()
+            Disk::open(fs(), root, options, &|_| {}).unwrap()
         });
         for disk in disks.clone() {
             runtime.spawn(async move {
@@ -117,7 +112,9 @@ impl Replicas {
 /// Measures what is freed when a replica is closed and its log deleted.
 #[test]
 fn a_replica_holds_less_than_100_kb_after_10_000_appends() {
-    let replicas = Replicas::start();
+    // Simulated files would count as heap.
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let replicas = Replicas::start(|| Arc::new(RealFs), dirs.each_ref().map(|dir| dir.path()));
     replicas.append(200, 50);
     let settle = || {
         replicas
@@ -129,16 +126,16 @@ fn a_replica_holds_less_than_100_kb_after_10_000_appends() {
     for (group, disk) in replicas.groups.into_iter().zip(&replicas.disks).rev() {
         assert!(group.members().applied > 10_000);
         disk.checkpoint().unwrap();
-        let log = disk.log(KEY).unwrap();
         let raft = measure(|| {
             replicas.runtime.block_on(group.close());
             drop(group);
             settle();
         });
-        disk.delete_log(KEY).unwrap();
-        settle();
-        disk.checkpoint().unwrap();
-        let storage = measure(|| drop(log));
+        let storage = measure(|| {
+            disk.delete_log(KEY).unwrap();
+            while disk.pump() {}
+            disk.checkpoint().unwrap();
+        });
         let (raft, storage) = (-raft.bytes_current, -storage.bytes_current);
         println!("Raft: {raft} bytes, log: {storage} bytes");
         assert!(raft > 10_000, "the group was not freed");
@@ -150,7 +147,7 @@ fn a_replica_holds_less_than_100_kb_after_10_000_appends() {
 /// Most of them are openraft's copies of its metrics.
 #[test]
 fn a_lone_replicated_batch_has_an_allocation_budget() {
-    let replicas = Replicas::start();
+    let replicas = Replicas::start(|| Arc::new(SimFs::new(1)), [Path::new("/data"); 3]);
     replicas.append(10, 1);
     let allocations = replicas.append(20, 1).count_total / 20;
     println!("{allocations} allocations per batch");
