@@ -217,7 +217,7 @@ mod tests {
 
     fn append(partition: u32) -> envelope::Body {
         let entry = Entry {
-            body: vec![0; 1_000].into(),
+            body: Bytes::from_static(&[0; 1_000]),
             ..Entry::default()
         };
         let append = AppendRequest {
