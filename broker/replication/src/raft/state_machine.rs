@@ -79,6 +79,8 @@ struct Inner<A: ?Sized> {
     current: Option<(SnapshotMetaOf<TypeConfig>, Bytes)>,
     /// A snapshot is in the log, and not yet on the disk.
     installing: bool,
+    /// A crash can leave the saved state behind this entry. The group then resumes from a snapshot at it.
+    purged_at_open: Option<EntryId>,
     owner: A,
 }
 
@@ -121,6 +123,7 @@ impl Machine {
             below,
             current: None,
             installing: false,
+            purged_at_open: log.bounds().purged,
             owner,
         }));
         let machine = Self {
@@ -243,7 +246,11 @@ impl Machine {
     fn snapshot(&self) -> SnapshotOf<TypeConfig, Bytes> {
         let mut inner = self.inner.lock();
         let applied = inner.applied.as_ref().map(entry_id);
-        let point = inner.point().max(self.log.bounds().purged).or(applied);
+        let purged = self.log.bounds().purged.filter(|purged| {
+            applied.is_some_and(|id| id.index >= purged.index)
+                || inner.purged_at_open == Some(*purged)
+        });
+        let point = inner.point().max(purged).or(applied);
         let snapshot = point.map_or_else(Bytes::new, |point| {
             let state = if point == applied.unwrap_or(point) {
                 inner.owner.capture()
