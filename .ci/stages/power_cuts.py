@@ -2,6 +2,7 @@
 
 The load runs once, on a disk that records its writes; the cuts are made afterwards, each at another write.
 With --witness, two brokers and a witness share that disk, and each broker is killed once under load, so that cuts also fall into failovers.
+With --syncfs, more segments are written than may be open, so that checkpoints sync the file system (Linux 5.17 or later).
 """
 
 import contextlib
@@ -24,6 +25,13 @@ SECONDS_OF_LOAD = 12
 DISK_MB = 3000
 # So that the write-ahead log comes round, and checkpoints are many.
 SETTINGS = {"LOGD_STORAGE__WRITE_ONCE": "true", "LOGD_STORAGE__WAL_BUDGET_BYTES": str(128 << 20)}
+
+
+class FewFiles(brokers.Logd):
+    """Has descriptors for 48 connections and 24 segments."""
+
+    def command(self) -> list[str]:
+        return ["prlimit", "--nofile=160", *super().command()]
 
 
 class Placed(Writer):
@@ -53,8 +61,8 @@ class Placed(Writer):
 class Recorded(Load):
     """Writers of small, middling and large records; the large ones are written once."""
 
-    def __init__(self, broker: brokers.Broker, disk: RecordedDisk) -> None:
-        super().__init__(broker, ["small"], 3, size=200, writer=Placed)
+    def __init__(self, broker: brokers.Broker, disk: RecordedDisk, small_partitions: int = 3) -> None:
+        super().__init__(broker, ["small"], small_partitions, size=200, writer=Placed)
         for topic, size in [("middling", 9_000), ("large", 70_000), ("huge", 900_000)]:
             self.writers += Load(broker, [topic], 3, size=size, writer=Placed).writers
         for writer in self.writers:
@@ -63,9 +71,13 @@ class Recorded(Load):
 
 def recorded(options, disk: RecordedDisk) -> tuple[Load, int]:
     """The writers, and where the recording was when they began."""
-    broker = brokers.make(options, data=disk.mountpoint / "data", settings=SETTINGS).start()
+    data = disk.mountpoint / "data"
+    if options.syncfs:
+        broker = FewFiles(options.logd, options.scratch, {**SETTINGS, "LOGD_STORAGE__CHECKPOINT_INTERVAL_MS": "1000"}, data=data)
+    else:
+        broker = brokers.make(options, data=data, settings=SETTINGS)
     try:
-        load = Recorded(broker, disk)
+        load = Recorded(broker.start(), disk, small_partitions=24 if options.syncfs else 3)
         begun = disk.position()
         with load:
             time.sleep(SECONDS_OF_LOAD)
@@ -168,7 +180,7 @@ def cut(options, file_system: str, report: Report) -> None:
 
 
 def main() -> None:
-    options = brokers.arguments(__doc__, witness="two brokers and a witness instead of one broker")
+    options = brokers.arguments(__doc__, witness="two brokers and a witness instead of one broker", syncfs="one broker with few descriptors")
     if options.witness:
         os.environ["REPLICAS"] = "2"
     enter_private_mounts()
