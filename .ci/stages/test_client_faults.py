@@ -215,8 +215,7 @@ def oversized_record(t):
     yield t.stored()
 
 
-@scenario("0@0 INVALID_RECORD 0@1", "0@2", "a c d", librdkafka=("_INVALID_DIFFERENT_RECORD INVALID_RECORD _INVALID_DIFFERENT_RECORD", "0@0", "d"),
-          configs={"cleanup.policy": "compact"})
+@scenario("0@0 INVALID_RECORD 0@1", "0@2", "a c d", librdkafka=(" ".join(["INVALID_RECORD"] * 3), "0@0", "d"), configs={"cleanup.policy": "compact"})
 def invalid_record(t):
     send = t.producer(ONE_BATCH)
     yield send("1=a", "keyless", "3=c")
@@ -249,7 +248,7 @@ def lost_fetch_response(t):
         yield consumer("read", 2)
 
 
-@scenario("CORRUPT", "first", librdkafka=("CORRUPT", "second"))
+@scenario("CORRUPT", "first")
 def batch_damaged_in_transit(t):
     t.write("first")
     t.write("second")
