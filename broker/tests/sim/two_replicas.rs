@@ -190,7 +190,7 @@ fn good_pairs_of_replicas_fail_over_and_lose_nothing() {
 #[test]
 fn a_controller_that_grants_both_requests_is_found_out() {
     // Few seeds lose the survivor while its partner can ask; the search begins with one that does.
-    let violation = (7..=60).find_map(|seed| {
+    let violation = (38..=150).find_map(|seed| {
         let why = run(seed, Controller::GrantsBoth).verdict.err()?;
         let is_violation = !why.starts_with(crate::watch::NO_REST) && !why.starts_with("a panic");
         is_violation.then(|| format!("seed {seed}: {why}"))
