@@ -12,9 +12,11 @@ import urllib.parse
 from console.deployment import TOOLS, Deployment, parser, run_tests, selected
 from console.sample import BINARY, FIRST_ORDER_MS, HOSTILE, HOSTILE_SHOWN, MARKUP, ORDERS, shop
 from console.tabs import Chromium, chromium, number
+from harness.broker import Logd
 from harness.driver import parse
 from harness.ports import HOST, free_port
 from harness.report import DEADLINE, Report, until
+from harness.wire import Connection
 
 ID = urllib.parse.urlencode({"id": HOSTILE})
 PAGES = {
@@ -407,6 +409,37 @@ def the_console_works_behind_a_proxy_with_a_path_prefix(setup):
         assert tab.page.url.startswith(f"{root}/login")
 
 
+def queues_tiers_and_mirrors_fit_and_are_accessible(options, browser):
+    source, bucket = Logd(options.logd, options.scratch), options.scratch / "bucket"
+    bucket.mkdir()
+    settings = {"LOGD_REMOTE__URL": bucket.as_uri(), "LOGD_MIRROR__CONFIG_DIR": str(source.home)}
+    with contextlib.ExitStack() as stack:
+        stack.callback(source.start().kill)
+        (source.home / "old.properties").write_text(f"bootstrap.servers={source.bootstrap}\n")
+        with Connection(source.port) as connection:
+            assert connection.create_topic("mirrored") == 0
+        cluster = stack.enter_context(Deployment(options, settings=settings))
+        cluster.shell("""set -e
+            logctl mirror create old
+            logctl topic create jobs -p 1 -c remote.storage.enable=true
+            logctl topic create dlq.jobs -c errors.deadletterqueue.group.enable=true
+            logctl group config workers -c share.auto.offset.reset=earliest -c errors.deadletterqueue.topic.name=dlq.jobs
+            seq 10000 | logctl produce jobs
+            logctl consume jobs --share-group workers -n 10
+            logctl group seek late --topic jobs --to 10 --execute
+            logctl topic trim jobs --before 90 -p 0 --yes
+            logctl consume jobs --share-group workers -n 1""")
+        pages = {"tiers": ("/topics/jobs", "Remote size"), "both-sizes": ("/topics", "read-only mirror"), "mirrors": ("/mirrors", "mirrored"),
+                 "queue": ("/groups?id=workers", "dlq.jobs"), "deleted": ("/groups?id=late", "80 deleted")}
+        with browser.tab(cluster.console(), reloads=True) as tab:
+            for name, (path, text) in pages.items():
+                tab.open(path).shows(text)
+                tab.audit(options.screenshots and options.screenshots / name)
+        for index in range(3):
+            with browser.tab(cluster.console(index), reloads=True) as tab:
+                assert tab.open("/groups?id=workers").text("[data-stat=Discarded] .value") == "80"
+
+
 EVERYWHERE = [every_page_is_accessible_and_has_a_command, a_form_needs_its_token, brokers_and_topics_agree_with_logctl,
               records_are_paged_in_both_directions, records_are_selected_by_position_and_content, odd_records_stay_text, groups_agree_with_logctl,
               transactions_agree_with_logctl, the_tree_locks_and_buckets_agree_with_logctl, topics_are_created_configured_and_deleted,
@@ -436,6 +469,8 @@ def main():
             cluster.add_user(MARKUP)
         tests = CORE if options.core else EVERYWHERE if options.open else EVERYWHERE + SECURED
         run_tests(report, selected(options, tests), Setup(cluster, browser, options.screenshots))
+        if not (options.core or options.open):
+            run_tests(report, selected(options, [queues_tiers_and_mirrors_fit_and_are_accessible]), options, browser)
     report.finish(cluster.brokers[0])
 
 
