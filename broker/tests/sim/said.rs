@@ -11,7 +11,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::DefaultGuard;
 use tracing::{Event, Level, Metadata, Subscriber, level_filters::LevelFilter};
 
-const OF: &str = "logd::partition::compaction";
+const OF: &str = "logd_replication::partition::compaction";
 
 /// Fields that are worth a line; all of them follow from the seed.
 const FIELDS: [&str; 7] = [

@@ -4,7 +4,7 @@
 //! its line or file, and makes the exit code 1. Ctrl-C stops reading and waits for what is on its
 //! way, as long as brokers acknowledge records.
 //!
-//! Not here: how lines are cut ([`crate::lines`]) and text is read ([`crate::text`]); creating the
+//! Not here: how lines are cut (`lines`) and text is read (`text`); creating the
 //! topic, since a misspelt name should be an error.
 
 mod json;
