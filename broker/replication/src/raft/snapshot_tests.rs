@@ -167,6 +167,25 @@ async fn a_later_point_has_the_members_of_its_time() {
     assert_eq!(named_at, Some(6));
 }
 
+#[tokio::test]
+async fn a_snapshot_beyond_the_saved_state_saves_it_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_disk, log, mut machine) = open(dir.path(), Some(10));
+    fill(&log, &mut machine).await;
+    machine.keep_state().unwrap();
+    let saved = || log.recovered_state().unwrap().applied.index;
+    assert_eq!(saved(), 9);
+
+    let role = Arc::new(RoleCell::new(0, 0, 0, Arc::new(|_| {})));
+    let mut store = LogStore::new(log.clone(), Arc::new(unstamped), role).unwrap();
+    let entry = || RaftEntry::new(log_id(1, 10), Payload::Blank);
+    store.blocking_append([entry()]).await.unwrap();
+    let committed = futures_util::stream::iter([Ok((entry(), None))]);
+    machine.apply(committed).await.unwrap();
+    let built = machine.build_snapshot().await.unwrap();
+    assert_eq!((built.meta.last_log_id, saved()), (Some(log_id(1, 10)), 10));
+}
+
 /// Otherwise a follower would show a compacted log only up to an older high watermark: less than it
 /// had.
 #[tokio::test]

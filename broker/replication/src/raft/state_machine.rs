@@ -79,8 +79,10 @@ struct Inner<A: ?Sized> {
     current: Option<(SnapshotMetaOf<TypeConfig>, Bytes)>,
     /// A snapshot is in the log, and not yet on the disk.
     installing: bool,
-    /// A crash can leave the saved state behind this entry. The group then resumes from a snapshot at it.
+    /// Up to 0.1.2, a crash could leave the saved state behind this entry. The group then resumes from it.
     purged_at_open: Option<EntryId>,
+    /// The applied index of the last state that [`Machine::keep_state`] queued.
+    saved_index: Option<u64>,
     owner: A,
 }
 
@@ -123,6 +125,7 @@ impl Machine {
             below,
             current: None,
             installing: false,
+            saved_index: None,
             purged_at_open: log.bounds().purged,
             owner,
         }));
@@ -194,10 +197,12 @@ impl Machine {
 
     /// Saves the state as of now for the next start, before any later change of the log.
     pub fn keep_state(&self) -> Result<(), WriteError> {
-        match Source(self.inner.clone()).capture() {
-            Some(captured) => self.log.save_state(captured, Box::new(|_| {})),
-            None => Ok(()),
+        if let Some(captured) = Source(self.inner.clone()).capture() {
+            let index = captured.applied.index;
+            self.log.save_state(captured, Box::new(|_| {}))?;
+            self.inner.lock().saved_index = Some(index);
         }
+        Ok(())
     }
 
     fn take_up(
@@ -419,6 +424,13 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, Bytes>, io::Error> {
-        Ok(self.snapshot())
+        let snapshot = self.snapshot();
+        // openraft purges up to the snapshot, whose point may have moved since `Group::compact` saved the state.
+        let purged = self.log.bounds().purged.map(|id| id.index);
+        let covered = self.inner.lock().saved_index.max(purged);
+        if snapshot.meta.last_log_id.map(|id| id.index()) > covered {
+            self.keep_state().map_err(io::Error::other)?;
+        }
+        Ok(snapshot)
     }
 }
