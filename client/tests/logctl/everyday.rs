@@ -168,7 +168,7 @@ fn a_group_goes_on_exactly_behind_what_was_printed() {
     let seconds = shown.json()[0]["lag_seconds"].as_u64().expect("a lag");
     let lags = json!([{
         "topic": "orders", "partition": 0, "committed_offset": 2, "end_offset": 5, "lag": 3, "member": null,
-        "lag_seconds": seconds
+        "lag_seconds": seconds, "deleted_unread": 0
     }]);
     assert_eq!(shown.code(0).json()[0]["partitions"], lags);
     assert_eq!(shown.json()[0]["lag"], 3);

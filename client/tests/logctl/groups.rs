@@ -208,7 +208,7 @@ fn scripts_learn_how_far_a_group_is_behind() {
     let furthest = json!({"topic": "orders", "partition": 0, "lag": 6});
     let expected = json!([{
         "group": "readers", "state": "Empty", "members": 0, "lag": 6, "uncommitted_lag": 0, "furthest": furthest,
-        "unknown_partitions": 0, "lag_seconds": seconds
+        "unknown_partitions": 0, "lag_seconds": seconds, "deleted_unread": 0
     }]);
     assert_eq!(above.json(), expected);
     broker
