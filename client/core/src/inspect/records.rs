@@ -10,6 +10,7 @@ use logd_proto::record_batch::{
     BatchHeader, Record, Records, RecordsError, batches, verify_checksum,
 };
 use logd_proto::{ErrorCode, message};
+use regex::bytes::Regex;
 
 use super::survey::limited;
 use crate::admin::Admin;
@@ -139,12 +140,12 @@ impl Batches {
     /// Visits the records from the fetch offset up to `end`, without transaction markers and aborted records. Stops
     /// after a record for which `visitor` breaks, or after the batch during which the deadline passes.
     ///
-    /// Decompresses, so call it on a blocking thread.
+    /// Decompresses, so call it on a blocking thread. Not generic, because the console is compiled without optimization.
     pub fn visit(
         mut self,
         end: i64,
         deadline: Instant,
-        mut visitor: impl FnMut(&Record<'_>) -> ControlFlow<()>,
+        visitor: &mut dyn FnMut(&Record<'_>) -> ControlFlow<()>,
     ) -> ScanProgress {
         let mut visited = ScanProgress {
             next_offset: self.from,
@@ -154,7 +155,7 @@ impl Batches {
             let offsets =
                 visited.next_offset.max(header.base_offset)..header.next_offset().min(end);
             if self.aborted.shows(&header) && !offsets.is_empty() {
-                match visit_batch(&header, &bytes, &offsets, &mut visited.bytes, &mut visitor) {
+                match visit_batch(&header, &bytes, &offsets, &mut visited.bytes, visitor) {
                     Ok(None) => {}
                     Ok(Some(last)) => {
                         visited.next_offset = last + 1;
@@ -172,13 +173,20 @@ impl Batches {
     }
 }
 
+/// Whether the key, the value or a header has a match.
+pub fn record_matches(record: &Record<'_>, regex: &Regex) -> bool {
+    let headers = record.headers.iter().flat_map(|h| [Some(h.key), h.value]);
+    let parts = [record.key, record.value].into_iter().chain(headers);
+    parts.flatten().any(|bytes| regex.is_match(bytes))
+}
+
 /// Returns the offset at which `visitor` broke.
 fn visit_batch(
     header: &BatchHeader,
     batch: &Bytes,
     offsets: &Range<i64>,
     bytes: &mut usize,
-    visitor: &mut impl FnMut(&Record<'_>) -> ControlFlow<()>,
+    visitor: &mut dyn FnMut(&Record<'_>) -> ControlFlow<()>,
 ) -> Result<Option<i64>, RecordsError> {
     verify_checksum(batch, header)?;
     let records = Records::open(batch, DECOMPRESSED_BYTES_MAX)?;

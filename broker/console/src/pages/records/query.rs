@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use jiff::Zoned;
 use logd_client_tools::inspect::destination::Destination;
+use logd_client_tools::inspect::records::record_matches;
 use logd_proto::record_batch::Record;
 use regex::bytes::{Regex, RegexBuilder};
 
@@ -175,9 +176,7 @@ impl Filter {
 
     /// Whether the key, the value or a header contains the text.
     pub fn matches(&self, record: &Record<'_>) -> bool {
-        let headers = record.headers.iter().flat_map(|h| [Some(h.key), h.value]);
-        let parts = [record.key, record.value].into_iter().chain(headers);
-        parts.flatten().any(|bytes| self.regex.is_match(bytes))
+        record_matches(record, &self.regex)
     }
 }
 

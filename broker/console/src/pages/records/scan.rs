@@ -198,11 +198,11 @@ impl<T> Scan<T> {
                 return true;
             }
         };
-        let visited = batches.visit(read.end, self.deadline, |record| {
-            match (self.select)(partition, record) {
-                Some(item) => scan.offer(record.offset, record.timestamp, item),
-                None => ControlFlow::Continue(()),
-            }
+        let visited = batches.visit(read.end, self.deadline, &mut |record| match (self.select)(
+            partition, record,
+        ) {
+            Some(item) => scan.offer(record.offset, record.timestamp, item),
+            None => ControlFlow::Continue(()),
         });
         self.settled_offsets += scan.advance(visited.next_offset);
         self.outcome.bytes += visited.bytes;
