@@ -6,12 +6,12 @@ use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use logctl_common::context::{Global, Output};
-use logctl_records::{bench, consume, produce};
+use logctl_records::{bench, consume, debug, produce};
 
 use crate::operator::Rpc;
 use crate::{
-    acl, bucket, ca, cluster, debug, dev, group, lock, node, object, partition, quota, security,
-    top, topic, tree, txn, user, zookeeper,
+    acl, bucket, ca, cluster, dev, group, lock, node, object, partition, quota, security, top,
+    topic, tree, txn, user, zookeeper,
 };
 use crate::{apply, backup, completion, mirror, usage};
 

@@ -45,7 +45,6 @@ mod partition;
 mod top;
 mod watch;
 
-mod debug;
 mod disk_alarms;
 
 mod ca;
@@ -54,7 +53,6 @@ mod dev;
 use std::process::ExitCode;
 
 use cli::{Cli, Command};
-use debug::{DebugCommand, Verdict};
 use logctl_common::context::Context;
 use logctl_common::failure::{Exit, Failure};
 
@@ -126,14 +124,6 @@ async fn run(context: &Context, command: Command) -> Result<Exit, Failure> {
         Command::Completion(options) => completion::run(context, options),
         Command::Ca { action } => ca::run(context, action),
         // Blocks on a disk; nothing else runs.
-        Command::Debug { action } => inspect(context, action),
-    }
-}
-
-fn inspect(context: &Context, action: DebugCommand) -> Result<Exit, Failure> {
-    match debug::run(action, context.out.format, &mut std::io::stdout().lock()) {
-        Ok(Verdict::Sound) => Ok(Exit::Done),
-        Ok(Verdict::Damaged) => Ok(Exit::CheckFailed),
-        Err(error) => Err(Failure::new(Exit::Failed, format!("{error:#}"))),
+        Command::Debug { action } => logctl_records::debug(context, action),
     }
 }

@@ -4,6 +4,7 @@
 
 pub mod bench;
 pub mod consume;
+pub mod debug;
 pub mod etag;
 pub mod produce;
 
@@ -31,4 +32,13 @@ pub fn tail(context: &Context, options: consume::tail::Options) -> CommandFuture
 
 pub fn bench(context: &Context, action: bench::Action) -> CommandFuture<'_> {
     Box::pin(bench::run(context, action))
+}
+
+/// Blocks on the disk.
+pub fn debug(context: &Context, action: debug::DebugCommand) -> Result<Exit, Failure> {
+    match debug::run(action, context.out.format, &mut std::io::stdout().lock()) {
+        Ok(debug::Verdict::Sound) => Ok(Exit::Done),
+        Ok(debug::Verdict::Damaged) => Ok(Exit::CheckFailed),
+        Err(error) => Err(Failure::new(Exit::Failed, format!("{error:#}"))),
+    }
 }

@@ -23,7 +23,7 @@ use logd_storage::{LogKey, OpenError};
 use print::Printer;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum DebugCommand {
+pub enum DebugCommand {
     /// Print the contents of a data directory or of one segment
     Dump(DumpOptions),
     /// Verify all files in a data directory; exits with 6 if any is corrupt
@@ -31,7 +31,7 @@ pub(crate) enum DebugCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct DumpOptions {
+pub struct DumpOptions {
     /// A data directory, or a segment's .log or .idx file
     #[arg(value_name = "DIR|SEGMENT_FILE")]
     path: PathBuf,
@@ -50,7 +50,7 @@ pub(crate) struct DumpOptions {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct VerifyOptions {
+pub struct VerifyOptions {
     /// A data directory
     #[arg(value_name = "DIR")]
     path: PathBuf,
