@@ -8,13 +8,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use logd_proto::messages::share_fetch_response::PartitionData;
-use logd_proto::record_batch::{Compression, Records, RecordsError, batches, verify_checksum};
+use logd_proto::record_batch::{
+    Compression, CompressionError, Portions, Records, RecordsError, batches, verify_checksum,
+};
 
 use super::record::AcknowledgeType;
 use crate::error::ConsumeError;
 use crate::record::ConsumedRecord;
 
-const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
+/// A larger batch is read in portions, and a larger record is an error.
+const DECOMPRESSED_BYTES_MAX: usize = if cfg!(test) { 64 << 10 } else { 128 << 20 };
 
 #[derive(Debug, Default)]
 pub(super) struct Unpacked {
@@ -22,6 +25,7 @@ pub(super) struct Unpacked {
     pub records: BTreeMap<i64, ConsumedRecord>,
     /// The batches that are still compressed, by last offset, each with its base offset.
     deferred: BTreeMap<i64, (i64, Bytes)>,
+    /// The whole limit once a batch is deferred, so that later ones are not decompressed in vain.
     pub decompressed_bytes: usize,
     /// Names the first batch that could not be read.
     pub error: Option<ConsumeError>,
@@ -42,7 +46,7 @@ impl Unpacked {
     }
 }
 
-/// Decompresses no further batch once `bytes_max` are reached.
+/// Defers the batches from the first one that does not fit into `bytes_max`. With `usize::MAX`, none is deferred.
 pub(super) fn unpack(data: &PartitionData, topic: &Arc<str>, bytes_max: usize) -> Unpacked {
     let mut unpacked = Unpacked::default();
     let ranges = &data.acquired_records;
@@ -50,37 +54,55 @@ pub(super) fn unpack(data: &PartitionData, topic: &Arc<str>, bytes_max: usize) -
         let range = ranges.get(ranges.partition_point(|range| range.last_offset < offset));
         range.is_some_and(|range| range.first_offset <= offset)
     };
-    let mut offset = ranges.first().map_or(0, |range| range.first_offset);
+    let first = ranges.first().map_or(0, |range| range.first_offset);
+    let mut offset = first;
     for batch in batches(data.records.clone()) {
         let read = || -> Result<(), RecordsError> {
             let (header, bytes) = batch?;
             offset = header.base_offset;
             verify_checksum(&bytes, &header)?;
             let is_compressed = header.attributes.compression() != Some(Compression::None);
-            if is_compressed && unpacked.decompressed_bytes >= bytes_max {
-                unpacked
-                    .deferred
-                    .insert(header.last_offset(), (offset, bytes));
-                return Ok(());
-            }
-            let records = Records::open(&bytes, DECOMPRESSED_BYTES_MAX)?;
-            if is_compressed {
-                unpacked.decompressed_bytes += records.bytes();
-            }
             // A few records must not keep a whole decompressed batch in memory.
             let is_whole = ranges.iter().any(|range| {
                 range.first_offset <= header.base_offset
                     && header.last_offset() <= range.last_offset
             });
-            for record in records.iter().filter(|_| !header.attributes.is_control()) {
-                let record = record?;
-                if is_acquired(record.offset) {
-                    let mut consumed =
-                        ConsumedRecord::of(&record, &records, topic, data.partition_index);
-                    if is_compressed && !is_whole {
-                        copy_contents(&mut consumed);
+            let mut take = |records: &Records| -> Result<(), RecordsError> {
+                for record in records.iter().filter(|_| !header.attributes.is_control()) {
+                    let record = record?;
+                    if is_acquired(record.offset) {
+                        let mut consumed =
+                            ConsumedRecord::of(&record, records, topic, data.partition_index);
+                        if is_compressed && !is_whole {
+                            copy_contents(&mut consumed);
+                        }
+                        unpacked.records.insert(record.offset, consumed);
                     }
-                    unpacked.records.insert(record.offset, consumed);
+                }
+                Ok(())
+            };
+            let free = bytes_max.saturating_sub(unpacked.decompressed_bytes);
+            match Records::open(&bytes, free.min(DECOMPRESSED_BYTES_MAX)) {
+                Err(RecordsError::Compression(CompressionError::TooLarge { .. }))
+                    if bytes_max < usize::MAX =>
+                {
+                    unpacked.decompressed_bytes = bytes_max;
+                    unpacked
+                        .deferred
+                        .insert(header.last_offset(), (offset, bytes));
+                }
+                Err(RecordsError::Compression(CompressionError::TooLarge { .. })) => {
+                    for portion in Portions::open(&bytes, first, DECOMPRESSED_BYTES_MAX, &|_| true)?
+                    {
+                        take(&portion?)?;
+                    }
+                }
+                records => {
+                    let records = records?;
+                    if is_compressed {
+                        unpacked.decompressed_bytes += records.bytes();
+                    }
+                    take(&records)?;
                 }
             }
             Ok(())
@@ -149,9 +171,29 @@ mod tests {
             records: [0, 1, 2, 4].map(batch).concat().into(),
             acquired_records: vec![acquired]
         });
-        let unpacked = unpack(&data, &"t".into(), 15_000);
+        let unpacked = unpack(&data, &"t".into(), 25_000);
         assert_eq!(Vec::from_iter(unpacked.records.keys().copied()), [0, 1]);
         let deferred = [1, 2, 3, 4].map(|offset| unpacked.deferred_batch(offset));
         assert_eq!(deferred, [None, Some(batch(2)), None, Some(batch(4))]);
+    }
+
+    #[test]
+    fn a_batch_too_large_to_decompress_at_once_is_read_in_portions() {
+        let mut batch = BatchBuilder::new().compression(Compression::Lz4);
+        let value = vec![0; DECOMPRESSED_BYTES_MAX / 2];
+        for _ in 0..4 {
+            batch.push(0, None, Some(&value), &[]).unwrap();
+        }
+        let acquired = message!(AcquiredRecords {
+            first_offset: 1,
+            last_offset: 2
+        });
+        let data = message!(PartitionData {
+            records: batch.build().unwrap(),
+            acquired_records: vec![acquired]
+        });
+        let unpacked = unpack(&data, &"t".into(), usize::MAX);
+        assert!(unpacked.error.is_none());
+        assert_eq!(Vec::from_iter(unpacked.records.into_keys()), [1, 2]);
     }
 }
