@@ -210,7 +210,7 @@ impl Sender {
     }
 
     /// Sends whatever may be sent.
-    async fn dispatch(&mut self, now: Instant) {
+    async fn dispatch(&mut self, mut now: Instant) {
         let unled = std::mem::take(&mut self.shared.queues().unled);
         unled.iter().for_each(|topic| self.refresh(topic));
         loop {
@@ -254,6 +254,7 @@ impl Sender {
             if self.options.compression != Compression::None {
                 // The tasks that write these requests wait for this thread, and brokers would idle while it compresses more.
                 tokio::task::yield_now().await;
+                now = Instant::now();
             }
         }
     }
