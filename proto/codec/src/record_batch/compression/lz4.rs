@@ -102,4 +102,27 @@ mod tests {
             prop_assert_eq!(ours.ok().map(|()| used), decompress(Lz4, &frame, limit).ok());
         }
     }
+
+    #[test]
+    fn a_frame_mixes_stored_and_compressed_blocks() {
+        let step = |state: &u64| {
+            Some(
+                state
+                    .wrapping_mul(6_364_136_223_846_793_005)
+                    .wrapping_add(1),
+            )
+        };
+        let noise = std::iter::successors(Some(1), step).map(|state| (state >> 56) as u8);
+        let input: Vec<u8> = noise.take(BLOCK_BYTES).chain([0; 1_000]).collect();
+        let mut buffer = Vec::new();
+        let frame = encode(&input, &mut buffer).unwrap().to_vec();
+        assert_eq!(
+            frame[7..11],
+            (UNCOMPRESSED | BLOCK_BYTES as u32).to_le_bytes()
+        );
+        assert!(frame.len() < input.len());
+        assert!(decompress(Lz4, &frame, input.len()).unwrap() == input);
+        assert_eq!(decode(&frame, input.len(), &mut buffer), Some(input.len()));
+        assert!(buffer.starts_with(&input));
+    }
 }
