@@ -278,6 +278,7 @@ fn consume_rdkafka(mut progress: Progress<'_>, target: &Target, topic: &str) -> 
             "queued.max.messages.kbytes",
             (PREFETCH_BYTES >> 10).to_string(),
         )
+        .set("queued.min.messages", "10000000")
         // By default, a full queue stops fetching for a second.
         .set("fetch.queue.backoff.ms", "10")
         .set("socket.nagle.disable", "true")
@@ -294,10 +295,16 @@ fn consume_rdkafka(mut progress: Progress<'_>, target: &Target, topic: &str) -> 
     consumer.poll(CONNECT_TIME).transpose()?;
 
     let stop = Cost::start(target)?;
+    let mut assigned_at = Some(Instant::now());
     assign(Offset::Offset)?;
     while progress.remaining > 0 {
         let message = consumer.poll(TIMEOUT);
         let message = message.context("rdkafka receives no records")??;
+        if let Some(waited) = assigned_at.take().map(|at| at.elapsed())
+            && waited > 5 * FETCH_WAIT
+        {
+            eprintln!("note: rdkafka's first record took {waited:.0?}, which counts as its time");
+        }
         progress.check(
             message.partition(),
             message.offset(),
