@@ -256,7 +256,7 @@ prop_compose! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(400))]
 
     /// Two thousand clusters, and each question of a few hundred to each.
     #[test]

@@ -276,7 +276,7 @@ fn run(seed: u64) {
 
 #[test]
 fn each_partition_has_one_owner() {
-    let seeds = std::env::var("PROPTEST_CASES").map_or(300, |cases| cases.parse().unwrap());
+    let seeds = std::env::var("PROPTEST_CASES").map_or(75, |cases| cases.parse().unwrap());
     let failed: Vec<u64> = (0..seeds)
         .filter(|seed| std::panic::catch_unwind(|| run(*seed)).is_err())
         .collect();

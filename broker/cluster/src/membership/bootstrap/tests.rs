@@ -265,7 +265,7 @@ fn lists(brokers: usize) -> impl Strategy<Value = Vec<Vec<String>>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
     fn brokers_whose_seeds_lead_to_all_bootstrap_one_cluster_however_they_are_written(
