@@ -28,7 +28,11 @@ struct Fixture {
 impl Fixture {
     async fn new() -> Fixture {
         let external = std::env::var("LOGD_TEST_ZOOKEEPER").ok();
-        let start = || Broker::with_settings(&[("zookeeper.listen", "127.0.0.1:0")]).unwrap();
+        let settings = [
+            ("zookeeper.listen", "127.0.0.1:0"),
+            ("storage.wal_file_bytes", "2097152"),
+        ];
+        let start = || Broker::with_settings(&settings).unwrap();
         let broker = external.is_none().then(start);
         let embedded = broker
             .as_ref()
