@@ -117,13 +117,13 @@ impl ProposalQueue {
     }
 
     fn collect_if_round_in_flight(self: &Arc<Self>, state: &mut QueueState) {
+        if state.collection.is_some() {
+            return;
+        }
         let last_index = self.log.bounds().last.map(|id| id.index);
         // Until the log grows, the previous batch is in openraft's channel, where this one joins its round for free.
         let has_grown = std::mem::replace(&mut state.last_index, last_index) != last_index;
-        if has_grown
-            && state.collection.is_none()
-            && let Some(due) = self.unresolved.watch_last()
-        {
+        if has_grown && let Some(due) = self.unresolved.watch_last() {
             self.scheduler.spawn(self.clone().submit_when(due.clone()));
             state.collection = Some(Collection {
                 proposals: Vec::new(),
