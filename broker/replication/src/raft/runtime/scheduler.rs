@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -32,6 +32,9 @@ const CHAIN_MAX: usize = 16;
 const BUSY_DIVISOR: u32 = 16;
 const LOAD_WINDOW: Duration = Duration::from_millis(50);
 
+/// With fewer small batches in a window the load has another cause, and collecting them would only delay light producers.
+const BUSY_BATCHES_MIN: u32 = 100;
+
 /// Resolves to a task's output, or fails if the task panicked or its runtime has shut down. Dropping it detaches the task.
 pub type JoinHandle<T> = oneshot::Receiver<T>;
 
@@ -47,6 +50,7 @@ struct Shared {
     ready: Mutex<ReadyQueue>,
     live: Mutex<LiveTasks>,
     load: Mutex<LoadWindow>,
+    small_batches: AtomicU32,
     is_busy: AtomicBool,
 }
 
@@ -111,6 +115,10 @@ impl Scheduler {
     /// Spawns a detached task.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.enter(|| drop(spawn(task)));
+    }
+
+    pub fn count_small_batch(&self) {
+        self.shared.small_batches.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Whether saving Raft rounds is worth some latency.
@@ -185,6 +193,12 @@ impl Shared {
         }
     }
 
+    fn end_load_window(&self, was_busy: bool) {
+        let batches = self.small_batches.swap(0, Ordering::Relaxed);
+        self.is_busy
+            .store(was_busy && batches >= BUSY_BATCHES_MIN, Ordering::Relaxed);
+    }
+
     fn next_turn(&self) -> Vec<Runnable> {
         let mut ready = self.ready.lock();
         let count = ready.tasks.len().min(TASKS_PER_TURN);
@@ -242,7 +256,7 @@ impl WorkerPool {
             // tokio's budget is meant for one task; a turn has a limit of its own.
             tokio::task::coop::unconstrained(async { self.0.run_turn() }).await;
             if let Some(is_busy) = self.0.load.lock().add_turn(begun, Instant::now(), workers) {
-                self.0.is_busy.store(is_busy, Ordering::Relaxed);
+                self.0.end_load_window(is_busy);
             }
             if self.0.try_idle(&wake) {
                 wake.notified().await;

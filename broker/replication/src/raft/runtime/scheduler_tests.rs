@@ -110,3 +110,14 @@ fn the_load_follows_the_last_window() {
         assert_eq!(load.add_turn(at(begun), at(ended), 2), expected, "{begun}");
     }
 }
+
+#[test]
+fn bulk_load_alone_does_not_make_small_batches_wait() {
+    let scheduler = Scheduler::default();
+    for (batches, was_busy, expected) in [(500, true, true), (10, true, false), (500, false, false)]
+    {
+        (0..batches).for_each(|_| scheduler.count_small_batch());
+        scheduler.shared.end_load_window(was_busy);
+        assert_eq!(scheduler.is_busy(), expected, "{batches} batches");
+    }
+}
