@@ -55,7 +55,15 @@ impl SchedulerState {
 
     fn admits(&mut self, bytes: u64, now: Duration) -> bool {
         let in_flight = self.in_flight(now);
-        in_flight == 0 || in_flight + bytes / 2 <= self.controller.window().bytes()
+        // Extents slightly exceed their nominal size. That must not cost a writer unless light logs are active.
+        let needed = if now < self.protects_until {
+            bytes
+        } else {
+            bytes / 2
+        };
+        // Writeback can renew its share without a pause, so nobody waits for that to end.
+        let is_free = self.permit_bytes == 0 && self.fits_writeback_share(0, now);
+        is_free || in_flight + needed <= self.controller.window().bytes()
     }
 
     /// A quarter of the window needs no turn: one thread starts many short writebacks, and each would wait for every
@@ -183,7 +191,7 @@ impl DiskScheduler {
         is_idle.then(|| self.admit_write(bytes))
     }
 
-    /// Blocks until a read may start. However long it is, it leaves half the window to others.
+    /// Blocks until a read may start. However long it is, it takes at most half the window.
     pub fn admit_read(&self, bytes: u64) -> Option<IoPermit<'_>> {
         self.protects()
             .then(|| self.admit_write(bytes.min(self.window().bytes() / 2)))
@@ -244,6 +252,8 @@ mod tests {
             state.admits(99 << 20, now),
             "an empty window takes anything"
         );
+        state.add_writeback(200_000, now);
+        assert!(state.admits(99 << 20, now));
         state.permit_bytes = 500_000;
         for flushes in [true, false] {
             state.add_writeback(500_000, now);
@@ -253,7 +263,7 @@ mod tests {
             }
             let later = now + WRITEBACK_TIME * u32::from(!flushes);
             assert!(state.fits_writeback_share(100_000, later));
-            assert!(state.admits(100_000, later) && !state.admits(2 << 20, later));
+            assert!(state.admits(100_000, later) && !state.admits(600_000, later));
         }
     }
 

@@ -58,6 +58,9 @@ pub(crate) struct WalWrite {
 #[derive(Default)]
 pub(crate) struct WindowController {
     window: WriteWindow,
+    /// The window of the other mode, to which it returns at once. Shrinking to it would take ten slow WAL writes.
+    other_window: Option<WriteWindow>,
+    protects: bool,
     /// The moving average of small WAL writes without bulk I/O in flight.
     idle_latency: Option<Duration>,
 }
@@ -69,6 +72,10 @@ impl WindowController {
 
     /// `protects`: light logs are active, so groups are short and the lower target holds.
     pub fn record(&mut self, write: &WalWrite, protects: bool) {
+        if std::mem::replace(&mut self.protects, protects) != protects {
+            let other = self.other_window.replace(self.window);
+            self.window = other.unwrap_or(WriteWindow::MIN);
+        }
         let is_small = write.bytes <= SMALL_GROUP_BYTES_MAX;
         if is_small && !write.beside_bulk {
             let average = self.idle_latency.unwrap_or(write.took);
@@ -152,12 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn the_window_opens_when_small_appends_stop() {
+    fn the_window_opens_when_small_appends_stop_and_closes_with_the_next() {
         let mut device = Device::new(400, 400e6);
         (0..100).for_each(|_| _ = device.write(true, true));
         let window = device.controller.window();
         assert_eq!(window, WriteWindow::MIN);
         (0..1_000).for_each(|_| _ = device.write(false, true));
         assert_eq!(device.controller.window(), WriteWindow::default());
+        device.write(true, true);
+        assert_eq!(device.controller.window(), WriteWindow::MIN);
     }
 }
