@@ -101,7 +101,18 @@ fn entry_out(entry: RaftEntry) -> Result<rpc::Entry, WireError> {
     })
 }
 
-fn entry_in(entry: rpc::Entry) -> Result<RaftEntry, WireError> {
+/// Copies a small batch out of its frame, which carries many partitions. The batch of a sparse partition can wait
+/// for seconds before it is written to its segment, and would keep the whole frame in memory.
+fn detach_small_batch(entry: &mut rpc::Entry) {
+    const SHARED_BYTES_MIN: usize = 8 << 10;
+    if entry.kind == DATA && entry.body.len() < SHARED_BYTES_MIN {
+        entry.body = [&entry.head[..], &entry.body[..]].concat().into();
+        entry.head = entry.body.split_to(entry.head.len());
+    }
+}
+
+fn entry_in(mut entry: rpc::Entry) -> Result<RaftEntry, WireError> {
+    detach_small_batch(&mut entry);
     let id = log_id(entry.term, entry.index);
     let payload = match entry.kind {
         DATA => Payload::Normal(Proposal {
@@ -288,6 +299,23 @@ mod tests {
         RaftVote {
             leader_id: LeaderId::new(4, 9),
             committed: true,
+        }
+    }
+
+    #[test]
+    fn only_a_large_batch_keeps_its_frame_in_memory() {
+        let frame: Bytes = (0..100_000_u32).map(|i| i as u8).collect();
+        for (end, is_copied) in [(1_000, true), (50_000, false)] {
+            let received = entry_in(rpc::Entry {
+                kind: DATA,
+                head: frame.slice(..16),
+                body: frame.slice(16..end),
+                ..rpc::Entry::default()
+            });
+            let entry = entry_out(received.unwrap()).unwrap();
+            assert_eq!(entry.head, frame[..16]);
+            assert_eq!(entry.body, frame[16..end]);
+            assert_eq!(frame.is_unique(), is_copied);
         }
     }
 
