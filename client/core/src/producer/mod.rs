@@ -40,6 +40,9 @@ pub use transaction::{Transaction, TransactionalProducer, TransactionalProducerB
 
 pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// tokio's timers fire about this late, and `linger` is meant as an upper bound.
+const TIMER_DELAY: Duration = Duration::from_millis(1);
+
 /// How often metadata is requested for a partition that may just have been added.
 const NEW_PARTITION_LOOKUPS: u32 = 3;
 
@@ -197,7 +200,7 @@ impl ProducerBuilder {
         };
         let limits = Limits {
             batch_bytes: options.batch_bytes,
-            linger: options.linger,
+            linger: options.linger - TIMER_DELAY.min(options.linger / 2),
         };
         let buffers = BufferPool::new(options.buffered_bytes_max);
         let shared = Arc::new(Shared {
