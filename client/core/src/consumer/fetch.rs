@@ -40,6 +40,8 @@ const HELD_BYTES_MAX: usize = 256 << 20;
 /// An uncompressed response within both limits is unpacked in about 200 µs.
 const INLINE_BYTES_MAX: usize = 2 << 20;
 const INLINE_RECORDS_MAX: i64 = 2_000;
+/// LZ4 is as quick up to this compressed size. Unlike gzip and zstd, it expands 255 times at most.
+const INLINE_LZ4_BYTES_MAX: usize = 64 << 10;
 
 /// The encoded size of an empty record.
 const RECORD_BYTES_MIN: usize = 7;
@@ -172,14 +174,18 @@ fn is_quick_to_unpack(response: &FetchResponse) -> bool {
             && batches(data).all(|batch| {
                 batch.is_ok_and(|(header, _)| {
                     records += i64::from(header.record_count.max(1));
-                    let is_plain = header.attributes.compression() == Some(Compression::None);
-                    is_plain && records <= INLINE_RECORDS_MAX
+                    let is_cheap = match header.attributes.compression() {
+                        Some(Compression::None) => true,
+                        Some(Compression::Lz4) => bytes <= INLINE_LZ4_BYTES_MAX,
+                        _ => false,
+                    };
+                    is_cheap && records <= INLINE_RECORDS_MAX
                 })
             })
     })
 }
 
-/// Large and compressed responses are unpacked on a blocking thread.
+/// Responses that take longer are unpacked on a blocking thread.
 async fn unpacked(
     response: FetchResponse,
     wants: Vec<Want>,
@@ -530,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn only_small_uncompressed_responses_are_unpacked_on_the_runtime() {
+    fn only_small_plain_or_lz4_responses_are_unpacked_on_the_runtime() {
         // Two partitions with such a batch each.
         let is_quick = |codec, records: i64, value_bytes: usize| {
             let mut builder = BatchBuilder::new().compression(codec);
@@ -550,7 +556,9 @@ mod tests {
         assert!(is_quick(Compression::None, INLINE_RECORDS_MAX / 2, 100));
         assert!(!is_quick(Compression::None, INLINE_RECORDS_MAX / 2 + 1, 0));
         assert!(!is_quick(Compression::None, 1, INLINE_BYTES_MAX / 2));
-        assert!(!is_quick(Compression::Lz4, 1, 1));
+        assert!(is_quick(Compression::Lz4, 1, 1));
+        assert!(!is_quick(Compression::Lz4, 1, 128 * INLINE_LZ4_BYTES_MAX));
+        assert!(!is_quick(Compression::Zstd, 1, 1));
     }
 
     #[test]
