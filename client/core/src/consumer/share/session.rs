@@ -206,6 +206,7 @@ impl Session<'_> {
         let request = self.request(&wanted, &sent, grant);
         let connection = self.connection().await?;
         let request_timeout = self.context.cluster.settings.request_timeout + IDLE_WAIT;
+        let sent_at = Instant::now();
         let mut call = std::pin::pin!(connection.call(&request, cap::NEWEST, request_timeout));
         let response = match timeout(GRANT_TIMEOUT, &mut call).await {
             Ok(response) => response?,
@@ -221,7 +222,7 @@ impl Session<'_> {
         }
         (self.partitions, self.epoch) = (wanted, self.epoch.checked_add(1).unwrap_or(1));
         self.pending.splice(..0, confirm(sent, &response));
-        self.deliver(response).await;
+        self.deliver(response, sent_at).await;
         Ok(())
     }
 
@@ -305,12 +306,14 @@ impl Session<'_> {
         })
     }
 
-    async fn deliver(&mut self, response: ShareFetchResponse) {
+    async fn deliver(&mut self, response: ShareFetchResponse, sent_at: Instant) {
         let received_at = Instant::now();
         let lock_duration = match response.acquisition_lock_timeout_ms {
             millis @ 1.. => Duration::from_millis(millis.unsigned_abs().into()),
             _ => DEFAULT_LOCK_DURATION,
         };
+        // The locks began during the round trip. The margin is capped, because most of that may have been a wait for records.
+        let lock_duration = lock_duration - (received_at - sent_at).min(lock_duration / 10);
         let partitions = response
             .responses
             .iter()
