@@ -36,7 +36,7 @@ def compiles(name: str, budget: int | None, target: str = "debug", after: tuple[
 # In order of priority. The release build runs during `test-build` and `tests`, and clippy during the system tests.
 MERGE = (
     Stage("format", 10, after=()),
-    Stage("python", 20, after=()),
+    Stage("python", 30, after=()),
     Stage("tools", 250, after=()),
     compiles("test-build", 1400),
     compiles("build", 1700, "release"),
