@@ -215,10 +215,23 @@ fn write(engine: &Engine, run: &LogRun) -> io::Result<()> {
     Ok(())
 }
 
+/// Leaves the sync to the keeper, unless that has fallen behind or is itself waiting for the copier.
 fn sync_if_many(engine: &Engine) {
-    if !engine.dirty.holds_too_many_descriptors() {
-        return;
+    if engine.dirty.holds_too_many_descriptors() {
+        sync_segments(engine);
+    } else if engine.dirty.is_sync_due() {
+        engine.maintenance.notify();
     }
+}
+
+/// Called by the keeper between checkpoints.
+pub(crate) fn sync_if_due(engine: &Engine) {
+    if engine.dirty.is_sync_due() {
+        sync_segments(engine);
+    }
+}
+
+fn sync_segments(engine: &Engine) {
     // A final error poisons the disk. A folder that finds no descriptor is left for the checkpoint.
     if let Err(error) = engine.sync_segments() {
         warn!(%error, "could not sync written segments: they stay open");

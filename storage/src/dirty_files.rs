@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Syncs of segments in flight at once: enough to keep a disk busy, few enough to leave room for others.
 const SYNC_THREADS: usize = 4;
@@ -26,6 +27,8 @@ pub(crate) struct DirtyFiles {
     file_system: Option<Box<dyn FileSystemSync>>,
     options: DiskOptions,
     segments: Mutex<Vec<Arc<SegmentFile>>>,
+    /// How many segments the running sync has taken.
+    syncing: AtomicUsize,
     /// Logs whose directory has entries that are not synced.
     dirs: Mutex<BTreeSet<LogKey>>,
     /// Why a sync failed. Locked during a sync, so that the next caller also waits for the files which that one took.
@@ -41,6 +44,7 @@ impl DirtyFiles {
             logs_dir,
             options: options.clone(),
             segments: Mutex::default(),
+            syncing: AtomicUsize::new(0),
             dirs: Mutex::default(),
             failure: Mutex::default(),
         }
@@ -63,10 +67,20 @@ impl DirtyFiles {
         self.segments.lock().retain(|segment| !segment.is_dropped());
     }
 
-    /// Without `syncfs`, dirty segments stay open. If they took every descriptor, a checkpoint would wait forever
+    /// Without `syncfs`, dirty segments stay open, so they are synced when they reach half the limit.
+    pub fn is_sync_due(&self) -> bool {
+        !self.has_syncfs() && self.segments.lock().len() * 2 >= self.options.open_segments_max
+    }
+
+    /// Whether the copier must wait for a sync. If dirty segments took every descriptor, a checkpoint would wait forever
     /// for the next copy.
     pub fn holds_too_many_descriptors(&self) -> bool {
-        !self.has_syncfs() && self.segments.lock().len() * 2 >= self.options.open_segments_max
+        if self.has_syncfs() {
+            return false;
+        }
+        let limit = self.options.open_segments_max;
+        let unavailable = self.syncing.load(Ordering::Relaxed).max(limit / 4);
+        self.segments.lock().len() + unavailable >= limit
     }
 
     /// Makes everything durable that was added before the call. Calls `poison` if an error is final.
@@ -81,22 +95,24 @@ impl DirtyFiles {
         }
         let segments = std::mem::take(&mut *self.segments.lock());
         let dirs = std::mem::take(&mut *self.dirs.lock());
-        self.sync_files(scheduler, &segments, &dirs)
-            .map_err(|(path, source)| {
-                if is_shortage(&source) {
-                    // A directory could not be opened, so it was not synced either.
-                    self.dirs.lock().extend(dirs);
-                } else {
-                    let reason = format!("syncing {}: {source}", path.display());
-                    *failure = Some(reason.clone());
-                    poison(reason);
-                }
-                CheckpointError::Io {
-                    what: "sync",
-                    path,
-                    source,
-                }
-            })
+        self.syncing.store(segments.len(), Ordering::Relaxed);
+        let outcome = self.sync_files(scheduler, &segments, &dirs);
+        self.syncing.store(0, Ordering::Relaxed);
+        outcome.map_err(|(path, source)| {
+            if is_shortage(&source) {
+                // A directory could not be opened, so it was not synced either.
+                self.dirs.lock().extend(dirs);
+            } else {
+                let reason = format!("syncing {}: {source}", path.display());
+                *failure = Some(reason.clone());
+                poison(reason);
+            }
+            CheckpointError::Io {
+                what: "sync",
+                path,
+                source,
+            }
+        })
     }
 
     fn sync_files(

@@ -563,6 +563,7 @@ fn keep(engine: &Engine, disk: &Weak<DiskInner>) {
         if inner.reclaim_wal(now - last) {
             last = now;
         }
+        copier::sync_if_due(engine);
         drop(inner);
         engine.removals.forget_removed(&*engine.fs);
         let removes = trash::empty(engine, REMOVAL);

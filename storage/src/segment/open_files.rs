@@ -45,7 +45,7 @@ impl OpenFiles {
         let mut queue = self.queue.lock();
         queue.push_back(Arc::downgrade(segment));
         // The first pass may only clear the marks of use. Closable segments are never rare: if dirty ones must stay
-        // open, the copier syncs when they reach half the limit.
+        // open, they are synced when they reach half the limit.
         for _ in 0..2 * queue.len() {
             if queue.len() <= self.limit {
                 return;

@@ -153,3 +153,28 @@ fn a_wal_file_is_zeroed_only_while_groups_are_small() {
         assert_eq!(fs.counts().written_bytes > 1 << 20, is_zeroed);
     }
 }
+
+#[test]
+fn without_syncfs_the_copier_syncs_only_if_the_keeper_falls_behind() {
+    let fs = SimFs::new(1);
+    let options = DiskOptions {
+        wal_file_bytes: 1 << 20,
+        open_segments_max: 8,
+        ..options()
+    };
+    let disk = open(&fs, options);
+    let syncs_of_copy = |partition: u32| {
+        append(&log_of(&disk, partition), 100);
+        assert!(disk.pump_wal());
+        let before = fs.counts().file_syncs;
+        assert!(disk.pump());
+        fs.counts().file_syncs - before
+    };
+    for (partition, keeper_syncs) in [(0, 0), (1, 0), (2, 0), (3, 8)] {
+        assert_eq!(syncs_of_copy(partition), 0);
+        let before = fs.counts().file_syncs;
+        copier::sync_if_due(&disk.0.engine);
+        assert_eq!(fs.counts().file_syncs - before, keeper_syncs);
+    }
+    assert_eq!([0, 1, 2, 3, 4, 5].map(syncs_of_copy), [0, 0, 0, 0, 0, 12]);
+}
