@@ -205,13 +205,19 @@ impl DiskScheduler {
         }
     }
 
+    /// How often the window was asked for.
+    #[cfg(test)]
+    pub fn admissions(&self) -> u64 {
+        self.state.lock().next_ticket
+    }
+
     fn wait_for_window(&self, bytes: u64, is_writeback: bool) -> MutexGuard<'_, SchedulerState> {
         let mut state = self.state.lock();
+        let (ticket, deadline) = (state.next_ticket, self.now() + WAIT_MAX);
+        state.next_ticket += 1;
         if self.pump == Pump::Manual {
             return state;
         }
-        let (ticket, deadline) = (state.next_ticket, self.now() + WAIT_MAX);
-        state.next_ticket += 1;
         state.waiters.push_back(ticket);
         loop {
             let (now, is_first) = (self.now(), state.waiters.front() == Some(&ticket));

@@ -10,6 +10,7 @@ use crate::error::ReadError;
 use crate::log::Log;
 use crate::log::inner::LogInner;
 use crate::log::state::{Segment, State, TailEntry};
+use crate::scheduler::IoPermit;
 use crate::segment::ledger::Row;
 use crate::segment::{Ledger, SegmentFile, load};
 use crate::vfs::Mapped;
@@ -22,6 +23,9 @@ use std::sync::atomic::Ordering;
 
 /// Segments are replaced rarely: a reader meets that once, if ever.
 const READ_TRIES: usize = 8;
+
+/// How far beyond an entry a read by index looks for pages that are not cached.
+const PROBE_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes to send, in order of offset; the first entry contains the offset asked for.
 #[derive(Debug, Clone)]
@@ -381,6 +385,17 @@ impl LogInner {
         Ok(())
     }
 
+    /// Waits for the disk's window, unless the payload of `row` and the bytes `ahead` of it are cached.
+    fn admit_if_cold(&self, map: &Mapped, row: &Row, ahead: usize) -> Option<IoPermit<'_>> {
+        let scheduler = &self.engine.scheduler;
+        let end = row.end_position() as usize + ahead.min(PROBE_BYTES_MAX);
+        let range = row.position as usize..end.min(map.len());
+        if !scheduler.protects() || map.resident(range.clone()) {
+            return None;
+        }
+        scheduler.admit_read(range.len() as u64)
+    }
+
     /// Entries of one segment from `index` on, with their payloads checked.
     fn entries_of(
         &self,
@@ -392,7 +407,8 @@ impl LogInner {
         let base = segment.file.base_index;
         let (rows, ledger) = segment.readable()?;
         ledger.load(range.start - base)?;
-        let mut loaded = 0;
+        let mut loaded: usize = 0;
+        let mut permit: Option<IoPermit<'_>> = None;
         for ordinal in range.start - base..rows.min(range.end - base) {
             let row = ledger.row(ordinal)?;
             if !budget.takes(row.length as usize) {
@@ -401,6 +417,9 @@ impl LogInner {
             let entry = match row.kind {
                 Kind::Data => {
                     let log = segment.file.log(row.end_position())?;
+                    if permit.is_none() && row.end_position() > loaded as u64 {
+                        permit = self.admit_if_cold(&log, &row, budget.left);
+                    }
                     segment.file.check_payload(&row, &log, &mut loaded)?;
                     let range = row.position as usize..row.end_position() as usize;
                     let body = match self.engine.open_files.may_lend_maps() {

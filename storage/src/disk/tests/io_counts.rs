@@ -178,3 +178,32 @@ fn without_syncfs_the_copier_syncs_only_if_the_keeper_falls_behind() {
     }
     assert_eq!([0, 1, 2, 3, 4, 5].map(syncs_of_copy), [0, 0, 0, 0, 0, 12]);
 }
+
+#[test]
+fn a_read_by_index_enters_the_window_once_and_only_if_it_is_cold() {
+    // Beside the program, because tmpfs evicts nothing.
+    let program = std::env::current_exe().unwrap();
+    let dir = tempfile::tempdir_in(program.parent().unwrap()).unwrap();
+    let disk = Disk::open(Arc::new(RealFs), dir.path(), options(), &|_| {}).unwrap();
+    let log = log_of(&disk, 0);
+    (0..4).for_each(|_| append(&log, 4_096));
+    disk.checkpoint().unwrap();
+    while disk.pump() {}
+    let segment = log.0.state.lock().segments[0].file.clone();
+    let how = crate::vfs::Open {
+        read: true,
+        ..Default::default()
+    };
+    RealFs
+        .open(&segment.log_path, how)
+        .unwrap()
+        .evict(0..1 << 20);
+    let is_cold = !segment.log(16_384).unwrap().resident(0..16_384);
+    let scheduler = &disk.0.engine.scheduler;
+    assert!(scheduler.protects() && !log.is_in_memory(0));
+    for admissions in [u64::from(is_cold), 0] {
+        let before = scheduler.admissions();
+        assert_eq!(log.entries(0, 4, usize::MAX).unwrap().len(), 4);
+        assert_eq!(scheduler.admissions() - before, admissions);
+    }
+}
