@@ -4,8 +4,8 @@
 //! A run holds its entries itself: truncation and purge remove entries from a log's tail that its segment still needs,
 //! because an index has no gaps.
 
-use crate::LogKey;
 use crate::segment::Copy;
+use crate::{Entry, LogKey};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,6 +14,19 @@ const RUN_BYTES: usize = 64 << 10;
 
 /// The memory that an entry takes beside its payload, here and in its log's tail.
 const ENTRY_OVERHEAD_BYTES: usize = 384;
+
+/// Smaller payloads are left to the caller, which knows their buffer: a second copy would cost too much CPU time.
+const DETACH_BYTES_MIN: usize = 8 << 10;
+
+/// Gives a payload its own allocation if it is too short to close a run. A light log's run stays open for seconds, and a
+/// slice would keep its whole receive buffer for that long.
+pub(crate) fn detach_payload(entry: &mut Entry, is_heavy: impl FnOnce() -> bool) {
+    let head_bytes = entry.head.len();
+    if (DETACH_BYTES_MIN..RUN_BYTES).contains(&(head_bytes + entry.body.len())) && !is_heavy() {
+        entry.body = [&entry.head[..], &entry.body[..]].concat().into();
+        entry.head = entry.body.split_to(head_bytes);
+    }
+}
 
 /// Consecutive entries of one segment. `L` is the handle of their log.
 pub(crate) struct CopyRun<L> {

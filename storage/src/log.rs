@@ -21,6 +21,7 @@ pub(crate) mod state;
 
 use crate::commit_queue::Staged;
 use crate::copy_queue::Job;
+use crate::copy_runs::detach_payload;
 use crate::error::{AppendError, Damage, ReadError, WriteError};
 use crate::log::inner::{LogInner, StateSource};
 use crate::log::state::{Bounds, Captured, Dropped, LogOptions, State, TermStart, entry_length};
@@ -233,10 +234,13 @@ impl Log {
     ///
     /// # Errors
     /// Nothing was appended, and `done` will not be called.
-    pub fn append(&self, entries: Vec<Entry>, done: Done) -> Result<(), AppendError> {
+    pub fn append(&self, mut entries: Vec<Entry>, done: Done) -> Result<(), AppendError> {
         if entries.is_empty() {
             done(Ok(()));
             return Ok(());
+        }
+        for entry in &mut entries {
+            detach_payload(entry, || self.is_heavy());
         }
         // Computed before the lock is taken, so that readers need not wait.
         let checksums = entries

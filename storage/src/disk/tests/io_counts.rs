@@ -207,3 +207,23 @@ fn a_read_by_index_enters_the_window_once_and_only_if_it_is_cold() {
         assert_eq!(scheduler.admissions() - before, admissions);
     }
 }
+
+#[test]
+fn only_a_heavy_log_keeps_the_buffer_of_a_medium_batch() {
+    let disk = open_for_bulk(&SimFs::new(1));
+    for (partition, first_bytes) in [(0, 100), (1, 200_000)] {
+        let log = log_of(&disk, partition);
+        append(&log, first_bytes);
+        let frame: bytes::Bytes = (0..=250u8).cycle().take(100_000).collect();
+        let entry = Entry {
+            head: frame.slice(..61),
+            body: frame.slice(61..10_000),
+            ..next_entry(&log, 0)
+        };
+        log.append(vec![entry], Box::new(|_| {})).unwrap();
+        assert_eq!(frame.is_unique(), partition == 0);
+        let read = log.entries(1, 2, usize::MAX).unwrap();
+        assert_eq!(read[0].head, frame.slice(..61));
+        assert_eq!(read[0].body, frame.slice(61..10_000));
+    }
+}
