@@ -226,6 +226,8 @@ impl Log {
         }
     }
 
+    // Inlined, so that a caller does not pay the cache misses of fields that it ignores.
+    #[inline]
     pub fn bounds(&self) -> Bounds {
         self.0.state.lock().bounds()
     }

@@ -209,6 +209,7 @@ impl State {
         }
     }
 
+    #[inline]
     pub fn first_index(&self) -> u64 {
         match (self.purged, self.segments.first()) {
             (Some(purged), _) => purged.index + 1,
@@ -221,6 +222,7 @@ impl State {
         !self.segments.is_empty()
     }
 
+    #[inline]
     pub fn bounds(&self) -> Bounds {
         Bounds {
             purged: self.purged,
@@ -233,6 +235,7 @@ impl State {
     }
 
     /// Where the log starts, its base included.
+    #[inline]
     pub fn first_offset(&self) -> i64 {
         let base = self.base.first().map(|s| s.file.base_offset);
         base.unwrap_or(self.start_offset)
