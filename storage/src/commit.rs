@@ -152,6 +152,14 @@ impl Committer {
         let (seed, sequence) = (self.wal.seed(), self.wal.sequence);
         let beside_bulk =
             engine.bypass.active_extents() > 0 || engine.scheduler.has_bulk_in_flight();
+        let is_light = |s: &&Staged| {
+            matches!(s.operation, Operation::Entry { placed: None, .. }) && !s.log.is_heavy()
+        };
+        let light = staged.iter().filter(is_light);
+        let light_bytes: usize = light.map(|s| s.operation.weight()).sum();
+        if light_bytes > 0 {
+            engine.scheduler.begin_light_group();
+        }
         let mut took = Duration::ZERO;
         let write = |piece: &[u8]| {
             let began = Instant::now();
@@ -173,14 +181,10 @@ impl Committer {
         self.wal.end_group();
         let payload: usize = staged.iter().map(|s| s.operation.payload_len()).sum();
         let count = staged.len() as u64;
-        let is_light = |s: &&Staged| {
-            matches!(s.operation, Operation::Entry { placed: None, .. }) && !s.log.is_heavy()
-        };
-        let light = staged.iter().filter(is_light);
         engine.scheduler.record(&WalWrite {
             took,
             bytes: len,
-            light_bytes: light.map(|s| s.operation.weight()).sum(),
+            light_bytes,
             beside_bulk,
         });
         engine.stats.synced(took, count, payload as u64, len as u64);

@@ -27,6 +27,9 @@ const WRITEBACK_TIME: Duration = Duration::from_millis(4);
 /// I/O starts after this long even if the window is full, so that one hung read does not stop the writes.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// How long an extent waits for a light log's WAL write to end.
+const YIELD_MAX: Duration = Duration::from_millis(4);
+
 /// After a larger group, the WAL counts as busy for so long.
 const BUSY_GROUP_BYTES: usize = 128 << 10;
 const BUSY_FOR: Duration = Duration::from_millis(250);
@@ -37,6 +40,8 @@ struct SchedulerState {
     controller: WindowController,
     protects_until: Duration,
     wal_busy_until: Duration,
+    /// The number of the WAL group in flight, if it has entries of light logs.
+    light_group: Option<u64>,
     permit_bytes: u64,
     writeback_bytes: u64,
     writeback_until: Duration,
@@ -73,6 +78,15 @@ impl SchedulerState {
         started + bytes <= self.controller.window().bytes() / 4
     }
 
+    /// The group that an extent lets finish first. A window with room for several extents shows that the device is fast
+    /// enough without that.
+    fn group_to_yield_to(&self, now: Duration) -> Option<u64> {
+        let window = self.controller.window();
+        let is_narrow = window.bytes() < 2 * window.extent_bytes();
+        self.light_group
+            .filter(|_| is_narrow && now < self.protects_until)
+    }
+
     fn add_writeback(&mut self, bytes: u64, now: Duration) {
         if now >= self.writeback_until {
             (self.writeback_bytes, self.writeback_until) = (0, now + WRITEBACK_TIME);
@@ -91,6 +105,7 @@ impl SchedulerState {
             self.wal_busy_until = now + BUSY_FOR;
         }
         self.writeback_until = now;
+        self.light_group = None;
         self.controller.record(write, now < self.protects_until);
     }
 }
@@ -141,6 +156,23 @@ impl DiskScheduler {
         match self.pump {
             Pump::Threads => self.opened.elapsed(),
             Pump::Manual => Duration::from_millis(self.groups.load(Ordering::Relaxed)),
+        }
+    }
+
+    /// A WAL write with entries of light logs begins. [`Self::record`] ends it.
+    pub fn begin_light_group(&self) {
+        self.state.lock().light_group = Some(self.groups.load(Ordering::Relaxed));
+    }
+
+    /// Waits for at most one such write. It takes two requests, data and flush, and each could queue behind an extent.
+    pub fn yield_to_light_group(&self) {
+        let mut state = self.state.lock();
+        if let Some(group) = state.group_to_yield_to(self.now())
+            && self.pump == Pump::Threads
+        {
+            let is_in_flight = |state: &mut SchedulerState| state.light_group == Some(group);
+            self.changed
+                .wait_while_for(&mut state, is_in_flight, YIELD_MAX);
         }
     }
 
@@ -270,6 +302,21 @@ mod tests {
             let later = now + WRITEBACK_TIME * u32::from(!flushes);
             assert!(state.fits_writeback_share(100_000, later));
             assert!(state.admits(100_000, later) && !state.admits(600_000, later));
+        }
+    }
+
+    #[test]
+    fn extents_yield_to_a_light_group_only_while_the_window_is_narrow() {
+        let (mut state, now) = (SchedulerState::default(), Duration::ZERO);
+        for (took, group) in [(WAIT_MAX, Some(7)), (Duration::ZERO, None)] {
+            let write = WalWrite {
+                took,
+                ..slow_write(100)
+            };
+            (0..50).for_each(|_| state.record(&write, now));
+            assert_eq!(state.light_group.replace(7), None);
+            assert_eq!(state.group_to_yield_to(now), group);
+            assert_eq!(state.group_to_yield_to(now + PROTECT_FOR), None);
         }
     }
 
