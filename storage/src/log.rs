@@ -151,7 +151,7 @@ impl LogInner {
                     new_segment,
                     placed: None,
                 },
-                segment: Some(tail.file),
+                segment: Some(tail.file.clone()),
                 dropped: Vec::new(),
                 done: None,
                 shares_group_with_next: false,

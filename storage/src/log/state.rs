@@ -352,7 +352,7 @@ impl State {
         length: u32,
         payload_crc: u32,
         file: Option<Arc<SegmentFile>>,
-    ) -> TailEntry {
+    ) -> &TailEntry {
         if let Some(file) = file {
             self.segments.push(Segment::new(file, entry.id));
         }
@@ -399,8 +399,8 @@ impl State {
         }
         self.last = Some(row.id());
         self.end_offset = row.end_offset();
-        self.tail.push_back(staged.clone());
-        staged
+        self.tail.push_back(staged);
+        &self.tail[self.tail.len() - 1]
     }
 
     /// Removes the entries up to an index from the tail, as far as they are in their segments.

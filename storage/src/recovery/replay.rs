@@ -274,7 +274,7 @@ impl<'a> Replay<'a> {
             let begun = self.placed.begun(log.key, row.index);
             file = Some(begun.unwrap_or_else(|| log.next_segment(state, row.index)));
         }
-        let tail = state.push(entry, row.length, row.payload_crc, file);
+        let tail = state.push(entry, row.length, row.payload_crc, file).clone();
         self.short.extend(self.placed.note(log.key, &tail, placed));
         self.engine.budget.charge(tail.row.length as usize);
         state.durable = Some(row.id());
