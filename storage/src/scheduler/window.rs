@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// Each extent costs a flush: with half of this, a saturated disk lost a fifth of its throughput.
 const EXTENT_BYTES_MIN: u64 = 1_000_000;
+/// That price is paid only while light logs miss their target beside a single extent.
+const PROTECTED_BYTES_MIN: u64 = EXTENT_BYTES_MIN / 2;
 const EXTENT_BYTES_MAX: u64 = 2 << 20;
 pub(crate) const WRITERS_MAX: usize = 8;
 const WINDOW_BYTES_MAX: u64 = EXTENT_BYTES_MAX * WRITERS_MAX as u64;
@@ -33,10 +35,13 @@ impl Default for WriteWindow {
 }
 
 impl WriteWindow {
-    pub const MIN: Self = Self(EXTENT_BYTES_MIN);
+    pub const ONE_EXTENT: Self = Self(EXTENT_BYTES_MIN);
 
     /// An extent ends with the entry that reaches this size.
     pub fn extent_bytes(self) -> u64 {
+        if self < Self::ONE_EXTENT {
+            return PROTECTED_BYTES_MIN;
+        }
         (self.0 / 2).clamp(EXTENT_BYTES_MIN, EXTENT_BYTES_MAX)
     }
 
@@ -74,7 +79,7 @@ impl WindowController {
     pub fn record(&mut self, write: &WalWrite, protects: bool) {
         if std::mem::replace(&mut self.protects, protects) != protects {
             let other = self.other_window.replace(self.window);
-            self.window = other.unwrap_or(WriteWindow::MIN);
+            self.window = other.unwrap_or(WriteWindow::ONE_EXTENT);
         }
         let is_small = write.bytes <= SMALL_GROUP_BYTES_MAX;
         if is_small && !write.beside_bulk {
@@ -91,7 +96,11 @@ impl WindowController {
                 true => self.window.0 / 4 * 3,
                 false => self.window.0 + self.window.0 / 16,
             };
-            self.window = WriteWindow(bytes.clamp(EXTENT_BYTES_MIN, WINDOW_BYTES_MAX));
+            let bytes_min = match protects {
+                true => PROTECTED_BYTES_MIN,
+                false => EXTENT_BYTES_MIN,
+            };
+            self.window = WriteWindow(bytes.clamp(bytes_min, WINDOW_BYTES_MAX));
         }
     }
 }
@@ -163,10 +172,10 @@ mod tests {
         let mut device = Device::new(400, 400e6);
         (0..100).for_each(|_| _ = device.write(true, true));
         let window = device.controller.window();
-        assert_eq!(window, WriteWindow::MIN);
+        assert_eq!(window.extent_bytes(), PROTECTED_BYTES_MIN);
         (0..1_000).for_each(|_| _ = device.write(false, true));
         assert_eq!(device.controller.window(), WriteWindow::default());
         device.write(true, true);
-        assert_eq!(device.controller.window(), WriteWindow::MIN);
+        assert!(device.controller.window() <= window);
     }
 }
