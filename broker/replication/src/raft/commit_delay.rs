@@ -10,7 +10,7 @@ use openraft::raft::AppendEntriesRequest;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -66,7 +66,12 @@ impl<S: Stream> CommitDelay<S> {
             .or(self.urgent_index)
             .or(Some(start));
         self.sent_commit_index = request.leader_commit.map(|id| id.index());
-        self.held = None;
+        if self.held.take().is_some()
+            && let Some(timer) = &mut self.timer
+        {
+            // Replaces the timer's waker. Unlike a cancellation, that takes no lock of the timer wheel.
+            let _ = timer.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        }
         request
     }
 }
@@ -157,6 +162,31 @@ mod tests {
             sent(requests, true).await,
             [(1, 4, AT_ONCE), (1, 5, AT_ONCE), (0, 6, DELAY)]
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overtaken_commit_wakes_no_task() {
+        let (sender, mut receiver) = tokio::sync::mpsc::unbounded_channel();
+        let requests = stream::poll_fn(move |cx| receiver.poll_recv(cx));
+        let polled = Arc::new(AtomicBool::new(false));
+        let (mut delay, flag) = (
+            CommitDelay::new(requests, Arc::new(true.into())),
+            polled.clone(),
+        );
+        let observed = stream::poll_fn(move |cx| {
+            flag.store(true, Ordering::Relaxed);
+            delay.poll_next_unpin(cx)
+        });
+        let task = tokio::spawn(observed.count());
+        for request in [data(5), commit(5), data(6)] {
+            assert!(sender.send(request).is_ok());
+            tokio::time::sleep(DELAY / 10).await;
+        }
+        polled.store(false, Ordering::Relaxed);
+        tokio::time::sleep(2 * DELAY).await;
+        assert!(!polled.load(Ordering::Relaxed));
+        drop(sender);
+        assert_eq!(task.await.unwrap(), 2);
     }
 
     #[tokio::test(start_paused = true)]
