@@ -118,15 +118,15 @@ impl LogStore {
 
     /// Entries from memory at once; from a disk on a thread that may block.
     async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<RaftEntry>> {
-        let log = self.log.clone();
-        let read = move || -> io::Result<Vec<RaftEntry>> {
+        let read = move |log: &Log| -> io::Result<Vec<RaftEntry>> {
             let stored = log.entries(from, to, max_bytes).map_err(io::Error::other)?;
             stored.into_iter().map(from_stored).collect()
         };
         if self.log.is_in_memory(from) {
-            return read();
+            return read(&self.log);
         }
-        Box::pin(REPLICATION_READS.run(read)).await?
+        let log = self.log.clone();
+        Box::pin(REPLICATION_READS.run(move || read(&log))).await?
     }
 }
 
@@ -136,13 +136,14 @@ fn is_purged(error: &io::Error) -> bool {
 }
 
 pub(super) fn from_stored(e: Entry) -> io::Result<RaftEntry> {
+    let id = to_log_id(e.id);
     let payload = match e.kind {
         Kind::Control(BLANK) => Payload::Blank,
         Kind::Control(MEMBERSHIP) => Payload::Membership(decode_membership(&e.body)?),
-        Kind::Control(number) => normal(EntryKind::Control(ControlKind::new(number)), e.clone()),
-        Kind::Data => normal(EntryKind::Data, e.clone()),
+        Kind::Control(number) => normal(EntryKind::Control(ControlKind::new(number)), e),
+        Kind::Data => normal(EntryKind::Data, e),
     };
-    Ok(RaftEntry::new(log_id(e.id.term, e.id.index), payload))
+    Ok(RaftEntry::new(id, payload))
 }
 
 fn normal(kind: EntryKind, e: Entry) -> Payload {
@@ -274,7 +275,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let mut end_offset = self.log.bounds().end_offset;
-        let mut stored = Vec::new();
+        let entries = entries.into_iter();
+        let mut stored = Vec::with_capacity(entries.size_hint().0);
         for entry in entries {
             let entry = self.to_stored(entry, end_offset)?;
             end_offset += i64::from(entry.records);
