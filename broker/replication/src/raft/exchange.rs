@@ -156,12 +156,6 @@ impl Exchange {
         self.groups.write().remove(key);
     }
 
-    /// Whether a replica votes in a group that is open here.
-    pub(super) fn votes(&self, key: &LogKey, replica: DiskId) -> bool {
-        let member = self.groups.read().get(key).cloned();
-        member.is_some_and(|member| member.votes(replica))
-    }
-
     /// Hands a message to its group; the answer is a message too.
     pub fn deliver(&self, message: GroupMessage) -> BoxFuture<'static, Kind> {
         match self.find(message) {
@@ -290,13 +284,6 @@ impl GroupEndpoint {
         if let Some(from) = request.from {
             self.role.hands_over(from.term, from.voted_for, request.to);
         }
-    }
-
-    fn votes(&self, replica: DiskId) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let configs = metrics.membership_config.membership().get_joint_config();
-        configs.iter().any(|voters| voters.contains(&replica))
     }
 
     fn receive(self: Arc<Self>, mut kind: Kind) -> BoxFuture<'static, Kind> {

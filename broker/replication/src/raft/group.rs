@@ -3,7 +3,7 @@
 use super::exchange::{Exchange, Registration};
 use super::handle::RaftHandle;
 use super::log_store::LogStore;
-use super::network::{Network, Transport};
+use super::network::{Network, ServerMetricsCell, Transport};
 use super::proposal::{Pending, ProposeError};
 use super::proposal_queue::ProposalQueue;
 use super::role::{OnRole, Role, RoleCell};
@@ -118,7 +118,9 @@ impl<A: Apply> Group<A> {
         let store = LogStore::new(log.clone(), spec.stamp.clone(), role.clone()).map_err(on_log)?;
         let (machine, owner) = Machine::open(owner, log.clone(), role.clone()).map_err(on_log)?;
         let delays_commits = Arc::new(AtomicBool::new(spec.client_data));
+        let server_metrics = ServerMetricsCell::default();
         let network = Network {
+            server_metrics: server_metrics.clone(),
             delays_commits: delays_commits.clone(),
             key,
             generation: spec.generation,
@@ -130,6 +132,7 @@ impl<A: Apply> Group<A> {
         };
         let started = start_core(&spec, network, store, machine.clone()).await;
         let raft = RaftHandle::new(started.map_err(raft_error)?);
+        server_metrics.get_or_init(|| raft.server_metrics());
         let exchange = spec.links.exchange.clone();
         let proposals = ProposalQueue::new(raft.clone(), log.clone(), exchange.scheduler.clone());
         let inbox = machine.inbox().clone();

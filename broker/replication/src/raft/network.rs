@@ -24,9 +24,11 @@ use futures_util::stream::{BoxStream, Stream, StreamExt};
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc, GroupMessage};
 use logd_storage::{EntryId, Log, LogKey};
-use openraft::alias::SnapshotOf;
+use openraft::alias::{SnapshotOf, WatchReceiverOf};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::BasicNode;
+use openraft::metrics::RaftServerMetrics;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2};
 use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
@@ -34,8 +36,8 @@ use openraft::raft::{
 };
 use std::future::Future;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -98,6 +100,10 @@ impl Transport for Alone {
     }
 }
 
+/// Set once the group's core has started.
+pub(super) type ServerMetricsCell =
+    Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>>>;
+
 pub(super) struct Network {
     pub key: LogKey,
     pub generation: u32,
@@ -106,6 +112,7 @@ pub(super) struct Network {
     pub exchange: Exchange,
     pub throttle: Throttle,
     pub log: Log,
+    pub server_metrics: ServerMetricsCell,
     pub delays_commits: Arc<AtomicBool>,
 }
 
@@ -121,6 +128,7 @@ pub(super) struct Peer {
     exchange: Exchange,
     throttle: Throttle,
     log: Log,
+    server_metrics: ServerMetricsCell,
     delays_commits: Arc<AtomicBool>,
     /// The last append took more than half of its deadline.
     is_late: AtomicBool,
@@ -142,6 +150,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             exchange: self.exchange.clone(),
             throttle: self.throttle.clone(),
             log: self.log.clone(),
+            server_metrics: self.server_metrics.clone(),
             delays_commits: self.delays_commits.clone(),
             is_late: AtomicBool::new(false),
             lanes: LaneSelector::default(),
@@ -183,9 +192,18 @@ impl Peer {
         }
     }
 
+    fn is_voter(&self) -> bool {
+        let Some(metrics) = self.server_metrics.get() else {
+            return false;
+        };
+        let metrics = metrics.borrow_watched();
+        let configs = metrics.membership_config.membership().get_joint_config();
+        configs.iter().any(|voters| voters.contains(&self.to))
+    }
+
     /// Waits until so many bytes may go: a replica that votes is never held back.
     async fn pace(&self, bytes: u64) {
-        if bytes > 0 && !self.exchange.votes(&self.key, self.to) {
+        if bytes > 0 && !self.is_voter() {
             self.throttle.take(bytes).await;
         }
     }
