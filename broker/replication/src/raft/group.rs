@@ -10,6 +10,7 @@ use super::role::{OnRole, Role, RoleCell};
 use super::state_machine::{Apply, Machine, OwnerHandle, entry_id};
 use super::throttle::Throttle;
 use super::types::{DiskId, Proposal, Stamp, Timers, TypeConfig};
+use super::voter_cache::VoterCache;
 use futures_util::future::BoxFuture;
 use logd_proto::collect::CollectBTree;
 use logd_storage::{Log, LogKey};
@@ -75,6 +76,7 @@ pub struct Group<A: Apply> {
     pub(super) replica: DiskId,
     pub(super) raft: RaftHandle,
     pub(super) server_metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    pub(super) voter_cache: VoterCache,
     pub(super) machine: Machine,
     pub(crate) proposals: Arc<ProposalQueue>,
     owner: OwnerHandle<A>,
@@ -147,6 +149,7 @@ impl<A: Apply> Group<A> {
             name: spec.name.clone(),
             replica: spec.replica,
             server_metrics: raft.server_metrics(),
+            voter_cache: VoterCache::default(),
             raft,
             machine,
             proposals,

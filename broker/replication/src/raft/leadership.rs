@@ -124,11 +124,8 @@ impl<A: Apply> Group<A> {
     /// True if a majority of the voters passes; of both sets while they change.
     pub fn has_majority(&self, passes: impl Fn(DiskId) -> bool) -> bool {
         let metrics = self.server_metrics.borrow_watched();
-        let configs = metrics.membership_config.membership().get_joint_config();
-        configs.iter().all(|voters| {
-            let passing = voters.iter().filter(|v| passes(**v)).count();
-            2 * passing > voters.len()
-        })
+        self.voter_cache
+            .has_majority(&metrics.membership_config, passes)
     }
 
     /// Whether records could not be committed now, as a majority of the voters has no room for them.

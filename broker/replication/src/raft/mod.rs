@@ -37,6 +37,7 @@ mod state_machine;
 mod throttle;
 mod types;
 mod vote;
+mod voter_cache;
 mod wire;
 
 #[cfg(test)]
