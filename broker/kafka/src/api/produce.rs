@@ -21,8 +21,11 @@ use logd_proto::produce::{
 };
 use logd_proto::record_batch::BatchHeader;
 use logd_proto::{ErrorCode, StrBytes};
-use logd_replication::partition::{AppendError, Partition, PartitionVerifier, ProducerConnection};
+use logd_replication::partition::{
+    AdmissionCache, AppendError, Partition, PartitionVerifier, ProducerConnection,
+};
 use logd_transactions::VerifyPartition;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::coop::consume_budget;
@@ -68,7 +71,9 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
     let checked_by = deadline.max(begun + LEADER_DEADLINE);
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut commits = PendingCommits::default();
+    let cache = AdmissionCache::default();
     let mut validation = Validation {
+        cache: &cache,
         deadline: checked_by,
         took: Duration::ZERO,
     };
@@ -90,20 +95,22 @@ pub async fn take(services: Arc<Services>, context: Context, request: ProduceReq
             let (index, slot) = (partition.index, (topics.len(), responses.len()));
             if responses.len().is_multiple_of(BATCHES_PER_BUDGET_UNIT) {
                 consume_budget().await;
+                // Even without a wait: validating a batch can take a millisecond.
+                cache.clear();
             }
             let id = request.transactional_id.as_ref();
             let queued = match found {
                 Ok(topic) => {
-                    queue(
+                    let queueing = pin!(queue(
                         &services,
                         &context,
                         (&view, topic),
                         partition,
                         id,
                         acks,
-                        &mut validation,
-                    )
-                    .await
+                        &mut validation
+                    ));
+                    cache.clear_on_wait(queueing).await
                 }
                 Err(code) => Err(code.into()),
             };
@@ -206,8 +213,9 @@ fn topic_response(
     }
 }
 
-/// The time for validating all batches of a request.
-struct Validation {
+/// What the checks of a request's batches share.
+struct Validation<'a> {
+    cache: &'a AdmissionCache,
     deadline: Instant,
     took: Duration,
 }
@@ -220,7 +228,7 @@ async fn queue(
     part: ProducePartition,
     transactional_id: Option<&StrBytes>,
     acks: i16,
-    validation: &mut Validation,
+    validation: &mut Validation<'_>,
 ) -> Result<PendingBatch, ProduceError> {
     let (index, for_all) = (part.index, acks == ACKS_ALL);
     let partition = services.partition_of(&topic.id, topic.partitions.len(), index);
@@ -244,7 +252,8 @@ async fn queue(
         detached(part.records.unwrap_or_default(), context.request_bytes),
         context.version,
     );
-    let checked = check(services, &partition, records, version, validation.deadline).await;
+    let (deadline, cache) = (validation.deadline, validation.cache);
+    let checked = check(services, &partition, records, version, deadline, cache).await;
     validation.took += begun.elapsed();
     let (batch, append_time) = checked?;
     let (records, bytes) = (batch.header.record_count as u64, batch.bytes.len() as u64);
@@ -260,7 +269,7 @@ async fn queue(
     let transaction = transaction.map(|of| in_transaction(services, &partition, of, version));
     let appending = partition
         .writer()
-        .append_from(batch, Some(client), transaction)
+        .append_with(batch, Some(client), transaction, cache)
         .await;
     // A producer without acknowledgements cannot retry.
     if let (Err(AppendError::ReadOnlyMirror), _) | (Err(AppendError::AwaitsPromotion), ACKS_NONE) =

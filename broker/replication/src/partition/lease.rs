@@ -94,8 +94,13 @@ impl LeaderLease {
     }
 
     fn active_term(&self) -> Option<u64> {
+        self.active_term_with(|voter| self.reaches(voter))
+    }
+
+    /// The term in which this replica serves, if it `reaches` a majority.
+    pub(super) fn active_term_with(&self, reaches: impl Fn(DiskId) -> bool) -> Option<u64> {
         let role = self.replica.raft.role();
-        (role.serving && self.reaches_majority()).then_some(role.term)
+        (role.serving && self.replica.raft.has_majority(reaches)).then_some(role.term)
     }
 
     /// Waits while this replica is expected to lead, but does not serve yet.

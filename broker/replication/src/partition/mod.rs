@@ -76,8 +76,8 @@ pub use state::{Clock, Expiration, FeatureGate, OpenTransaction, PartitionState}
 pub use tier::{LocalTier, RestoredLog, promote_survivor};
 pub use timestamps::{LogPosition, record_timestamps};
 pub use write::{
-    Appended, LogWriter, MirrorLog, PartitionVerifier, PendingAppend, ProducerConnection,
-    REFUSED_CLIENTS_MAX, ValidBatch, WriteClass, WriteProgress,
+    AdmissionCache, Appended, LogWriter, MirrorLog, PartitionVerifier, PendingAppend,
+    ProducerConnection, REFUSED_CLIENTS_MAX, ValidBatch, WriteClass, WriteProgress,
 };
 pub use write_meter::{WriteMeter, WriteRate};
 

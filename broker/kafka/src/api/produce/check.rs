@@ -17,7 +17,7 @@ use logd_proto::record_batch::{
     RecordsError, RecordsSummary, recompressed, validate, validate_records, with_log_append_time,
     with_max_timestamp,
 };
-use logd_replication::partition::{Partition, ValidBatch};
+use logd_replication::partition::{AdmissionCache, Partition, ValidBatch};
 use std::time::Instant;
 
 /// From here on zstd may be used (KIP-110).
@@ -41,9 +41,10 @@ pub(super) async fn check(
     records: Bytes,
     version: i16,
     until: Instant,
+    cache: &AdmissionCache,
 ) -> Result<(ValidBatch, i64), ProduceError> {
-    let now = (services.now_ms)();
-    let config = partition.config();
+    let now = cache.now_ms(services.now_ms);
+    let config = cache.config(partition.topic_id(), || partition.config());
     let limits = BatchLimits {
         zstd: version >= ZSTD,
         // Times are looked at record by record, so that each can be named.

@@ -5,6 +5,7 @@
 //! requests, so whatever waits for the lock beyond its own request (a deferred batch, a marker) runs in a task of its own.
 
 mod activity;
+mod admission;
 mod marker;
 mod min_isr;
 mod mirror;
@@ -12,6 +13,7 @@ mod request;
 mod stall;
 
 pub(super) use activity::{ActivePartitions, WriteActivity};
+pub use admission::AdmissionCache;
 pub use mirror::{MirrorLog, REFUSED_CLIENTS_MAX};
 pub use request::{Appended, PartitionVerifier, ProducerConnection, ValidBatch, WriteClass};
 pub use stall::WriteProgress;
@@ -107,6 +109,21 @@ impl LogWriter {
         producer: Option<ProducerConnection>,
         verifier: Option<PartitionVerifier>,
     ) -> Result<PendingAppend, AppendError> {
+        self.append_with(batch, producer, verifier, &AdmissionCache::default())
+            .await
+    }
+
+    /// As [`Self::append_from`], for one of a request's batches. Run it in [`AdmissionCache::clear_on_wait`].
+    ///
+    /// # Errors
+    /// As [`Self::append_from`].
+    pub async fn append_with(
+        self: &Arc<Self>,
+        batch: ValidBatch,
+        producer: Option<ProducerConnection>,
+        verifier: Option<PartitionVerifier>,
+        cache: &AdmissionCache,
+    ) -> Result<PendingAppend, AppendError> {
         let request = AppendRequest {
             source: batch.source(producer.map(|p| p.connection)),
             batch,
@@ -117,7 +134,7 @@ impl LogWriter {
         };
         let queued = tokio::select! {
             biased;
-            queued = self.enqueue(&request) => queued,
+            queued = self.enqueue(&request, cache) => queued,
             // Proposing is the last step, so a batch that is aborted here was not proposed.
             () = self.writes_aborted() => Err(self.not_leader()),
         };
@@ -127,13 +144,26 @@ impl LogWriter {
     async fn enqueue(
         self: &Arc<Self>,
         request: &AppendRequest,
+        cache: &AdmissionCache,
     ) -> Result<PendingAppend, AppendError> {
         if !MirrorLog(self).is_writable() {
             Box::pin(MirrorLog(self).finish()).await?;
         }
-        self.check_capacity(request.batch.bytes.len()).await?;
+        let (replica, bytes) = (&self.replica, request.batch.bytes.len());
+        let has_capacity = cache.has_space(|| replica.disk.space().accepting)
+            && !replica.raft.lacks_room()
+            && replica.log.try_admit(bytes);
+        if !has_capacity {
+            Box::pin(self.check_capacity(bytes)).await?;
+        }
         let _lock = self.lock_appends().await;
-        let term = self.write_term().await?;
+        let active = self
+            .lease
+            .active_term_with(|voter| cache.has_lease(voter, || self.lease.reaches(voter)));
+        let term = match active {
+            Some(term) => term,
+            None => self.write_term().await?,
+        };
         self.check_replicas(request.acks_all)?;
         Ok(match self.try_append(request, term).await? {
             AppendAttempt::Accepted(pending) => pending,
