@@ -94,11 +94,11 @@ async fn an_abort_does_not_hide_the_outcome_of_a_proposal() {
 }
 
 #[test]
-fn queueing_a_batch_allocates_little() {
+fn queueing_and_committing_a_batch_allocates_little() {
     const BATCHES: i32 = 200;
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().unwrap();
-    let (_disk, partition) = runtime.block_on(open_paused());
+    let (disk, partition) = runtime.block_on(open_paused());
     let batches: Vec<_> = (0..BATCHES).map(|sequence| numbered(9, sequence)).collect();
     let (countdown, _entered) = (Countdown::default(), runtime.enter());
     let allocations = allocation_counter::measure(|| {
@@ -112,6 +112,18 @@ fn queueing_a_batch_allocates_little() {
         allocations.count_total < 3 * BATCHES as u64,
         "{allocations:?}"
     );
+    let commit = async {
+        while countdown.ended().now_or_never().is_none() {
+            // The simulated file system allocates for its files.
+            allocation_counter::opt_out(|| while disk.pump() {});
+            run_until_idle().await;
+        }
+    };
+    let committing = allocation_counter::measure(|| runtime.block_on(commit));
+    assert_eq!(partition.offsets().high_watermark, i64::from(BATCHES));
+    // Of a budget of eight, one is for the copy out of a wide request.
+    let total = allocations.count_total + committing.count_total;
+    assert!(total <= 7 * BATCHES as u64, "{total} allocations");
 }
 
 fn set_scheduler_busy(is_busy: bool) {
