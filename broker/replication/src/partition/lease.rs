@@ -99,8 +99,9 @@ impl LeaderLease {
 
     /// The term in which this replica serves, if it `reaches` a majority.
     pub(super) fn active_term_with(&self, reaches: impl Fn(DiskId) -> bool) -> Option<u64> {
-        let role = self.replica.raft.role();
-        (role.serving && self.replica.raft.has_majority(reaches)).then_some(role.term)
+        let raft = &self.replica.raft;
+        let term = raft.role.serving_term()?;
+        raft.has_majority(reaches).then_some(term)
     }
 
     /// Waits while this replica is expected to lead, but does not serve yet.

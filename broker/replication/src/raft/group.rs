@@ -80,7 +80,7 @@ pub struct Group<A: Apply> {
     pub(super) machine: Machine,
     pub(crate) proposals: Arc<ProposalQueue>,
     owner: OwnerHandle<A>,
-    pub(super) role: Arc<RoleCell>,
+    pub(crate) role: Arc<RoleCell>,
     key: LogKey,
     delays_commits: Arc<AtomicBool>,
     pub(super) exchange: Exchange,

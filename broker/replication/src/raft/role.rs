@@ -39,7 +39,7 @@ struct Candidate {
 }
 
 /// The role's facts, written by the log store and the state machine.
-pub(super) struct RoleCell {
+pub(crate) struct RoleCell {
     me: DiskId,
     /// The term, and who was elected in it.
     vote: Mutex<(u64, Option<DiskId>)>,
@@ -212,9 +212,14 @@ impl RoleCell {
         self.changed.subscribe()
     }
 
-    pub fn is_serving(&self) -> bool {
+    /// The term in which this replica serves. Unlike [`Self::role`], it takes one lock and reads no clock.
+    pub fn serving_term(&self) -> Option<u64> {
         let term = self.began.load(Ordering::Acquire);
-        self.leads_in(term) && term > self.abandoned.load(Ordering::Acquire)
+        (self.leads_in(term) && term > self.abandoned.load(Ordering::Acquire)).then_some(term)
+    }
+
+    pub fn is_serving(&self) -> bool {
+        self.serving_term().is_some()
     }
 
     pub fn role(&self) -> Role {
