@@ -209,10 +209,17 @@ impl LogReader {
         Ok(())
     }
 
-    /// The end of an entry of the log.
+    /// The end offset of a recent entry. `None` for an older one, whose index row would have to be read from the disk.
     pub fn end_of_entry(&self, index: u64) -> Option<i64> {
-        let row = self.replica.log.entry_row(index)?;
-        Some(row.end_offset())
+        let log = &self.replica.log;
+        let bounds = log.bounds();
+        if bounds.last?.index == index {
+            return Some(bounds.end_offset);
+        }
+        if !log.is_in_memory(index + 1) {
+            return None;
+        }
+        log.entry_row(index + 1).map(|next| next.base_offset)
     }
 
     /// Whether any batch is stored in a range of offsets. Compaction leaves ranges without one.
