@@ -504,10 +504,11 @@ impl PartitionConsumer {
             let Some(from) = next.filter(|next| *next < end) else {
                 return Ok(true);
             };
-            if let Some(stored) = reader
-                .next_stored_offset(from)
-                .filter(|stored| *stored > from)
-            {
+            let lookup = async { Ok(reader.next_stored_offset(from).await) };
+            let Some(stored) = budget.await_read(lookup).await? else {
+                return Ok(true);
+            };
+            if let Some(stored) = stored.filter(|stored| *stored > from) {
                 partition.update(|records| records.skip(from..stored.min(end)))?;
                 continue;
             }

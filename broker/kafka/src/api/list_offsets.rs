@@ -197,16 +197,17 @@ async fn look_up(
         LATEST => return at(offsets.high_watermark),
         EARLIEST => return at(offsets.log_start),
         EARLIEST_LOCAL => {
-            return since(EARLIEST_LOCAL_SINCE)
-                .map(|()| local_offset(partition, partition.tier().local_start()));
+            since(EARLIEST_LOCAL_SINCE)?;
+            let start = partition.tier().local_start();
+            return Ok(local_offset(partition, start).await);
         }
         LATEST_TIERED => {
             return since(LATEST_TIERED_SINCE)
                 .map(|()| latest_tiered(partition).unwrap_or(NOTHING));
         }
         EARLIEST_PENDING_UPLOAD => {
-            return since(EARLIEST_PENDING_UPLOAD_SINCE)
-                .map(|()| earliest_pending_upload(partition));
+            since(EARLIEST_PENDING_UPLOAD_SINCE)?;
+            return Ok(earliest_pending_upload(partition).await);
         }
         MAX_TIMESTAMP => {
             since(MAX_TIMESTAMP_SINCE)?;
@@ -229,8 +230,8 @@ async fn look_up(
 }
 
 /// An offset with the epoch of its batch; at the log's end, with the current one.
-fn local_offset(partition: &Partition, offset: i64) -> TimeOffset {
-    let epoch = partition.tier().epoch_at(offset);
+async fn local_offset(partition: &Partition, offset: i64) -> TimeOffset {
+    let epoch = partition.tier().epoch_at(offset).await;
     TimeOffset {
         offset,
         leader_epoch: epoch.unwrap_or_else(|| partition.leadership().epoch),
@@ -250,10 +251,10 @@ fn latest_tiered(partition: &Partition) -> Option<TimeOffset> {
     })
 }
 
-fn earliest_pending_upload(partition: &Partition) -> TimeOffset {
+async fn earliest_pending_upload(partition: &Partition) -> TimeOffset {
     if !partition.config().remote().is_tiered {
         return NOTHING;
     }
     let uploaded = partition.tier().manifest().unwrap_or_default().remote.end;
-    local_offset(partition, uploaded.max(partition.offsets().log_start))
+    local_offset(partition, uploaded.max(partition.offsets().log_start)).await
 }

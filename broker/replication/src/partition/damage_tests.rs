@@ -36,6 +36,18 @@ async fn with_segment() -> (TempDir, Arc<Partition>, PathBuf) {
 }
 
 #[tokio::test]
+async fn lookups_find_a_batch_that_has_left_memory() {
+    let (_dir, partition, _) = with_segment().await;
+    let last = partition.replica.log.bounds().last.unwrap().index;
+    let reader = partition.reader();
+    assert_eq!(reader.end_of_entry(last), Some(1));
+    assert_eq!(reader.end_of_entry(last - 1), None, "it needs the disk");
+    assert_eq!(reader.next_stored_offset(0).await, Some(0));
+    let epoch = partition.tier().epoch_at(0).await;
+    assert_eq!(epoch, Some(partition.leadership().epoch));
+}
+
+#[tokio::test]
 async fn damage_fails_a_read_and_fences_the_log() {
     // The base offset, which the batch's own CRC does not cover, and the record's value.
     for position in [7, HEADER_BYTES as u64 + 7] {

@@ -2,6 +2,7 @@
 
 use super::manifest::Manifest;
 use super::producer::{ProducerStates, TransactionStates};
+use super::read::load_row;
 use super::replica::{LocalReplica, epoch_of};
 use super::state::{self, TIERED};
 use super::{RemoteLog, RemoteStorage};
@@ -32,8 +33,14 @@ impl LocalTier<'_> {
     }
 
     /// The leader epoch of the first local batch at or after an offset.
-    pub fn epoch_at(&self, offset: i64) -> Option<i32> {
-        Some(self.0.epoch_of(self.0.log.row_at_offset(offset)?.term))
+    pub async fn epoch_at(&self, offset: i64) -> Option<i32> {
+        let row = load_row(&self.0.log, offset).await?;
+        Some(self.0.epoch_of(row.term))
+    }
+
+    /// Loads the index pages that [`Self::bytes_from`] needs for an offset, without blocking the runtime.
+    pub async fn prefetch_index(&self, offset: i64) {
+        load_row(&self.0.log, offset).await;
     }
 
     /// The size of the local batches from an offset on.

@@ -87,6 +87,7 @@ impl Archiver {
     /// # Errors
     /// The first failure. Retention goes on while uploads fail, and the other way round.
     pub async fn round(&mut self, inputs: &ArchiveInputs) -> Result<bool> {
+        self.prefetch_index().await;
         let inspected = Box::pin(self.inspect_damage(inputs)).await;
         let expired = self.expire(inputs).await;
         let published = Box::pin(self.publish(inputs)).await;
@@ -124,6 +125,17 @@ impl Archiver {
         .await;
         self.is_sole_writer = collected.is_ok();
         Some(collected.map(|version| self.collected = version))
+    }
+
+    /// Loads the index rows that `state` reads.
+    async fn prefetch_index(&self) {
+        let (tier, offsets) = (self.partition.tier(), self.partition.offsets());
+        let uploaded = tier.manifest().unwrap_or_default().remote.end;
+        for offset in [uploaded.max(offsets.log_start), offsets.last_stable] {
+            if offset < offsets.log_end {
+                tier.prefetch_index(offset).await;
+            }
+        }
     }
 
     fn state(&self) -> TierState {

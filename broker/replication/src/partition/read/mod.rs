@@ -23,7 +23,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use logd_proto::fetch::AbortedTransaction;
 use logd_proto::record_batch::BatchError;
-use logd_storage::{Log, ReadPlan};
+use logd_storage::{Log, ReadPlan, Row};
 use marker_index::MarkerIndex;
 use outcomes::StableBatches;
 use parking_lot::Mutex;
@@ -241,8 +241,8 @@ impl LogReader {
     }
 
     /// The base offset of the batch that contains `offset`, or else of the next one. `None` for the remote tier.
-    pub fn next_stored_offset(&self, offset: i64) -> Option<i64> {
-        let row = self.replica.log.row_at_offset(offset)?;
+    pub async fn next_stored_offset(&self, offset: i64) -> Option<i64> {
+        let row = load_row(&self.replica.log, offset).await?;
         (!self.is_remote(offset)).then_some(row.base_offset)
     }
 
@@ -467,6 +467,16 @@ impl LogReader {
             end_offset,
         }
     }
+}
+
+/// [`Log::row_at_offset`], on a blocking thread unless the index is in memory.
+pub(super) async fn load_row(log: &Log, offset: i64) -> Option<Row> {
+    if log.can_plan_without_io(offset, 0) {
+        return log.row_at_offset(offset);
+    }
+    let log = log.clone();
+    let row = Box::pin(CONSUMER_READS.run(move || log.row_at_offset(offset))).await;
+    row.ok().flatten()
 }
 
 /// The slices of a local read, and the offset behind them. Whatever is not in memory, index or records, is read on a
