@@ -6,7 +6,9 @@
 
 use super::LogWriter;
 use crate::partition::append_error::AppendError;
+use crate::partition::read::load_row;
 use crate::raft::Members;
+use logd_storage::Log;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -80,11 +82,11 @@ impl LogWriter {
                 return Ok(());
             };
             // A batch that is not in the log any more was deleted: no replica needs it.
-            let Some(row) = self.replica.log.row_at_offset(base_offset) else {
+            let Some(index) = index_to_replicate(&self.replica.log, base_offset).await else {
                 return Ok(());
             };
             let members = self.replica.raft.members();
-            let has_it = |voter: &&u64| members.matched.get(*voter) >= Some(&row.index);
+            let has_it = |voter: &&u64| members.matched.get(*voter) >= Some(&index);
             if members.voters.iter().filter(has_it).count() as i64 >= wanted {
                 return Ok(());
             }
@@ -97,6 +99,35 @@ impl LogWriter {
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(POLL_INTERVAL_MAX);
+        }
+    }
+}
+
+/// A replica that has this entry has the batch. `None` only if the batch was deleted: if its index row cannot be read,
+/// the whole log is required.
+async fn index_to_replicate(log: &Log, base_offset: i64) -> Option<u64> {
+    if let Some(row) = load_row(log, base_offset).await {
+        return Some(row.index);
+    }
+    let bounds = log.bounds();
+    (base_offset >= bounds.start_offset).then_some(bounds.last?.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::tests::{numbered, produce};
+
+    #[tokio::test]
+    async fn a_batch_without_a_row_counts_as_deleted_only_below_the_log_start() {
+        let (_dir, partition) = crate::test_support::open().await;
+        for sequence in 0..2 {
+            produce(&partition, numbered(9, sequence)).await.unwrap();
+        }
+        let log = &partition.replica.log;
+        let last = log.bounds().last.unwrap().index;
+        for (offset, expected) in [(-1, None), (0, Some(last - 1)), (2, Some(last))] {
+            assert_eq!(index_to_replicate(log, offset).await, expected);
         }
     }
 }
