@@ -202,7 +202,7 @@ impl DiskScheduler {
     pub fn window(&self) -> WriteWindow {
         match self.pump {
             Pump::Threads => self.state.lock().controller.window(),
-            Pump::Manual if self.protects() => WriteWindow::ONE_EXTENT,
+            Pump::Manual if self.protects() => WriteWindow::MIN,
             Pump::Manual => WriteWindow::default(),
         }
     }
@@ -290,18 +290,18 @@ mod tests {
             state.admits(99 << 20, now),
             "an empty window takes anything"
         );
-        state.add_writeback(100_000, now);
+        state.add_writeback(200_000, now);
         assert!(state.admits(99 << 20, now));
-        state.permit_bytes = 250_000;
+        state.permit_bytes = 500_000;
         for flushes in [true, false] {
-            state.add_writeback(250_000, now);
-            assert!(!state.admits(50_000, now) && !state.fits_writeback_share(1, now));
+            state.add_writeback(500_000, now);
+            assert!(!state.admits(100_000, now) && !state.fits_writeback_share(1, now));
             if flushes {
                 state.record(&slow_write(100), now);
             }
             let later = now + WRITEBACK_TIME * u32::from(!flushes);
-            assert!(state.fits_writeback_share(50_000, later));
-            assert!(state.admits(50_000, later) && !state.admits(300_000, later));
+            assert!(state.fits_writeback_share(100_000, later));
+            assert!(state.admits(100_000, later) && !state.admits(600_000, later));
         }
     }
 

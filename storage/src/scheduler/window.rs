@@ -8,8 +8,6 @@ use std::time::Duration;
 
 /// Each extent costs a flush: with half of this, a saturated disk lost a fifth of its throughput.
 const EXTENT_BYTES_MIN: u64 = 1_000_000;
-/// That price is paid only while light logs miss their target beside a single extent.
-const PROTECTED_BYTES_MIN: u64 = EXTENT_BYTES_MIN / 2;
 const EXTENT_BYTES_MAX: u64 = 2 << 20;
 pub(crate) const WRITERS_MAX: usize = 8;
 const WINDOW_BYTES_MAX: u64 = EXTENT_BYTES_MAX * WRITERS_MAX as u64;
@@ -35,13 +33,10 @@ impl Default for WriteWindow {
 }
 
 impl WriteWindow {
-    pub const ONE_EXTENT: Self = Self(EXTENT_BYTES_MIN);
+    pub const MIN: Self = Self(EXTENT_BYTES_MIN);
 
     /// An extent ends with the entry that reaches this size.
     pub fn extent_bytes(self) -> u64 {
-        if self < Self::ONE_EXTENT {
-            return PROTECTED_BYTES_MIN;
-        }
         (self.0 / 2).clamp(EXTENT_BYTES_MIN, EXTENT_BYTES_MAX)
     }
 
@@ -79,7 +74,7 @@ impl WindowController {
     pub fn record(&mut self, write: &WalWrite, protects: bool) {
         if std::mem::replace(&mut self.protects, protects) != protects {
             let other = self.other_window.replace(self.window);
-            self.window = other.unwrap_or(WriteWindow::ONE_EXTENT);
+            self.window = other.unwrap_or(WriteWindow::MIN);
         }
         let is_small = write.bytes <= SMALL_GROUP_BYTES_MAX;
         if is_small && !write.beside_bulk {
@@ -96,11 +91,7 @@ impl WindowController {
                 true => self.window.0 / 4 * 3,
                 false => self.window.0 + self.window.0 / 16,
             };
-            let bytes_min = match protects {
-                true => PROTECTED_BYTES_MIN,
-                false => EXTENT_BYTES_MIN,
-            };
-            self.window = WriteWindow(bytes.clamp(bytes_min, WINDOW_BYTES_MAX));
+            self.window = WriteWindow(bytes.clamp(EXTENT_BYTES_MIN, WINDOW_BYTES_MAX));
         }
     }
 }
@@ -172,10 +163,10 @@ mod tests {
         let mut device = Device::new(400, 400e6);
         (0..100).for_each(|_| _ = device.write(true, true));
         let window = device.controller.window();
-        assert_eq!(window.extent_bytes(), PROTECTED_BYTES_MIN);
+        assert_eq!(window, WriteWindow::MIN);
         (0..1_000).for_each(|_| _ = device.write(false, true));
         assert_eq!(device.controller.window(), WriteWindow::default());
         device.write(true, true);
-        assert!(device.controller.window() <= window);
+        assert_eq!(device.controller.window(), WriteWindow::MIN);
     }
 }
