@@ -599,6 +599,13 @@ fn sample_process() {
         set(&RESIDENT_BYTES, &[], memory.resident as f64);
         set(&ANON_BYTES, &[], memory.anonymous as f64);
     }
+    if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+        set(
+            &RUNTIME_TASKS,
+            &[],
+            runtime.metrics().num_alive_tasks() as f64,
+        );
+    }
     if let Some(open) = process::open_fds() {
         set(&OPEN_FDS, &[], open as f64);
     }

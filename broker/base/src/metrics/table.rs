@@ -336,6 +336,8 @@ declare_metrics! {
     UPTIME_SECONDS: Gauge = "logd_uptime_seconds";
     /// resident memory, excluding memory-mapped files
     ANON_BYTES: Gauge = "logd_process_anonymous_memory_bytes";
+    /// live tasks of the async runtime; the Raft groups of all partitions share a few
+    RUNTIME_TASKS: Gauge = "logd_runtime_tasks";
     /// CPU time of the process
     CPU_SECONDS: Counter = "process_cpu_seconds_total";
     /// resident memory, including memory-mapped segments

@@ -86,8 +86,8 @@ fn observe_all() -> (OpenConnection, Arc<TopicTraffic>) {
     (connection_opened(), traffic)
 }
 
-#[test]
-fn everything_in_the_table_is_exported_with_its_help() {
+#[tokio::test]
+async fn everything_in_the_table_is_exported_with_its_help() {
     let _held = observe_all();
     let page = render();
     for metric in TABLE {
