@@ -138,6 +138,8 @@ impl Topics {
         if let Some(traffic) = state.known.iter().find_map(alive) {
             return traffic;
         }
+        // A scrape does this too, but there may never be one.
+        state.known.retain(|k| k.traffic.strong_count() > 0);
         let traffic = Arc::new(TopicTraffic::default());
         state.known.push(Known {
             name: name.to_owned(),
@@ -291,6 +293,17 @@ mod tests {
         assert_eq!((row(&rows, "a"), row(&rows, "_other")), (None, Some(10)));
         held[0].produced(1, 5);
         assert_eq!(row(&topics.sample(Duration::ZERO), "_other"), Some(15));
+    }
+
+    #[test]
+    fn deleted_topics_are_forgotten_without_a_scrape() {
+        let topics = Topics::new(1);
+        let kept = topics.traffic("kept");
+        for number in 0..100 {
+            drop(topics.traffic(&number.to_string()));
+        }
+        assert_eq!(topics.state.lock().known.len(), 2);
+        assert!(Arc::ptr_eq(&kept, &topics.traffic("kept")));
     }
 
     #[test]
