@@ -262,7 +262,7 @@ impl Shard for GroupShard {
             }
         }
         if self.next_expiry <= now {
-            self.next_expiry = now.saturating_add(self.settings.expiry_interval_ms);
+            self.next_expiry = now.saturating_add(self.settings.expiry_check_delay());
             self.for_all(|| Event::Expire);
         }
     }
@@ -336,7 +336,7 @@ impl GroupShard {
             group.activate(now);
             !group.is_vacant()
         });
-        self.next_expiry = now.saturating_add(self.settings.expiry_interval_ms);
+        self.next_expiry = now.saturating_add(self.settings.expiry_check_delay());
         let ids: Vec<Name> = self.groups.keys().cloned().collect();
         ids.iter().for_each(|id| self.schedule(id));
     }

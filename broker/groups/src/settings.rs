@@ -5,6 +5,8 @@ use crate::limits::Limits;
 use logd_coordinator::Millis;
 use std::sync::Arc;
 
+const EXPIRY_CHECK_MS_MIN: Millis = 50;
+
 /// What the coordinator is told once, at the start.
 #[derive(Clone)]
 pub struct Settings {
@@ -20,6 +22,16 @@ pub struct Settings {
     pub wall_clock: Arc<dyn Fn() -> Millis + Send + Sync>,
     /// The random part of a member id.
     pub random_id: Arc<dyn Fn() -> String + Send + Sync>,
+}
+
+impl Settings {
+    /// The time until the next check for expired offsets: at most a tenth of their retention.
+    pub(crate) fn expiry_check_delay(&self) -> Millis {
+        // No group overrides the retention, so any id will do.
+        let retention = (self.limits)("").offsets_retention_ms;
+        self.expiry_interval_ms
+            .min((retention / 10).max(EXPIRY_CHECK_MS_MIN))
+    }
 }
 
 impl std::fmt::Debug for Settings {

@@ -29,7 +29,6 @@ fn with_retention(log: &Arc<MemoryLog>, offsets_retention_ms: Millis) -> Coordin
     };
     let settings = Settings {
         limits: Arc::new(move |_| limits),
-        expiry_interval_ms: 50,
         // It advances with the paused runtime.
         wall_clock: Settings::default().clock,
         ..Settings::default()
@@ -363,6 +362,16 @@ async fn offsets_expire_however_many_there_are() {
     let groups = with_retention(&log, 1);
     assert_eq!(groups.list().await.unwrap().len(), 1);
     pause(1_000).await;
+    assert_eq!(groups.list().await, Ok(Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn offsets_expire_soon_after_a_short_retention() {
+    let groups = with_retention(&MemoryLog::leading(), 60_000);
+    commit_offset(&groups, "g", 5).await.unwrap();
+    pause(59_000).await;
+    assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
+    pause(8_000).await;
     assert_eq!(groups.list().await, Ok(Vec::new()));
 }
 
