@@ -1,0 +1,68 @@
+"""What is measured on a broker, and how much of it is acceptable."""
+
+import collections
+import contextlib
+import os
+import time
+from pathlib import Path
+
+from harness.broker import get
+from harness.report import DEADLINE, until
+from soak.growth import Tolerance
+from soak.limits import LimitedBroker
+
+WAL_BUDGET_KIB = 128 << 10
+METADATA_LOG = f"logs/{1:032x}-0"
+
+# A third of the default run has 30 cycles, so one leaked task, descriptor, series or file per cycle exceeds these.
+PROCESS = {
+    "heap KiB": Tolerance(1024),
+    "mapped files": Tolerance(24),
+    "other maps": Tolerance(24),
+    "descriptors": Tolerance(24),
+    "threads": Tolerance(8),
+    "tasks": Tolerance(8),
+    "metric series": Tolerance(16),
+}
+STORED = {"disk KiB": Tolerance(256), "files": Tolerance(24)}
+# A restart is judged by its work, because its elapsed time depends on the machine's load.
+RESTART = {"restart CPU ms": Tolerance(50, 0.5), "restart reads KiB": Tolerance(128), "restart page faults": Tolerance(500, 0.2)}
+# The WAL's size follows the disk's speed. The metadata log is deleted in segments of 128 MiB, and a run does not fill one.
+CEILINGS = {"WAL KiB": WAL_BUDGET_KIB, "metadata log KiB": 256 << 10}
+
+
+def scrape(broker: LimitedBroker) -> dict[str, float]:
+    status, _, text = get(f"http://{broker.admin}/metrics", DEADLINE)
+    assert status == 200, f"{broker.name} serves no metrics: {text}"
+    lines = (line.rpartition(" ") for line in text.splitlines() if line and not line.startswith("#"))
+    return {series: float(value) for series, _, value in lines}
+
+
+def process_use(broker: LimitedBroker) -> dict[str, float]:
+    maps = (broker.proc / "maps").read_text().splitlines()
+    files = sum(str(broker.data) in line for line in maps)
+    return {"heap KiB": broker.memory_mb() * 1024, "mapped files": files, "other maps": len(maps) - files,
+            "descriptors": broker.open_files(), "threads": len(os.listdir(broker.proc / "task"))}
+
+
+def disk_use(data: Path) -> dict[str, float]:
+    use: dict[str, float] = collections.defaultdict(float)
+    for directory, subdirectories, files in os.walk(data):
+        quantity = {"wal": "WAL KiB", METADATA_LOG: "metadata log KiB"}.get(os.path.relpath(directory, data), "disk KiB")
+        if quantity != "WAL KiB":
+            use["files"] += len(subdirectories) + len(files)
+        for name in files:
+            with contextlib.suppress(FileNotFoundError):
+                use[quantity] += os.stat(f"{directory}/{name}").st_blocks / 2
+    return use
+
+
+def restart(broker: LimitedBroker) -> dict[str, float]:
+    broker.kill()
+    begun = time.monotonic()
+    broker.start(wait=False)
+    until(DEADLINE, f"{broker.name} is ready", broker.ready)
+    io = dict(line.split(": ") for line in (broker.proc / "io").read_text().splitlines())
+    minor, _, major = (broker.proc / "stat").read_text().rsplit(")", 1)[1].split()[7:10]  # mapped files are not in rchar
+    return {"restart CPU ms": broker.cpu_seconds() * 1000, "restart reads KiB": int(io["rchar"]) / 1024,
+            "restart page faults": int(minor) + int(major), "restart ms": (time.monotonic() - begun) * 1000}
