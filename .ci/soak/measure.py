@@ -9,7 +9,7 @@ from pathlib import Path
 from harness.broker import get
 from harness.report import DEADLINE, until
 from soak.growth import Tolerance
-from soak.limits import LimitedBroker
+from soak.limits import OPEN_FILES, LimitedBroker
 
 WAL_BUDGET_KIB = 128 << 10
 METADATA_LOG = f"logs/{1:032x}-0"
@@ -28,7 +28,8 @@ STORED = {"disk KiB": Tolerance(256), "files": Tolerance(24)}
 # A restart is judged by its work, because its elapsed time depends on the machine's load.
 RESTART = {"restart CPU ms": Tolerance(50, 0.5), "restart reads KiB": Tolerance(128), "restart page faults": Tolerance(500, 0.2)}
 # The WAL's size follows the disk's speed. The metadata log is deleted in segments of 128 MiB, and a run does not fill one.
-CEILINGS = {"WAL KiB": WAL_BUDGET_KIB, "metadata log KiB": 256 << 10}
+# Maps would also level off with every segment mapped; the documented bound is three for each segment that may be open.
+CEILINGS = {"WAL KiB": WAL_BUDGET_KIB, "metadata log KiB": 256 << 10, "mapped files": 3 * OPEN_FILES // 4}
 
 
 def scrape(broker: LimitedBroker) -> dict[str, float]:
