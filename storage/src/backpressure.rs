@@ -1,7 +1,7 @@
 //! The memory and WAL space that accepted appends occupy, and when new ones wait or are refused.
 
 use crate::DiskOptions;
-use parking_lot::Mutex;
+use crate::locks::Mutex;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 

@@ -1,10 +1,10 @@
 //! Operations that wait for a group commit, numbered in the order in which they become durable.
 
 use crate::Done;
+use crate::locks::{Condvar, Mutex};
 use crate::log::inner::LogInner;
 use crate::staged::StagedOperation;
 use crate::wal::group::HEADER_BYTES;
-use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl CommitQueue {
                 next_op,
                 refuse: None,
             }),
-            filled: Condvar::new(),
+            filled: Condvar::default(),
         }
     }
 
@@ -87,16 +87,13 @@ impl CommitQueue {
 
     /// Sleeps until something is queued, `over` or the timeout.
     pub fn wait(&self, timeout: Option<Duration>, over: impl Fn() -> bool) {
-        let mut queue = self.queue.lock();
         let is_idle = |queue: &mut Queue| queue.staged.is_empty() && !over();
-        match timeout {
-            Some(timeout) => _ = self.filled.wait_while_for(&mut queue, is_idle, timeout),
-            None => self.filled.wait_while(&mut queue, is_idle),
-        }
+        let timeout = timeout.unwrap_or(Duration::MAX);
+        drop(self.filled.wait_while(self.queue.lock(), timeout, is_idle));
     }
 
     pub fn wake(&self) {
-        let _queue = self.queue.lock();
+        drop(self.queue.lock());
         self.filled.notify_all();
     }
 

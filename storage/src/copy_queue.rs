@@ -3,9 +3,9 @@
 use crate::LogKey;
 use crate::backpressure::WriteBudget;
 use crate::copy_runs::{CopyRun, OpenRuns};
+use crate::locks::{Condvar, Mutex};
 use crate::log::inner::LogInner;
 use crate::segment::{Copy, SegmentFile};
-use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -134,7 +134,7 @@ impl CopyQueue {
     pub fn new(tail_budget_bytes: usize, bytes_per_log: usize) -> Self {
         Self {
             pending: Mutex::default(),
-            changed: Condvar::new(),
+            changed: Condvar::default(),
             unchecked_bytes_max: tail_budget_bytes / MEMORY_CHECKS_PER_BUDGET,
             share_bytes: tail_budget_bytes / 4,
             bytes_per_log,
@@ -259,15 +259,14 @@ impl CopyQueue {
                 pending.unchecked_bytes = 0;
                 return false;
             }
-            match pending.due().into_iter().chain(deadline).min() {
-                Some(at) => _ = self.changed.wait_until(&mut pending, at),
-                None => self.changed.wait(&mut pending),
-            }
+            let until = pending.due().into_iter().chain(deadline).min();
+            let timeout = until.map_or(Duration::MAX, |at| at.saturating_duration_since(now));
+            pending = self.changed.wait(pending, timeout);
         }
     }
 
     pub fn wake(&self) {
-        let _pending = self.pending.lock();
+        drop(self.pending.lock());
         self.changed.notify_all();
     }
 }

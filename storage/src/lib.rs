@@ -40,6 +40,7 @@ mod error;
 mod health;
 mod identity;
 pub mod inspect;
+mod locks;
 mod log;
 mod mmap;
 mod options;

@@ -8,7 +8,7 @@
 pub(crate) mod window;
 
 use crate::Pump;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use crate::locks::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -147,7 +147,7 @@ impl DiskScheduler {
             opened: Instant::now(),
             groups: AtomicU64::new(0),
             state: Mutex::default(),
-            changed: Condvar::new(),
+            changed: Condvar::default(),
         }
     }
 
@@ -166,13 +166,12 @@ impl DiskScheduler {
 
     /// Waits for at most one such write. It takes two requests, data and flush, and each could queue behind an extent.
     pub fn yield_to_light_group(&self) {
-        let mut state = self.state.lock();
+        let state = self.state.lock();
         if let Some(group) = state.group_to_yield_to(self.now())
             && self.pump == Pump::Threads
         {
             let is_in_flight = |state: &mut SchedulerState| state.light_group == Some(group);
-            self.changed
-                .wait_while_for(&mut state, is_in_flight, YIELD_MAX);
+            drop(self.changed.wait_while(state, YIELD_MAX, is_in_flight));
         }
     }
 
@@ -261,7 +260,7 @@ impl DiskScheduler {
                 true => state.writeback_until,
                 false => deadline,
             };
-            self.changed.wait_for(&mut state, until.saturating_sub(now));
+            state = self.changed.wait(state, until.saturating_sub(now));
         }
         state.waiters.retain(|other| *other != ticket);
         self.changed.notify_all();

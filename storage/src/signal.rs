@@ -1,6 +1,6 @@
 //! How the disk's threads wake each other.
 
-use parking_lot::{Condvar, Mutex};
+use crate::locks::{Condvar, Mutex};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -18,11 +18,8 @@ impl WakeSignal {
     }
 
     pub fn wait(&self, timeout: Duration) {
-        let mut is_set = self.is_set.lock();
-        if !*is_set {
-            self.changed.wait_for(&mut is_set, timeout);
-        }
-        *is_set = false;
+        let is_set = self.is_set.lock();
+        *self.changed.wait_while(is_set, timeout, |is_set| !*is_set) = false;
     }
 }
 
@@ -37,16 +34,16 @@ pub(crate) struct ProgressSignal {
 impl ProgressSignal {
     pub fn notify(&self) {
         if self.waiters.load(Ordering::SeqCst) > 0 {
-            let _guard = self.lock.lock();
+            drop(self.lock.lock());
             self.changed.notify_all();
         }
     }
 
     pub fn wait_unless(&self, is_met: impl Fn() -> bool, timeout: Duration) {
         self.waiters.fetch_add(1, Ordering::SeqCst);
-        let mut guard = self.lock.lock();
+        let guard = self.lock.lock();
         if !is_met() {
-            self.changed.wait_for(&mut guard, timeout);
+            drop(self.changed.wait(guard, timeout));
         }
         self.waiters.fetch_sub(1, Ordering::SeqCst);
     }

@@ -1,9 +1,10 @@
 //! The logs that have a backlog. Each waits for the committer's decision, is ready for a writer, or is being written.
 
-use parking_lot::{Condvar, Mutex};
+use crate::locks::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 pub(crate) struct BypassQueue<L> {
     lists: Mutex<BypassLists<L>>,
@@ -30,7 +31,7 @@ impl<L> BypassQueue<L> {
                 writing: Vec::new(),
                 is_closed: false,
             }),
-            can_start: Condvar::new(),
+            can_start: Condvar::default(),
             has_news: AtomicBool::new(false),
         }
     }
@@ -61,6 +62,7 @@ impl<L> BypassQueue<L> {
         }
         if is_ready {
             lists.ready.push_back(log.clone());
+            drop(lists);
             self.can_start.notify_one();
         } else {
             lists.waiting.push(log.clone());
@@ -84,9 +86,10 @@ impl<L> BypassQueue<L> {
 
     /// Sleeps until an extent can start. False if the queue is closed.
     pub(super) fn wait_ready(&self) -> bool {
-        let mut lists = self.lists.lock();
         let is_idle = |lists: &mut BypassLists<L>| lists.ready.is_empty() && !lists.is_closed;
-        self.can_start.wait_while(&mut lists, is_idle);
+        let lists = self
+            .can_start
+            .wait_while(self.lists.lock(), Duration::MAX, is_idle);
         !lists.is_closed
     }
 

@@ -2,6 +2,7 @@
 
 use crate::checkpoint::format::encode_base;
 use crate::error::{ReadError, WriteError};
+use crate::locks::MutexGuard;
 use crate::log::Log;
 use crate::log::base::Base;
 use crate::log::files::Incoming;
@@ -9,7 +10,6 @@ use crate::log::state::{Captured, State};
 use crate::wal::group::Operation;
 use crate::{Done, EntryId};
 use bytes::Bytes;
-use parking_lot::MutexGuard;
 
 impl Log {
     /// Whether a snapshot up to `upto` would take the place of the whole log: its entries are not here, or

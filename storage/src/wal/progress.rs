@@ -1,7 +1,7 @@
 //! How far the WAL is durable, and which format a recovery from it needs.
 
 use super::Position;
-use parking_lot::Mutex;
+use crate::locks::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 #[derive(Default)]
