@@ -84,7 +84,13 @@ impl<T: Send + Sync> WatchSender<WatchChannel, T> for Sender<T> {
         let modified = modify(&mut state.value);
         if modified {
             state.version += 1;
+            // The committer's channel has one waiter, whose thread may preempt this one and would find the lock held.
+            let last = state.waiters.pop();
             state.wake_all();
+            drop(state);
+            if let Some((_, waker)) = last {
+                waker.wake();
+            }
         }
         modified
     }
