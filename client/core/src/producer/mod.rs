@@ -40,8 +40,8 @@ pub use transaction::{Transaction, TransactionalProducer, TransactionalProducerB
 
 pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// tokio's timers fire about this late, and `linger` is meant as an upper bound.
-const TIMER_DELAY: Duration = Duration::from_millis(1);
+/// tokio's timers round both the deadline and the sleep up to a millisecond, and `linger` is meant as an upper bound.
+const TIMER_DELAY: Duration = Duration::from_millis(2);
 
 /// How often metadata is requested for a partition that may just have been added.
 const NEW_PARTITION_LOOKUPS: u32 = 3;
