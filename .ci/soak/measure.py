@@ -26,7 +26,7 @@ PROCESS = {
 }
 STORED = {"disk KiB": Tolerance(256), "files": Tolerance(24)}
 # A restart is judged by its work, because its elapsed time depends on the machine's load.
-RESTART = {"restart CPU ms": Tolerance(50, 0.5), "restart reads KiB": Tolerance(128), "restart page faults": Tolerance(500, 0.2)}
+RESTART = {"restart CPU ms": Tolerance(100, 0.25), "restart reads KiB": Tolerance(128), "restart page faults": Tolerance(500, 0.2)}
 # The WAL's size follows the disk's speed. The metadata log is deleted in segments of 128 MiB, and a run does not fill one.
 # Maps would also level off with every segment mapped; the documented bound is three for each segment that may be open.
 CEILINGS = {"WAL KiB": WAL_BUDGET_KIB, "metadata log KiB": 256 << 10, "mapped files": 3 * OPEN_FILES // 4}
