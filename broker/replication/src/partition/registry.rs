@@ -58,6 +58,12 @@ impl Registry {
         pause(self.len(), least)
     }
 
+    /// Whether this replica is still open, and was not replaced by another of the same partition.
+    pub(super) fn holds(&self, partition: &Arc<Partition>) -> bool {
+        let held = self.get(&partition.topic_id(), partition.index());
+        held.is_some_and(|held| Arc::ptr_eq(&held, partition))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.by_key.read().is_empty()
     }

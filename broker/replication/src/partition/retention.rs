@@ -34,15 +34,21 @@ pub async fn keep(registry: Arc<Registry>, mut every: watch::Receiver<Duration>,
             }
         }
         for partition in registry.all() {
-            let blockage = retain_and_diagnose(&partition, clock()).await;
+            let blockage = retain_and_diagnose(&registry, &partition, clock()).await;
             let blockages = &partition.replica.blockages;
             blockages.observe(StorageTask::Retention, blockage, Instant::now());
         }
     }
 }
 
-async fn retain_and_diagnose(partition: &Partition, now_ms: i64) -> Option<Blockage> {
+async fn retain_and_diagnose(
+    registry: &Registry,
+    partition: &Arc<Partition>,
+    now_ms: i64,
+) -> Option<Blockage> {
     let error = match timeout(RETAIN_TIMEOUT, partition.retain(now_ms)).await {
+        // The replica was deleted during this round.
+        _ if !registry.holds(partition) => return None,
         // The next leader continues.
         Ok(Ok(()) | Err(ProposeError::NotLeader { .. })) => {
             return diagnosis::diagnose(&partition.replica, now_ms);
@@ -133,4 +139,23 @@ async fn expire(replica: &LocalReplica, now_ms: i64) -> Result<(), ProposeError>
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::{disk_at, open_on};
+
+    #[tokio::test]
+    async fn a_replica_that_is_deleted_during_a_round_is_no_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, registry) = (disk_at(dir.path()), Registry::default());
+        let partition = open_on(disk.clone(), Arc::new(|| 0)).await;
+        registry.insert(partition.clone());
+        partition.raft().close().await;
+        disk.delete_log(partition.key()).unwrap();
+        assert_ne!(retain_and_diagnose(&registry, &partition, 0).await, None);
+        registry.remove(&partition.topic_id(), partition.index());
+        assert_eq!(retain_and_diagnose(&registry, &partition, 0).await, None);
+    }
 }

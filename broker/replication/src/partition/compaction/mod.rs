@@ -88,14 +88,14 @@ pub fn keep(
             aside.retain(|_, until| *until > now);
             for (partition, dirt) in due(&registry, &mut waiting, clock()) {
                 let key = key_of(&partition);
-                if aside.contains_key(&key) || !holds(&registry, &partition) {
+                if aside.contains_key(&key) || !registry.holds(&partition) {
                     continue;
                 }
                 match compact(&registry, &partition, dirt, &settings, clock()).await {
                     Ok(_) => observe(&partition, None),
                     Err(RunError::Stopped) => {}
                     // Deleted meanwhile.
-                    Err(_) if !holds(&registry, &partition) => {}
+                    Err(_) if !registry.holds(&partition) => {}
                     Err(error) => {
                         metrics::compaction_failed();
                         warn!(topic = partition.topic(), partition = partition.index(), %error, "compaction put off");
@@ -123,11 +123,6 @@ async fn wait_for_round(settings: &mut watch::Receiver<Settings>) {
             Ok(()) = settings.changed() => {}
         }
     }
-}
-
-fn holds(registry: &Registry, partition: &Arc<Partition>) -> bool {
-    let held = registry.get(&partition.topic_id(), partition.index());
-    held.is_some_and(|held| Arc::ptr_eq(&held, partition))
 }
 
 type Key = (Uuid, i32);
@@ -199,7 +194,7 @@ async fn compact(
         let wanted = || {
             // A replay may have begun since the run was planned.
             let is_replayed = partition.cursors().compaction_limit() >= dirt.to;
-            is_replayed && *settings.borrow() == begun_with && holds(&registry, &partition)
+            is_replayed && *settings.borrow() == begun_with && registry.holds(&partition)
         };
         partition
             .cleaner()
