@@ -1,7 +1,7 @@
 //! Kafka's, ZooKeeper's and logd's wire formats: bytes to values and back.
 //!
-//! [`rpc`] has the gRPC messages and stubs. All other items are those of `logd-codec`, a separate crate so that
-//! `logd-client` needs no gRPC stack.
+//! [`rpc`] has the gRPC messages and stubs, and [`topic_names`] the internal topics. All other items are those of
+//! `logd-codec`, a separate crate so that `logd-client` needs no gRPC stack.
 
 #![cfg_attr(
     not(test),
@@ -13,5 +13,6 @@
 )]
 
 pub mod rpc;
+pub mod topic_names;
 
 pub use logd_codec::*;

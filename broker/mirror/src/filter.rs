@@ -1,22 +1,11 @@
 //! Which topics and groups a link selects.
 
 use logd_cluster::LinkOptions;
+use logd_proto::topic_names::is_internal_topic;
 use regex::Regex;
 use tonic::Status;
 
 const PATTERN_BYTES_MAX: usize = 16 << 10;
-
-/// The brokers' own topics, in Kafka and in logd.
-const INTERNAL_TOPICS: [&str; 8] = [
-    "__cluster_metadata",
-    "__consumer_offsets",
-    "__object_data",
-    "__object_index",
-    "__remote_log_metadata",
-    "__share_group_state",
-    "__transaction_state",
-    "__tree",
-];
 
 pub struct LinkFilter {
     topics: Regex,
@@ -51,7 +40,7 @@ impl LinkFilter {
     }
 
     fn matches_topic(&self, name: &str) -> bool {
-        !INTERNAL_TOPICS.contains(&name)
+        !is_internal_topic(name)
             && self.topics.is_match(name)
             && !self.exclude_topics.is_match(name)
     }

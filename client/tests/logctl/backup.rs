@@ -111,6 +111,20 @@ fn a_topic_is_backed_up_restored_and_verified() {
 }
 
 #[test]
+fn two_leading_underscores_do_not_make_a_topic_internal() {
+    let (_folder, broker) = backed_up_broker();
+    run(&broker, "topic create __connect-offsets").code(0);
+    run(&broker, "backup verify")
+        .code(0)
+        .says("not backed up: __connect-offsets");
+    run(&broker, "topic restore orders --as __copy --timeout 3m").code(0);
+    run(&broker, "consume __copy -e").code(0).out("a\nb\nc\n");
+    run(&broker, "topic restore orders --as __transaction_state")
+        .code(1)
+        .says("internal topic");
+}
+
+#[test]
 fn the_backup_is_incomplete_while_a_transaction_is_open() {
     let (_folder, broker) = backed_up_broker();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

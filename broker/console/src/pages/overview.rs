@@ -3,6 +3,7 @@
 mod copies;
 mod findings;
 
+use logd_proto::topic_names::is_internal_topic;
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +84,7 @@ async fn overview(
     let rates = rates.current(&viewer);
     let busiest = rates.as_ref().map(|rates| {
         let mut topics: Vec<_> = rates.iter().collect();
-        topics.retain(|(name, rate)| **rate > 0 && !name.starts_with("__"));
+        topics.retain(|(name, rate)| **rate > 0 && !is_internal_topic(name));
         topics.sort_by_key(|(name, rate)| (Reverse(**rate), *name));
         topics.truncate(TOP_ROWS);
         topics

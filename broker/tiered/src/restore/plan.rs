@@ -14,6 +14,7 @@ use logd_cluster::{
     RemoteLoss, ReplacedResources, TopicDefinition, TopicRecord, TopicRestore,
 };
 use logd_proto::rpc::backup as api;
+use logd_proto::topic_names::is_internal_topic;
 use logd_replication::partition::Manifest;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,10 +43,11 @@ pub async fn begin(
         .restore
         .as_ref()
         .ok_or_else(|| Status::invalid_argument("the request lacks `restore`"))?;
-    if request.new_name.starts_with("__") {
-        return Err(Status::invalid_argument(
-            "names that begin with __ are for internal topics",
-        ));
+    if is_internal_topic(&request.new_name) {
+        return Err(Status::invalid_argument(format!(
+            "{} is the name of an internal topic; choose another",
+            request.new_name
+        )));
     }
     context.cluster.metadata.catch_up().await;
     let (mut view, has_file) = (

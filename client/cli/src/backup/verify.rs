@@ -9,6 +9,7 @@ use logctl_common::output::{Shown, Table, escaped};
 use logctl_common::signals::Signals;
 use logd_proto::rpc::backup as api;
 use logd_proto::rpc::backup_completeness::UploadState;
+use logd_proto::topic_names::is_internal_topic;
 use serde::Serialize;
 
 use super::now::upload;
@@ -162,7 +163,7 @@ fn warn_of_omissions(context: &Context, status: &api::StatusResponse) {
     let excluded = status
         .excluded_topics
         .iter()
-        .filter(|name| !name.starts_with("__"));
+        .filter(|name| !is_internal_topic(name));
     for (what, names) in [
         ("not backed up", excluded.cloned().collect()),
         (
