@@ -54,6 +54,7 @@ MERGE = (
     Stage("transactions", 100),
     Stage("share-groups", 100),
     Stage("tiered", 100),
+    Stage("model", 50),
     Stage("dashboards", 50),
     Stage("bad-input", 50),
     Stage("secure", 100),
