@@ -366,6 +366,22 @@ impl Disk {
         self.0.workers.committer.lock().step(engine).moved()
     }
 
+    /// As [`Disk::pump`], but entries stay in memory while their runs can still grow.
+    pub fn pump_closed_runs(&self) -> bool {
+        self.pump_wal() | self.0.workers.copier.lock().round(&self.0.engine).moved()
+    }
+
+    /// Does one round of the maintenance thread's work: prepares WAL files, takes a checkpoint if one is due, and empties
+    /// the trash. Returns whether it attempted a checkpoint.
+    pub fn pump_maintenance(&self, since_checkpoint: Duration) -> bool {
+        let engine = &self.0.engine;
+        prepare_ahead(engine);
+        let was_due = self.0.reclaim_wal(since_checkpoint);
+        engine.removals.forget_removed(&*engine.fs);
+        trash::empty(engine, Duration::MAX);
+        was_due
+    }
+
     /// Is called once, when the disk has failed and takes nothing any more.
     pub fn on_fatal(&self, f: Box<dyn Fn(&str) + Send + Sync>) {
         self.0.engine.status.set_on_fatal(f);
