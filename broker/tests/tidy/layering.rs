@@ -39,10 +39,11 @@ const CORE: Layers = &[
     ("raft", &["metrics"]),
     ("login", &["access", "config"]),
     ("tls", &["config", "metrics"]),
-    ("config", &["access"]),
+    ("config", &["access", "watch"]),
     ("access", &[]),
     ("metrics", &[]),
     ("text", &[]),
+    ("watch", &[]),
 ];
 
 const CLUSTER: Layers = &[
@@ -185,7 +186,7 @@ const KNOWN_CYCLES: &[(&str, usize)] = &[
     ("broker/groups/src/coordinator", 3),
     ("broker/groups/src/classic", 2),
     ("broker/kafka/src/api", 4),
-    ("broker/replication/src/peers", 4),
+    ("broker/replication/src/peers", 3),
     ("broker/replication/src/raft", 2),
     ("client/cli/src/ca", 2),
     ("client/cli/src/ca", 2),

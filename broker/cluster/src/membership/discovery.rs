@@ -14,8 +14,7 @@ use crate::metadata::command::{Answer, Refusal, UNASSIGNED};
 use crate::metadata::level::FeatureLevel;
 use crate::metadata::machine::{METADATA_LOG, Outgrown};
 use logd_proto::collect::CollectBTree;
-use logd_proto::rpc::admin::admin_client::AdminClient;
-use logd_proto::rpc::admin::{self, DescribeSearchRequest};
+use logd_proto::rpc::admin;
 use logd_proto::rpc::v1::{self as rpc, IdentifyRequest, JoinRequest};
 use logd_replication::peers::{Connector, PeerClient, disk_id};
 use logd_replication::raft::{DiskId, OpenError, ProposeError};
@@ -215,9 +214,10 @@ async fn request_statuses(
 }
 
 async fn request_status(address: &str, connector: &Connector) -> Result<DiscoveryStatus, String> {
-    let channel = connector.open(address).await.map_err(|e| e.to_string())?;
-    let mut client = AdminClient::new(channel);
-    let response = client.describe_search(DescribeSearchRequest {}).await;
+    let client = PeerClient::connect(address, connector)
+        .await
+        .map_err(|e| e.to_string())?;
+    let response = client.discovery_status().await;
     match response.map(tonic::Response::into_inner) {
         Ok(response) if response.under_way => Ok(DiscoveryStatus::InProgress(DiscoveredBrokers {
             disks: response.disks.into_iter().collect(),
@@ -225,9 +225,6 @@ async fn request_status(address: &str, connector: &Connector) -> Result<Discover
         })),
         Ok(_) => Ok(DiscoveryStatus::Finished),
         Err(status) if status.code() == Code::Unimplemented => {
-            let client = PeerClient::connect(address, connector)
-                .await
-                .map_err(|e| e.to_string())?;
             let response = client.identify(IdentifyRequest { caller: None }, SEED_TIMEOUT);
             let broker = response.await.map_err(|e| e.to_string())?.broker;
             let start = broker.ok_or("its response has no broker identity")?.start;

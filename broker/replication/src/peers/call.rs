@@ -1,17 +1,17 @@
 //! Unary calls to a broker of which only the address is known: Identify, Join and Propose.
 
-use super::MESSAGE_BYTES_MAX;
 use super::address_book::{ADDRESS_HEADER, REFERRALS_HEADER};
 use super::connector::Connector;
 use super::endpoint::RpcError;
+use super::transport::{PeerChannel, RpcFuture};
 use futures_util::future::BoxFuture;
-use logd_proto::rpc::peer::broker_client::BrokerClient;
+use logd_proto::rpc::admin::Search;
 use logd_proto::rpc::v1::{
     IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
 };
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 /// Marks the Join request of a witness.
@@ -21,7 +21,7 @@ pub(super) const WITNESS_HEADER: &str = "logd-witness";
 #[derive(Debug, Clone)]
 pub struct PeerClient {
     address: String,
-    broker: BrokerClient<Channel>,
+    broker: Arc<dyn PeerChannel>,
 }
 
 impl PeerClient {
@@ -32,13 +32,17 @@ impl PeerClient {
         connector: &'a Connector,
     ) -> BoxFuture<'a, Result<Self, RpcError>> {
         Box::pin(async move {
-            let (channel, _) = connector.channel(address).await?;
-            let broker = BrokerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            let (broker, _) = connector.connect(address).await?;
             Ok(Self {
                 address: address.to_owned(),
                 broker,
             })
         })
+    }
+
+    /// How far the broker is in its search for a cluster. The caller sets the deadline.
+    pub fn discovery_status(&self) -> RpcFuture<'_, Search> {
+        self.broker.discovery_status()
     }
 
     async fn await_response<T>(
@@ -65,7 +69,7 @@ impl PeerClient {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<IdentifyResponse, RpcError>> {
         Box::pin(async move {
-            self.await_response(timeout, self.broker.clone().identify(request))
+            self.await_response(timeout, self.broker.identify(Request::new(request)))
                 .await
         })
     }
@@ -82,7 +86,7 @@ impl PeerClient {
             request.metadata_mut().insert(ADDRESS_HEADER, address);
         }
         let call = async {
-            let response = self.broker.clone().identify(request).await?;
+            let response = self.broker.identify(request).await?;
             let header = response.metadata().get(REFERRALS_HEADER);
             let list = header
                 .and_then(|value| value.to_str().ok())
@@ -107,7 +111,7 @@ impl PeerClient {
                 let value = tonic::metadata::MetadataValue::from_static("true");
                 request.metadata_mut().insert(WITNESS_HEADER, value);
             }
-            self.await_response(timeout, self.broker.clone().join(request))
+            self.await_response(timeout, self.broker.join(request))
                 .await
         })
     }
@@ -120,7 +124,7 @@ impl PeerClient {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<ProposeResponse, RpcError>> {
         Box::pin(async move {
-            self.await_response(timeout, self.broker.clone().propose(request))
+            self.await_response(timeout, self.broker.propose(request))
                 .await
         })
     }

@@ -5,6 +5,7 @@
 //! Invariant: `optional` is for the way from open to closed. Only then is a broker that has no TLS yet reached without.
 
 use super::endpoint::{RpcError, endpoint, unreachable};
+use super::transport::{PeerChannel, PeerNetwork};
 use crate::config::start::TlsMode;
 use crate::tls::{Certificates, broker_names};
 use futures_util::future::BoxFuture;
@@ -30,15 +31,49 @@ pub struct Security {
 
 /// The default speaks plain TCP.
 #[derive(Debug, Clone, Default)]
-pub struct Connector(Option<Security>);
+pub struct Connector {
+    security: Option<Security>,
+    network: Option<Arc<dyn PeerNetwork>>,
+}
 
 impl Connector {
     pub fn new(security: Option<Security>) -> Self {
-        Self(security)
+        Self {
+            security,
+            network: None,
+        }
+    }
+
+    /// Reaches peers through `network`, and opens no socket.
+    pub fn over(network: Arc<dyn PeerNetwork>) -> Self {
+        Self {
+            security: None,
+            network: Some(network),
+        }
+    }
+
+    pub(super) fn inline_bytes_max(&self) -> usize {
+        self.network
+            .as_ref()
+            .map_or(usize::MAX, |network| network.inline_bytes_max())
+    }
+
+    /// A connection for the brokers' own calls, and whether it is encrypted.
+    pub(super) async fn connect(
+        &self,
+        address: &str,
+    ) -> Result<(Arc<dyn PeerChannel>, bool), RpcError> {
+        if let Some(network) = &self.network {
+            return Ok((network.connect(address).await?, false));
+        }
+        let (channel, encrypted) = self.channel(address).await?;
+        Ok((Arc::new(channel), encrypted))
     }
 
     fn mode(&self) -> TlsMode {
-        self.0.as_ref().map_or(TlsMode::Off, |s| *s.mode.borrow())
+        self.security
+            .as_ref()
+            .map_or(TlsMode::Off, |s| *s.mode.borrow())
     }
 
     pub(super) fn requires_tls(&self) -> bool {
@@ -47,7 +82,7 @@ impl Connector {
 
     /// Returns when a connection of this kind is not good enough any more.
     pub(super) async fn wants_better_than(&self, encrypted: bool) {
-        let Some(security) = self.0.as_ref().filter(|_| !encrypted) else {
+        let Some(security) = self.security.as_ref().filter(|_| !encrypted) else {
             return std::future::pending().await;
         };
         let mut mode = security.mode.clone();
@@ -70,12 +105,22 @@ impl Connector {
         address: &'a str,
     ) -> BoxFuture<'a, Result<(Channel, bool), RpcError>> {
         Box::pin(async move {
+            if self.network.is_some() {
+                return Err(unreachable(
+                    address,
+                    &io::Error::from(io::ErrorKind::Unsupported),
+                ));
+            }
             let plainly = async || {
                 let channel = endpoint(address)?.connect().await;
                 let channel = channel.map_err(|e| unreachable(address, &e))?;
                 Ok((channel, false))
             };
-            let Some(security) = self.0.as_ref().filter(|_| self.mode() != TlsMode::Off) else {
+            let Some(security) = self
+                .security
+                .as_ref()
+                .filter(|_| self.mode() != TlsMode::Off)
+            else {
                 return plainly().await;
             };
             match encrypted(address, security).await {

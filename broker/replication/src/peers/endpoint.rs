@@ -4,6 +4,9 @@ use crate::config::address::{join_host_port, split_host_port};
 use std::time::Duration;
 use tonic::transport::Endpoint;
 
+/// Bytes of one message between brokers: the largest batch that goes to an older build in one piece, with room.
+pub(super) const MESSAGE_BYTES_MAX: usize = 96 << 20;
+
 /// A peer on the same continent accepts a connection in this time; one that does not counts as
 /// away.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);

@@ -7,7 +7,6 @@
 //! again once it has acknowledged a heartbeat.
 
 use super::address_book::AddressBook;
-use super::body::{Passed, RequestBody, Sending};
 use super::call::PeerClient;
 use super::compatibility::{Incompatibility, check_compatibility};
 use super::connector::Connector;
@@ -19,11 +18,10 @@ use super::failure_detector::{
 use super::reachable::ReachableEncoder;
 use super::request_table::{HEARTBEAT_ID, RequestTable, ResponseFuture};
 use super::server::{caller_headers, disk_of};
-use super::{MESSAGE_BYTES_MAX, PeerAddress, PeerRequestHandler};
+use super::transport::{PeerChannel, ResponseStream};
+use super::{PeerAddress, PeerRequestHandler};
 use crate::raft::{CallError, DiskId, Lane};
-use futures_util::stream;
-use logd_proto::rpc::peer::Envelope;
-use logd_proto::rpc::peer::broker_client::BrokerClient;
+use futures_util::StreamExt;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{IdentifyRequest, IdentifyResponse, Ping};
@@ -34,8 +32,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Request, Streaming};
 use tracing::{debug, info, warn};
 
 /// Pauses between two dials: short after a loss, so that a restart is noticed; longer for one who stays away.
@@ -175,7 +171,7 @@ struct LinkTask {
 /// An open connection to a peer.
 struct PeerConnection {
     streams: RequestStreams,
-    responses: [Streaming<Envelope>; 3],
+    responses: [ResponseStream; 3],
     /// The peer's start, and the feature level that its build understands.
     start: u64,
     features: u32,
@@ -245,8 +241,8 @@ impl LinkTask {
         let checked = self.check_compatible(identified);
         let (start, features) = checked.map_err(|why| refused(&address, why))?;
         let ((channel, encrypted), (bulk_channel, bulk_encrypted)) = tokio::try_join!(
-            self.connector.channel(&address),
-            self.connector.channel(&address)
+            self.connector.connect(&address),
+            self.connector.connect(&address)
         )?;
         let encrypted = encrypted && bulk_encrypted;
         let table = || RequestTable::new(self.sender.to);
@@ -360,17 +356,11 @@ impl LinkTask {
 
     async fn exchange(
         &self,
-        channel: Channel,
+        channel: Arc<dyn PeerChannel>,
         table: &Arc<RequestTable>,
-    ) -> Result<Streaming<Envelope>, String> {
-        let mut request = Request::new(stream::empty::<Envelope>());
-        let body = Passed::new(RequestBody::boxed(table.clone()));
-        request.extensions_mut().insert(body);
-        *request.metadata_mut() = caller_headers(&*self.handler, self.sender.to)?;
-        let mut client = BrokerClient::new(Sending(channel))
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        match client.exchange(request).await {
+    ) -> Result<ResponseStream, String> {
+        let headers = caller_headers(&*self.handler, self.sender.to)?;
+        match channel.exchange(headers, table.clone()).await {
             Ok(response) => Ok(response.into_inner()),
             Err(status) => Err(status.message().to_owned()),
         }
@@ -402,9 +392,9 @@ impl LinkTask {
         let mut reachable = ReachableEncoder::new(features);
         loop {
             let (table, response) = tokio::select! {
-                response = urgent.message() => (&urgent_table, response),
-                response = small.message() => (&small_table, response),
-                response = bulk.message() => (&bulk_table, response),
+                // The busiest stream comes last, so that it starves nothing.
+                biased;
+                response = urgent.next() => (&urgent_table, response),
                 () = &mut needs_tls => {
                     return "rpc.tls is on now".into();
                 }
@@ -428,8 +418,10 @@ impl LinkTask {
                     }
                     continue;
                 }
+                response = bulk.next() => (&bulk_table, response),
+                response = small.next() => (&small_table, response),
             };
-            match response {
+            match response.transpose() {
                 Ok(Some(envelope)) => {
                     timer.record_response(Instant::now());
                     if let Some(sent) = in_flight.take_if(|_| envelope.id == HEARTBEAT_ID) {

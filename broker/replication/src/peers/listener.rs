@@ -1,11 +1,11 @@
 //! The broker-to-broker port.
 
+use super::PeerServerContext;
 use super::body::Receiving;
 use super::connector::Security;
-use super::endpoint::windows;
+use super::endpoint::{MESSAGE_BYTES_MAX, windows};
 use super::incoming::incoming;
 use super::server::BrokerService;
-use super::{MESSAGE_BYTES_MAX, PeerServerContext};
 use futures_util::future::BoxFuture;
 use logd_proto::rpc::peer::broker_server::BrokerServer;
 use std::future::Future;

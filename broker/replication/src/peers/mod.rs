@@ -18,6 +18,7 @@ mod listener;
 mod reachable;
 mod request_table;
 mod server;
+mod transport;
 mod tunnel;
 mod tunnel_service;
 
@@ -32,6 +33,9 @@ pub use failure_detector::{
 };
 pub use incoming::{Caller, Certified};
 pub use listener::RpcListener;
+pub use request_table::RequestTable;
+pub use server::{BrokerService, IncomingStream};
+pub use transport::{PeerChannel, PeerNetwork, ResponseStream, RpcFuture};
 pub use tunnel::{TUNNEL_MESSAGE_BYTES_MAX, TunnelClosed, TunnelReceiver, TunnelSender};
 pub use tunnel_service::{TunnelAcceptor, TunnelDialer};
 
@@ -50,9 +54,6 @@ use request_table::ResponseFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Bytes of one message between brokers: the largest batch that goes to an older build in one piece, with room.
-const MESSAGE_BYTES_MAX: usize = 96 << 20;
 
 /// The half of a disk's random identity that stands for it in Raft groups: openraft counts in 64
 /// bits, and half of a random 128-bit number is as unique as a cluster needs.
@@ -303,6 +304,7 @@ impl Transport for Peers {
 
     fn together_bytes_max(&self, to: DiskId) -> usize {
         raft::together_bytes_max(self.0.detector.features(to).unwrap_or(0))
+            .min(self.0.connector.inline_bytes_max())
     }
 }
 

@@ -25,7 +25,7 @@ pub(super) const HEARTBEAT_ID: u64 = 1;
 /// The slots are scanned for timeouts at most this often.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(10);
 
-pub(super) struct RequestTable {
+pub struct RequestTable {
     to: DiskId,
     state: Mutex<TableState>,
     deadline_moved: Notify,
@@ -112,7 +112,7 @@ impl RequestTable {
     }
 
     /// Queues a request. Requests are sent in the order of these calls.
-    pub fn send(
+    pub(super) fn send(
         self: &Arc<Self>,
         body: Body,
         timeout: Duration,

@@ -6,13 +6,15 @@
 use super::address_book::{ADDRESS_HEADER, Announcement, REFERRALS_HEADER};
 use super::body::{Messages, Passed};
 use super::compatibility::{Incompatibility, check_compatibility, lineage_of};
+use super::endpoint::MESSAGE_BYTES_MAX;
 use super::incoming::Caller;
 use super::reachable::ReachableDecoder;
-use super::{MESSAGE_BYTES_MAX, PeerRequestHandler, PeerServerContext, disk_id};
+use super::transport::ResponseStream;
+use super::{PeerRequestHandler, PeerServerContext, disk_id};
 use crate::raft::DiskId;
 use futures_util::future::{BoxFuture, CatchUnwind};
 use futures_util::stream::poll_fn;
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{FutureExt, StreamExt};
 use logd_proto::rpc::peer::Envelope;
 use logd_proto::rpc::peer::broker_server::Broker;
 use logd_proto::rpc::peer::envelope::Body;
@@ -94,7 +96,7 @@ fn decode_lineage(value: &str) -> Option<Lineage> {
     numbers.next().is_none().then_some(lineage)
 }
 
-pub(super) struct BrokerService(PeerServerContext);
+pub struct BrokerService(PeerServerContext);
 
 impl BrokerService {
     pub fn new(context: PeerServerContext) -> Self {
@@ -150,11 +152,21 @@ impl BrokerService {
     }
 
     /// The disk of the broker that opens a stream, if it belongs to this cluster.
-    pub fn authenticate<T>(&self, request: &Request<T>) -> Result<DiskId, Status> {
+    pub(super) fn authenticate<T>(&self, request: &Request<T>) -> Result<DiskId, Status> {
         Self::only_brokers(request)?;
         let disk = self.admit(request.metadata())?;
         self.check_certificate(request, disk, None)?;
         Ok(disk)
+    }
+
+    /// # Errors
+    /// If the caller may not open an exchange.
+    pub fn accept_stream<T>(&self, request: &Request<T>) -> Result<IncomingStream, Status> {
+        Ok(IncomingStream {
+            disk: self.authenticate(request)?,
+            context: self.0.clone(),
+            reachable: ReachableDecoder::default(),
+        })
     }
 
     fn admit(&self, headers: &MetadataMap) -> Result<DiskId, Status> {
@@ -210,8 +222,6 @@ pub(super) fn disk_of(identity: &Identity) -> Option<DiskId> {
     Some(disk_id(u128::from_be_bytes(bytes)))
 }
 
-type ResponseStream = Pin<Box<dyn Stream<Item = Result<Envelope, Status>> + Send>>;
-
 #[tonic::async_trait]
 impl Broker for BrokerService {
     async fn identify(
@@ -261,13 +271,13 @@ impl Broker for BrokerService {
         &self,
         request: Request<Streaming<Envelope>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        let disk = self.authenticate(&request)?;
+        let stream = self.accept_stream(&request)?;
         let body = request.extensions().get::<Passed>().and_then(Passed::take);
         let body = body.ok_or_else(|| Status::internal("the exchange has no body"))?;
-        info!(disk, "a peer opened a stream");
+        info!(disk = stream.disk, "a peer opened a stream");
         let (sender, mut pending) = mpsc::channel(QUEUED_RESPONSES_MAX);
         let requests = Messages::new(body, MESSAGE_BYTES_MAX);
-        tokio::spawn(read(disk, self.0.clone(), requests, sender));
+        tokio::spawn(read(stream, requests, sender));
         // tonic writes all responses that are ready as one frame.
         let responses = poll_fn(move |cx| pending.poll_recv(cx))
             .map(|(id, body)| unconstrained(body).map(move |body| Ok(Envelope { id, body })))
@@ -311,12 +321,10 @@ fn group_response(kind: Kind) -> Body {
 
 /// Starts the requests in the order of their arrival, until the peer is gone.
 async fn read(
-    disk: DiskId,
-    context: PeerServerContext,
+    mut stream: IncomingStream,
     mut requests: Messages,
     responses: mpsc::Sender<(u64, PendingResponse)>,
 ) {
-    let mut reachable = ReachableDecoder::default();
     loop {
         let Envelope { id, body } = match requests.next().await {
             Ok(Some(envelope)) => envelope,
@@ -327,7 +335,7 @@ async fn read(
             }
         };
         if responses
-            .send((id, start(disk, &context, &mut reachable, body)))
+            .send((id, start(&mut stream, body)))
             .await
             .is_err()
         {
@@ -336,13 +344,23 @@ async fn read(
     }
 }
 
-fn start(
+/// The receiving end of an exchange.
+pub struct IncomingStream {
     disk: DiskId,
-    context: &PeerServerContext,
-    reachable: &mut ReachableDecoder,
-    request: Option<Body>,
-) -> PendingResponse {
+    context: PeerServerContext,
+    reachable: ReachableDecoder,
+}
+
+impl IncomingStream {
+    /// Starts a request at once. Resolves to `None` if its handler panics.
+    pub fn handle(&mut self, request: Body) -> impl Future<Output = Option<Body>> + Unpin + use<> {
+        start(self, Some(request))
+    }
+}
+
+fn start(stream: &mut IncomingStream, request: Option<Body>) -> PendingResponse {
     const DONE: Body = Body::Done(Done {});
+    let (disk, context) = (stream.disk, &stream.context);
     let response = match request {
         Some(Body::Group(message)) => return deliver(context, message),
         Some(Body::Leaders(leaders)) => {
@@ -354,7 +372,7 @@ fn start(
             return spawned(context.handler.on_acknowledged(disk, value).map(|()| DONE));
         }
         Some(Body::Ping(ping)) => {
-            let hears = reachable.decode(ping.hears);
+            let hears = stream.reachable.decode(ping.hears);
             context
                 .detector
                 .record_heartbeat(disk, ping.disk_is_slow, hears);

@@ -1,0 +1,88 @@
+//! The calls that a connection to a broker carries. They are gRPC, except in the simulation.
+
+use super::body::{Passed, RequestBody, Sending};
+use super::endpoint::{MESSAGE_BYTES_MAX, RpcError};
+use super::request_table::RequestTable;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use logd_proto::rpc::admin::{DescribeSearchRequest, Search, admin_client::AdminClient};
+use logd_proto::rpc::peer::{Envelope, broker_client::BrokerClient};
+use logd_proto::rpc::v1::{
+    IdentifyRequest, IdentifyResponse, JoinRequest, JoinResponse, ProposeRequest, ProposeResponse,
+};
+use std::fmt::Debug;
+use std::sync::Arc;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+
+pub type RpcFuture<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
+pub type ResponseStream = BoxStream<'static, Result<Envelope, Status>>;
+
+/// A replacement for TCP.
+pub trait PeerNetwork: Debug + Send + Sync {
+    fn connect<'a>(
+        &'a self,
+        address: &'a str,
+    ) -> BoxFuture<'a, Result<Arc<dyn PeerChannel>, RpcError>>;
+
+    /// A longer payload is sent in chunks, ahead of its append.
+    fn inline_bytes_max(&self) -> usize;
+}
+
+/// A connection to one broker. The caller sets the deadlines.
+pub trait PeerChannel: Debug + Send + Sync {
+    fn identify(&self, request: Request<IdentifyRequest>) -> RpcFuture<'_, IdentifyResponse>;
+
+    fn discovery_status(&self) -> RpcFuture<'_, Search>;
+
+    fn join(&self, request: Request<JoinRequest>) -> RpcFuture<'_, JoinResponse>;
+
+    fn propose(&self, request: ProposeRequest) -> RpcFuture<'_, ProposeResponse>;
+
+    /// Opens a stream that carries the requests of `table`.
+    fn exchange(
+        &self,
+        headers: MetadataMap,
+        table: Arc<RequestTable>,
+    ) -> RpcFuture<'_, ResponseStream>;
+}
+
+fn client(channel: &Channel) -> BrokerClient<Channel> {
+    BrokerClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+impl PeerChannel for Channel {
+    fn identify(&self, request: Request<IdentifyRequest>) -> RpcFuture<'_, IdentifyResponse> {
+        Box::pin(async { client(self).identify(request).await })
+    }
+
+    fn discovery_status(&self) -> RpcFuture<'_, Search> {
+        let mut client = AdminClient::new(self.clone());
+        Box::pin(async move { client.describe_search(DescribeSearchRequest {}).await })
+    }
+
+    fn join(&self, request: Request<JoinRequest>) -> RpcFuture<'_, JoinResponse> {
+        Box::pin(async { client(self).join(request).await })
+    }
+
+    fn propose(&self, request: ProposeRequest) -> RpcFuture<'_, ProposeResponse> {
+        Box::pin(async { client(self).propose(request).await })
+    }
+
+    fn exchange(
+        &self,
+        headers: MetadataMap,
+        table: Arc<RequestTable>,
+    ) -> RpcFuture<'_, ResponseStream> {
+        let mut request = Request::new(stream::empty::<Envelope>());
+        request
+            .extensions_mut()
+            .insert(Passed::new(RequestBody::boxed(table)));
+        *request.metadata_mut() = headers;
+        let mut client = BrokerClient::new(Sending(self.clone()))
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        Box::pin(async move { Ok(client.exchange(request).await?.map(StreamExt::boxed)) })
+    }
+}
