@@ -33,6 +33,7 @@ mod seeds;
 mod services;
 mod start;
 mod storage_monitor;
+mod storage_tasks;
 mod stored_config;
 pub mod systemd;
 mod topic_catalog;
@@ -41,16 +42,19 @@ mod wiring;
 
 pub use authentication::check_authentication;
 pub use certificate_check::check_certificates;
+pub use dynamic_config::follow_early;
 pub use error::StartError;
+pub use join::{BrokerEnvironment, JoiningBroker, open_partitions};
 pub use logd_service::{Bound, BoundListener};
+pub use member::Member;
 pub use rescue::{RecoverError, recover_metadata};
 pub use resources::{ResourcesError, load_resources};
+pub use storage_tasks::spawn_storage_tasks;
 
 use crate::admin::{Health, Phase};
 use crate::cluster::Cluster;
 use crate::config::start::Config;
 use crate::metrics;
-use crate::partition::Registry;
 use futures_util::future::LocalBoxFuture;
 use logd_network::SocketServer;
 use logd_service::now_ms;
@@ -74,7 +78,6 @@ pub struct Node {
     services: OptionalServices,
     coordinators: Arc<crate::coordinators::Runtime>,
     cluster: Arc<Cluster>,
-    registry: Arc<Registry>,
     disk: Disk,
     tasks: JoinSet<()>,
     /// Tells requests that are parked to end.
@@ -194,11 +197,7 @@ impl Node {
             .await;
         self.stop.send_replace(true);
         self.tasks.shutdown().await;
-        self.cluster.peers.disconnect();
-        for partition in self.registry.all() {
-            partition.raft().close().await;
-        }
-        self.cluster.metadata.close().await;
+        self.cluster.close().await;
         let disk = self.disk;
         match tokio::task::spawn_blocking(move || disk.close()).await {
             Ok(Ok(())) => info!(seconds = begun.elapsed().as_secs_f64(), "stopped cleanly"),

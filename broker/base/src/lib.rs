@@ -7,3 +7,4 @@ pub mod access;
 pub mod config;
 pub mod metrics;
 pub mod text;
+pub mod watch;

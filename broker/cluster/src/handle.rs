@@ -28,7 +28,9 @@ use super::producer_ids::ProducerIdAllocator;
 use super::reassignment::moves::ReassignmentTask;
 use super::replicas::acknowledged::AcknowledgedPositions;
 use super::replicas::reconcile::{ReplicaReconciler, SpecOf};
+use crate::data_dir::DataDir;
 use logd_base::config::live::DynamicConfig;
+use logd_base::watch;
 use logd_replication::partition::Registry;
 use logd_replication::peers::Peers;
 use logd_replication::raft::DiskId;
@@ -36,9 +38,8 @@ use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::borrow::Borrow;
 use std::ops::Deref;
-use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 /// The cluster as one broker takes part in it. Each part holds only what it uses, and none refers back to this.
@@ -253,7 +254,7 @@ impl Cluster {
     pub fn reconciler(
         &self,
         storage: Disk,
-        data_dir: PathBuf,
+        data_dir: DataDir,
         spec: SpecOf,
         claims: Arc<ClaimQueue>,
         done: watch::Sender<u64>,
@@ -338,6 +339,15 @@ impl Cluster {
             disk,
             on_suspend,
         ));
+    }
+
+    /// Disconnects from the peers, and closes all Raft groups. End the tasks first.
+    pub async fn close(&self) {
+        self.peers.disconnect();
+        for partition in self.registry.all() {
+            partition.raft().close().await;
+        }
+        self.metadata.close().await;
     }
 
     /// Starts holding elections. Call it after the reconciler's first round, which opens the replicas.

@@ -11,6 +11,7 @@
 mod admin;
 mod balance;
 mod controller;
+mod data_dir;
 mod failover;
 mod forced_recovery;
 mod handle;
@@ -45,6 +46,7 @@ pub use balance::policy::BalancerStatus;
 pub use balance::rebalance::LoadRebalance;
 pub use balance::reports::LoadPlanError;
 pub use controller::Controller;
+pub use data_dir::DataDir;
 pub use failover::host::TwoReplicaFailover;
 pub use failover::{
     FailoverHost, FailoverStatus, TwoReplicaFailoverTask, monitor_controller, replica_statuses,

@@ -353,6 +353,11 @@ impl MetadataClient {
         self.view().node_of(self.group.role().leader?)
     }
 
+    /// The Raft term of this broker's metadata replica.
+    pub fn term(&self) -> u64 {
+        self.group.role().term
+    }
+
     /// Whether this broker leads the metadata group.
     pub fn is_controller(&self) -> bool {
         self.group.role().serving

@@ -17,6 +17,7 @@ use logd_proto::rpc::v1::{
 };
 use logd_replication::peers::{AddressBook, PeerRequestHandler, check_compatibility, disk_id};
 use logd_replication::raft::DiskId;
+use logd_replication::raft::off_the_loop;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -261,7 +262,7 @@ impl PeerRequestHandler for PeerRequestRouter {
                 });
             };
             // A panic there is a bug; the peer is answered all the same.
-            let _ = tokio::task::spawn_blocking(compare).await;
+            let _ = off_the_loop(compare).await;
         })
     }
 

@@ -6,6 +6,7 @@ use crate::replicated::ReplicatedLog;
 use crate::spec::ServiceSpec;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
+use logd_base::watch;
 use logd_cluster::{Cluster, CreateTopicError, FeatureLevel};
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
@@ -14,7 +15,6 @@ use logd_replication::peers::Peers;
 use logd_replication::raft::{CallError, DiskId};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// Fifty partitions start in less time than this. If they do not, the client retries.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);

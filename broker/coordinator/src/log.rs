@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use logd_base::watch;
 use logd_proto::record_batch::BatchHeader;
 use logd_replication::partition::{ReplayCursors, WriteClass};
 use std::sync::Arc;
-use tokio::sync::watch;
 
 /// Kafka's default of `max.message.bytes`.
 pub(super) const BATCH_BYTES_MAX: usize = 1_048_588;

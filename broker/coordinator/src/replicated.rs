@@ -3,6 +3,7 @@
 use crate::log::{AppendError, BATCH_BYTES_MAX, LogChunk, ReadError, StateLog};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::record_batch::BatchHeader;
 use logd_replication::partition::{
@@ -10,7 +11,6 @@ use logd_replication::partition::{
 };
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// The size of one read during a load.
 const READ_BYTES_MAX: usize = 1 << 20;

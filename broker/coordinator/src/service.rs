@@ -10,13 +10,14 @@ use crate::shard::{Shard, ShardFactory};
 use crate::spec::ServiceSpec;
 use crate::worker::{Envelope, Receipt, Worker};
 use futures_util::future::join_all;
+use logd_base::watch;
 use logd_proto::offsets_topic::partition_of;
 use logd_replication::partition::Clock;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
 /// How many messages may wait for one shard. Further senders wait, and their connections with them.
 const MAILBOX_MAX: usize = 1024;

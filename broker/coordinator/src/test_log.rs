@@ -3,6 +3,7 @@
 use crate::*;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use logd_base::watch;
 use logd_cluster::{BUILD, FeatureLevel};
 use logd_proto::Uuid;
 use logd_proto::record_batch::{BatchHeader, patch};
@@ -13,7 +14,6 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 #[derive(Clone, Copy, Default, PartialEq)]

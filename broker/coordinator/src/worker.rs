@@ -10,11 +10,12 @@ use crate::shard::{LogPosition, MessageOf, Shard, ShardFactory, Write, WriteErro
 use crate::spec::{RefusalPolicy, ServiceSpec, StandbyPolicy};
 use crate::write_queue::pop_batch;
 use futures_util::future::{BoxFuture, OptionFuture};
+use logd_base::watch;
 use logd_replication::partition::{Clock, ReplayCursor};
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

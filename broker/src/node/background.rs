@@ -1,22 +1,16 @@
 //! The broker's background tasks, which run until it stops. `join` starts the replica reconciler and leader failover.
 
 use super::coordinators::Coordinators;
-use super::dynamic_config::ConfigUpdater;
 use super::high_watermarks::HighWatermarkCollector;
 use super::member::Member;
-use super::now_ms;
 use super::record_timestamps::TimestampCollector;
-use super::storage_monitor;
-use crate::cluster::{ClaimQueue, Cluster, FeatureLevel};
+use crate::cluster::{ClaimQueue, Cluster};
 use crate::consumer_groups::{self, Committed, Coordinator};
-use crate::partition::{Clock, keep_compacted, keep_retention, keep_scrubbed};
 use crate::transactions::TransactionCoordinator;
 use logd_share::ShareGroups;
-use logd_storage::Disk;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::task::JoinSet;
-use tracing::{info, warn};
 
 /// The controller's tasks start on every broker, and wait until it is elected.
 pub(super) fn spawn_cluster_tasks(
@@ -96,44 +90,6 @@ pub(super) fn spawn_transaction_tasks(
 ) {
     tasks.spawn(transactions.clone().abort_orphans());
     tasks.spawn(transactions.clone().report_counts());
-}
-
-/// Retention, compaction, their monitor, scrubbing and the WAL bypass.
-pub(super) fn spawn_storage_tasks(
-    member: &Member,
-    config: &ConfigUpdater,
-    tasks: &mut JoinSet<()>,
-) {
-    let registry = &member.registry;
-    let clock: Clock = Arc::new(now_ms);
-    let every = config.retention_every();
-    tasks.spawn(keep_retention(registry.clone(), every, clock.clone()));
-    tasks.spawn(keep_compacted(registry.clone(), config.compaction(), clock));
-    tasks.spawn(storage_monitor::run(
-        member.cluster.clone(),
-        registry.clone(),
-        member.disk.clone(),
-    ));
-    let scrub = config.scrub_bytes_per_second();
-    tasks.spawn(keep_scrubbed(registry.clone(), scrub));
-    if member.config.storage.write_once {
-        tasks.spawn(write_once(member.cluster.clone(), member.disk.clone()));
-    }
-}
-
-/// Lets large writes go straight to their segments, as soon as no broker can be started with a build that does not read
-/// such a disk.
-async fn write_once(cluster: Arc<Cluster>, disk: Disk) {
-    let mut view = cluster.watch();
-    let allowed = view.wait_for(|state| state.features >= FeatureLevel::FORMAT_2);
-    if allowed.await.is_err() {
-        return;
-    }
-    match tokio::task::spawn_blocking(move || disk.write_once()).await {
-        Ok(Ok(())) => info!("large writes go straight to their segments while the disk is busy"),
-        Ok(Err(error)) => warn!(%error, "the WAL bypass is disabled until the next start"),
-        Err(error) => warn!(%error, "the WAL bypass is disabled until the next start"),
-    }
 }
 
 /// Deletes the offsets of deleted topics. Some may stay after a crash. They are not served, because

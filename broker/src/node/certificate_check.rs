@@ -2,6 +2,7 @@
 //!
 //! A broker without peers only warns, and so does a listener whose certificate lacks its advertised host.
 
+use crate::cluster::DataDir;
 use crate::cluster::MembershipFile;
 use crate::config::start::{Config, ListenerConfig, TlsFiles, TlsMode};
 use crate::tls::{CertificateDefect, Material, TlsError, peer_defects};
@@ -130,7 +131,7 @@ impl CertificateCheck {
     /// By the membership file, or by the seeds before the first start. A single seed may be this broker itself.
     fn has_peers(&self) -> bool {
         let node = &self.config.node;
-        match MembershipFile::read(&node.data_dir) {
+        match MembershipFile::read(&DataDir::local(&node.data_dir)) {
             Ok(Some(membership)) => !membership.peers.is_empty(),
             Ok(None) | Err(_) => node.seeds.len() > 1,
         }

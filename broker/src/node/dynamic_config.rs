@@ -11,7 +11,6 @@ use crate::cluster::Cluster;
 use crate::config::live::ConfigPublisher;
 use crate::config::start::{Config, ListenerConfig, TlsMode};
 use crate::login::{Admission, Verifiers};
-use crate::partition::CompactionSettings;
 use crate::raft::Throttle;
 use logd_kafka::api::{FetchSessionLimits, Services};
 use logd_network::{ConnectionLimits, ConnectionTimeouts, ListenerSettings, SharedLimits};
@@ -32,9 +31,6 @@ pub(super) struct ConfigUpdater {
     services: Arc<Services>,
     rpc_mode: watch::Sender<TlsMode>,
     in_flight_bytes: watch::Sender<usize>,
-    compaction: watch::Sender<CompactionSettings>,
-    retention_every: watch::Sender<Duration>,
-    scrub_bytes_per_second: watch::Sender<u64>,
     /// One per listener, in the order of `Config::listeners`.
     connections: Vec<watch::Sender<ConnectionLimits>>,
     admissions: Vec<watch::Sender<Arc<Admission>>>,
@@ -63,9 +59,6 @@ impl ConfigUpdater {
             services,
             rpc_mode,
             in_flight_bytes: watch::channel(config.limits.in_flight_bytes).0,
-            compaction: watch::channel(compaction(config, rand::random())).0,
-            retention_every: watch::channel(config.storage.retention_check_interval).0,
-            scrub_bytes_per_second: watch::channel(config.storage.scrub_bytes_per_second).0,
             connections: connections.collect(),
             admissions: admissions.collect(),
             verifiers,
@@ -73,18 +66,6 @@ impl ConfigUpdater {
         // `follow` reports later changes only.
         config_updater.apply(config);
         config_updater
-    }
-
-    pub fn compaction(&self) -> watch::Receiver<CompactionSettings> {
-        self.compaction.subscribe()
-    }
-
-    pub fn retention_every(&self) -> watch::Receiver<Duration> {
-        self.retention_every.subscribe()
-    }
-
-    pub fn scrub_bytes_per_second(&self) -> watch::Receiver<u64> {
-        self.scrub_bytes_per_second.subscribe()
     }
 
     /// In the order of `Config::listeners`.
@@ -120,7 +101,7 @@ impl ConfigUpdater {
     }
 
     fn apply(&self, config: &Config) {
-        let (l, s) = (&config.limits, &config.storage);
+        let l = &config.limits;
         apply_early(config, &self.throttle, &self.rpc_mode);
         self.limits
             .set_max_connections(l.max_connections, l.max_connections_per_address);
@@ -131,10 +112,6 @@ impl ConfigUpdater {
             .fetch_sessions
             .set_limits(fetch_session_limits(config));
         set(&self.in_flight_bytes, l.in_flight_bytes);
-        set(&self.retention_every, s.retention_check_interval);
-        let hash_seeds = self.compaction.borrow().hash_seeds;
-        set(&self.compaction, compaction(config, hash_seeds));
-        set(&self.scrub_bytes_per_second, s.scrub_bytes_per_second);
         for (sender, listener) in self.connections.iter().zip(config.listeners()) {
             set(sender, connection_limits(config, listener));
         }
@@ -162,7 +139,7 @@ impl ConfigUpdater {
 
 /// Publishes changes until the [`ConfigUpdater`] exists. Opening the replicas can take long, and the controller and the
 /// operators' API already work meanwhile.
-pub(super) async fn follow_early(
+pub async fn follow_early(
     member: &Member,
     publisher: &ConfigPublisher,
     rpc_mode: &watch::Sender<TlsMode>,
@@ -187,7 +164,7 @@ pub(super) fn apply_early(config: &Config, throttle: &Throttle, rpc_mode: &watch
 }
 
 /// Tells the receivers only if the value has changed; returns whether it has.
-fn set<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
+pub(super) fn set<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
     sender.send_if_modified(|now| {
         let other = *now != value;
         *now = value;
@@ -225,17 +202,6 @@ fn admission(
         users: users.clone(),
         verifiers: verifiers.clone(),
     })
-}
-
-/// How this broker compacts. Clients choose the keys, so they must not know the seeds.
-fn compaction(config: &Config, hash_seeds: [u64; 2]) -> CompactionSettings {
-    let s = &config.storage;
-    CompactionSettings {
-        every: s.compaction_check_interval,
-        map_bytes: s.compaction_map_bytes,
-        bytes_per_second: s.compaction_bytes_per_second,
-        hash_seeds,
-    }
 }
 
 pub(super) fn fetch_session_limits(config: &Config) -> FetchSessionLimits {

@@ -4,16 +4,18 @@ use super::disk::{room_on, spare_on, watch_room};
 use super::member::Member;
 use super::ports::{Ports, RpcPort, stopped};
 use super::vitals::vitals;
-use super::{StartError, background, dynamic_config, seeds, wiring};
+use super::{StartError, background, dynamic_config, now_ms, seeds, wiring};
 use crate::cluster::{
-    self, BrokerContext, BrokerIdentity, ClaimQueue, LeaderTable, PeerRequestRouter, SyncLatencies,
+    self, BrokerContext, BrokerIdentity, BrokerSpec, ClaimQueue, DataDir, FeatureLevel,
+    LeaderTable, PeerRequestRouter, SyncLatencies,
 };
 use crate::config::live::ConfigPublisher;
 use crate::config::start::{Config, TlsMode};
-use crate::partition::Registry;
-use crate::peers::{FailureDetector, PeerServerContext, Peers, TunnelAcceptor};
+use crate::partition::{Clock, Registry};
+use crate::peers::{Connector, FailureDetector, PeerServerContext, Peers, TunnelAcceptor};
 use crate::raft::{Exchange, Links, Throttle};
 use logd_network::authorizer::Authorizer;
+use logd_proto::rpc::admin::Search;
 use logd_storage::Disk;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,68 +40,36 @@ pub(super) async fn join_cluster(
     syncs: Arc<SyncLatencies>,
     tasks: &mut JoinSet<()>,
 ) -> Result<(Member, ConfigPublisher), StartError> {
-    let (registry, leaders) = (
-        Arc::new(Registry::default()),
-        Arc::new(LeaderTable::default()),
-    );
-    let (rounds, reconciled) = watch::channel(0);
-    let broker = wiring::broker_spec(&config, &disk, &ports.bound);
-    let data_dir = config.node.data_dir.clone();
-    let told = seeds::as_told(&broker, &data_dir);
-    let stale_disk_check = cluster::StaleDiskCheck::new(disk.clone(), data_dir.clone());
-    let identity = BrokerIdentity::new(cluster::BUILD, disk.identity().id, broker.start, told);
-    let requests =
-        PeerRequestRouter::new(identity.clone(), leaders.clone(), stale_disk_check.clone());
-    let detector = FailureDetector::default();
-    let (heartbeats, checked) = (detector.clone(), stale_disk_check.clone());
-    let exchange = Exchange::new(
-        Arc::new(move |disk| heartbeats.has_heartbeat_from(disk)),
-        Arc::new(move || checked.is_done()),
-        room_on(&disk),
-    );
-    let exchange = exchange.with_spare(spare_on(&disk, config.storage.reserve_bytes));
-    let paused = detector.clone();
-    let exchange = exchange.with_pause_detection(Arc::new(move || paused.has_just_resumed()));
-    let served = PeerServerContext {
-        handler: requests.clone(),
-        detector: detector.clone(),
-        exchange: exchange.clone(),
+    let environment = BrokerEnvironment {
+        spec: wiring::broker_spec(&config, &disk, &ports.bound),
+        build: cluster::BUILD,
+        disk_id: disk.identity().id,
+        disk,
+        data_dir: DataDir::local(&config.node.data_dir),
+        syncs,
+        connector: rpc.connector,
+        clock: Arc::new(now_ms),
     };
-    let (operator, tunnels) = (&ports.operator, TunnelAcceptor::default());
-    let routes = tunnels.add_to(rpc.routes, served.clone());
-    let serving = rpc
-        .listener
-        .serve(served, routes, stopped(ports.stop.subscribe()));
+    let (joining, operator) = (JoiningBroker::new(config, environment), &ports.operator);
+    let routes = joining.tunnels.add_to(rpc.routes, joining.server.clone());
+    let serving = rpc.listener.serve(
+        joining.server.clone(),
+        routes,
+        stopped(ports.stop.subscribe()),
+    );
     tasks.spawn(async move {
         if let Err(error) = serving.await {
             error!(%error, "the rpc port ended");
         }
     });
-    let peers = Peers::with(rpc.connector, requests.clone(), detector.clone());
-    let links = Links {
-        transport: Arc::new(peers.clone()),
-        exchange,
-        throttle: Throttle::new(config.rpc.learner_bytes_per_second),
-    };
-    let (publisher, settings) = ConfigPublisher::new(config.clone());
-    let context = BrokerContext {
-        disk: disk.clone(),
-        data_dir,
-        registry: registry.clone(),
-        reconciled,
-        identity,
-        leaders: leaders.clone(),
-        stale_disk_check,
-        peers: peers.clone(),
-        links: links.clone(),
-        settings: settings.clone(),
-    };
-    let cluster = tokio::select! {
-        started = cluster::start_cluster(broker, context, &requests, operator.search()) => started?,
-        never = watch_room(&disk) => match never {},
-    };
-    // Before any part uses a setting: the metadata is up to date now.
-    publisher.update(cluster.node_id(), &cluster.view().settings, |_| {});
+    let (member, publisher) = joining.join(operator.search()).await?;
+    let Member {
+        config,
+        settings,
+        cluster,
+        disk,
+        ..
+    } = &member;
     if config.rpc.tls == TlsMode::On && settings.snapshot().config.rpc.tls != TlsMode::On {
         warn!(
             "dynamic configuration overrides rpc.tls = on, so the rpc port accepts plaintext; remove it with `logctl cluster config unset rpc.tls`"
@@ -107,44 +77,158 @@ pub(super) async fn join_cluster(
     }
     dynamic_config::apply_early(
         &settings.snapshot().config,
-        &links.throttle,
+        &member.links.throttle,
         &ports.rpc_mode,
     );
-    let authorizer = Arc::new(Authorizer::new(cluster.watch(), settings.clone()));
     operator
         .authorizer()
-        .open(cluster.clone(), authorizer.clone(), settings.clone());
-    operator.open(cluster.clone(), registry.clone(), &disk, vitals(&disk));
-    let member = Member {
-        config,
-        cluster,
-        registry,
-        disk,
-        syncs,
-        peers,
-        requests,
-        links,
-        settings,
-        authorizer,
-        tunnels,
-    };
-    let following = dynamic_config::follow_early(&member, &publisher, &ports.rpc_mode);
+        .open(cluster.clone(), member.authorizer.clone(), settings.clone());
+    operator.open(cluster.clone(), member.registry.clone(), disk, vitals(disk));
     tokio::select! {
         biased;
-        never = following => match never {},
-        () = open_partitions(&member, rounds, tasks) => {}
+        never = dynamic_config::follow_early(&member, &publisher, &ports.rpc_mode) => match never {},
+        () = open_partitions(&member, tasks) => {}
     }
     Ok((member, publisher))
 }
 
-/// Opens this broker's replicas, and waits a while until they have leaders.
-async fn open_partitions(member: &Member, rounds: watch::Sender<u64>, tasks: &mut JoinSet<()>) {
+/// What a broker takes from its machine and its binary. The simulation supplies its own.
+pub struct BrokerEnvironment {
+    pub spec: BrokerSpec,
+    pub build: FeatureLevel,
+    pub disk: Disk,
+    pub disk_id: u128,
+    pub data_dir: DataDir,
+    pub syncs: Arc<SyncLatencies>,
+    pub connector: Connector,
+    pub clock: Clock,
+}
+
+/// A broker that can answer its peers, and is not yet a member of their cluster.
+pub struct JoiningBroker {
+    /// Must be served before [`Self::join`].
+    pub server: PeerServerContext,
+    config: Config,
+    environment: BrokerEnvironment,
+    context: BrokerContext,
+    requests: Arc<PeerRequestRouter>,
+    tunnels: TunnelAcceptor,
+    publisher: ConfigPublisher,
+    rounds: logd_base::watch::Sender<u64>,
+}
+
+impl JoiningBroker {
+    pub fn new(config: Config, environment: BrokerEnvironment) -> Self {
+        let BrokerEnvironment {
+            spec,
+            disk,
+            data_dir,
+            ..
+        } = &environment;
+        let leaders = Arc::new(LeaderTable::default());
+        let stale_disk_check = cluster::StaleDiskCheck::new(disk.clone(), data_dir.clone());
+        let seeds = seeds::as_told(spec, data_dir);
+        let identity =
+            BrokerIdentity::new(environment.build, environment.disk_id, spec.start, seeds);
+        let requests =
+            PeerRequestRouter::new(identity.clone(), leaders.clone(), stale_disk_check.clone());
+        let detector = FailureDetector::default();
+        let (heartbeats, checked) = (detector.clone(), stale_disk_check.clone());
+        let exchange = Exchange::new(
+            Arc::new(move |disk| heartbeats.has_heartbeat_from(disk)),
+            Arc::new(move || checked.is_done()),
+            room_on(disk),
+        );
+        let exchange = exchange.with_spare(spare_on(disk, config.storage.reserve_bytes));
+        let paused = detector.clone();
+        let exchange = exchange.with_pause_detection(Arc::new(move || paused.has_just_resumed()));
+        let server = PeerServerContext {
+            handler: requests.clone(),
+            detector: detector.clone(),
+            exchange: exchange.clone(),
+        };
+        let peers = Peers::with(environment.connector.clone(), requests.clone(), detector);
+        let links = Links {
+            transport: Arc::new(peers.clone()),
+            exchange,
+            throttle: Throttle::new(config.rpc.learner_bytes_per_second),
+        };
+        let (publisher, settings) = ConfigPublisher::new(config.clone());
+        let (rounds, reconciled) = logd_base::watch::channel(0);
+        let context = BrokerContext {
+            disk: disk.clone(),
+            data_dir: data_dir.clone(),
+            registry: Arc::default(),
+            reconciled,
+            identity,
+            leaders,
+            stale_disk_check,
+            peers,
+            links,
+            settings,
+        };
+        Self {
+            server,
+            config,
+            environment,
+            context,
+            requests,
+            tunnels: TunnelAcceptor::default(),
+            publisher,
+            rounds,
+        }
+    }
+
+    /// Returns once the broker is registered and has the current metadata. [`open_partitions`] comes next.
+    ///
+    /// # Errors
+    /// If the broker can never register.
+    pub async fn join(
+        self,
+        discovery: &watch::Sender<Search>,
+    ) -> Result<(Member, ConfigPublisher), StartError> {
+        let (context, environment) = (self.context, self.environment);
+        let cluster = tokio::select! {
+            biased;
+            started = cluster::start_cluster(environment.spec, context.clone(), &self.requests, discovery) => started?,
+            never = watch_room(&context.disk) => match never {},
+        };
+        // Before any part uses a setting: the metadata is up to date now.
+        self.publisher
+            .update(cluster.node_id(), &cluster.view().settings, |now| {
+                context
+                    .links
+                    .throttle
+                    .set(now.config.rpc.learner_bytes_per_second);
+            });
+        let member = Member {
+            authorizer: Arc::new(Authorizer::new(cluster.watch(), context.settings.clone())),
+            config: self.config,
+            cluster,
+            registry: context.registry,
+            disk: context.disk,
+            data_dir: context.data_dir,
+            clock: environment.clock,
+            rounds: self.rounds,
+            syncs: environment.syncs,
+            peers: context.peers,
+            requests: self.requests,
+            links: context.links,
+            settings: context.settings,
+            tunnels: self.tunnels,
+        };
+        Ok((member, self.publisher))
+    }
+}
+
+/// Starts the cluster's tasks, opens this broker's replicas, and waits a while until they have leaders.
+pub async fn open_partitions(member: &Member, tasks: &mut JoinSet<()>) {
     let (cluster, registry) = (&member.cluster, &member.registry);
     let claims = Arc::new(ClaimQueue::default());
     background::spawn_cluster_tasks(member, &claims, tasks);
-    let (disk, data_dir) = (member.disk.clone(), member.config.node.data_dir.clone());
+    let (disk, data_dir) = (member.disk.clone(), member.data_dir.clone());
     let spec = wiring::partition_spec(member, &claims);
-    let reconciler = cluster.reconciler(disk, data_dir, spec, claims, rounds);
+    let reconciler = cluster.reconciler(disk, data_dir, spec, claims, member.rounds.clone());
     reconciler.round(&cluster.view()).await;
     cluster.spawn_elections(tasks);
     wait_until_serving(registry).await;

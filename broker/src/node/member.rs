@@ -1,9 +1,9 @@
 //! What the components of a broker share once it belongs to its cluster.
 
-use crate::cluster::{Cluster, PeerRequestRouter, SyncLatencies};
+use crate::cluster::{Cluster, DataDir, PeerRequestRouter, SyncLatencies};
 use crate::config::live::DynamicConfig;
 use crate::config::start::Config;
-use crate::partition::Registry;
+use crate::partition::{Clock, Registry};
 use crate::peers::{Peers, TunnelAcceptor};
 use crate::raft::Links;
 use logd_network::authorizer::Authorizer;
@@ -11,11 +11,16 @@ use logd_storage::Disk;
 use std::sync::Arc;
 
 /// A broker that belongs to its cluster and has its metadata.
-pub(super) struct Member {
+pub struct Member {
     pub config: Config,
     pub cluster: Arc<Cluster>,
     pub registry: Arc<Registry>,
     pub disk: Disk,
+    pub data_dir: DataDir,
+    /// The wall clock.
+    pub clock: Clock,
+    /// Counts the reconciler's rounds.
+    pub(super) rounds: logd_base::watch::Sender<u64>,
     pub syncs: Arc<SyncLatencies>,
     pub peers: Peers,
     pub tunnels: TunnelAcceptor,

@@ -58,6 +58,7 @@ async fn wait_for_check(settings: &DynamicConfig) {
             .producer_id_expiration_ms;
         let interval_ms = (expiration_ms / 2).clamp(INTERVAL_MS_MIN, INTERVAL_MS_MAX);
         tokio::select! {
+            biased;
             () = sleep_until(begun + Duration::from_millis(interval_ms.unsigned_abs())) => return,
             Ok(()) = settings.changed() => {}
         }

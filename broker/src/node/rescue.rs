@@ -4,6 +4,7 @@
 
 use super::disk::disk_options;
 use super::stored_config::initial_rpc_tls;
+use crate::cluster::DataDir;
 use crate::cluster::{Lineage, MembershipFile, Rescue, RescueError};
 use crate::config::start::{Config, TlsMode};
 use crate::peers::{Connector, Security};
@@ -68,7 +69,7 @@ async fn recover(
     let data_dir = config.node.data_dir.clone();
     // The card is read before the disk is opened: a directory that belongs to no broker stays as it
     // is.
-    let card = MembershipFile::read(&data_dir).map_err(RescueError::from)?;
+    let card = MembershipFile::read(&DataDir::local(&data_dir)).map_err(RescueError::from)?;
     if card.is_none() {
         return Err(RescueError::NoCard(data_dir.display().to_string()).into());
     }

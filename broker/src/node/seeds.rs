@@ -4,13 +4,12 @@
 //! list must mean the same brokers to everybody who reads it. A broker that has been a member must
 //! not look like one that waits for a cluster.
 
-use crate::cluster::{BrokerSpec, MembershipFile};
+use crate::cluster::{BrokerSpec, DataDir, MembershipFile};
 use std::net::IpAddr;
-use std::path::Path;
 
 /// The seeds as others are told of them. None if the broker has been a member of a cluster: nobody
 /// may count on it before it says which cluster that is.
-pub(super) fn as_told(broker: &BrokerSpec, data_dir: &Path) -> Vec<String> {
+pub(super) fn as_told(broker: &BrokerSpec, data_dir: &DataDir) -> Vec<String> {
     // A card that cannot be read ends the start a little later, and says why.
     match MembershipFile::read(data_dir) {
         Ok(None) => to_others(&broker.seeds, &broker.rpc_addr),

@@ -11,8 +11,8 @@ use super::ports::Ports;
 use super::security_report::security_reporter;
 use super::services::OptionalServices;
 use super::{
-    Node, StartError, authentication, background, gauges, kafka, load_sampler, producer_expiration,
-    resources, wiring,
+    Node, StartError, authentication, background, gauges, kafka, load_sampler, resources,
+    spawn_storage_tasks, wiring,
 };
 use crate::admin::{Health, Phase};
 use crate::config::start::Config;
@@ -45,7 +45,6 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
     let (member, keeper) = Box::pin(joining).await?;
     authentication::create_first_users(&member.config.first_users, &member.cluster).await?;
     load_sampler::start(&member, &mut tasks);
-    producer_expiration::start(&member, &mut tasks);
     let coordinators = coordinators::register(&member)?;
     let broker = broker_context(&member, &coordinators);
     services.register(&broker, &mut tasks)?;
@@ -72,7 +71,7 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         ports.rpc_mode,
         verifiers.clone(),
     );
-    background::spawn_storage_tasks(&member, &updater, &mut tasks);
+    spawn_storage_tasks(&member, &mut tasks);
     tasks.spawn(updater.resize_request_budget());
 
     // Clients.
@@ -114,7 +113,6 @@ pub(super) async fn start(config: Config, health: Health) -> Result<Node, StartE
         services,
         coordinators: coordinators.runtime,
         cluster: member.cluster,
-        registry: member.registry,
         disk: member.disk,
         tasks,
         stopping,

@@ -1,7 +1,7 @@
 //! Connects the parts of a broker: what one asks of another is passed to it as a closure.
 
+use super::Bound;
 use super::member::Member;
-use super::{Bound, now_ms};
 use crate::cluster::{BrokerSpec, ClaimQueue, FeatureLevel, SpecOf, Topic};
 use crate::config::address::join_host_port;
 use crate::config::start::Config;
@@ -40,7 +40,7 @@ pub(super) fn advertised_rpc(config: &Config, bound: &Bound) -> String {
 
 /// How a replica of a topic's partition is opened here.
 pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecOf {
-    let links = member.links.clone();
+    let (links, clock) = (member.links.clone(), member.clock.clone());
     let detector = Arc::new(member.peers.detector().clone());
     // Uploads stop at twice the reserve, so only a replica that catches up gets this far.
     let (disk, reserve) = (member.disk.clone(), member.config.storage.reserve_bytes);
@@ -83,6 +83,6 @@ pub(super) fn partition_spec(member: &Member, claims: &Arc<ClaimQueue>) -> SpecO
         config: Arc::new(topic.config.over(&settings.snapshot().topics)),
         producer_expiration_ms: producer_expiration_ms.clone(),
         has_producer_formats: has_producer_formats.clone(),
-        clock: Arc::new(now_ms),
+        clock: clock.clone(),
     })
 }

@@ -142,7 +142,7 @@ async fn come(
     seeds: &[SocketAddr],
     disk: &Disk,
 ) -> Result<Arc<Cluster>, ClusterStartError> {
-    let data_dir = home.data.path().to_owned();
+    let data_dir = cluster::DataDir::local(home.data.path());
     let seeds: Vec<String> = seeds.iter().map(ToString::to_string).collect();
     let (own, leaders) = (disk.identity(), Arc::new(LeaderTable::default()));
     let stale_disk_check = StaleDiskCheck::new(disk.clone(), data_dir.clone());
@@ -179,7 +179,7 @@ async fn come(
         disk: disk.clone(),
         data_dir: data_dir.clone(),
         registry: registry.clone(),
-        reconciled: watch::channel(0).1,
+        reconciled: logd_base::watch::channel(0).1,
         identity,
         leaders,
         stale_disk_check,

@@ -15,13 +15,13 @@ use logd::cluster::{
 use logd::partition::{Partition, PartitionSpec, Registry};
 use logd::peers::{FailureDetector, PeerState, PeerStates};
 use logd::raft::{DiskId, Group, ProposeError};
+use logd_base::watch;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
 use logd_storage::{Disk, LogKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 /// The disks that hold every partition. The third is a witness. A broker's node ID equals its disk.

@@ -13,6 +13,7 @@ use logd::peers::{
     PeerState, PeerStates,
 };
 use logd::raft::{CallError, DiskId, Transport};
+use logd_base::watch;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1::group_message::Kind;
 use logd_proto::rpc::v1::{self as rpc, GroupMessage, Ping};
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
 
 /// Everything that the links of one broker share.
@@ -32,8 +33,6 @@ pub struct Links {
     pub inline_bytes_max: usize,
     pub outbox: Outbox,
     pub detector: FailureDetector,
-    /// One channel per subscriber: the receivers of a shared channel wake in an order that no seed decides.
-    subscribers: Arc<Mutex<Vec<watch::Sender<PeerStates>>>>,
     connected: Arc<Mutex<BTreeSet<DiskId>>>,
     leaderless_reported: Arc<Notify>,
 }
@@ -46,7 +45,6 @@ impl Links {
             inline_bytes_max,
             outbox: Outbox::default(),
             detector: FailureDetector::default(),
-            subscribers: Arc::default(),
             connected: Arc::default(),
             leaderless_reported: Arc::default(),
         }
@@ -79,9 +77,6 @@ impl Links {
 
     fn set_state(&self, of: DiskId, now: PeerState) {
         self.detector.set_state(of, &now);
-        for channel in self.subscribers.lock().iter() {
-            channel.send_if_modified(|all| all.insert(of, now.clone()).as_ref() != Some(&now));
-        }
     }
 
     fn is_dead(&self, peer: DiskId, why: &str) {
@@ -192,11 +187,7 @@ impl ElectionHost for Links {
     }
 
     fn peer_states(&self) -> watch::Receiver<PeerStates> {
-        let (sender, receiver) = watch::channel(self.detector.states());
-        let mut subscribers = self.subscribers.lock();
-        subscribers.retain(|subscriber| !subscriber.is_closed());
-        subscribers.push(sender);
-        receiver
+        self.detector.subscribe()
     }
 
     fn detector(&self) -> &FailureDetector {

@@ -15,6 +15,7 @@ use logd::coordinators::{
 use logd::partition::{Clock, Partition, Registry};
 use logd::raft::{CallError, DiskId};
 use logd::transactions::{self, TransactionCoordinator, TransactionHost};
+use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_share::ShareGroups;
@@ -24,7 +25,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
 
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(50);
 

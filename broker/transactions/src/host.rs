@@ -1,10 +1,10 @@
 //! What transactions need of their broker, beyond what every coordinator does.
 
 use futures_util::future::BoxFuture;
+use logd_base::watch;
 use logd_coordinator::{ClusterHost, Host};
 use logd_replication::partition::Registry;
 use logd_replication::raft::DiskId;
-use tokio::sync::watch;
 
 pub trait TransactionHost: Host {
     /// This broker's replicas, which markers are written to.

@@ -137,7 +137,7 @@ pub struct Setting {
     pub applies: Applies,
     pub meaning: &'static str,
     /// Inclusive; a maximum of `i64::MAX` means none.
-    pub(super) bounds: Option<(i64, i64)>,
+    pub bounds: Option<(i64, i64)>,
     pub(super) range_note: &'static str,
     pub(super) dynamic_min: u64,
 }

@@ -12,8 +12,9 @@ use crate::reassignment::rebalance;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_replication::partition::Registry;
+use logd_replication::raft::off_the_loop;
+use std::io;
 use std::sync::Arc;
-use tokio::task::JoinError;
 
 /// Moves in one command.
 const MOVES_AT_ONCE: usize = 1_000;
@@ -121,7 +122,7 @@ impl ReassignmentAdmin {
     ///
     /// # Errors
     /// If the planner's thread ends early, as at a shutdown.
-    pub fn plan_rebalance(&self) -> BoxFuture<'_, Result<Vec<Move>, JoinError>> {
+    pub fn plan_rebalance(&self) -> BoxFuture<'_, io::Result<Vec<Move>>> {
         Box::pin(async move {
             // A large cluster's plan takes seconds, so it gets a thread, one plan at a time.
             let planning = self.planning.clone().lock_owned().await;
@@ -137,7 +138,7 @@ impl ReassignmentAdmin {
             let fit: Vec<i32> = nodes
                 .filter(|node| self.liveness.is_healthy(*node))
                 .collect();
-            let plan = tokio::task::spawn_blocking(move || {
+            let plan = off_the_loop(move || {
                 let _planning = planning;
                 rebalance::plan(&state, &|node| fit.contains(&node), replication)
             });
@@ -149,7 +150,7 @@ impl ReassignmentAdmin {
     ///
     /// # Errors
     /// As [`Self::plan_rebalance`].
-    pub async fn run_rebalance(&self) -> Result<MoveResults, JoinError> {
+    pub async fn run_rebalance(&self) -> io::Result<MoveResults> {
         Ok(self.submit(self.plan_rebalance().await?).await)
     }
 

@@ -175,6 +175,7 @@ impl ConfigAdmin {
                     return;
                 }
                 let gone = tokio::select! {
+                    biased;
                     changed = rounds.changed() => changed.is_err(),
                     changed = next.changed() => changed.is_err(),
                 };

@@ -11,11 +11,11 @@ use crate::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
 use logd_base::config::topic as topic_config;
+use logd_base::watch;
 use logd_proto::Uuid;
 use logd_replication::partition::Registry;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tracing::info;
 
 /// How long an answer waits for this broker's own replicas to use the change, which is made either

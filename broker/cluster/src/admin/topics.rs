@@ -21,13 +21,13 @@ use logd_base::config::live::DynamicConfig;
 use logd_base::config::replication::ClusterSize;
 use logd_base::config::topic::{SINGLE_COPY, TopicConfig};
 use logd_base::text::plural;
+use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use logd_replication::partition::{Registry, epoch_of};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tracing::info;
 
 /// Partitions of one topic: a typing error must not create a million groups.
@@ -139,7 +139,11 @@ pub(super) fn plan(
         )?
     };
     let replication = partitions.first().map_or(0, Vec::len) as i16;
-    let id = Uuid::from_bytes(*uuid::Uuid::new_v4().as_bytes());
+    let id = Uuid::from_bytes(
+        *uuid::Builder::from_random_bytes(logd_replication::raft::random_id())
+            .into_uuid()
+            .as_bytes(),
+    );
     let created = CreatedTopic {
         id,
         partitions: partitions.len() as i32,
@@ -589,6 +593,7 @@ impl TopicAdmin {
                     break;
                 }
                 let gone = tokio::select! {
+                    biased;
                     changed = rounds.changed() => changed.is_err(),
                     changed = leaders.changed() => changed.is_err(),
                 };

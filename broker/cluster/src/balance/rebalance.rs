@@ -11,6 +11,7 @@ use crate::metadata::state::ClusterState;
 use crate::reassignment::rebalance::spread_successors;
 use futures_util::future::BoxFuture;
 use logd_proto::Uuid;
+use logd_replication::raft::off_the_loop;
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -53,7 +54,7 @@ impl LoadBalancer {
             max_moves,
         };
         let planned_from = state.clone();
-        let plan = tokio::task::spawn_blocking(move || {
+        let plan = off_the_loop(move || {
             let _planning = planning;
             let mut plan = planner::plan(&model, limits);
             plan.moves = spread_successors(&planned_from, plan.moves);

@@ -7,6 +7,7 @@ use crate::metadata::command::{Answer, Command};
 use crate::metadata::machine::{Metadata, View};
 use crate::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
+use logd_base::watch;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_replication::peers::{FailureDetector, PeerState, PeerStates, Peers};
 use logd_replication::raft::{CallError, DiskId, Group, ProposeError};
@@ -14,7 +15,6 @@ use logd_storage::Disk;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub trait FailoverHost: Send + Sync + 'static {

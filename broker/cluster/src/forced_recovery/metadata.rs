@@ -11,6 +11,7 @@
 //! Not here: what happens to the other brokers (`rejoin`), and to partitions, which are groups of
 //! their own (`partition`).
 
+use crate::data_dir::DataDir;
 use crate::lineage::Lineage;
 use crate::membership::bootstrap::SeedIdentity;
 use crate::membership::discovery::identify;
@@ -166,7 +167,7 @@ impl Rescue {
         by: &'a Connector,
     ) -> BoxFuture<'a, Result<Self, RescueError>> {
         Box::pin(async move {
-            let card = MembershipFile::read(data_dir)?;
+            let card = MembershipFile::read(&DataDir::local(data_dir))?;
             let card = card.ok_or_else(|| RescueError::NoCard(data_dir.display().to_string()))?;
             if disk.log(METADATA_LOG).is_none()
                 || card.unfinished == Some(PendingMetadataChange::Adoption)
@@ -226,7 +227,7 @@ impl Rescue {
             let first = encode(&Command::MetadataRecovered { generation });
             let first = first.map_err(|e| RescueError::Damaged(e.to_string()))?;
             card.unfinished = Some(PendingMetadataChange::Recovery { voters });
-            card.write(data_dir)?;
+            card.write(&DataDir::local(data_dir))?;
             let least = last.term.saturating_add(TERMS_APART);
             let forced =
                 force_alone_saying(&self.log, me, least, Some(Proposal::data(first, 1, -1)));
@@ -241,7 +242,7 @@ impl Rescue {
                 term,
             };
             card.unfinished = None;
-            let written = card.write(data_dir);
+            let written = card.write(&DataDir::local(data_dir));
             written.map_err(|e| RescueError::Interrupted(e.to_string()))?;
             Ok(card.lineage)
         })
@@ -467,7 +468,7 @@ mod tests {
                 voters: vec![set(&[me, 7, 8])],
             }),
         };
-        card.write(dir).unwrap();
+        card.write(&DataDir::local(dir)).unwrap();
         disk
     }
 
@@ -486,7 +487,9 @@ mod tests {
         let me = disk_id(disk.identity().id);
         assert_eq!((lineage.generation, lineage.survivor), (1, me));
         assert!(lineage.term >= 3 + TERMS_APART);
-        let card = MembershipFile::read(dir.path()).unwrap().unwrap();
+        let card = MembershipFile::read(&DataDir::local(dir.path()))
+            .unwrap()
+            .unwrap();
         assert_eq!((card.lineage, card.unfinished), (lineage, None));
         let over = Rescue::plan(dir.path(), &disk, &[], &Connector::default())
             .await

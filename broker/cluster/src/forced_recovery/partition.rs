@@ -6,6 +6,7 @@
 //! Not here: the decision (`rules`), what disks do (`generations`), asking the others (`operator`).
 
 use super::rules::{Choice, Held};
+use crate::data_dir::DataDir;
 use crate::leaders::table::LeaderTable;
 use crate::liveness::BrokerLiveness;
 use crate::metadata::command::{Answer, Command, Forced, Recovery, Refusal, TopicId};
@@ -19,7 +20,6 @@ use logd_base::config::live::DynamicConfig;
 use logd_proto::Uuid;
 use logd_replication::partition::{Manifest, Registry};
 use logd_storage::{Disk, LogKey};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
@@ -58,7 +58,7 @@ pub struct PartitionRecovery {
     pub(crate) leaders: Arc<LeaderTable>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) storage: Disk,
-    pub(crate) data_dir: PathBuf,
+    pub(crate) data_dir: DataDir,
     pub(crate) settings: DynamicConfig,
 }
 

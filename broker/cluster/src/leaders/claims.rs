@@ -41,8 +41,9 @@ impl LeadershipManager {
         let mut peer_states = self.detector.subscribe();
         loop {
             let check_all = tokio::select! {
-                () = queue.wake.notified() => false,
+                biased;
                 changed = peer_states.changed() => if changed.is_err() { return } else { true },
+                () = queue.wake.notified() => false,
                 () = tokio::time::sleep(self.registry.pause(CHECK_INTERVAL)) => true,
             };
             let now = peer_states.borrow_and_update().clone();

@@ -18,6 +18,7 @@ use super::policy::election::{
 };
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
+use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::v1 as rpc;
@@ -30,7 +31,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 use tracing::{debug, info};
 

@@ -5,6 +5,7 @@ use super::table::{Claim, LeaderTable};
 use crate::liveness::BrokerLiveness;
 use crate::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
+use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::rpc::peer::envelope::Body;
 use logd_proto::rpc::v1 as rpc;
@@ -13,7 +14,7 @@ use logd_replication::peers::{FailureDetector, PeerStates, Peers};
 use logd_replication::raft::{CallError, DiskId};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 /// Long enough for a client to reach the broker that it was told of.
 const SUCCESSOR_ROTATION: Duration = Duration::from_secs(3);

@@ -6,6 +6,7 @@
 use crate::metadata::state::ClusterState;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use logd_proto::rpc::peer::envelope::Body;
@@ -17,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// Claims in one message: some hundred kilobytes.
@@ -383,9 +383,10 @@ async fn publish_with<F: Future<Output = bool>>(
         leaders.forget_changes(deliveries.oldest_sent().unwrap_or(u64::MAX - 1));
         let retry_at = deliveries.retry_at();
         tokio::select! {
+            biased;
+            Some((disk, accepted)) = sending.next() => deliveries.end(disk, accepted, Instant::now()),
             gone = peer_states.changed() => if gone.is_err() { return },
             gone = changed.changed() => if gone.is_err() { return },
-            Some((disk, accepted)) = sending.next() => deliveries.end(disk, accepted, Instant::now()),
             () = sleep_until(retry_at.unwrap_or_else(Instant::now)), if retry_at.is_some() => {}
         }
     }
@@ -510,6 +511,7 @@ mod tests {
             assert_eq!(last, BTreeSet::from([Some((DEAF, 1)), Some((QUICK, 1))]));
         };
         tokio::select! {
+            biased;
             () = publish_with(&leaders, 1, peer_states, send) => panic!("it ends with the peers"),
             () = sent => {}
         }

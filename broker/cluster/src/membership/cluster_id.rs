@@ -7,7 +7,9 @@
 const DIGITS_OF_VERSION_8: [u8; 4] = *b"ghij";
 
 pub(super) fn generate(at_level_10: bool) -> String {
-    let mut bytes = uuid::Uuid::new_v4().into_bytes();
+    let mut bytes = uuid::Builder::from_random_bytes(logd_replication::raft::random_id())
+        .into_uuid()
+        .into_bytes();
     if at_level_10 {
         bytes[6] = 0x80 | (bytes[6] & 0x0f);
     }

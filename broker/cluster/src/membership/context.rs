@@ -1,17 +1,17 @@
 //! The inputs of a broker's start.
 
+use crate::data_dir::DataDir;
 use crate::identity::BrokerIdentity;
 use crate::leaders::table::LeaderTable;
 use crate::replicas::stale_disk::StaleDiskCheck;
 use logd_base::config::live::DynamicConfig;
+use logd_base::watch;
 use logd_replication::partition::Registry;
 use logd_replication::peers::Peers;
 use logd_replication::raft::Links;
 use logd_storage::Disk;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::watch;
 
 /// What this broker registers, and where it looks for its cluster.
 #[derive(Debug, Clone)]
@@ -27,9 +27,10 @@ pub struct BrokerSpec {
 }
 
 /// The parts of a broker that exist before it is a member.
+#[derive(Clone)]
 pub struct BrokerContext {
     pub disk: Disk,
-    pub data_dir: PathBuf,
+    pub data_dir: DataDir,
     pub registry: Arc<Registry>,
     pub reconciled: watch::Receiver<u64>,
     pub identity: Arc<BrokerIdentity>,

@@ -7,13 +7,13 @@
 //! After a forced metadata recovery, the file has a form that builds without forced recovery cannot read. Such
 //! a build would take part in the remains of the old group, and drop the lineage from the file.
 
+use crate::data_dir::DataDir;
 use crate::lineage::Lineage;
 use logd_replication::raft::DiskId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 
 const FILE: &str = "cluster.json";
 
@@ -67,11 +67,11 @@ pub enum MembershipFileError {
 impl MembershipFile {
     /// # Errors
     /// If the file exists and cannot be read.
-    pub fn read(data_dir: &Path) -> Result<Option<Self>, MembershipFileError> {
-        let path = data_dir.join(FILE);
-        let text = match fs::read(&path) {
-            Ok(text) => text,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
+    pub fn read(data_dir: &DataDir) -> Result<Option<Self>, MembershipFileError> {
+        let path = data_dir.root.join(FILE);
+        let text = match data_dir.read(&path) {
+            Ok(Some(text)) => text,
+            Ok(None) => return Ok(None),
             Err(source) => {
                 let what = "read";
                 return Err(MembershipFileError::Io { path, what, source });
@@ -89,24 +89,19 @@ impl MembershipFile {
     ///
     /// # Errors
     /// If the file cannot be written. The previous version then stays.
-    pub fn write(&self, data_dir: &Path) -> Result<(), MembershipFileError> {
-        let (path, new) = (data_dir.join(FILE), data_dir.join("cluster.json.new"));
+    pub fn write(&self, data_dir: &DataDir) -> Result<(), MembershipFileError> {
+        let path = data_dir.root.join(FILE);
         let text = self.encode().map_err(|e| MembershipFileError::Damaged {
             path: path.clone(),
             why: e.to_string(),
         })?;
-        let written = || -> io::Result<()> {
-            let mut file = File::create(&new)?;
-            file.write_all(&text)?;
-            file.sync_all()?;
-            fs::rename(&new, &path)?;
-            File::open(data_dir)?.sync_all()
-        };
-        written().map_err(|source| MembershipFileError::Io {
-            path: path.clone(),
-            what: "written",
-            source,
-        })
+        data_dir
+            .replace(&path, &text)
+            .map_err(|source| MembershipFileError::Io {
+                path: path.clone(),
+                what: "written",
+                source,
+            })
     }
 
     fn encode(&self) -> serde_json::Result<Vec<u8>> {
@@ -144,7 +139,10 @@ mod tests {
     #[test]
     fn the_file_round_trips_and_a_corrupt_one_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(MembershipFile::read(dir.path()).unwrap(), None);
+        assert_eq!(
+            MembershipFile::read(&DataDir::local(dir.path())).unwrap(),
+            None
+        );
         let recovered = Lineage {
             generation: 1,
             survivor: 7,
@@ -163,12 +161,15 @@ mod tests {
                 unfinished,
                 ..membership()
             };
-            membership.write(dir.path()).unwrap();
-            assert_eq!(MembershipFile::read(dir.path()).unwrap(), Some(membership));
+            membership.write(&DataDir::local(dir.path())).unwrap();
+            assert_eq!(
+                MembershipFile::read(&DataDir::local(dir.path())).unwrap(),
+                Some(membership)
+            );
         }
-        fs::write(dir.path().join(FILE), "{").unwrap();
+        std::fs::write(dir.path().join(FILE), "{").unwrap();
         assert!(matches!(
-            MembershipFile::read(dir.path()),
+            MembershipFile::read(&DataDir::local(dir.path())),
             Err(MembershipFileError::Damaged { .. })
         ));
     }

@@ -1,17 +1,18 @@
 //! Keeps a member's connections and membership file current, and notices its decommissioning.
 
 use super::file::MembershipFile;
+use crate::data_dir::DataDir;
 use crate::leaders::table::LeaderTable;
 use crate::metadata::command::Duty;
 use crate::metadata_client::MetadataClient;
 use futures_util::future::join_all;
+use logd_base::watch;
 use logd_proto::collect::CollectBTree;
 use logd_replication::peers::{FailureDetector, Peers};
+use logd_replication::raft::off_the_loop;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tracing::warn;
 
 const REMOVAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,7 +23,7 @@ pub struct BrokerLifecycle {
     pub(crate) leaders: Arc<LeaderTable>,
     pub(crate) peers: Peers,
     pub(crate) detector: FailureDetector,
-    pub(crate) data_dir: PathBuf,
+    pub(crate) data_dir: DataDir,
     /// A peer has reported that this broker was decommissioned.
     pub(crate) dismissed: watch::Sender<bool>,
 }
@@ -51,7 +52,7 @@ impl BrokerLifecycle {
             };
             if written.as_ref() != Some(&membership) {
                 let (to, new) = (self.data_dir.clone(), membership.clone());
-                match tokio::task::spawn_blocking(move || new.write(&to)).await {
+                match off_the_loop(move || new.write(&to)).await {
                     Ok(Ok(())) => written = Some(membership),
                     Ok(Err(error)) => {
                         warn!(%error, "cannot update cluster.json; keeping the previous version")
@@ -70,6 +71,7 @@ impl BrokerLifecycle {
         let (mut view, mut dismissed) = (self.metadata.watch(), self.dismissed.subscribe());
         let me = self.metadata.disk();
         let is_closed = tokio::select! {
+            biased;
             is_closed = view.wait_for(|s| s.removed.contains(&me)) => is_closed.is_err(),
             is_closed = dismissed.wait_for(|is_removed| *is_removed) => is_closed.is_err(),
         };

@@ -16,6 +16,7 @@ use super::file::{MembershipFile, PendingMetadataChange};
 use crate::lineage::Lineage;
 use crate::metadata::machine::{METADATA_LOG, Outgrown};
 use logd_proto::collect::CollectBTree;
+use logd_replication::raft::off_the_loop;
 use std::collections::BTreeSet;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -130,7 +131,7 @@ async fn discard_metadata(
     membership: &mut MembershipFile,
 ) -> Result<(), ClusterStartError> {
     let disk = context.disk.clone();
-    let deleted = tokio::task::spawn_blocking(move || disk.delete_log(METADATA_LOG)).await;
+    let deleted = off_the_loop(move || disk.delete_log(METADATA_LOG)).await;
     let deleted = deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
     deleted.map_err(|e| ClusterStartError::Log(e.to_string()))?;
     membership.unfinished = None;

@@ -8,12 +8,12 @@ use super::command::{Answer, Command};
 use super::level::FeatureLevel;
 use super::state::ClusterState;
 use bytes::Bytes;
+use logd_base::watch;
 use logd_replication::raft::{Apply, Committed, EntryKind};
 use logd_storage::{EntryId, LogKey};
 use serde::Deserialize;
 use std::io;
 use std::sync::Arc;
-use tokio::sync::watch;
 use tracing::error;
 
 /// The metadata log's directory name: Kafka reserves the id 1 for it.

@@ -23,16 +23,16 @@
 
 use super::heal;
 use super::notes;
+use crate::data_dir::DataDir;
 use crate::leaders::table::Claim;
 use crate::metadata::command::Recovery;
 use logd_base::metrics;
 use logd_replication::partition::{RemoteStorage, promote_survivor};
-use logd_replication::raft::DiskId;
+use logd_replication::raft::{DiskId, off_the_loop_in_steps};
 use logd_storage::{Disk, Log, LogKey, LogOptions};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tracing::warn;
 
@@ -163,13 +163,13 @@ fn judge(replica: &Replica, noted: Era, lies: bool) -> Verdict {
 ///
 /// # Errors
 /// If there is a note and it cannot be read.
-pub(crate) fn noted(data_dir: &Path, key: LogKey) -> io::Result<Era> {
-    let note = notes::read(&notes::path_of(data_dir, FOLDER, key))?;
+pub(crate) fn noted(data_dir: &DataDir, key: LogKey) -> io::Result<Era> {
+    let note = notes::read(data_dir, FOLDER, key)?;
     Ok(note.unwrap_or_default())
 }
 
-fn note(data_dir: &Path, key: LogKey, era: Era) -> io::Result<()> {
-    notes::write(&notes::path_of(data_dir, FOLDER, key), &era)
+fn note(data_dir: &DataDir, key: LogKey, era: Era) -> io::Result<()> {
+    notes::write(data_dir, FOLDER, key, &era)
 }
 
 /// Deletes the notes about these topics, which are deleted. Notes about replicas that are elsewhere
@@ -177,7 +177,7 @@ fn note(data_dir: &Path, key: LogKey, era: Era) -> io::Result<()> {
 ///
 /// # Errors
 /// If a note stays.
-pub(super) fn forget_topics(data_dir: &Path, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
+pub(super) fn forget_topics(data_dir: &DataDir, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
     notes::forget_topics(data_dir, FOLDER, topics)
 }
 
@@ -200,14 +200,14 @@ enum Prepared {
 /// # Errors
 /// If the log or its notes cannot be read or written: all of it is tried again.
 pub(super) async fn bring(
-    data_dir: PathBuf,
+    data_dir: DataDir,
     disk: Disk,
     options: LogOptions,
     replica: Replica,
     bucket: Option<&dyn RemoteStorage>,
 ) -> Result<Option<Ready>, String> {
     let (dir, on) = (data_dir.clone(), disk.clone());
-    let prepared = off_the_loop(move || prepare(&dir, &on, options, &replica)).await?;
+    let prepared = off_the_loop(async move { prepare(&dir, &on, options, &replica).await }).await?;
     let (log, term) = match prepared {
         Prepared::Ready(ready) => return Ok(Some(ready)),
         Prepared::Nothing => return Ok(None),
@@ -232,7 +232,7 @@ pub(super) async fn bring(
         begins: term,
     };
     let bounds = log.bounds();
-    off_the_loop(move || {
+    off_the_loop(async move {
         // Entries that the survivor had lost before are lost for good, so it need not reach its old
         // floor.
         heal::forget(&data_dir, replica.key);
@@ -256,9 +256,9 @@ pub(super) async fn bring(
 }
 
 async fn off_the_loop<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
+    work: impl Future<Output = Result<T, String>> + Send + 'static,
 ) -> Result<T, String> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = off_the_loop_in_steps(work).await;
     done.unwrap_or_else(|e| Err(e.to_string()))
 }
 
@@ -266,8 +266,8 @@ fn said(error: io::Error) -> String {
     format!("its generation marker file: {error}")
 }
 
-fn prepare(
-    data_dir: &Path,
+async fn prepare(
+    data_dir: &DataDir,
     disk: &Disk,
     options: LogOptions,
     replica: &Replica,
@@ -276,22 +276,22 @@ fn prepare(
     let known = noted(data_dir, key).map_err(said)?;
     let bounds = disk.log(key).map(|log| log.bounds());
     let holds = bounds.as_ref().is_some_and(|b| b.last.is_some());
-    let open = |era: Era| {
+    let open = |era: Era| async move {
         if holds || may_begin(data_dir, replica, era)? {
-            let (log, floor) = heal::open(data_dir, disk, key, options)?;
+            let (log, floor) = heal::open(data_dir, disk, key, options).await?;
             return Ok(Prepared::Ready(Ready { log, floor, era }));
         }
         Ok(Prepared::Nothing)
     };
-    let begin = |era: Era| {
+    let begin = |era: Era| async move {
         if era.generation <= known.generation {
             note(data_dir, key, era).map_err(said)?;
-            return open(era);
+            return open(era).await;
         }
         // Nothing that it had or promised in an earlier generation counts in this one.
         heal::forget(data_dir, key);
         note(data_dir, key, era).map_err(said)?;
-        let (log, floor) = heal::open(data_dir, disk, key, options)?;
+        let (log, floor) = heal::open(data_dir, disk, key, options).await?;
         Ok(Prepared::Ready(Ready { log, floor, era }))
     };
     match judge(replica, known, bounds.is_some()) {
@@ -307,10 +307,10 @@ fn prepare(
                 // Metadata that is recovered later may not know it any more.
                 note(data_dir, key, era).map_err(said)?;
             }
-            open(era)
+            open(era).await
         }
         Verdict::Wait => Ok(Prepared::Nothing),
-        Verdict::Begin(era) => begin(era),
+        Verdict::Begin(era) => begin(era).await,
         Verdict::Survive { term } => {
             let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
             // If the log was open until now, it must go on where it stood, not at the last
@@ -325,7 +325,7 @@ fn prepare(
             let generation = era.generation;
             warn!(log = %key, generation, "a replica from before a forced recovery moved to the trash");
             if replica.wanted {
-                return begin(era);
+                return begin(era).await;
             }
             note(data_dir, key, era).map_err(said)?;
             Ok(Prepared::Nothing)
@@ -335,7 +335,7 @@ fn prepare(
 
 /// Whether a replica may be opened of which nothing is here. If it must hold some entry before it
 /// votes, that is noted first.
-fn may_begin(data_dir: &Path, replica: &Replica, era: Era) -> Result<bool, String> {
+fn may_begin(data_dir: &DataDir, replica: &Replica, era: Era) -> Result<bool, String> {
     let said = |e: io::Error| format!("its rebuild marker file: {e}");
     if !replica.may_have_left || heal::remembers(data_dir, replica.key).map_err(said)? {
         return Ok(true);
@@ -352,6 +352,7 @@ mod tests {
     use super::*;
     use logd_replication::test_support::{disk_at, records};
     use logd_storage::EntryId;
+    use std::path::Path;
 
     const KEY: LogKey = LogKey {
         topic: [4; 16],
@@ -461,7 +462,7 @@ mod tests {
     /// The log and its floor.
     async fn bring(dir: &Path, disk: &Disk, replica: Replica) -> Option<(Log, u64)> {
         let brought = super::bring(
-            dir.into(),
+            DataDir::local(dir),
             disk.clone(),
             LogOptions::default(),
             replica,
@@ -476,7 +477,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = disk_at(dir.path());
         with_entries(&disk).await;
-        heal::set_floor(dir.path(), KEY, 50).unwrap();
+        heal::set_floor(&DataDir::local(dir.path()), KEY, 50).unwrap();
         let (log, floor) = bring(dir.path(), &disk, replica(1, None)).await.unwrap();
         let last = EntryId {
             term: 1_000,
@@ -485,7 +486,7 @@ mod tests {
         assert_eq!((log.bounds().last, floor), (Some(last), 0));
         assert_eq!(log.bounds().end_offset, 10);
         // A crash before the note was made: all of it once more, and no harm done.
-        forget_topics(dir.path(), &BTreeSet::from([KEY.topic])).unwrap();
+        forget_topics(&DataDir::local(dir.path()), &BTreeSet::from([KEY.topic])).unwrap();
         bring(dir.path(), &disk, replica(1, None)).await.unwrap();
         let last = EntryId {
             term: 1_001,

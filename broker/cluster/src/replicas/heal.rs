@@ -12,12 +12,12 @@
 //! write it again, and what can still be read is worth more.
 
 use super::notes;
+use crate::data_dir::DataDir;
 use bytes::Bytes;
 use logd_storage::{Disk, Log, LogKey, LogOptions};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
-use std::path::{Path, PathBuf};
 use tracing::{info, warn};
 
 const FOLDER: &str = "healing";
@@ -36,29 +36,26 @@ struct Note {
     replaced: bool,
 }
 
-fn path_of(data_dir: &Path, key: LogKey) -> PathBuf {
-    notes::path_of(data_dir, FOLDER, key)
+fn read(data_dir: &DataDir, key: LogKey) -> io::Result<Option<Note>> {
+    notes::read(data_dir, FOLDER, key)
 }
 
-fn read(path: &Path) -> io::Result<Option<Note>> {
-    notes::read(path)
-}
-
-fn write(path: &Path, note: &Note) -> io::Result<()> {
-    notes::write(path, note)
+fn write(data_dir: &DataDir, key: LogKey, note: &Note) -> io::Result<()> {
+    notes::write(data_dir, FOLDER, key, note)
 }
 
 /// Notes that a damaged log is to be written again. Durable on return.
 ///
 /// # Errors
 /// If the note cannot be written: then nothing is thrown away.
-pub fn begin(data_dir: &Path, log: &Log) -> io::Result<()> {
-    let path = path_of(data_dir, log.key());
+pub fn begin(data_dir: &DataDir, log: &Log) -> io::Result<()> {
+    let key = log.key();
     // A log that is damaged again before it is whole must still come as far as it had been.
-    let floor = read(&path)?.map_or(0, |note| note.floor);
+    let floor = read(data_dir, key)?.map_or(0, |note| note.floor);
     let last = log.bounds().last.map_or(0, |id| id.index);
     write(
-        &path,
+        data_dir,
+        key,
         &Note {
             floor: floor.max(last),
             vote: log.vote().map(|v| v.to_vec()),
@@ -73,21 +70,21 @@ pub fn begin(data_dir: &Path, log: &Log) -> io::Result<()> {
 ///
 /// # Errors
 /// If the note cannot be written: then the replica stays.
-pub fn leave(data_dir: &Path, log: &Log, named: u64) -> io::Result<()> {
+pub fn leave(data_dir: &DataDir, log: &Log, named: u64) -> io::Result<()> {
     let note = Note {
         floor: named.max(FIRST),
         vote: log.vote().map(|v| v.to_vec()),
         replaced: false,
     };
-    write(&path_of(data_dir, log.key()), &note)
+    write(data_dir, log.key(), &note)
 }
 
 /// Whether anything is remembered of a replica.
 ///
 /// # Errors
 /// If there is a note and it cannot be read.
-pub(super) fn remembers(data_dir: &Path, key: LogKey) -> io::Result<bool> {
-    Ok(read(&path_of(data_dir, key))?.is_some())
+pub(super) fn remembers(data_dir: &DataDir, key: LogKey) -> io::Result<bool> {
+    Ok(read(data_dir, key)?.is_some())
 }
 
 /// Notes how far a replica must come before it votes, if it lacks entries that it had acknowledged.
@@ -95,15 +92,14 @@ pub(super) fn remembers(data_dir: &Path, key: LogKey) -> io::Result<bool> {
 ///
 /// # Errors
 /// If the note cannot be written.
-pub fn set_floor(data_dir: &Path, key: LogKey, floor: u64) -> io::Result<()> {
-    let path = path_of(data_dir, key);
-    let known = read(&path)?;
+pub fn set_floor(data_dir: &DataDir, key: LogKey, floor: u64) -> io::Result<()> {
+    let known = read(data_dir, key)?;
     let note = Note {
         floor: floor.max(known.as_ref().map_or(0, |n| n.floor)),
         vote: known.as_ref().and_then(|n| n.vote.clone()),
         replaced: known.is_none_or(|n| n.replaced),
     };
-    write(&path, &note)
+    write(data_dir, key, &note)
 }
 
 /// Opens a replica's log; one that is to be written again is thrown away first. Says how far it must
@@ -111,15 +107,14 @@ pub fn set_floor(data_dir: &Path, key: LogKey, floor: u64) -> io::Result<()> {
 ///
 /// # Errors
 /// If the log cannot be opened, or the note or the vote cannot be read or written.
-pub fn open(
-    data_dir: &Path,
+pub async fn open(
+    data_dir: &DataDir,
     disk: &Disk,
     key: LogKey,
     options: LogOptions,
 ) -> Result<(Log, u64), String> {
     let said = |e: io::Error| format!("its rebuild marker file: {e}");
-    let path = path_of(data_dir, key);
-    let Some(note) = read(&path).map_err(said)? else {
+    let Some(note) = read(data_dir, key).map_err(said)? else {
         let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
         return Ok((log, 0));
     };
@@ -130,30 +125,30 @@ pub fn open(
     let log = disk.open_log(key, options).map_err(|e| e.to_string())?;
     if !note.replaced {
         if let Some(vote) = &note.vote {
-            save_vote(&log, Bytes::copy_from_slice(vote))?;
+            save_vote(&log, Bytes::copy_from_slice(vote)).await?;
         }
         let replaced = Note {
             replaced: true,
             ..note.clone()
         };
-        write(&path, &replaced).map_err(said)?;
+        write(data_dir, key, &replaced).map_err(said)?;
     }
     Ok((log, note.floor))
 }
 
-fn save_vote(log: &Log, vote: Bytes) -> Result<(), String> {
-    let (tell, told) = std::sync::mpsc::channel();
+async fn save_vote(log: &Log, vote: Bytes) -> Result<(), String> {
+    let (tell, told) = tokio::sync::oneshot::channel();
     let done = move |result| drop(tell.send(result));
     log.save_vote(vote, Box::new(done))
         .map_err(|e| e.to_string())?;
-    match told.recv() {
+    match told.await {
         Ok(result) => result.map_err(|e: io::Error| e.to_string()),
         Err(_) => Err("the disk's committer stopped".into()),
     }
 }
 
 /// Forgets a note whose replica is as far as it must be.
-pub fn end(data_dir: &Path, key: LogKey) {
+pub fn end(data_dir: &DataDir, key: LogKey) {
     if forget(data_dir, key) {
         info!(log = %key, "replica rebuilt");
     }
@@ -163,13 +158,13 @@ pub fn end(data_dir: &Path, key: LogKey) {
 ///
 /// # Errors
 /// If a note stays.
-pub(super) fn forget_topics(data_dir: &Path, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
+pub(super) fn forget_topics(data_dir: &DataDir, topics: &BTreeSet<[u8; 16]>) -> io::Result<()> {
     notes::forget_topics(data_dir, FOLDER, topics)
 }
 
 /// Forgets a note; false if there is none.
-pub fn forget(data_dir: &Path, key: LogKey) -> bool {
-    match notes::remove(&path_of(data_dir, key)) {
+pub fn forget(data_dir: &DataDir, key: LogKey) -> bool {
+    match notes::remove(data_dir, FOLDER, key) {
         Ok(there) => there,
         Err(error) => {
             warn!(%error, "cannot remove a rebuild marker file; after a restart the replica must catch up again before it votes");
@@ -188,63 +183,75 @@ mod tests {
         partition: 1,
     };
 
-    fn with_entries(disk: &Disk, last: u64) -> Log {
+    async fn with_entries(disk: &Disk, last: u64) -> Log {
         let log = disk.open_log(KEY, LogOptions::default()).unwrap();
         let (tell, told) = std::sync::mpsc::channel();
         let done = Box::new(move |result: io::Result<()>| tell.send(result).unwrap());
         log.append(records(1, 0..last + 1), done).unwrap();
         told.recv().unwrap().unwrap();
-        save_vote(&log, Bytes::from_static(b"vote")).unwrap();
+        save_vote(&log, Bytes::from_static(b"vote")).await.unwrap();
         log
     }
 
-    #[test]
-    fn a_replaced_log_is_empty_and_remembers_its_vote_and_how_far_it_was() {
+    #[tokio::test]
+    async fn a_replaced_log_is_empty_and_remembers_its_vote_and_how_far_it_was() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = disk_at(dir.path());
-        begin(dir.path(), &with_entries(&disk, 9)).unwrap();
+        let (disk, data_dir) = (disk_at(dir.path()), DataDir::local(dir.path()));
+        begin(&data_dir, &with_entries(&disk, 9).await).unwrap();
         for _ in 0..2 {
-            let (log, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+            let (log, floor) = open(&data_dir, &disk, KEY, LogOptions::default())
+                .await
+                .unwrap();
             assert_eq!((log.bounds().last, floor), (None, 9));
             assert_eq!(log.vote().as_deref(), Some(&b"vote"[..]));
         }
-        end(dir.path(), KEY);
-        let (_, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+        end(&data_dir, KEY);
+        let (_, floor) = open(&data_dir, &disk, KEY, LogOptions::default())
+            .await
+            .unwrap();
         assert_eq!(floor, 0);
     }
 
-    #[test]
-    fn damage_before_it_is_whole_again_does_not_lower_the_floor() {
+    #[tokio::test]
+    async fn damage_before_it_is_whole_again_does_not_lower_the_floor() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = disk_at(dir.path());
-        begin(dir.path(), &with_entries(&disk, 9)).unwrap();
-        let (log, _) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
-        begin(dir.path(), &log).unwrap();
-        let (_, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+        let (disk, data_dir) = (disk_at(dir.path()), DataDir::local(dir.path()));
+        begin(&data_dir, &with_entries(&disk, 9).await).unwrap();
+        let (log, _) = open(&data_dir, &disk, KEY, LogOptions::default())
+            .await
+            .unwrap();
+        begin(&data_dir, &log).unwrap();
+        let (_, floor) = open(&data_dir, &disk, KEY, LogOptions::default())
+            .await
+            .unwrap();
         assert_eq!(floor, 9);
     }
 
-    #[test]
-    fn a_replica_that_left_comes_back_with_its_vote_and_a_floor_until_its_topic_is_deleted() {
+    #[tokio::test]
+    async fn a_replica_that_left_comes_back_with_its_vote_and_a_floor_until_its_topic_is_deleted() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = disk_at(dir.path());
-        leave(dir.path(), &with_entries(&disk, 9), 4).unwrap();
+        let (disk, data_dir) = (disk_at(dir.path()), DataDir::local(dir.path()));
+        leave(&data_dir, &with_entries(&disk, 9).await, 4).unwrap();
         disk.delete_log(KEY).unwrap();
-        let (log, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+        let (log, floor) = open(&data_dir, &disk, KEY, LogOptions::default())
+            .await
+            .unwrap();
         assert_eq!((log.bounds().last, floor), (None, 4));
         assert_eq!(log.vote().as_deref(), Some(&b"vote"[..]));
-        forget_topics(dir.path(), &BTreeSet::from([[4; 16]])).unwrap();
-        assert!(remembers(dir.path(), KEY).unwrap());
-        forget_topics(dir.path(), &BTreeSet::from([KEY.topic])).unwrap();
-        assert!(!remembers(dir.path(), KEY).unwrap());
+        forget_topics(&data_dir, &BTreeSet::from([[4; 16]])).unwrap();
+        assert!(remembers(&data_dir, KEY).unwrap());
+        forget_topics(&data_dir, &BTreeSet::from([KEY.topic])).unwrap();
+        assert!(!remembers(&data_dir, KEY).unwrap());
     }
 
-    #[test]
-    fn a_healthy_log_is_left_alone() {
+    #[tokio::test]
+    async fn a_healthy_log_is_left_alone() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = disk_at(dir.path());
-        with_entries(&disk, 4);
-        let (log, floor) = open(dir.path(), &disk, KEY, LogOptions::default()).unwrap();
+        let (disk, data_dir) = (disk_at(dir.path()), DataDir::local(dir.path()));
+        with_entries(&disk, 4).await;
+        let (log, floor) = open(&data_dir, &disk, KEY, LogOptions::default())
+            .await
+            .unwrap();
         assert_eq!((log.bounds().last.map(|id| id.index), floor), (Some(4), 0));
     }
 }

@@ -3,62 +3,61 @@
 //! Promise: a note that was written is there after a power loss, whole or as it was before.
 //! Not here: what a note says (`heal`, `generations`).
 
+use crate::data_dir::DataDir;
 use logd_proto::collect::CollectBTree;
 use logd_storage::LogKey;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 
 fn in_digits(topic: &[u8; 16]) -> String {
     topic.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 /// The path of a replica's note of one kind.
-pub(super) fn path_of(data_dir: &Path, folder: &str, key: LogKey) -> PathBuf {
+fn path_of(data_dir: &DataDir, folder: &str, key: LogKey) -> PathBuf {
     let name = format!("{}-{}.json", in_digits(&key.topic), key.partition);
-    data_dir.join(folder).join(name)
+    data_dir.root.join(folder).join(name)
 }
 
 /// # Errors
 /// If there is one and it cannot be read.
-pub(super) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    match fs::read(path) {
-        Ok(text) => serde_json::from_slice(&text)
-            .map(Some)
-            .map_err(io::Error::from),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(e),
-    }
+pub(super) fn read<T: DeserializeOwned>(
+    data_dir: &DataDir,
+    folder: &str,
+    key: LogKey,
+) -> io::Result<Option<T>> {
+    let text = data_dir.read(&path_of(data_dir, folder, key))?;
+    Ok(text.map(|text| serde_json::from_slice(&text)).transpose()?)
 }
 
 /// Durable on return.
 ///
 /// # Errors
 /// If it cannot be written: then the one before is still there.
-pub(super) fn write(path: &Path, note: &impl Serialize) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    if !folder.exists() {
-        fs::create_dir_all(folder)?;
+pub(super) fn write(
+    data_dir: &DataDir,
+    folder: &str,
+    key: LogKey,
+    note: &impl Serialize,
+) -> io::Result<()> {
+    let DataDir { fs, root } = data_dir;
+    if !fs.exists(&root.join(folder)) {
+        fs.create_dir_all(&root.join(folder))?;
         // The folder's own name is in its parent.
-        File::open(folder.parent().unwrap_or(Path::new(".")))?.sync_all()?;
+        fs.sync_dir(root)?;
     }
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(&serde_json::to_vec(note)?)?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
-    File::open(folder)?.sync_all()
+    data_dir.replace(&path_of(data_dir, folder, key), &serde_json::to_vec(note)?)
 }
 
 /// True if there was one.
 ///
 /// # Errors
 /// If there is one and it stays.
-pub(super) fn remove(path: &Path) -> io::Result<bool> {
-    match fs::remove_file(path) {
+pub(super) fn remove(data_dir: &DataDir, folder: &str, key: LogKey) -> io::Result<bool> {
+    match data_dir.fs.remove_file(&path_of(data_dir, folder, key)) {
         Ok(()) => Ok(true),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(e) => Err(e),
@@ -70,20 +69,20 @@ pub(super) fn remove(path: &Path) -> io::Result<bool> {
 /// # Errors
 /// If one of them stays.
 pub(super) fn forget_topics(
-    data_dir: &Path,
+    data_dir: &DataDir,
     folder: &str,
     topics: &BTreeSet<[u8; 16]>,
 ) -> io::Result<()> {
     let topics: BTreeSet<String> = topics.iter().map(in_digits).collect_btree();
-    let notes = match fs::read_dir(data_dir.join(folder)) {
+    let folder = data_dir.root.join(folder);
+    let notes = match data_dir.fs.read_dir(&folder) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         notes => notes?,
     };
-    for note in notes {
-        let name = note?.file_name();
-        let topic = name.to_str().and_then(|name| name.split('-').next());
+    for name in notes {
+        let topic = name.split('-').next();
         if topic.is_some_and(|topic| topics.contains(topic)) {
-            remove(&data_dir.join(folder).join(&name))?;
+            data_dir.fs.remove_file(&folder.join(&name))?;
         }
     }
     Ok(())

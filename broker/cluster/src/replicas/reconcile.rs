@@ -12,6 +12,7 @@
 use super::configure::Configurer;
 use super::generations::{self, Led, Ready};
 use super::heal;
+use crate::data_dir::DataDir;
 use crate::leaders::claims::ClaimQueue;
 use crate::leaders::election::disclaim_leadership;
 use crate::leaders::manager::LeadershipManager;
@@ -24,17 +25,17 @@ use crate::metadata::state::{ClusterState, Topic};
 use crate::metadata_client::MetadataClient;
 use futures_util::future::BoxFuture;
 use logd_base::config::live::DynamicConfig;
+use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::collect::CollectBTree;
 use logd_replication::partition::{Partition, PartitionSpec, Registry, RemoteStorage};
 use logd_replication::peers::FailureDetector;
+use logd_replication::raft::off_the_loop;
 use logd_replication::raft::{DiskId, Outlook};
 use logd_storage::{Disk, LogKey};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{debug, error, info, warn};
 
@@ -137,7 +138,7 @@ pub struct ReplicaReconciler {
     pub(crate) detector: FailureDetector,
     pub(crate) registry: Arc<Registry>,
     pub(crate) storage: Disk,
-    pub(crate) data_dir: PathBuf,
+    pub(crate) data_dir: DataDir,
     pub(crate) settings: DynamicConfig,
     pub(crate) spec: SpecOf,
     pub(crate) claims: Arc<ClaimQueue>,
@@ -156,6 +157,7 @@ impl ReplicaReconciler {
             self.round(&state).await;
             self.done.send_modify(|n| *n += 1);
             let gone = tokio::select! {
+                biased;
                 changed = view.changed() => changed.is_err(),
                 Ok(()) = settings.changed() => false,
                 () = tokio::time::sleep(self.registry.pause(LOOK_AGAIN)) => false,
@@ -436,7 +438,7 @@ impl ReplicaReconciler {
             }
             disk.delete_log(key).map_err(|e| e.to_string())
         };
-        match tokio::task::spawn_blocking(deleting).await {
+        match off_the_loop(deleting).await {
             Ok(Ok(())) => {
                 debug!(topic_id = %TopicId(topic), partition = index, ?why, "replica moved to the trash");
                 true
@@ -469,7 +471,7 @@ impl ReplicaReconciler {
             self.data_dir.clone(),
             ids.iter().map(|id| id.0.to_bytes()).collect(),
         );
-        let forgotten = tokio::task::spawn_blocking(move || {
+        let forgotten = off_the_loop(move || {
             heal::forget_topics(&data_dir, &topics)?;
             generations::forget_topics(&data_dir, &topics)
         });
@@ -509,7 +511,7 @@ struct Unopened {
 async fn open(
     spec: PartitionSpec,
     disk: Disk,
-    data_dir: PathBuf,
+    data_dir: DataDir,
     replica: generations::Replica,
     failover: Option<Failover>,
     bucket: Option<Arc<dyn RemoteStorage>>,

@@ -9,17 +9,17 @@
 //! remembers goes unnoticed.
 
 use super::heal;
+use crate::data_dir::DataDir;
+use logd_base::watch;
 use logd_proto::rpc::v1 as rpc;
 use logd_replication::peers::{FailureDetector, PeerState, PeerStates};
 use logd_replication::raft::DiskId;
 use logd_storage::{Disk, LogKey};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -29,7 +29,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Whether this disk may vote.
 pub struct StaleDiskCheck {
     disk: Disk,
-    data_dir: PathBuf,
+    data_dir: DataDir,
     since: Instant,
     peer_states: Mutex<Option<watch::Receiver<PeerStates>>>,
     reported: Mutex<BTreeSet<DiskId>>,
@@ -43,7 +43,7 @@ impl std::fmt::Debug for StaleDiskCheck {
 }
 
 impl StaleDiskCheck {
-    pub fn new(disk: Disk, data_dir: PathBuf) -> Arc<Self> {
+    pub fn new(disk: Disk, data_dir: DataDir) -> Arc<Self> {
         Arc::new(Self {
             disk,
             data_dir,

@@ -4,13 +4,13 @@ use super::Partition;
 use super::producer::{BatchSequence, BatchSource};
 use super::read::RemoteStorage;
 use super::write::ActivePartitions;
+use logd_base::watch;
 use logd_proto::Uuid;
 use logd_proto::record_batch::BatchHeader;
 use parking_lot::{Mutex, RwLock};
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Looking at one partition takes two to four microseconds, most of it waiting for memory. With
@@ -34,7 +34,7 @@ pub struct Registry {
     /// In order, so that whoever goes through all does so in the same order every time.
     by_key: RwLock<BTreeMap<(Uuid, i32), Arc<Partition>>>,
     /// Partitions that should be here and cannot be opened, and why.
-    failed: RwLock<HashMap<(Uuid, i32), String>>,
+    failed: RwLock<BTreeMap<(Uuid, i32), String>>,
     changed: watch::Sender<()>,
     active: Arc<ActivePartitions>,
     remote: OnceLock<Arc<dyn RemoteStorage>>,

@@ -29,6 +29,7 @@ pub async fn keep(registry: Arc<Registry>, mut every: watch::Receiver<Duration>,
         loop {
             let due = begun + *every.borrow_and_update();
             tokio::select! {
+                biased;
                 () = tokio::time::sleep_until(due) => break,
                 Ok(()) = every.changed() => {}
             }

@@ -5,6 +5,7 @@
 //! the repair of the replica. Not here: that repair.
 
 use super::{Partition, Registry};
+use crate::raft::off_the_loop;
 use logd_storage::{BaseSegment, ReadError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ async fn scrub(partition: &Arc<Partition>, rate: &mut watch::Receiver<u64>) {
         let mut from = Some(0);
         while let Some(row) = from {
             let reading = segment.clone();
-            let read = tokio::task::spawn_blocking(move || read_below(&reading, row)).await;
+            let read = off_the_loop(move || read_below(&reading, row)).await;
             let Ok(read) = read else { return };
             match read {
                 Ok((after, bytes)) => {
@@ -49,7 +50,7 @@ async fn scrub(partition: &Arc<Partition>, rate: &mut watch::Receiver<u64>) {
     let mut next = partition.replica.log.bounds().first_index;
     loop {
         let reading = partition.clone();
-        let read = tokio::task::spawn_blocking(move || read_piece(&reading, next)).await;
+        let read = off_the_loop(move || read_piece(&reading, next)).await;
         let (after, bytes) = match read {
             Ok(Ok(Some(piece))) => piece,
             Ok(Err(error)) => return tell(partition, &error),
@@ -66,6 +67,7 @@ async fn pause(bytes: usize, rate: &mut watch::Receiver<u64>) {
     if bytes_per_second > 0 {
         let rest = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
         tokio::select! {
+            biased;
             () = tokio::time::sleep(rest) => {}
             // A pause at the old rate may be long.
             Ok(()) = rate.changed() => {}

@@ -13,12 +13,12 @@
 
 use crate::partition::PeerLeases;
 use crate::raft::DiskId;
+use logd_base::watch;
 use parking_lot::RwLock;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// A peer that is silent for this long counts as dead. Also the duration of a lease.
@@ -113,7 +113,7 @@ struct Heartbeats {
 #[derive(Debug, Clone, Default)]
 pub struct FailureDetector {
     states: watch::Sender<PeerStates>,
-    peers: Arc<RwLock<HashMap<DiskId, Heartbeats>>>,
+    peers: Arc<RwLock<BTreeMap<DiskId, Heartbeats>>>,
     own_disk_is_slow: Arc<AtomicBool>,
     own_disk_is_stalled: Arc<AtomicBool>,
     heartbeats_suspended: Arc<AtomicBool>,

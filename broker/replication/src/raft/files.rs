@@ -19,7 +19,8 @@ use logd_storage::{EntryId, FilesError, Incoming, Log, Part, ReadError, Want};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Bytes of one piece: what one append may carry.
 const PIECE_BYTES: usize = 1 << 20;

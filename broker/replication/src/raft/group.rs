@@ -224,7 +224,7 @@ impl<A: Apply> Group<A> {
     }
 
     /// Wakes whenever [`Group::role`] may have changed.
-    pub fn role_changes(&self) -> tokio::sync::watch::Receiver<()> {
+    pub fn role_changes(&self) -> logd_base::watch::Receiver<()> {
         self.role.changes()
     }
 

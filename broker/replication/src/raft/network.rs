@@ -483,6 +483,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         tokio::select! {
+            biased;
             sent = self.send_snapshot(&vote, snapshot) => sent.map_err(as_streaming),
             closed = cancel => Err(StreamingError::Closed(closed)),
         }

@@ -54,7 +54,7 @@ pub(crate) struct RoleCell {
     min_term: AtomicU64,
     fenced: AtomicBool,
     fences: AtomicU64,
-    changed: tokio::sync::watch::Sender<()>,
+    changed: logd_base::watch::Sender<()>,
     on_role: OnRole,
 }
 
@@ -71,7 +71,7 @@ impl RoleCell {
             min_term: AtomicU64::new(begins),
             fenced: AtomicBool::new(false),
             fences: AtomicU64::new(0),
-            changed: tokio::sync::watch::channel(()).0,
+            changed: logd_base::watch::channel(()).0,
             on_role,
         }
     }
@@ -208,7 +208,7 @@ impl RoleCell {
         self.tell();
     }
 
-    pub fn changes(&self) -> tokio::sync::watch::Receiver<()> {
+    pub fn changes(&self) -> logd_base::watch::Receiver<()> {
         self.changed.subscribe()
     }
 

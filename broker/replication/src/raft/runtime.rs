@@ -31,6 +31,16 @@ pub fn seed_randomness(seed: u64) {
     SEED.set(Some(seed));
 }
 
+/// The bytes of a new ID. In a simulation they follow from the seed.
+pub fn random_id() -> [u8; 16] {
+    if SEED.get().is_none() {
+        return rand::random();
+    }
+    let mut bytes = [0; 16];
+    rand::Rng::fill_bytes(&mut Runtime::thread_rng(), &mut bytes);
+    bytes
+}
+
 /// Runs work that may block on a thread where it may. In a simulation it runs at once: no seed
 /// decides when another thread is done.
 ///

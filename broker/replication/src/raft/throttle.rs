@@ -59,6 +59,7 @@ impl Throttle {
             turn
         };
         tokio::select! {
+            biased;
             () = tokio::time::sleep_until(turn) => {}
             () = changed => {}
         }

@@ -5,9 +5,9 @@ use super::overrides::ConfigOverrides;
 use super::throttled;
 use crate::config::start::{Config, RawConfig};
 use crate::config::topic::{Overlay, Source, TopicDefaults};
+use crate::watch;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::watch;
 use tracing::{info, warn};
 
 /// The settings that this broker uses. Immutable: a change makes a new one.

@@ -119,6 +119,7 @@ async fn wait_for_round(settings: &mut watch::Receiver<Settings>) {
     loop {
         let due = begun + settings.borrow_and_update().every;
         tokio::select! {
+            biased;
             () = tokio::time::sleep_until(due) => return,
             Ok(()) = settings.changed() => {}
         }

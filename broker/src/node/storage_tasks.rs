@@ -1,0 +1,77 @@
+//! Retention, compaction, their monitor, scrubbing, producer expiration and the WAL bypass.
+
+use super::dynamic_config::set;
+use super::member::Member;
+use super::{producer_expiration, storage_monitor};
+use crate::cluster::{Cluster, FeatureLevel};
+use crate::config::start::StorageConfig;
+use crate::partition::{CompactionSettings, keep_compacted, keep_retention, keep_scrubbed};
+use crate::raft::{off_the_loop, random_id};
+use logd_storage::Disk;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+pub fn spawn_storage_tasks(member: &Member, tasks: &mut JoinSet<()>) {
+    let Member {
+        registry,
+        clock,
+        cluster,
+        disk,
+        ..
+    } = member;
+    let every = follow(member, tasks, |storage| storage.retention_check_interval);
+    tasks.spawn(keep_retention(registry.clone(), every, clock.clone()));
+    // Clients choose the keys, so they must not know the seeds.
+    let seeds = u128::from_be_bytes(random_id());
+    let compaction = follow(member, tasks, move |storage| CompactionSettings {
+        every: storage.compaction_check_interval,
+        map_bytes: storage.compaction_map_bytes,
+        bytes_per_second: storage.compaction_bytes_per_second,
+        hash_seeds: [seeds as u64, (seeds >> 64) as u64],
+    });
+    tasks.spawn(keep_compacted(registry.clone(), compaction, clock.clone()));
+    tasks.spawn(storage_monitor::run(
+        cluster.clone(),
+        registry.clone(),
+        disk.clone(),
+    ));
+    let scrub_rate = follow(member, tasks, |storage| storage.scrub_bytes_per_second);
+    tasks.spawn(keep_scrubbed(registry.clone(), scrub_rate));
+    producer_expiration::start(member, tasks);
+    if member.config.storage.write_once {
+        tasks.spawn(write_once(cluster.clone(), disk.clone()));
+    }
+}
+
+/// A part of the dynamic configuration, which notifies only of its own changes.
+fn follow<T: PartialEq + Send + Sync + 'static>(
+    member: &Member,
+    tasks: &mut JoinSet<()>,
+    part: impl Fn(&StorageConfig) -> T + Send + 'static,
+) -> watch::Receiver<T> {
+    let mut settings = member.settings.watch();
+    let (sender, receiver) = watch::channel(part(&settings.borrow_and_update().config.storage));
+    tasks.spawn(async move {
+        while settings.changed().await.is_ok() {
+            set(&sender, part(&settings.borrow().config.storage));
+        }
+    });
+    receiver
+}
+
+/// Lets large writes go straight to their segments, as soon as no broker can be started with a build that does not read
+/// such a disk.
+async fn write_once(cluster: Arc<Cluster>, disk: Disk) {
+    let mut view = cluster.watch();
+    let allowed = view.wait_for(|state| state.features >= FeatureLevel::FORMAT_2);
+    if allowed.await.is_err() {
+        return;
+    }
+    match off_the_loop(move || disk.write_once()).await {
+        Ok(Ok(())) => info!("large writes go straight to their segments while the disk is busy"),
+        Ok(Err(error)) => warn!(%error, "the WAL bypass is disabled until the next start"),
+        Err(error) => warn!(%error, "the WAL bypass is disabled until the next start"),
+    }
+}
