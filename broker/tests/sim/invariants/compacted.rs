@@ -7,9 +7,10 @@
 //! pieces: the tombstone's time may be over between two of them, or they come from two replicas.
 
 use super::{Batch, Invariant, Seen};
-use crate::keyed::{Record, written};
-use crate::tally::Tally;
-use crate::{COMPACTED, invariants::Scan};
+use crate::harness::counts::Counts;
+use crate::harness::topics::is_compacted;
+use crate::invariants::Scan;
+use crate::workloads::keyed::{Record, written};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,16 +20,19 @@ struct Write {
 }
 
 #[derive(Default)]
-pub struct Compacted {
+pub struct Compacted(BTreeMap<u32, CompactedLog>);
+
+#[derive(Default)]
+struct CompactedLog {
     /// Which write has an offset.
     committed: BTreeMap<i64, Write>,
     offsets: BTreeMap<Write, i64>,
     /// Where a key was written, and whether there is a tombstone.
     keys: BTreeMap<String, BTreeMap<i64, bool>>,
-    tally: Tally,
+    counts: Counts,
 }
 
-impl Compacted {
+impl CompactedLog {
     fn note(&mut self, batch: &Batch) -> Result<(), String> {
         for n in 0..batch.records {
             let write = Write {
@@ -41,6 +45,9 @@ impl Compacted {
     }
 
     fn note_one(&mut self, offset: i64, write: Write) -> Result<(), String> {
+        if self.committed.get(&offset) == Some(&write) {
+            return Ok(());
+        }
         let known = *self.committed.entry(offset).or_insert(write);
         if known != write {
             return Err(format!("{write:?} is at {offset}, where {known:?} was"));
@@ -95,10 +102,10 @@ impl Compacted {
                 ));
             }
         }
-        self.tally.buried = self.tally.buried.max(buried);
+        self.counts.buried = self.counts.buried.max(buried);
         let lacks = scan.high_watermark - scan.records.len() as i64;
-        self.tally.removed = self.tally.removed.max(lacks.unsigned_abs());
-        self.tally.scans += u64::from(who.is_client());
+        self.counts.removed = self.counts.removed.max(lacks.unsigned_abs());
+        self.counts.scans += u64::from(who.is_client());
         Ok(())
     }
 }
@@ -111,26 +118,22 @@ impl Invariant for Compacted {
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), String> {
         match seen {
             Seen::Acked {
-                partition: COMPACTED,
-                batch,
-                ..
-            } => self.note(batch),
+                partition, batch, ..
+            } if is_compacted(*partition) => self.0.entry(*partition).or_default().note(batch),
             Seen::Read {
-                partition: COMPACTED,
-                batches,
-                ..
+                partition, batches, ..
             }
             | Seen::Held {
-                partition: COMPACTED,
-                batches,
-                ..
-            } => batches.iter().try_for_each(|b| self.note(b)),
-            Seen::Scanned(scan) => self.scanned(scan),
+                partition, batches, ..
+            } if is_compacted(*partition) => batches
+                .iter()
+                .try_for_each(|b| self.0.entry(*partition).or_default().note(b)),
+            Seen::Scanned(scan) => self.0.entry(scan.partition).or_default().scanned(scan),
             _ => Ok(()),
         }
     }
 
-    fn count(&self, tally: &mut Tally) {
-        tally.add(&self.tally);
+    fn count(&self, counts: &mut Counts) {
+        self.0.values().for_each(|log| counts.add(&log.counts));
     }
 }

@@ -20,7 +20,10 @@ impl Invariant for Durable {
         else {
             return Ok(());
         };
-        let mut synced = replicas.map(|r| r.map_or(i64::MAX, |(synced, _)| synced));
+        let mut synced: Vec<_> = replicas
+            .iter()
+            .map(|r| r.map_or(i64::MAX, |(synced, _)| synced))
+            .collect();
         synced.sort_unstable();
         let by_majority = synced[synced.len() / 2];
         let ahead = replicas

@@ -1,7 +1,7 @@
-//! The feature level never falls, and no registered broker's build is below it.
+//! The feature level never falls, does not rise above a hold, and is above no registered broker's build.
 
 use super::{Invariant, Seen};
-use crate::tally::Tally;
+use crate::harness::counts::Counts;
 use logd::cluster::FeatureLevel;
 use std::collections::BTreeMap;
 
@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 pub struct Features {
     /// The first and the last entry after which each level was seen.
     seen: BTreeMap<FeatureLevel, (u64, u64)>,
+    /// The level and the hold, by metadata index. A run releases its hold at most once.
+    holds: BTreeMap<u64, (u32, u32)>,
 }
 
 impl Invariant for Features {
@@ -22,6 +24,7 @@ impl Invariant for Features {
             applied,
             level,
             oldest,
+            held_at,
             ..
         } = *seen
         else {
@@ -32,6 +35,16 @@ impl Invariant for Features {
                 "broker {broker} is at level {level}, and has a broker of {oldest:?}"
             ));
         }
+        self.holds.insert(applied, (level.number(), held_at));
+        for (&(from, earlier_hold), &(to, hold)) in
+            self.holds.values().zip(self.holds.values().skip(1))
+        {
+            if earlier_hold > 0 && hold > 0 && to > from.max(earlier_hold).max(hold) {
+                return Err(format!(
+                    "the level rose from {from} to {to} while it was held at {hold}"
+                ));
+            }
+        }
         let (first, last) = self.seen.entry(level).or_insert((applied, applied));
         (*first, *last) = (applied.min(*first), applied.max(*last));
         let mut levels = self.seen.iter().zip(self.seen.iter().skip(1));
@@ -41,7 +54,7 @@ impl Invariant for Features {
         }
     }
 
-    fn count(&self, tally: &mut Tally) {
-        tally.raised += self.seen.len().saturating_sub(1) as u64;
+    fn count(&self, counts: &mut Counts) {
+        counts.raised += self.seen.len().saturating_sub(1) as u64;
     }
 }

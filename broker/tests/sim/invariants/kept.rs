@@ -5,7 +5,7 @@
 //! log a batch may be gone (`compacted` says which); what is there is what was acknowledged.
 
 use super::{Batch, Invariant, Seen};
-use crate::may_lack_records;
+use crate::harness::topics::is_compacted;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ impl Kept {
         let from = batches.first().map_or(from, |b| b.base_offset.min(from));
         for (offset, batch) in acked.range(from..last.end()) {
             let there = batches.iter().find(|b| b.base_offset == *offset);
-            if there.is_none() && may_lack_records(partition) {
+            if there.is_none() && is_compacted(partition) {
                 continue;
             }
             if there.map(Batch::identity) != Some(batch.identity()) {

@@ -17,9 +17,9 @@ mod replicas;
 mod stale;
 mod watermarks;
 
-use crate::keyed::Record;
-use crate::may_lack_records;
-use crate::tally::Tally;
+use crate::harness::counts::Counts;
+use crate::harness::topics::is_compacted;
+use crate::workloads::keyed::Record;
 use bytes::{Bytes, BytesMut};
 use logd::cluster::FeatureLevel;
 use logd_proto::record_batch::{batches, verify_checksum};
@@ -83,6 +83,7 @@ impl fmt::Display for Scanner {
 
 /// All that the compacted partition has shown from its start to its high watermark.
 pub struct Scan<'a> {
+    pub partition: u32,
     pub who: Scanner,
     pub log_start: i64,
     pub high_watermark: i64,
@@ -122,8 +123,8 @@ pub enum Seen<'a> {
     /// What a replica holds below its high watermark, from some offset on.
     Held {
         broker: usize,
-        /// The broker's how manieth start.
-        start: u64,
+        /// Tells apart the times that the broker has opened the replica.
+        opened_at: u64,
         partition: u32,
         log_start: i64,
         high_watermark: i64,
@@ -140,7 +141,7 @@ pub enum Seen<'a> {
     /// Up to which offset each replica that is up has synced, and its high watermark.
     Synced {
         partition: u32,
-        replicas: [Option<(i64, i64)>; crate::net::BROKERS],
+        replicas: &'a [Option<(i64, i64)>],
     },
     /// A broker's picture of the cluster.
     Metadata {
@@ -150,6 +151,8 @@ pub enum Seen<'a> {
         /// The cluster's feature level, and the lowest that a registered broker's build understands.
         level: FeatureLevel,
         oldest: Option<FeatureLevel>,
+        /// `node.feature_level_max`.
+        held_at: u32,
     },
     Scanned(Scan<'a>),
     /// The end: all replicas of a partition, at rest.
@@ -167,7 +170,7 @@ pub trait Invariant {
     fn see(&mut self, seen: &Seen<'_>) -> Result<(), String>;
 
     /// Adds what happened.
-    fn count(&self, _tally: &mut Tally) {}
+    fn count(&self, _tally: &mut Counts) {}
 }
 
 /// All of them.
@@ -193,8 +196,24 @@ impl Default for Invariants {
 }
 
 impl Invariants {
-    pub fn count(&self, tally: &mut Tally) {
-        self.0.iter().for_each(|i| i.count(tally));
+    /// For a run whose brokers may forget a producer, and then take its retry for a new batch.
+    pub fn allow_duplicates(&mut self) {
+        let names = [
+            duplicates::Duplicates::default().name(),
+            order::Order.name(),
+        ];
+        self.0
+            .retain(|invariant| !names.contains(&invariant.name()));
+    }
+
+    /// For a run that rewrites metadata commands on their way.
+    pub fn allow_diverging_metadata(&mut self) {
+        self.0
+            .retain(|invariant| invariant.name() != metadata::Metadata::default().name());
+    }
+
+    pub fn count(&self, counts: &mut Counts) {
+        self.0.iter().for_each(|i| i.count(counts));
     }
 
     /// # Errors
@@ -232,7 +251,7 @@ pub fn parse(partition: u32, bytes: &Bytes) -> Result<Vec<Batch>, String> {
         };
         if let Some(before) = found.last()
             && !(before.end() == batch.base_offset
-                || may_lack_records(partition) && before.end() < batch.base_offset)
+                || is_compacted(partition) && before.end() < batch.base_offset)
         {
             return Err(format!("{batch:?} does not follow {before:?}"));
         }

@@ -2,7 +2,7 @@
 //! records out of it, and changes nothing else.
 
 use super::{Batch, Invariant, Seen};
-use crate::may_lack_records;
+use crate::harness::topics::is_compacted;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -23,7 +23,7 @@ impl Offsets {
         match self.known.get_mut(&key) {
             Some((known, known_whole)) => {
                 let same = known.identity() == batch.identity();
-                let crc = match may_lack_records(partition) {
+                let crc = match is_compacted(partition) {
                     true => known.crc,
                     false => batch.crc,
                 };

@@ -2,7 +2,7 @@
 //! have removed it.
 
 use super::{Invariant, Seen, Settled};
-use crate::may_lack_records;
+use crate::harness::topics::is_compacted;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -15,7 +15,7 @@ fn check(partition: u32, replica: &Settled) -> Result<(), String> {
         let expected = next.insert(batch.producer, first + batch.records);
         // Without a log start of 0 what came before is gone.
         let expected = expected.or((replica.log_start == 0).then_some(0));
-        let follows = |e: i64| e == first || may_lack_records(partition) && e < first;
+        let follows = |e: i64| e == first || is_compacted(partition) && e < first;
         if expected.is_some_and(|e| !follows(e)) {
             let broker = replica.broker;
             return Err(format!(

@@ -3,8 +3,8 @@
 //! what two have at an offset is the same.
 
 use super::{Invariant, Seen, Settled};
-use crate::keyed::{Record, records};
-use crate::may_lack_records;
+use crate::harness::topics::is_compacted;
+use crate::workloads::keyed::{Record, records};
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -77,7 +77,7 @@ impl Invariant for Replicas {
                     b.broker
                 ));
             }
-            if may_lack_records(partition) {
+            if is_compacted(partition) {
                 if let Some(what) = parts(a, b)? {
                     return Err(format!(
                         "p{partition} differs between brokers {} and {}: {what}",

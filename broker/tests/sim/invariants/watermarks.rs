@@ -1,7 +1,8 @@
 //! The high watermark and the log start that a client sees never go back; nor do a replica's own,
-//! as long as its broker runs.
+//! as long as it is open. Without a retention limit, the log start does not move.
 
 use super::{Invariant, Seen};
+use crate::harness::topics::{EXPIRING, PARTITIONS};
 use std::collections::BTreeMap;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,6 +21,11 @@ impl Watermarks {
         if log_start > high {
             return Err(format!(
                 "{who:?} saw p{partition} start at {log_start}, beyond its end {high}"
+            ));
+        }
+        if log_start > 0 && partition % PARTITIONS != EXPIRING {
+            return Err(format!(
+                "{who:?} saw p{partition} start at {log_start}, without a retention limit"
             ));
         }
         let before = self.seen.insert((who, partition), (log_start, high));
@@ -48,13 +54,13 @@ impl Invariant for Watermarks {
             } => self.note(Who::Reader(reader), partition, log_start, high_watermark),
             Seen::Held {
                 broker,
-                start,
+                opened_at,
                 partition,
                 log_start,
                 high_watermark,
                 ..
             } => self.note(
-                Who::Replica(broker, start),
+                Who::Replica(broker, opened_at),
                 partition,
                 log_start,
                 high_watermark,

@@ -1,0 +1,301 @@
+//! Each seed draws a cluster, its settings, and a history of operations and faults.
+//!
+//! A seed uses only a random subset of the operations, so that those few meet each other more often (swarm testing).
+
+use crate::harness::faults::Fault;
+use crate::harness::rng::Rng;
+use crate::harness::seeds::{EventCounts, assert_reproducible, run_until_covered, seeds};
+use crate::harness::world::{Event, World};
+use crate::workloads::operator::{AdminRequest, CREATE_TOPIC, HOLD_LEVEL, Operator, REQUESTS};
+use crate::workloads::settings::{self, PRODUCER_EXPIRATION};
+use logd::cluster::{BUILD, FeatureLevel};
+use logd_storage::vfs::SimFs;
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+const OPERATIONS: usize = 20;
+const POLL_INTERVAL_MS: u64 = 50;
+const CLOCK_ERROR_MS_MAX: i64 = 10 * 24 * 3_600_000;
+
+/// Work on the machines. It returns whether it was possible.
+type Maintenance = (&'static str, fn(&mut Scenario) -> Result<bool, String>);
+
+const MAINTENANCE: [Maintenance; 5] = [
+    ("added brokers", Scenario::add_broker),
+    ("replaced disks", Scenario::replace_disk),
+    ("upgrades", Scenario::upgrade),
+    ("clock steps", Scenario::step_clock),
+    ("cluster restarts", Scenario::restart_cluster),
+];
+
+#[derive(Clone, Copy)]
+enum Operation {
+    Request(AdminRequest),
+    Maintenance(Maintenance),
+}
+
+struct Scenario {
+    world: World,
+    rng: Rng,
+    operator: Operator,
+    /// The static settings that all brokers share.
+    shared: [(&'static str, String); 2],
+    done: BTreeMap<&'static str, u64>,
+}
+
+impl Scenario {
+    fn new(seed: u64) -> Self {
+        let mut world = World::empty(seed);
+        let mut rng = world.rng.fork();
+        let brokers = rng.pick(&[1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 6, 7]);
+        let has_witness = brokers > 1 && rng.chance(200);
+        let lowest = if has_witness {
+            FeatureLevel::TWO_REPLICAS
+        } else {
+            FeatureLevel::FIRST
+        };
+        let mut old_level = |per_mille| {
+            rng.chance(per_mille)
+                .then(|| rng.range(lowest.number().into()..BUILD.number().into()) as u32)
+        };
+        let (build, held_at) = (
+            old_level(300).map_or(BUILD, FeatureLevel::new),
+            old_level(100).unwrap_or(0),
+        );
+        let producers_expire = rng.chance(200);
+        let mut expiration_ms = i32::MAX.into();
+        if producers_expire {
+            expiration_ms = settings::number(&mut rng, 1, expiration_ms);
+            world.invariants.allow_duplicates();
+        }
+        let mut this = Self {
+            world,
+            operator: Operator::new(rng.fork(), producers_expire),
+            shared: [
+                ("node.feature_level_max", held_at.to_string()),
+                (PRODUCER_EXPIRATION, expiration_ms.to_string()),
+            ],
+            done: MAINTENANCE.map(|(name, _)| (name, 0)).into(),
+            rng,
+        };
+        (0..brokers).for_each(|number| this.install_broker(build, has_witness && number == 1));
+        this
+    }
+
+    fn install_broker(&mut self, build: FeatureLevel, is_witness: bool) {
+        let broker = self.world.add_broker();
+        settings::configure(&mut self.rng, broker);
+        broker.settings.extend(self.shared.clone());
+        broker
+            .settings
+            .extend(is_witness.then(|| ("node.role", "witness".into())));
+        broker.build = build;
+        let broker = self.world.brokers.last().expect("the new broker");
+        self.world.trace.detail(|| {
+            format!(
+                "{} has build {build}, {:?}, {:?}",
+                broker.number, broker.settings, broker.disk_options
+            )
+        });
+        self.world.schedule(
+            self.rng.range(1..300),
+            Event::Restart {
+                broker: broker.number,
+            },
+        );
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        let mut operations = REQUESTS.map(Operation::Request).to_vec();
+        operations.extend(MAINTENANCE.map(Operation::Maintenance));
+        operations.retain(|_| self.rng.chance(500));
+        operations.push(Operation::Request(CREATE_TOPIC));
+        let fault_rate = self.rng.pick(&[50, 200, 400]);
+        // The bootstrap has its faults too.
+        while self.rng.chance(fault_rate) {
+            self.pause()?;
+            self.inject_fault();
+        }
+        self.world.step_until("the bootstrap", |world| {
+            world.now.is_multiple_of(POLL_INTERVAL_MS)
+                && world.brokers.iter().all(|broker| broker.is_ready())
+        })?;
+        self.operator.poll(&mut self.world)?;
+        for number in 0..OPERATIONS {
+            match self.rng.pick(&operations) {
+                _ if number < 2 => drop(self.operator.send(&mut self.world, CREATE_TOPIC)),
+                Operation::Request(request) => drop(self.operator.send(&mut self.world, request)),
+                Operation::Maintenance((name, work)) => {
+                    *self.done.entry(name).or_default() += u64::from(work(self)?)
+                }
+            }
+            self.pause()?;
+            if self.rng.chance(fault_rate) {
+                self.inject_fault();
+            }
+        }
+        self.converge()
+    }
+
+    fn pause(&mut self) -> Result<(), String> {
+        let longest = self.rng.pick(&[20, 500, 2_000]);
+        let ms = self.rng.range(0..longest);
+        self.world.advance(ms % POLL_INTERVAL_MS)?;
+        (0..ms / POLL_INTERVAL_MS).try_for_each(|_| {
+            self.world.advance(POLL_INTERVAL_MS)?;
+            self.operator.poll(&mut self.world)
+        })
+    }
+
+    fn inject_fault(&mut self) {
+        self.world
+            .inject(Fault::draw(&mut self.rng, self.world.brokers.len()));
+    }
+
+    fn converge(&mut self) -> Result<(), String> {
+        self.world.heal();
+        self.world
+            .settle_with(|world| self.operator.clean_up(world))?;
+        self.world.is_fault_free = false;
+        self.operator.check_promises()
+    }
+
+    fn add_broker(&mut self) -> Result<bool, String> {
+        let is_possible = self.done["added brokers"] == 0;
+        if is_possible {
+            self.install_broker(BUILD, false);
+        }
+        Ok(is_possible)
+    }
+
+    /// Waits for a healthy cluster first, as the manual says. A partition without a majority elsewhere is lost.
+    fn replace_disk(&mut self) -> Result<bool, String> {
+        if self.world.brokers.len() < 3 || self.done["replaced disks"] > 0 {
+            return Ok(false);
+        }
+        self.converge()?;
+        let (state, broker) = (
+            self.operator.state.clone(),
+            self.rng.index(self.world.brokers.len()),
+        );
+        let Some(node) = state
+            .node_of(self.world.brokers[broker].disk_id)
+            .filter(|_| state.brokers.len() >= 3)
+        else {
+            return Ok(false);
+        };
+        let lost = state.topics.values().filter(|topic| {
+            topic
+                .partitions
+                .iter()
+                .any(|replicas| replicas.contains(&node) && replicas.len() < 3)
+        });
+        self.operator.lost_topics.extend(lost.map(|topic| topic.id));
+        self.operator.follow_metadata(&mut self.world);
+        self.world
+            .trace
+            .log(format_args!("-- {broker} gets a new disk"));
+        self.world.inject(Fault::PowerCut { broker });
+        let machine = &mut self.world.brokers[broker];
+        (machine.fs, machine.disk_id) = (SimFs::new(self.rng.next()), machine.disk_id + 100);
+        Ok(true)
+    }
+
+    /// A rolling upgrade, often under a hold of the feature level.
+    fn upgrade(&mut self) -> Result<bool, String> {
+        let old: Vec<_> = self
+            .world
+            .brokers
+            .iter()
+            .filter(|broker| broker.build < BUILD)
+            .map(|broker| broker.number)
+            .collect();
+        if !old.is_empty() && self.rng.chance(500) {
+            self.operator.send(&mut self.world, HOLD_LEVEL);
+        }
+        for &broker in &old {
+            self.pause()?;
+            self.world.brokers[broker].build = BUILD;
+            self.world.inject(Fault::Stop { broker });
+        }
+        Ok(!old.is_empty())
+    }
+
+    fn step_clock(&mut self) -> Result<bool, String> {
+        let broker = self.rng.index(self.world.brokers.len());
+        let offset_ms =
+            settings::number(&mut self.rng, 0, CLOCK_ERROR_MS_MAX) * self.rng.pick(&[-1, 1]);
+        self.world.trace.log(format_args!(
+            "-- the clock of {broker} is off by {offset_ms} ms"
+        ));
+        self.world.brokers[broker].clock_offset_ms = offset_ms;
+        Ok(true)
+    }
+
+    fn restart_cluster(&mut self) -> Result<bool, String> {
+        if !self.world.brokers.iter().any(|broker| broker.is_ready()) {
+            return Ok(false);
+        }
+        let way = self.rng.index(3);
+        for broker in 0..self.world.brokers.len() {
+            self.world.inject(
+                [
+                    Fault::Stop { broker },
+                    Fault::Kill { broker },
+                    Fault::PowerCut { broker },
+                ][way],
+            );
+            self.world
+                .schedule(self.rng.range(50..1_000), Event::Restart { broker });
+        }
+        self.world.advance(1_500).map(|()| true)
+    }
+
+    fn events(self) -> EventCounts {
+        let (counts, state) = (self.world.counts(), &self.operator.state);
+        let is_held = state
+            .brokers
+            .values()
+            .all(|broker| broker.features > state.features);
+        let mut events = vec![
+            ("acknowledged batches", counts.acked),
+            ("feature level rises", counts.raised),
+            ("runs that end at a held feature level", is_held.into()),
+            ("decommissioned brokers", state.removed.len() as u64),
+            (
+                "syncfs calls",
+                self.world
+                    .brokers
+                    .iter()
+                    .map(|broker| broker.syncfs_calls.load(Ordering::Relaxed))
+                    .sum(),
+            ),
+            ("simulated seconds", self.world.now / 1_000),
+        ];
+        events.extend(self.done.into_iter().chain(self.operator.successes));
+        events
+    }
+}
+
+#[test]
+fn good_clusters_stay_safe_and_converge() {
+    run_until_covered(20, &|seed| {
+        let mut scenario = Scenario::new(seed);
+        scenario
+            .run()
+            .map_err(|why| scenario.world.trace.explain(&why))?;
+        Ok(scenario.events())
+    });
+}
+
+#[test]
+fn the_same_seed_gives_the_same_trace() {
+    for seed in seeds(3) {
+        assert_reproducible(seed, &|seed| {
+            let mut scenario = Scenario::new(seed);
+            scenario.world.trace.is_detailed = true;
+            let result = scenario.run();
+            format!("{}{result:?}", scenario.world.trace.text)
+        });
+    }
+}

@@ -1,0 +1,17 @@
+//! The tests.
+
+mod coordinators;
+mod deposed_leaders;
+mod forced_recovery;
+mod generated;
+mod isolated_coordinators;
+mod liveness;
+mod mirror;
+mod network_partitions;
+mod replication;
+pub mod share_groups;
+mod stale_replicas;
+#[cfg(feature = "tiered")]
+mod tiered;
+mod transactions;
+mod two_replicas;

@@ -1,0 +1,9 @@
+//! The clients and the operator of a simulated cluster.
+
+pub mod group_members;
+pub mod keyed;
+pub mod operator;
+pub mod producer;
+pub mod reader;
+pub mod service_client;
+pub mod settings;
