@@ -80,15 +80,16 @@ impl BrokerLifecycle {
         }
     }
 
-    /// A removed broker receives no more metadata, so one that is leaving polls its peers.
+    /// A removed broker receives no more metadata, so one that is leaving polls its peers. It may also have missed the
+    /// start of its decommissioning, so it always polls the peers that answer its heartbeats and send none.
     pub(crate) async fn poll_for_removal(self: Arc<Self>) {
-        let (mut view, node) = (self.metadata.watch(), self.metadata.node_id());
-        while view
-            .wait_for(|s| s.duty(node) == Duty::Leaving)
-            .await
-            .is_ok()
-        {
-            let peers = self.detector.live_peers().into_iter();
+        loop {
+            let is_leaving = self.metadata.view().duty(self.metadata.node_id()) == Duty::Leaving;
+            let peers = self
+                .detector
+                .live_peers()
+                .into_iter()
+                .filter(|peer| is_leaving || !self.detector.has_heartbeat_from(*peer));
             let quorums =
                 join_all(peers.map(|peer| self.metadata.quorum_at(peer, REMOVAL_POLL_INTERVAL)))
                     .await;

@@ -1,5 +1,6 @@
 //! The tests.
 
+mod control_plane;
 mod coordinators;
 mod deposed_leaders;
 mod forced_recovery;
