@@ -15,6 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
+/// How every release refuses requests until it has opened its metadata.
+pub(crate) const NOT_A_MEMBER: &str = "this broker belongs to no cluster yet";
+
 pub struct BrokerIdentity {
     wire: RwLock<rpc::Identity>,
     /// This start is being registered: from now on others may know of it from us.

@@ -2,7 +2,7 @@
 
 use super::failover::replica_statuses;
 use super::handle::Cluster;
-use super::identity::BrokerIdentity;
+use super::identity::{BrokerIdentity, NOT_A_MEMBER};
 use super::leaders::election::handle_pre_vote;
 use super::leaders::table::LeaderTable;
 use super::lineage::Lineage;
@@ -21,6 +21,12 @@ use logd_replication::raft::off_the_loop;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Longer than a joining broker waits for the response.
+const JOIN_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 pub struct PeerRequestRouter {
     identity: Arc<BrokerIdentity>,
@@ -129,11 +135,16 @@ async fn handle_join(
         ));
     }
     let info = broker_of(request, &caller, disk_id(u128::from_be_bytes(disk)));
-    match cluster
-        .metadata
-        .propose_indexed(&Command::registration(info, witness))
-        .await
-    {
+    let registration = Command::registration(info, witness);
+    // The caller takes any refusal as final. A registration is idempotent, so it is repeated until the caller has given up.
+    let deadline = Instant::now() + JOIN_RETRY_TIMEOUT;
+    let outcome = loop {
+        match cluster.metadata.propose_indexed(&registration).await {
+            Err(_) if Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
+            outcome => break outcome,
+        }
+    };
+    match outcome {
         Ok((Answer::Registered { node }, index)) => JoinResponse {
             refused: String::new(),
             cluster_id: cluster.cluster_id().to_owned(),
@@ -215,9 +226,7 @@ impl PeerRequestHandler for PeerRequestRouter {
                 request,
                 witness,
             )),
-            None => Box::pin(std::future::ready(join_refusal(
-                "this broker belongs to no cluster yet",
-            ))),
+            None => Box::pin(std::future::ready(join_refusal(NOT_A_MEMBER))),
         }
     }
 
@@ -239,7 +248,7 @@ impl PeerRequestHandler for PeerRequestRouter {
                     cluster.metadata.propose_for_peer(request.command, by).await
                 }
                 None => ProposeResponse {
-                    failed: "this broker belongs to no cluster yet".into(),
+                    failed: NOT_A_MEMBER.into(),
                     retriable: true,
                     ..ProposeResponse::default()
                 },
@@ -279,7 +288,7 @@ impl PeerRequestHandler for PeerRequestRouter {
             Body::HandOver(request) => Some(Box::pin(async move {
                 let done = match cluster {
                     Some(cluster) => cluster.leadership.handle_transfer_request(&request).await,
-                    None => Err("this broker belongs to no cluster yet".into()),
+                    None => Err(NOT_A_MEMBER.into()),
                 };
                 let refused = done.err().unwrap_or_default();
                 Body::HandedOver(rpc::HandedOver { refused })

@@ -9,6 +9,7 @@ use super::bootstrap::{
 };
 use super::context::{BrokerContext, BrokerSpec};
 use super::file::{MembershipFile, MembershipFileError};
+use crate::identity::NOT_A_MEMBER;
 use crate::lineage::{Lineage, MetadataSuperseded};
 use crate::metadata::command::{Answer, Refusal, UNASSIGNED};
 use crate::metadata::level::FeatureLevel;
@@ -333,6 +334,9 @@ pub(super) async fn join(
         .join(request, spec.witness, JOIN_TIMEOUT)
         .await
         .map_err(retriable)?;
+    if response.refused == NOT_A_MEMBER {
+        return Err(JoinFailure::Retriable(format!("{address} to start")));
+    }
     if !response.refused.is_empty() {
         return Err(JoinFailure::Refused(response.refused));
     }

@@ -27,3 +27,32 @@ fn a_broker_that_was_decommissioned_in_isolation_stops() -> Result<(), String> {
     world.net.heal();
     world.step_until("its exit", |world| world.brokers[2].process.is_none())
 }
+
+#[test]
+fn a_join_survives_the_loss_of_the_controller() -> Result<(), String> {
+    let mut world = empty_cluster()?;
+    // Broker 0 gets the join request, and must forward it.
+    world.inject(Fault::TransferLeaders { broker: 0 });
+    let controller = |world: &World| {
+        (1..3).find(|b| {
+            world.brokers[*b]
+                .member()
+                .is_some_and(|member| member.cluster.metadata.is_controller())
+        })
+    };
+    world.step_until("another controller", |world| controller(world).is_some())?;
+    let controller = controller(&world).expect("a controller");
+    world.net.append_delay_ms[controller] = 1_000;
+    world.add_broker();
+    world.restart(3)?;
+    world.advance(300)?;
+    world.kill(controller);
+    world.step_until("the join", |world| world.brokers[3].is_ready())?;
+    assert_eq!(
+        world.brokers[3].pid,
+        1,
+        "{}",
+        world.trace.explain("it has restarted")
+    );
+    Ok(())
+}
