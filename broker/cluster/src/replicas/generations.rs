@@ -235,7 +235,7 @@ pub(super) async fn bring(
     off_the_loop(async move {
         // Entries that the survivor had lost before are lost for good, so it need not reach its old
         // floor.
-        heal::forget(&data_dir, replica.key);
+        heal::forget(&data_dir, replica.key).map_err(said)?;
         note(&data_dir, replica.key, era).map_err(said)
     })
     .await?;
@@ -289,7 +289,7 @@ async fn prepare(
             return open(era).await;
         }
         // Nothing that it had or promised in an earlier generation counts in this one.
-        heal::forget(data_dir, key);
+        heal::forget(data_dir, key).map_err(said)?;
         note(data_dir, key, era).map_err(said)?;
         let (log, floor) = heal::open(data_dir, disk, key, options).await?;
         Ok(Prepared::Ready(Ready { log, floor, era }))

@@ -149,8 +149,12 @@ async fn save_vote(log: &Log, vote: Bytes) -> Result<(), String> {
 
 /// Forgets a note whose replica is as far as it must be.
 pub fn end(data_dir: &DataDir, key: LogKey) {
-    if forget(data_dir, key) {
-        info!(log = %key, "replica rebuilt");
+    match notes::remove(data_dir, FOLDER, key) {
+        Ok(true) => info!(log = %key, "replica rebuilt"),
+        Ok(false) => {}
+        Err(error) => {
+            warn!(%error, "cannot remove a rebuild marker file; after a restart the replica must catch up again before it votes");
+        }
     }
 }
 
@@ -162,15 +166,13 @@ pub(super) fn forget_topics(data_dir: &DataDir, topics: &BTreeSet<[u8; 16]>) -> 
     notes::forget_topics(data_dir, FOLDER, topics)
 }
 
-/// Forgets a note; false if there is none.
-pub fn forget(data_dir: &DataDir, key: LogKey) -> bool {
-    match notes::remove(data_dir, FOLDER, key) {
-        Ok(there) => there,
-        Err(error) => {
-            warn!(%error, "cannot remove a rebuild marker file; after a restart the replica must catch up again before it votes");
-            false
-        }
-    }
+/// Forgets a note of an earlier generation, which could discard the new log. Durable on return.
+///
+/// # Errors
+/// If the note may stay.
+pub fn forget(data_dir: &DataDir, key: LogKey) -> io::Result<()> {
+    notes::remove(data_dir, FOLDER, key)?;
+    notes::sync(data_dir, FOLDER)
 }
 
 #[cfg(test)]

@@ -64,7 +64,15 @@ pub(super) fn remove(data_dir: &DataDir, folder: &str, key: LogKey) -> io::Resul
     }
 }
 
-/// Removes every note of a kind about replicas of these topics.
+/// Makes earlier removals durable.
+pub(super) fn sync(data_dir: &DataDir, folder: &str) -> io::Result<()> {
+    match data_dir.fs.sync_dir(&data_dir.root.join(folder)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Removes every note of a kind about replicas of these topics. Durable on return.
 ///
 /// # Errors
 /// If one of them stays.
@@ -85,5 +93,5 @@ pub(super) fn forget_topics(
             data_dir.fs.remove_file(&folder.join(&name))?;
         }
     }
-    Ok(())
+    data_dir.fs.sync_dir(&folder)
 }

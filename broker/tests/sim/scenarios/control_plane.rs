@@ -1,8 +1,9 @@
 //! Scripted histories of membership changes and deletions.
 
 use crate::harness::faults::Fault;
+use crate::harness::topics::standard_topic;
 use crate::harness::world::World;
-use logd::cluster::{Command, Duty};
+use logd::cluster::{Command, Duty, Move};
 
 /// Three brokers without topics.
 fn empty_cluster() -> Result<World, String> {
@@ -54,5 +55,36 @@ fn a_join_survives_the_loss_of_the_controller() -> Result<(), String> {
         "{}",
         world.trace.explain("it has restarted")
     );
+    Ok(())
+}
+
+#[test]
+fn a_power_cut_brings_back_no_marker_file_of_a_deleted_topic() -> Result<(), String> {
+    for seed in 1..=3 {
+        let (mut world, topic) = (World::new(seed), standard_topic(0).id);
+        (world.is_fault_free, world.has_fixed_replicas) = (true, false);
+        world.begin()?;
+        world.settle()?;
+        let moves = vec![Move {
+            topic,
+            partition: 0,
+            target: Some(vec![world.node_id(0)]),
+        }];
+        world.propose(0, Command::SetTargets { moves })?;
+        world.settle()?;
+        world.untrack(0);
+        world.propose(
+            0,
+            Command::DeleteTopic {
+                id: topic,
+                epoch: 0,
+            },
+        )?;
+        world.step_until("the deletion", |world| {
+            world.metadata().tombstones.is_empty()
+        })?;
+        world.inject(Fault::PowerCutEverywhere);
+        world.settle()?;
+    }
     Ok(())
 }
