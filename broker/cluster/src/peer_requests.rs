@@ -300,7 +300,7 @@ impl PeerRequestHandler for PeerRequestRouter {
             }
             Body::ReplicaStatusRequest(request) => {
                 let response =
-                    cluster.map(|c| replica_statuses(&*c.failover, &c.registry, &request));
+                    cluster.map(|c| replica_statuses(&c.failover, &c.registry, &request));
                 let response = Body::ReplicaStatusResponse(response.unwrap_or_default());
                 Some(Box::pin(std::future::ready(response)))
             }

@@ -3,7 +3,7 @@
 //! A failover needs the controller, which often died with the replica. The metadata group's own timers take three to
 //! four seconds to replace it. This only starts an election, after a pre-vote; Raft decides who wins.
 
-use super::host::FailoverHost;
+use super::host::TwoReplicaFailover;
 use super::status::is_concerned;
 use crate::metadata::machine::METADATA_TOPIC;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const ATTEMPTS: usize = 40;
 
 /// Runs until the broker stops. Does nothing in a cluster without topics that can fail over.
-pub async fn monitor_controller(host: Arc<dyn FailoverHost>) {
+pub async fn monitor_controller(host: Arc<TwoReplicaFailover>) {
     let mut peer_states = host.peer_states();
     while peer_states.changed().await.is_ok() {
         let state = host.metadata().borrow().clone();
@@ -41,14 +41,14 @@ pub async fn monitor_controller(host: Arc<dyn FailoverHost>) {
             if !host.metadata_group().outlook().leader.is_some_and(is_dead) {
                 break;
             }
-            campaign(&*host, &now).await;
+            campaign(&host, &now).await;
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
 /// Starts an election if a majority has lost the controller, and this broker has the longest log among them.
-async fn campaign(host: &dyn FailoverHost, peer_states: &PeerStates) {
+async fn campaign(host: &TwoReplicaFailover, peer_states: &PeerStates) {
     let group = host.metadata_group();
     let before = group.outlook();
     if !before.votes
@@ -82,7 +82,10 @@ async fn campaign(host: &dyn FailoverHost, peer_states: &PeerStates) {
     }
 }
 
-async fn pre_vote(host: &dyn FailoverHost, voter: DiskId) -> Option<(DiskId, rpc::ReplicaStatus)> {
+async fn pre_vote(
+    host: &TwoReplicaFailover,
+    voter: DiskId,
+) -> Option<(DiskId, rpc::ReplicaStatus)> {
     let groups = vec![rpc::GroupId {
         topic_id: Bytes::from_static(&METADATA_TOPIC),
         ..rpc::GroupId::default()

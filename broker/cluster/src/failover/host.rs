@@ -1,4 +1,4 @@
-//! What failover needs from its broker, so that the simulation can supply it too.
+//! What failover needs from its broker.
 
 use super::flapping::FlapHistory;
 use crate::leaders::manager::LeadershipManager;
@@ -17,39 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-pub trait FailoverHost: Send + Sync + 'static {
-    fn disk(&self) -> DiskId;
-
-    /// The start counter that this process has registered.
-    fn start(&self) -> u64;
-
-    fn metadata(&self) -> View;
-
-    fn metadata_group(&self) -> &Group<Metadata>;
-
-    fn detector(&self) -> &FailureDetector;
-
-    fn peer_states(&self) -> watch::Receiver<PeerStates>;
-
-    /// Notifies when a partition's leader or members change.
-    fn leader_changes(&self) -> watch::Receiver<()>;
-
-    /// Returns once the command is committed, and applied to [`FailoverHost::metadata`].
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Answer, ProposeError>>;
-
-    fn call(
-        &self,
-        peer: DiskId,
-        request: Body,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<Body, CallError>>;
-
-    /// Reports that partitions have continued without `partner`.
-    fn on_failover(&self, partner: DiskId);
-}
-
 /// Whether a controller and a majority of the metadata's voters are reachable.
-pub(super) fn has_controller(host: &dyn FailoverHost) -> bool {
+pub(super) fn has_controller(host: &TwoReplicaFailover) -> bool {
     let peer_states = host.peer_states();
     let is_reachable =
         |disk| disk == host.disk() || is_connected(disk, &peer_states.borrow(), host.detector());
@@ -63,7 +32,7 @@ fn is_connected(peer: DiskId, peer_states: &PeerStates, detector: &FailureDetect
     is_alive && detector.has_heartbeat_from(peer) && detector.has_lease_from(peer)
 }
 
-/// A real broker's [`FailoverHost`].
+/// The state that this module's tasks share.
 pub struct TwoReplicaFailover {
     pub(crate) metadata: Arc<MetadataClient>,
     pub(crate) leadership: Arc<LeadershipManager>,
@@ -79,42 +48,42 @@ impl TwoReplicaFailover {
     pub(crate) fn may_promote(&self, disk: DiskId) -> bool {
         self.flapping.lock().may_promote(disk, Instant::now())
     }
-}
 
-impl FailoverHost for TwoReplicaFailover {
-    fn disk(&self) -> DiskId {
+    pub(super) fn disk(&self) -> DiskId {
         self.metadata.disk()
     }
 
-    fn start(&self) -> u64 {
+    /// The start counter that this process has registered.
+    pub(super) fn start(&self) -> u64 {
         self.storage.identity().start
     }
 
-    fn metadata(&self) -> View {
+    pub(super) fn metadata(&self) -> View {
         self.metadata.watch()
     }
 
-    fn metadata_group(&self) -> &Group<Metadata> {
+    pub(super) fn metadata_group(&self) -> &Group<Metadata> {
         &self.metadata.group
     }
 
-    fn detector(&self) -> &FailureDetector {
+    pub(super) fn detector(&self) -> &FailureDetector {
         &self.detector
     }
 
-    fn peer_states(&self) -> watch::Receiver<PeerStates> {
+    pub(super) fn peer_states(&self) -> watch::Receiver<PeerStates> {
         self.detector.subscribe()
     }
 
-    fn leader_changes(&self) -> watch::Receiver<()> {
+    /// Notifies when a partition's leader or members change.
+    pub(super) fn leader_changes(&self) -> watch::Receiver<()> {
         self.leaders.watch()
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<Answer, ProposeError>> {
-        Box::pin(self.metadata.propose(command))
+    pub(super) fn propose(&self, command: Command) -> BoxFuture<'_, Result<Answer, ProposeError>> {
+        self.metadata.propose(command)
     }
 
-    fn call(
+    pub(super) fn call(
         &self,
         peer: DiskId,
         request: Body,
@@ -123,7 +92,8 @@ impl FailoverHost for TwoReplicaFailover {
         Box::pin(self.peers.request(peer, request, timeout))
     }
 
-    fn on_failover(&self, partner: DiskId) {
+    /// Records that partitions have continued without `partner`.
+    pub(super) fn on_failover(&self, partner: DiskId) {
         self.flapping.lock().record(partner, Instant::now());
     }
 }

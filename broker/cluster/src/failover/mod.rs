@@ -14,6 +14,5 @@ mod status;
 mod task;
 
 pub use controller::monitor_controller;
-pub use host::FailoverHost;
 pub use status::{FailoverStatus, replica_statuses};
 pub use task::TwoReplicaFailoverTask;

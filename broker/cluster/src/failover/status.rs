@@ -1,6 +1,6 @@
 //! Observes replicas for the failover rules, for other brokers and for operators.
 
-use super::host::{FailoverHost, TwoReplicaFailover, has_controller};
+use super::host::{TwoReplicaFailover, has_controller};
 use super::rules::{Action, ClusterFacts, Obstacle, ReplicaState, next_action};
 use crate::metadata::machine::METADATA_TOPIC;
 use crate::metadata::state::{ClusterState, Topic};
@@ -17,7 +17,7 @@ pub(super) fn is_concerned(state: &ClusterState, topic: &Topic) -> bool {
 
 /// Applies the rules to an open replica.
 pub(super) fn action_of(
-    host: &dyn FailoverHost,
+    host: &TwoReplicaFailover,
     (state, topic): (&ClusterState, &Topic),
     partition: &Partition,
     has_controller: bool,
@@ -51,7 +51,7 @@ pub(super) fn action_of(
 
 /// Answers a peer that pairs its replicas, or looks for the next controller.
 pub fn replica_statuses(
-    host: &dyn FailoverHost,
+    host: &TwoReplicaFailover,
     registry: &Registry,
     request: &rpc::ReplicaStatusRequest,
 ) -> rpc::ReplicaStatusResponse {

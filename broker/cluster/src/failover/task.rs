@@ -3,7 +3,7 @@
 //! Invariant: a replica is fenced only within one round, and stays fenced until the controller's decision is applied
 //! here. A timeout is no decision.
 
-use super::host::{FailoverHost, has_controller};
+use super::host::{TwoReplicaFailover, has_controller};
 use super::rules::{Action, Obstacle, is_granted, may_request, partner};
 use super::status::{action_of, is_concerned};
 use crate::metadata::command::{Command, FailoverEnd, FailoverRequest, PartitionFence, TopicId};
@@ -53,7 +53,7 @@ struct Work {
 }
 
 pub struct TwoReplicaFailoverTask {
-    host: Arc<dyn FailoverHost>,
+    host: Arc<TwoReplicaFailover>,
     registry: Arc<Registry>,
     /// The metadata's lineage when this process began pairing.
     lineage: u32,
@@ -62,7 +62,7 @@ pub struct TwoReplicaFailoverTask {
 }
 
 impl TwoReplicaFailoverTask {
-    pub fn new(host: Arc<dyn FailoverHost>, registry: Arc<Registry>) -> Self {
+    pub fn new(host: Arc<TwoReplicaFailover>, registry: Arc<Registry>) -> Self {
         let lineage = host.metadata().borrow().generation;
         Self {
             host,
@@ -112,7 +112,7 @@ impl TwoReplicaFailoverTask {
         Connectivity {
             suspects: self.silent.update(&peer_states, self.host.detector()),
             unreachable: dead.map(|(disk, _)| *disk).collect(),
-            has_controller: has_controller(&*self.host),
+            has_controller: has_controller(&self.host),
         }
     }
 
@@ -182,7 +182,7 @@ impl TwoReplicaFailoverTask {
         let controller = connectivity.has_controller;
         let next = || {
             action_of(
-                &*self.host,
+                &self.host,
                 (state, topic),
                 &partition,
                 controller,

@@ -141,7 +141,7 @@ fn abstains(partition: &Partition, detector: &FailureDetector) -> bool {
     detector.own_disk_is_stalled() || partition.has_just_resigned()
 }
 
-/// What elections and the stall monitors need from their broker, so that the simulation can supply it too.
+/// What elections and the stall monitors need from their broker.
 pub trait ElectionHost: Send + Sync + 'static {
     /// This broker's disk.
     fn disk(&self) -> DiskId;
