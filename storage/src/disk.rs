@@ -377,6 +377,7 @@ impl Disk {
         let engine = &self.0.engine;
         prepare_ahead(engine);
         let was_due = self.0.reclaim_wal(since_checkpoint);
+        copier::sync_if_due(engine);
         engine.removals.forget_removed(&*engine.fs);
         trash::empty(engine, Duration::MAX);
         was_due
