@@ -6,7 +6,6 @@
 
 use super::LogWriter;
 use crate::partition::append_error::AppendError;
-use crate::partition::read::load_row;
 use crate::raft::Members;
 use logd_storage::Log;
 use std::sync::atomic::Ordering;
@@ -76,13 +75,13 @@ impl LogWriter {
     }
 
     async fn wait_for_replicas(&self, base_offset: i64) -> Result<(), AppendError> {
+        // A batch that is not in the log any more was deleted: no replica needs it.
+        let Some(index) = index_to_replicate(&self.replica.log, base_offset) else {
+            return Ok(());
+        };
         let mut pause = POLL_INTERVAL_MIN;
         loop {
             let Some(wanted) = self.min_isr() else {
-                return Ok(());
-            };
-            // A batch that is not in the log any more was deleted: no replica needs it.
-            let Some(index) = index_to_replicate(&self.replica.log, base_offset).await else {
                 return Ok(());
             };
             let members = self.replica.raft.members();
@@ -103,10 +102,12 @@ impl LogWriter {
     }
 }
 
-/// A replica that has this entry has the batch. `None` only if the batch was deleted: if its index row cannot be read,
+/// A replica that has this entry has the batch. `None` only if the batch was deleted: if its index row is not in memory,
 /// the whole log is required.
-async fn index_to_replicate(log: &Log, base_offset: i64) -> Option<u64> {
-    if let Some(row) = load_row(log, base_offset).await {
+fn index_to_replicate(log: &Log, base_offset: i64) -> Option<u64> {
+    if log.can_plan_without_io(base_offset, 0)
+        && let Some(row) = log.row_at_offset(base_offset)
+    {
         return Some(row.index);
     }
     let bounds = log.bounds();
@@ -127,7 +128,7 @@ mod tests {
         let log = &partition.replica.log;
         let last = log.bounds().last.unwrap().index;
         for (offset, expected) in [(-1, None), (0, Some(last - 1)), (2, Some(last))] {
-            assert_eq!(index_to_replicate(log, offset).await, expected);
+            assert_eq!(index_to_replicate(log, offset), expected);
         }
     }
 }
