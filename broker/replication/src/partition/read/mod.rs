@@ -209,7 +209,7 @@ impl LogReader {
         Ok(())
     }
 
-    /// The end offset of a recent entry. `None` for an older one, whose index row would have to be read from the disk.
+    /// The end offset of a recent entry. A lower bound for an older one, whose index row would have to be read from the disk.
     pub fn end_of_entry(&self, index: u64) -> Option<i64> {
         let log = &self.replica.log;
         let bounds = log.bounds();
@@ -217,7 +217,8 @@ impl LogReader {
             return Some(bounds.end_offset);
         }
         if !log.is_in_memory(index + 1) {
-            return None;
+            let before = log.segments().into_iter().rfind(|s| s.last.index <= index);
+            return Some(before.map_or(bounds.start_offset, |s| s.next_offset));
         }
         log.entry_row(index + 1).map(|next| next.base_offset)
     }
