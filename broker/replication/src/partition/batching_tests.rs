@@ -166,7 +166,7 @@ async fn a_collection_ends_early_and_is_never_overtaken() {
         let mut batches = vec![append(&partition, 0).await, append(&partition, 1).await];
         assert_eq!(partition.offsets().log_end, 1);
         match cause {
-            "deadline" => tokio::time::sleep(Duration::from_millis(500)).await,
+            "deadline" => tokio::time::sleep(Duration::from_millis(100)).await,
             "flush" => partition.raft().proposals.flush().await,
             "urgent" => drop(partition.raft().propose(numbered(10, 0).proposal()).await),
             _ => {

@@ -21,8 +21,7 @@ use tokio::sync::Notify;
 /// A collection is submitted early when it reaches any of these. At the second, further proposers wait.
 const COLLECTED_BYTES_MAX: usize = 128 << 10;
 const COLLECTED_MAX: usize = 1_024;
-/// Longer than a round on a saturated broker, where an extra round costs most.
-const DELAY_MAX: Duration = Duration::from_millis(500);
+const DELAY_MAX: Duration = Duration::from_millis(100);
 
 pub(crate) struct ProposalQueue {
     raft: RaftHandle,

@@ -35,10 +35,6 @@ const LOAD_WINDOW: Duration = Duration::from_millis(50);
 /// With fewer small batches in a window the load has another cause, and collecting them would only delay light producers.
 const BUSY_BATCHES_MIN: u32 = 100;
 
-/// The scheduler stays busy this long after a busy window. Producers that wait for their acknowledgements send in bursts,
-/// so the window just before a burst often has no batch at all.
-const BUSY_HOLD: Duration = Duration::from_secs(1);
-
 /// Resolves to a task's output, or fails if the task panicked or its runtime has shut down. Dropping it detaches the task.
 pub type JoinHandle<T> = oneshot::Receiver<T>;
 
@@ -55,7 +51,6 @@ struct Shared {
     live: Mutex<LiveTasks>,
     load: Mutex<LoadWindow>,
     small_batches: AtomicU32,
-    busy_until: Mutex<Option<Instant>>,
     is_busy: AtomicBool,
 }
 
@@ -198,14 +193,10 @@ impl Shared {
         }
     }
 
-    fn end_load_window(&self, was_busy: bool, now: Instant) {
+    fn end_load_window(&self, was_busy: bool) {
         let batches = self.small_batches.swap(0, Ordering::Relaxed);
-        let mut busy_until = self.busy_until.lock();
-        if was_busy && batches >= BUSY_BATCHES_MIN {
-            *busy_until = Some(now + BUSY_HOLD);
-        }
-        let is_busy = busy_until.is_some_and(|until| now < until);
-        self.is_busy.store(is_busy, Ordering::Relaxed);
+        self.is_busy
+            .store(was_busy && batches >= BUSY_BATCHES_MIN, Ordering::Relaxed);
     }
 
     fn next_turn(&self) -> Vec<Runnable> {
@@ -264,9 +255,8 @@ impl WorkerPool {
             let begun = Instant::now();
             // tokio's budget is meant for one task; a turn has a limit of its own.
             tokio::task::coop::unconstrained(async { self.0.run_turn() }).await;
-            let ended = Instant::now();
-            if let Some(is_busy) = self.0.load.lock().add_turn(begun, ended, workers) {
-                self.0.end_load_window(is_busy, ended);
+            if let Some(is_busy) = self.0.load.lock().add_turn(begun, Instant::now(), workers) {
+                self.0.end_load_window(is_busy);
             }
             if self.0.try_idle(&wake) {
                 wake.notified().await;

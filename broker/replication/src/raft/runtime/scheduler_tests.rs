@@ -112,18 +112,12 @@ fn the_load_follows_the_last_window() {
 }
 
 #[test]
-fn the_scheduler_is_busy_between_bursts_of_small_batches_but_not_under_bulk_load() {
-    let (scheduler, start) = (Scheduler::default(), Instant::now());
-    for (ms, batches, was_busy, expected) in [
-        (0, 10, true, false),
-        (50, 500, false, false),
-        (100, 500, true, true),
-        (400, 0, false, true),
-        (1_100, 10, true, false),
-    ] {
+fn bulk_load_alone_does_not_make_small_batches_wait() {
+    let scheduler = Scheduler::default();
+    for (batches, was_busy, expected) in [(500, true, true), (10, true, false), (500, false, false)]
+    {
         (0..batches).for_each(|_| scheduler.count_small_batch());
-        let now = start + Duration::from_millis(ms);
-        scheduler.shared.end_load_window(was_busy, now);
-        assert_eq!(scheduler.is_busy(), expected, "at {ms} ms");
+        scheduler.shared.end_load_window(was_busy);
+        assert_eq!(scheduler.is_busy(), expected, "{batches} batches");
     }
 }
