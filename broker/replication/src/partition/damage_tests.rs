@@ -41,7 +41,7 @@ async fn lookups_find_a_batch_that_has_left_memory() {
     let last = partition.replica.log.bounds().last.unwrap().index;
     let reader = partition.reader();
     assert_eq!(reader.end_of_entry(last), Some(1));
-    assert_eq!(reader.end_of_entry(last - 1), None, "it needs the disk");
+    assert_eq!(reader.end_of_entry(last - 1), Some(0), "a lower bound");
     assert_eq!(reader.next_stored_offset(0).await, Some(0));
     let epoch = partition.tier().epoch_at(0).await;
     assert_eq!(epoch, Some(partition.leadership().epoch));
