@@ -89,9 +89,6 @@ impl ProposalQueue {
             && proposal.kind == EntryKind::Data
             && !proposal.is_stamped
             && proposal.body.len() < COLLECTED_BYTES_MAX;
-        if may_wait {
-            self.scheduler.count_small_batch();
-        }
         let (queued, pending) = loop {
             let drained = {
                 let mut state = self.state.lock();

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -32,9 +32,6 @@ const CHAIN_MAX: usize = 16;
 const BUSY_DIVISOR: u32 = 16;
 const LOAD_WINDOW: Duration = Duration::from_millis(50);
 
-/// With fewer small batches in a window the load has another cause, and collecting them would only delay light producers.
-const BUSY_BATCHES_MIN: u32 = 100;
-
 /// Resolves to a task's output, or fails if the task panicked or its runtime has shut down. Dropping it detaches the task.
 pub type JoinHandle<T> = oneshot::Receiver<T>;
 
@@ -50,7 +47,8 @@ struct Shared {
     ready: Mutex<ReadyQueue>,
     live: Mutex<LiveTasks>,
     load: Mutex<LoadWindow>,
-    small_batches: AtomicU32,
+    /// Whether a full turn was queued during this window. With fewer active groups, collecting only delays their batches.
+    had_backlog: AtomicBool,
     is_busy: AtomicBool,
 }
 
@@ -115,10 +113,6 @@ impl Scheduler {
     /// Spawns a detached task.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.enter(|| drop(spawn(task)));
-    }
-
-    pub fn count_small_batch(&self) {
-        self.shared.small_batches.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Whether saving Raft rounds is worth some latency.
@@ -194,14 +188,17 @@ impl Shared {
     }
 
     fn end_load_window(&self, was_busy: bool) {
-        let batches = self.small_batches.swap(0, Ordering::Relaxed);
+        let had_backlog = self.had_backlog.swap(false, Ordering::Relaxed);
         self.is_busy
-            .store(was_busy && batches >= BUSY_BATCHES_MIN, Ordering::Relaxed);
+            .store(was_busy && had_backlog, Ordering::Relaxed);
     }
 
     fn next_turn(&self) -> Vec<Runnable> {
         let mut ready = self.ready.lock();
         let count = ready.tasks.len().min(TASKS_PER_TURN);
+        if count == TASKS_PER_TURN {
+            self.had_backlog.store(true, Ordering::Relaxed);
+        }
         ready.tasks.drain(..count).collect()
     }
 

@@ -112,12 +112,16 @@ fn the_load_follows_the_last_window() {
 }
 
 #[test]
-fn bulk_load_alone_does_not_make_small_batches_wait() {
+fn load_on_few_groups_does_not_make_batches_wait() {
     let scheduler = Scheduler::default();
-    for (batches, was_busy, expected) in [(500, true, true), (10, true, false), (500, false, false)]
-    {
-        (0..batches).for_each(|_| scheduler.count_small_batch());
+    for (tasks, was_busy, expected) in [
+        (TASKS_PER_TURN, true, true),
+        (12, true, false),
+        (TASKS_PER_TURN, false, false),
+    ] {
+        (0..tasks).for_each(|_| scheduler.shared.spawn(async {}));
+        scheduler.shared.run_turn();
         scheduler.shared.end_load_window(was_busy);
-        assert_eq!(scheduler.is_busy(), expected, "{batches} batches");
+        assert_eq!(scheduler.is_busy(), expected, "{tasks} tasks");
     }
 }
