@@ -195,6 +195,10 @@ impl World {
                 .for_each(drop);
         }
         flip();
+        // A simulated map is a copy, which would keep a flipped bit that no read has noticed.
+        if log.fenced().is_none() {
+            self.crash(broker);
+        }
     }
 
     fn power_cut(&mut self, broker: usize) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const SEEDS_MAX: u64 = 30;
+const SEEDS_MAX: u64 = 80;
 
 /// How often each event happened in one run, including those that did not.
 pub type EventCounts = Vec<(&'static str, u64)>;

@@ -462,8 +462,19 @@ impl Operator {
         }))
     }
 
+    /// Crowds all partitions onto the same brokers first, because a small cluster is rarely unbalanced.
     fn rebalance(&mut self, cluster: Arc<Cluster>) -> Option<AdminCall> {
+        let (target, mut moves) = (Some(self.any_replicas()), Vec::new());
+        for topic in self.state.topics.values() {
+            moves.extend((0..topic.partitions.len() as i32).map(|partition| Move {
+                topic: TopicId(topic.id),
+                partition,
+                target: target.clone(),
+            }));
+        }
         Some(Box::pin(async move {
+            cluster.reassignments.move_partitions(moves, true).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
             ensure!(
                 cluster
                     .reassignments
