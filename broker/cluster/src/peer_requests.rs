@@ -22,10 +22,10 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
-/// Longer than a joining broker waits for the response.
-const JOIN_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Just longer than a joining broker waits: a late registration could take the ID of that broker's replacement.
+const JOIN_RETRY_TIMEOUT: Duration = Duration::from_secs(11);
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 pub struct PeerRequestRouter {
@@ -137,14 +137,15 @@ async fn handle_join(
     let info = broker_of(request, &caller, disk_id(u128::from_be_bytes(disk)));
     let registration = Command::registration(info, witness);
     // The caller takes any refusal as final. A registration is idempotent, so it is repeated until the caller has given up.
-    let deadline = Instant::now() + JOIN_RETRY_TIMEOUT;
-    let outcome = loop {
-        match cluster.metadata.propose_indexed(&registration).await {
-            Err(_) if Instant::now() < deadline => sleep(RETRY_BACKOFF).await,
-            outcome => break outcome,
+    let retries = async {
+        loop {
+            match cluster.metadata.propose_indexed(&registration).await {
+                Ok(outcome) => break outcome,
+                Err(_) => sleep(RETRY_BACKOFF).await,
+            }
         }
     };
-    match outcome {
+    match timeout(JOIN_RETRY_TIMEOUT, retries).await {
         Ok((Answer::Registered { node }, index)) => JoinResponse {
             refused: String::new(),
             cluster_id: cluster.cluster_id().to_owned(),
@@ -153,7 +154,7 @@ async fn handle_join(
         },
         Ok((Answer::Refused(why), _)) => join_refusal(why),
         Ok((other, _)) => join_refusal(format!("unexpected answer {other:?}")),
-        Err(error) => join_refusal(error),
+        Err(_) => join_refusal("the metadata quorum does not respond"),
     }
 }
 
