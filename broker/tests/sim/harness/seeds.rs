@@ -80,6 +80,9 @@ pub fn each_seed<T: Send>(
                     return mine;
                 }
                 mine.push((seed, run(seed)));
+                if seed.is_multiple_of(50) {
+                    eprintln!("at seed {seed}");
+                }
             }
         };
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();

@@ -15,7 +15,9 @@ use std::sync::atomic::Ordering;
 
 const OPERATIONS: usize = 20;
 const POLL_INTERVAL_MS: u64 = 50;
-const CLOCK_ERROR_MS_MAX: i64 = 10 * 24 * 3_600_000;
+/// More than twice the length of any run.
+const RUN_MS_MAX: i64 = 600_000;
+const YEAR_MS: i64 = 365 * 86_400_000;
 
 /// Work on the machines. It returns whether it was possible.
 type Maintenance = (&'static str, fn(&mut Scenario) -> Result<bool, String>);
@@ -40,6 +42,8 @@ struct Scenario {
     operator: Operator,
     /// The static settings that all brokers share.
     shared: [(&'static str, String); 2],
+    /// A clock step expires no producer in a run that checks for duplicates.
+    clock_error_ms_max: i64,
     done: BTreeMap<&'static str, u64>,
 }
 
@@ -62,10 +66,14 @@ impl Scenario {
             old_level(300).map_or(BUILD, FeatureLevel::new),
             old_level(100).unwrap_or(0),
         );
-        let producers_expire = rng.chance(200);
-        let mut expiration_ms = i32::MAX.into();
+        let shortest = if rng.chance(200) {
+            1
+        } else {
+            rng.pick(&[RUN_MS_MAX, 86_400_000])
+        };
+        let expiration_ms = settings::number(&mut rng, shortest, i32::MAX.into());
+        let producers_expire = expiration_ms < RUN_MS_MAX;
         if producers_expire {
-            expiration_ms = settings::number(&mut rng, 1, expiration_ms);
             world.invariants.allow_duplicates();
         }
         let mut this = Self {
@@ -75,6 +83,11 @@ impl Scenario {
                 ("node.feature_level_max", held_at.to_string()),
                 (PRODUCER_EXPIRATION, expiration_ms.to_string()),
             ],
+            clock_error_ms_max: if producers_expire {
+                YEAR_MS
+            } else {
+                expiration_ms / 4
+            },
             done: MAINTENANCE.map(|(name, _)| (name, 0)).into(),
             rng,
         };
@@ -224,7 +237,7 @@ impl Scenario {
     fn step_clock(&mut self) -> Result<bool, String> {
         let broker = self.rng.index(self.world.brokers.len());
         let offset_ms =
-            settings::number(&mut self.rng, 0, CLOCK_ERROR_MS_MAX) * self.rng.pick(&[-1, 1]);
+            settings::number(&mut self.rng, 0, self.clock_error_ms_max) * self.rng.pick(&[-1, 1]);
         self.world.trace.log(format_args!(
             "-- the clock of {broker} is off by {offset_ms} ms"
         ));

@@ -15,6 +15,12 @@ const SECTIONS: [&str; 5] = [
     "rpc.learner",
     "node.shutdown",
 ];
+/// A run writes too little to reach even their minimums, so [`configure`] draws smaller `DiskOptions` instead.
+const SCALED_DOWN: [&str; 3] = [
+    "storage.wal_file_bytes",
+    "storage.wal_budget_bytes",
+    "storage.tail_budget_bytes",
+];
 pub const PRODUCER_EXPIRATION: &str = "kafka.producer_id_expiration_ms";
 /// Other values of these settings may rightly keep a cluster from converging.
 pub const CONVERGING: [(&str, &str); 2] = [
@@ -35,11 +41,14 @@ pub fn number(rng: &mut Rng, min: i64, max: i64) -> i64 {
 }
 
 fn drawn_settings() -> impl Iterator<Item = &'static Setting> {
-    SETTINGS.iter().filter(|setting| {
-        SECTIONS
-            .iter()
-            .any(|section| setting.key.starts_with(section))
-    })
+    SETTINGS
+        .iter()
+        .filter(|setting| !SCALED_DOWN.contains(&setting.key))
+        .filter(|setting| {
+            SECTIONS
+                .iter()
+                .any(|section| setting.key.starts_with(section))
+        })
 }
 
 fn value(rng: &mut Rng, setting: &Setting) -> String {
