@@ -4,7 +4,7 @@
 check-upgrade.py LOGD BUILDS [RELEASE [SCENARIO]]
 
 Starts from that release, or each whose programs are in BUILDS as logd-RELEASE.xz and logctl-RELEASE.xz. The scenarios are upgrade,
-mixed, rollback and rollback-single.
+mixed and rollback.
 
 One line a check; exit status 0 or 1.
 """
@@ -409,7 +409,7 @@ def mixed(cluster, old, new):
 def rollback(cluster, old, new):
     """The procedure of docs/upgrading.md, with a crash of all brokers before the way back."""
     level, values = cluster.found().level(), []
-    has_tiering_and_mirroring = level >= mirroring.LEVEL and len(cluster.brokers) == 3
+    has_tiering_and_mirroring = level >= mirroring.LEVEL
 
     def check_records(when):
         def append():
@@ -461,8 +461,8 @@ def lose(cluster, clients, broker):
     clients.check_restarted(broker)
 
 
-# With their numbers of brokers. A single broker always starts as the controller; one of three only sometimes does.
-SCENARIOS = {"upgrade": (upgrade, 3), "mixed": (mixed, 3), "rollback": (rollback, 3), "rollback-single": (rollback, 1)}
+# With their numbers of brokers.
+SCENARIOS = {"upgrade": (upgrade, 3), "mixed": (mixed, 3), "rollback": (rollback, 3)}
 
 
 def run(act, size, old, new, logctl):

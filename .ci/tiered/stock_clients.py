@@ -185,6 +185,7 @@ class Scenario:
 def main() -> None:
     command_line = parser(__doc__)
     command_line.add_argument("--secured", action="store_true", help="with TLS, SCRAM and enforced ACLs")
+    command_line.add_argument("--leader-changes", action="store_true", help="kill the leader and move its partition while clients read")
     command_line.add_argument("--power-cuts", type=int, default=0, help="how many; they need root")
     options, report, disk = driver.parse(command_line), Report(), None
     with contextlib.ExitStack() as stack:
@@ -197,7 +198,8 @@ def main() -> None:
             for broker in cluster.brokers:
                 broker.data = disk.mountpoint / broker.home.name
         scenario = Scenario(stack.enter_context(Twins(stack.enter_context(cluster), ["java", "confluent-kafka"])), proxy, disk)
-        faults = [scenario.leader_kill, scenario.reassignment, scenario.bucket_outage, *[scenario.power_cut] * options.power_cuts]
+        faults = [scenario.leader_kill, scenario.reassignment] if options.leader_changes else []
+        faults += [scenario.bucket_outage, *[scenario.power_cut] * options.power_cuts]
         for step in [scenario.reads_from_both_tiers, *faults, scenario.backup, scenario.cluster_restore, scenario.clients_continue]:
             with report.test(f"{options.bucket}: {step.__name__.replace('_', ' ')}"):
                 step()

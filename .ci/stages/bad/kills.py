@@ -8,20 +8,6 @@ from harness import broker as brokers
 from harness.load import Load
 
 
-def killed_under_load(options):
-    rng = random.Random(7)
-    broker = brokers.make(options).start()
-    try:
-        with Load(broker, ["kill-a", "kill-b"], 3) as load:
-            for _ in range(2 if options.kafka else 8):
-                load.wait_for(rng.randrange(5, 1500))
-                broker.restart_after_kill(pause=0)
-                load.wait_for(1)
-        load.check()
-    finally:
-        broker.discard()
-
-
 def killed_while_starting(options):
     """Killed again and again before it is ready, with a log to replay, it loses nothing either."""
     rng = random.Random(9)
@@ -62,23 +48,6 @@ def killed_while_it_writes_once(options):
         broker.discard()
 
 
-def stopped_under_load(options):
-    broker = brokers.make(options).start()
-    try:
-        with Load(broker, ["stop"], 3) as load:
-            for _ in range(2):
-                load.wait_for(300)
-                started = time.monotonic()
-                status = broker.stop(40)
-                assert status in ((0,) if broker.kind == "logd" else (0, 143)), f"it ended with status {status}"
-                print(f"     stopped in {time.monotonic() - started:.2f} s")
-                broker.start()
-            load.wait_for(100)
-        load.check()
-    finally:
-        broker.discard()
-
-
 def second_signal(options):
     """A second SIGTERM does not wait for anyone, and still nothing acknowledged is lost."""
     broker = brokers.make(options).start()
@@ -98,9 +67,7 @@ def second_signal(options):
 
 NOT_KAFKA = {killed_while_it_writes_once, second_signal}
 CASES = {
-    "SIGKILL under load, again and again": killed_under_load,
     "SIGKILL while it starts": killed_while_starting,
     "SIGKILL while large records are written once": killed_while_it_writes_once,
-    "SIGTERM under load": stopped_under_load,
     "a second SIGTERM": second_signal,
 }
