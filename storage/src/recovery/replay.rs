@@ -17,7 +17,7 @@ use crate::wal::reader::{Found, WalFiles};
 use crate::workers::Workers;
 use crate::{Entry, EntryId, Kind, LogKey};
 use bytes::Bytes;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// How far recovery is.
@@ -50,7 +50,7 @@ pub(super) struct Replay<'a> {
     workers: &'a Workers,
     logs: Logs,
     /// The last deletion of a log: earlier operations on it are skipped.
-    deletes: HashMap<LogKey, u64>,
+    deletes: BTreeMap<LogKey, u64>,
     short: Vec<Short>,
     placed: Placed,
     may_have_extents: bool,
@@ -80,7 +80,7 @@ impl<'a> Replay<'a> {
             engine,
             workers,
             logs,
-            deletes: HashMap::new(),
+            deletes: BTreeMap::new(),
             short,
             placed: Placed::default(),
             may_have_extents,
