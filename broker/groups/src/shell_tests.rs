@@ -21,6 +21,14 @@ fn over(log: &Arc<MemoryLog>) -> Coordinator {
 }
 
 fn with_retention(log: &Arc<MemoryLog>, offsets_retention_ms: Millis) -> Coordinator {
+    with_expiry(log, offsets_retention_ms, 50)
+}
+
+fn with_expiry(
+    log: &Arc<MemoryLog>,
+    offsets_retention_ms: Millis,
+    expiry_interval_ms: Millis,
+) -> Coordinator {
     let limits = Limits {
         initial_rebalance_delay_ms: 0,
         session_timeout_ms_min: 1,
@@ -29,6 +37,7 @@ fn with_retention(log: &Arc<MemoryLog>, offsets_retention_ms: Millis) -> Coordin
     };
     let settings = Settings {
         limits: Arc::new(move |_| limits),
+        expiry_interval_ms,
         // It advances with the paused runtime.
         wall_clock: Settings::default().clock,
         ..Settings::default()
@@ -367,7 +376,7 @@ async fn offsets_expire_however_many_there_are() {
 
 #[tokio::test(start_paused = true)]
 async fn offsets_expire_soon_after_a_short_retention() {
-    let groups = with_retention(&MemoryLog::leading(), 60_000);
+    let groups = with_expiry(&MemoryLog::leading(), 60_000, 600_000);
     commit_offset(&groups, "g", 5).await.unwrap();
     pause(59_000).await;
     assert_eq!(committed(&groups, "g").await, Ok(Some(5)));
