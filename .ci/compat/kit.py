@@ -216,6 +216,21 @@ def digest_of(records):
     return digest.hexdigest()
 
 
+def watermarks(consumer, partition):
+    """librdkafka does not retry this query when leadership moves, as it does back to a restarted broker."""
+    from confluent_kafka import KafkaError, KafkaException
+
+    deadline = time.monotonic() + 30
+    while True:
+        try:
+            return consumer.get_watermark_offsets(partition, timeout=30)
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION or time.monotonic() > deadline:
+                raise
+        time.sleep(0.2)
+        consumer.list_topics(partition.topic, timeout=30)
+
+
 def read(bootstrap, topic, partitions, seconds=40, **more):
     """Per partition its start, end and records, until its end."""
     from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
@@ -227,7 +242,7 @@ def read(bootstrap, topic, partitions, seconds=40, **more):
     consumer, found = Consumer(options), {}
     try:
         for partition in partitions:
-            low, high = consumer.get_watermark_offsets(TopicPartition(topic, partition), timeout=30)
+            low, high = watermarks(consumer, TopicPartition(topic, partition))
             found[partition] = {"start": low, "end": high, "records": []}
         open_ones = {partition for partition, has in found.items() if has["start"] < has["end"]}
         if open_ones:
