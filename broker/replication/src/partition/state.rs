@@ -565,6 +565,8 @@ impl Apply for PartitionState {
             .rewind_to(end, |id| transactions.has_open(id));
         // The current manifest: the commands that cover the dropped segments come after the point.
         let (manifest, log_start) = (self.progress.manifest(), self.progress.log_start());
+        // The command that moved the log start beyond `end` is replayed after the snapshot, unless it was a manifest.
+        let log_start = manifest.map_or(log_start.min(end), |_| log_start);
         let state = encode(manifest, end, log_start, &producers, &transactions);
         with_mirror_end(self.progress.mirror_end().filter(|at| *at <= end), state)
     }
