@@ -52,7 +52,6 @@ impl Counts {
             ("expired tombstones", self.buried),
             ("scans of the compacted partition", self.scans),
             ("snapshots with files", self.installed),
-            ("repaired replicas", self.rebuilt),
         ]
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::harness::convergence::NO_CONVERGENCE;
 use crate::harness::counts::Counts;
+use crate::harness::faults::Fault;
 use crate::harness::injected_bugs::InjectedBug;
 use crate::harness::seeds::{assert_reproducible, run_until_covered, seeds};
 use crate::harness::world::World;
@@ -37,6 +38,30 @@ fn a_lost_leadership_transfer_stops_nothing() {
             "lost leadership transfers",
             run(seed, InjectedBug::TransfersLost)?.lost_transfers,
         )])
+    });
+}
+
+/// Among the random faults, few reads notice a flipped bit.
+#[test]
+fn a_good_cluster_rebuilds_corrupt_replicas() {
+    run_until_covered(1, &|seed| {
+        let mut world = World::new(seed);
+        world.has_scripted_faults = true;
+        for broker in &mut world.brokers {
+            // Little stays cached.
+            broker.disk_options.tail_budget_bytes = 32 << 10;
+            broker.disk_options.open_segments_max = 4;
+        }
+        world.begin()?;
+        for round in 0..9 {
+            world.advance(1_500)?;
+            world.inject(Fault::Damage {
+                broker: round % world.brokers.len(),
+            });
+        }
+        world.heal();
+        world.settle().map_err(|why| world.trace.explain(&why))?;
+        Ok(vec![("rebuilt replicas", world.counts().rebuilt)])
     });
 }
 
