@@ -19,7 +19,7 @@ pub enum InjectedBug {
     StoresNothing,
     /// Followers are told that everything sent to them is committed: high watermarks too early.
     EarlyCommit,
-    /// Every vote and pre-vote is granted, whoever asks, and not remembered.
+    /// Every vote and pre-vote request is granted, and the vote is not persisted.
     VotesForAll,
     /// No request for a leadership transfer arrives. The cluster must survive this one.
     TransfersLost,

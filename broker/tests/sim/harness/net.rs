@@ -51,7 +51,7 @@ pub struct Target {
 }
 
 /// What a broker's tasks hand to the world.
-pub enum Outgoing {
+pub enum OutgoingMessage {
     Call {
         to: Target,
         message: Option<Message>,
@@ -69,7 +69,7 @@ pub enum Outgoing {
 }
 
 #[derive(Clone, Default)]
-pub struct Outbox(Arc<Mutex<Vec<Outgoing>>>);
+pub struct Outbox(Arc<Mutex<Vec<OutgoingMessage>>>);
 
 impl fmt::Debug for Outbox {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,11 +78,11 @@ impl fmt::Debug for Outbox {
 }
 
 impl Outbox {
-    pub fn put(&self, outgoing: Outgoing) {
+    pub fn put(&self, outgoing: OutgoingMessage) {
         self.0.lock().push(outgoing);
     }
 
-    pub fn take(&self) -> Vec<Outgoing> {
+    pub fn take(&self) -> Vec<OutgoingMessage> {
         std::mem::take(&mut *self.0.lock())
     }
 }

@@ -16,7 +16,7 @@ pub const LEVEL_HOLD: &str = "logd.node.feature_level_max";
 
 /// What the invariants have already seen.
 #[derive(Default)]
-pub struct Observed {
+pub struct ObservedState {
     /// By broker and partition.
     replicas: BTreeMap<(usize, u32), ObservedReplica>,
     /// Each broker's process, and its metadata index.

@@ -2,7 +2,7 @@
 //!
 //! Dropping it is a crash: its tasks end between two polls.
 
-use super::net::{Answer, Message, NetError, OnAnswer, Outbox, Outgoing};
+use super::net::{Answer, Message, NetError, OnAnswer, Outbox, OutgoingMessage};
 use super::requests::{Request, Response, serve};
 use super::services::{Catalog, Services};
 use futures_util::FutureExt;
@@ -108,7 +108,7 @@ impl Process {
                 message: Message::Unary(_, handler),
                 ..
             } => handler(state)
-                .map(move |answer| Outgoing::Answer { call, answer })
+                .map(move |answer| OutgoingMessage::Answer { call, answer })
                 .boxed(),
             Inbound::Call {
                 call,
@@ -117,7 +117,7 @@ impl Process {
             } => {
                 let response = stream.lock().handle(body);
                 Box::pin(async move {
-                    Outgoing::Answer {
+                    OutgoingMessage::Answer {
                         call,
                         answer: Answer::Stream(response.await),
                     }
@@ -131,7 +131,7 @@ impl Process {
                     (request, _, Some((member, key))) => serve(member, key, request).await,
                     _ => Response::Down,
                 };
-                Outgoing::Response { op, response }
+                OutgoingMessage::Response { op, response }
             }),
         };
         let outbox = self.state.outbox.clone();

@@ -2,7 +2,7 @@
 //! and request tables on both ends are the real ones.
 
 use super::broker::broker_at;
-use super::net::{Answer, Message, NetError, Outbox, Outgoing, Target};
+use super::net::{Answer, Message, NetError, Outbox, OutgoingMessage, Target};
 use super::process::ProcessState;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -85,7 +85,7 @@ impl SimChannel {
                 .map(|value| Answer::Unary(Box::new(value)))
                 .boxed()
         });
-        self.outbox.put(Outgoing::Call {
+        self.outbox.put(OutgoingMessage::Call {
             to: self.to,
             message: Some(Message::Unary(name, handler)),
             on_answer: Box::new(|answer| drop(sender.send(answer))),
@@ -191,7 +191,7 @@ impl OutgoingStream {
             };
             drop(self.responses.send(response));
         });
-        outbox.put(Outgoing::Call {
+        outbox.put(OutgoingMessage::Call {
             to,
             message,
             on_answer,

@@ -9,8 +9,8 @@ use super::failovers::TwoReplicas;
 use super::faults::Fault;
 use super::injected_bugs::InjectedBug;
 use super::logs::CapturedLog;
-use super::net::{BROKERS_MAX, Net, Outgoing, Target};
-use super::observer::Observed;
+use super::net::{BROKERS_MAX, Net, OutgoingMessage, Target};
+use super::observer::ObservedState;
 use super::process::Inbound;
 use super::requests::{ClientId, Response};
 use super::rng::Rng;
@@ -65,7 +65,7 @@ pub struct World {
     pub(super) healed_at: u64,
     pub(super) last_acks: BTreeMap<u32, LastAck>,
     pub(super) connections: BTreeMap<(ClientId, usize), Connection>,
-    pub(super) observed: Observed,
+    pub(super) observed: ObservedState,
     pub(super) installs: Installs,
     pub(super) lost_transfers: u64,
     pub(super) log: CapturedLog,
@@ -114,7 +114,7 @@ impl World {
             healed_at: 0,
             last_acks: BTreeMap::new(),
             connections: BTreeMap::new(),
-            observed: Observed::default(),
+            observed: ObservedState::default(),
             installs: Installs::default(),
             lost_transfers: 0,
             log: CapturedLog::start(),
@@ -224,13 +224,13 @@ impl World {
         self.log.drain(broker, &mut self.trace)?;
         for outgoing in self.brokers[broker].outbox.take() {
             match outgoing {
-                Outgoing::Call {
+                OutgoingMessage::Call {
                     to,
                     message,
                     on_answer,
                 } => self.send_call(broker, to, message, on_answer),
-                Outgoing::Answer { call, answer } => self.send_answer(call, answer),
-                Outgoing::Response { op, response } => self.send_response(op, response)?,
+                OutgoingMessage::Answer { call, answer } => self.send_answer(call, answer),
+                OutgoingMessage::Response { op, response } => self.send_response(op, response)?,
             }
         }
         Ok(())

@@ -20,7 +20,7 @@ struct Write {
 }
 
 #[derive(Default)]
-pub struct Compacted(BTreeMap<u32, CompactedLog>);
+pub struct CompactionChecker(BTreeMap<u32, CompactedLog>);
 
 #[derive(Default)]
 struct CompactedLog {
@@ -110,7 +110,7 @@ impl CompactedLog {
     }
 }
 
-impl Invariant for Compacted {
+impl Invariant for CompactionChecker {
     fn name(&self) -> &'static str {
         "of a compacted log every key's last record stays"
     }

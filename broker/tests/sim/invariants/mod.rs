@@ -190,7 +190,7 @@ impl Default for Invariants {
             Box::<replicas::Replicas>::default(),
             Box::<metadata::Metadata>::default(),
             Box::<features::Features>::default(),
-            Box::<compacted::Compacted>::default(),
+            Box::<compacted::CompactionChecker>::default(),
         ])
     }
 }

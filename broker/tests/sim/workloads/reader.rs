@@ -70,8 +70,8 @@ impl Reader {
 
     fn begin_anew(&mut self) {
         let scans = is_compacted(self.partition);
-        let anew = if scans { 100 } else { 10 };
-        if self.rng.chance(anew) {
+        let restart_chance = if scans { 100 } else { 10 };
+        if self.rng.chance(restart_chance) {
             self.offset = 0;
             if scans {
                 self.max_bytes = self.rng.pick(&SCANS_AT_ONCE_BYTES);
