@@ -12,7 +12,7 @@ use super::leaders::policy::transfer::least_lagging_voter;
 use super::leaders::table::LeaderTable;
 use super::liveness::BrokerLiveness;
 use super::load::monitor::LoadMonitor;
-use super::metadata::command::{Answer, BrokerInfo, Command, Duty};
+use super::metadata::command::{Answer, BrokerInfo, Command, Duty, Move};
 use super::metadata::features::Told;
 use super::metadata::level::FeatureLevel;
 use super::metadata::state::ClusterState;
@@ -265,6 +265,7 @@ impl Controller {
             &|n| self.liveness.is_alive(n),
             self.load.headroom(state),
         );
+        let moves = only_bootstrapped(moves, &self.leaders);
         if !moves.is_empty() {
             info!(
                 node,
@@ -290,10 +291,14 @@ impl Controller {
         if votes || holds || self.is_member_anywhere(state, broker.replica) {
             return Ok(());
         }
-        self.metadata
+        match self
+            .metadata
             .propose(Command::RemoveBroker { node })
-            .await?;
-        info!(node, "a broker was decommissioned");
+            .await?
+        {
+            Answer::Done => info!(node, "a broker was decommissioned"),
+            answer => debug!(node, ?answer, "a broker's removal was refused"),
+        }
         Ok(())
     }
 
@@ -418,6 +423,13 @@ impl Controller {
     }
 }
 
+/// Leaves out the partitions that may never have had a leader. No replica bootstraps the Raft group of a
+/// reassigned partition, so they would stay offline.
+fn only_bootstrapped(mut moves: Vec<Move>, leaders: &LeaderTable) -> Vec<Move> {
+    moves.retain(|planned| leaders.get(&planned.topic.0, planned.partition).is_some());
+    moves
+}
+
 /// The certificate identities that this broker has proposed, by broker ID. A proposal can commit after its
 /// timeout, so its outcome is read from the metadata and not from the response.
 #[derive(Default)]
@@ -473,7 +485,27 @@ fn next_quorum_step(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leaders::table::Claim;
+    use crate::metadata::headroom::Headroom;
     use crate::metadata::targets::tests::cluster;
+
+    #[test]
+    fn decommissioning_moves_a_partition_only_after_its_first_election() {
+        let moves = rebalance::evacuate(&cluster(&[1]), 1, &|_| true, Headroom::default());
+        let leaders = LeaderTable::default();
+        assert!(only_bootstrapped(moves.clone(), &leaders).is_empty());
+        let claim = Claim {
+            generation: 0,
+            term: 1,
+            node: 1,
+            voters: vec![10],
+            in_sync: vec![10],
+            learners: vec![],
+            settled_at: 1,
+        };
+        leaders.claim(moves[0].topic.0, 0, claim);
+        assert_eq!(only_bootstrapped(moves.clone(), &leaders), moves);
+    }
 
     #[test]
     fn a_binding_is_reported_once_when_it_commits_unless_another_won() {
